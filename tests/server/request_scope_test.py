@@ -57,6 +57,10 @@ class ScopeTest(unittest.TestCase):
         for path in ("event/list", "agent/members"):
             self.assertEqual(self.consul("GET", path + "?filter=Name==x").status, 400)
 
+    def test_consul_segments(self):
+        for segment, status in (("", 200), ("_all", 200), ("alpha", 400)):
+            self.assertEqual(self.consul("GET", "agent/members?segment=" + segment).status, status)
+
     def test_vault(self):
         for query, headers in (("", {"X-Vault-Namespace": "team"}),
                                ("?consistency=GLOBAL_QUORUM", {})):

@@ -115,10 +115,11 @@ static void note_unsupported(struct reading *r, struct span name, struct span va
         { "service", CONSUL_EVENT_FIRE }, { "tag", CONSUL_EVENT_FIRE },
         { "filter", CONSUL_EVENT_LIST },  { "filter", CONSUL_AGENT_MEMBERS },
         { "near", CONSUL_QUERY_EXECUTE }, { "filter", CONSUL_QUERY_EXECUTE },
-        { "filter", CONSUL_QUERIES },
+        { "filter", CONSUL_QUERIES },     { "segment", CONSUL_AGENT_MEMBERS },
     };
     bool partition = span_is(name, "partition") || span_is(name, "ap");
-    if (!value.len || (partition && is_default(value)))
+    bool all_segments = span_is(name, "segment") && span_is(value, "_all");
+    if (!value.len || all_segments || (partition && is_default(value)))
         return;
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
         if (span_is(name, rows[i].name) && (rows[i].op == CONSUL_OPS || rows[i].op == r->call->op))
