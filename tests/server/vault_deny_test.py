@@ -47,6 +47,14 @@ class DenyTest(unittest.TestCase):
                 self.assert_bound(child.login("token/create"))
                 self.assert_bound(child.login("token/create-orphan"))
 
+    def test_blank_policy_name_inherits_nothing(self):
+        for parent in (self.root, self.root.login("token/create", policies=["app"])):
+            for way in ("token/create", "token/create-orphan", "token/create/child"):
+                self.assertEqual(parent.login(way, policies=[]).status(OPEN), 200)
+                for no_default in (False, True):
+                    child = parent.login(way, policies=[""], no_default_policy=no_default)
+                    self.assertEqual(child.status(OPEN), 403)
+
     def test_descendants_of_a_token(self):
         self.assert_descendants_bound(self.root.login("token/create", policies=["app", "hide"]))
         self.assertEqual(self.root.login("token/create", policies=["app"]).status(HIDDEN), 200)

@@ -273,7 +273,8 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     json_t *names = vault_autorelease(w, json_array());
     bool no_default = jsonr_get_bool(w->in, "no_default_policy") ||
                       jsonr_get_bool(role, "token_no_default_policy");
-    if (!json_array_size(wanted))
+    /* A list of blank names, as -policy="" sends, asks for no policy and inherits none. */
+    if (!json_array_size(wanted) && !json_array_size(json_object_get(w->given, "policies")))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
     for (size_t i = 0; i < json_array_size(wanted); i++) {
         const char *name = spell_name(w, role, held, vault_item(wanted, i));
