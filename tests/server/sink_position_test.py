@@ -301,6 +301,7 @@ class WebhookWithoutPositionTest(PositionCase):
         copy = self.restored_copy()
         put(self.node, "a", "new")
         self.sync()
+        self.sync("--to", self.target.url + "/other", node=copy, status=1)
         self.assertIn("another cluster", self.sync(node=copy, status=1))
         self.assertEqual(values(self.target), dict(a="new"))
         self.sync("--resync", node=copy)

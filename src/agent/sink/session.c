@@ -166,7 +166,7 @@ static const char *path_checksum(struct session *s)
 static void load_report(struct session *s, struct span text)
 {
     char why[JSONR_WHY_MAX];
-    const char *target, *position, *path = NULL, *error = "";
+    const char *target, *position = "", *path = NULL, *error = "";
     json_t *report;
     if (jsonr_read(text, &report, why) != ERR_OK)
         return;
@@ -177,6 +177,12 @@ static void load_report(struct session *s, struct span text)
         s->was_failing = error[0] != 0;
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
+    } else if (s->settings->type == SINK_WEBHOOK && strchr(position, ':') &&
+               !span_starts(span_text(position),
+                            span_text(arena_format(&s->arena, "%016" PRIx64 ":", s->cluster)))) {
+        /* Keep another cluster's position. It is the only sign that this cluster was restored,
+         * and the new URL may lead to the same receiver. */
+        sink_set_position(s->report.position, span_text(position));
     }
     json_decref(report);
 }
