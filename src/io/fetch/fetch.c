@@ -1,5 +1,6 @@
 #include "io/fetch/fetch.h"
 #define CURL_DISABLE_TYPECHECK /* Its macros cannot call through a function pointer. */
+#include <arpa/inet.h>
 #include <curl/curl.h>
 #include <malloc.h>
 #include <openssl/ssl.h>
@@ -80,7 +81,12 @@ static CURLcode on_tls(CURL *c, void *context, void *unused)
 
 static bool is_near(struct span host)
 {
-    return span_is(host, "localhost") || span_is(host, "127.0.0.1") || span_is(host, "[::1]");
+    char text[INET_ADDRSTRLEN] = "";
+    uint8_t ip[4];
+    if (host.len && host.len < sizeof(text))
+        memcpy(text, host.data, host.len);
+    return span_is(host, "localhost") || span_is(host, "[::1]") ||
+           (inet_pton(AF_INET, text, ip) == 1 && ip[0] == IN_LOOPBACKNET);
 }
 
 static bool is_port(const char *text, const char *end)

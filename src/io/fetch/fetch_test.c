@@ -5,7 +5,8 @@ TEST(fetch_asks_only_where_it_is_safe)
 {
     EXPECT(fetch_allows("https://login.example/x?y"));
     EXPECT(fetch_allows("http://127.0.0.1:8080/x") && fetch_allows("http://[::1]/"));
-    EXPECT(fetch_allows("http://localhost"));
+    EXPECT(fetch_allows("http://localhost") && fetch_allows("http://127.0.1.1:80"));
+    EXPECT(!fetch_allows("http://128.0.0.1") && !fetch_allows("http://0127.0.0.1"));
     EXPECT(!fetch_allows("http://login.example/") && !fetch_allows("http://127.0.0.1.example/"));
     EXPECT(!fetch_allows("file:///etc/passwd") && !fetch_allows("ftp://localhost/"));
     EXPECT(!fetch_allows("") && !fetch_allows("localhost"));
