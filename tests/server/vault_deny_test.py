@@ -51,6 +51,7 @@ class DenyTest(unittest.TestCase):
         for parent in (self.root, self.root.login("token/create", policies=["app"])):
             for way in ("token/create", "token/create-orphan", "token/create/child"):
                 self.assertEqual(parent.login(way, policies=[]).status(OPEN), 200)
+                self.assertEqual(parent.login(way, policies=",").status(OPEN), 403)
                 for no_default in (False, True):
                     child = parent.login(way, policies=[""], no_default_policy=no_default)
                     self.assertEqual(child.status(OPEN), 403)

@@ -274,7 +274,8 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     bool no_default = jsonr_get_bool(w->in, "no_default_policy") ||
                       jsonr_get_bool(role, "token_no_default_policy");
     /* A list of blank names, as -policy="" sends, asks for no policy and inherits none. */
-    if (!json_array_size(wanted) && !json_array_size(json_object_get(w->given, "policies")))
+    json_t *given = json_object_get(w->given, "policies");
+    if (!json_array_size(wanted) && !json_array_size(given) && !json_string_length(given))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
     for (size_t i = 0; i < json_array_size(wanted); i++) {
         const char *name = spell_name(w, role, held, vault_item(wanted, i));
