@@ -70,6 +70,10 @@ class BackupTest(unittest.TestCase):
             run("etcdctl", "--endpoints", node.endpoint, "put", "after", "the last checkpoint")
             part = os.path.join(node.data, "checkpoint.part")
             wait_until(lambda: os.path.exists(part), SECONDS, "a checkpoint begins")
+            # At this rate, the checkpoint takes 30 s. It outlasts the time to the alarm.
+            wait_until(lambda: metric(node, "confman_backup_overdue"), SECONDS, "the alarm")
+            self.assertEqual((os.path.exists(part), metric(node, "confman_backups_total")),
+                             (True, 0))
             self.assertEqual(node.stop(), 0, node.log_tail())
 
     def test_next_leader_goes_by_the_folder(self):

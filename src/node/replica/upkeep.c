@@ -301,11 +301,6 @@ static void next_piece(struct node *n)
     submit_job(n, PIECE);
 }
 
-static void on_throttle_timer(void *context)
-{
-    next_piece(context);
-}
-
 /* True if the checkpoint exceeds checkpoint-bytes-per-second. The limit gives log writes priority
  * on the disk. */
 static bool exceeds_rate_limit(const struct node *n)
@@ -313,6 +308,18 @@ static bool exceeds_rate_limit(const struct node *n)
     const struct upkeep *u = n->state.replica->upkeep;
     int64_t ms = loop_now_ms(n->loop) - u->begun_ms;
     return u->made_bytes > (uint64_t)ms * (uint64_t)n->params.checkpoint_bytes_per_second / 1000;
+}
+
+/* The rate limit does not apply while shutdown or a checkpoint from the leader is waiting. */
+static void next_piece_when_allowed(void *context)
+{
+    struct node *n = context;
+    struct upkeep *u = n->state.replica->upkeep;
+    bool urgent = n->state.stopping || transfer_is_installing_snapshot(n);
+    if (!urgent && !u->aside && exceeds_rate_limit(n))
+        loop_timer_set(n->loop, &u->pace, loop_now_ms(n->loop) + CHECKPOINT_PACE_MS);
+    else
+        next_piece(n);
 }
 
 static void writer_done(struct job *job)
@@ -342,10 +349,8 @@ static void writer_done(struct job *job)
         on_checkpoint_failed(n);
     else if (w->what == COMMIT)
         checkpoint_written(n);
-    else if (!n->state.stopping && !u->aside && exceeds_rate_limit(n))
-        loop_timer_set(n->loop, &u->pace, loop_now_ms(n->loop) + CHECKPOINT_PACE_MS);
     else
-        next_piece(n);
+        next_piece_when_allowed(n);
 }
 
 static void begin_checkpoint(struct node *n, bool aside)
@@ -530,7 +535,7 @@ void upkeep_open(struct node *n)
     u->node = n;
     u->job = (struct writer_job){ .job = { .run = writer_run, .done = writer_done }, .node = n };
     u->trim = (struct writer_job){ .job = { .run = writer_run, .done = trim_done }, .node = n };
-    u->pace = (struct loop_timer){ .callback = on_throttle_timer, .context = n };
+    u->pace = (struct loop_timer){ .callback = next_piece_when_allowed, .context = n };
     buf_open(&u->job.piece, &n->alloc);
     u->log_bytes_at = 0 - n->state.replica->log_bytes_read;
     u->credentials_saved = credentials_revision(n);
