@@ -17,6 +17,8 @@ uint64_t read_barrier_request(struct node *n)
 {
     struct fences *f = &n->state.replica->fences;
     f->wanted = f->asked + 1;
+    if (!f->waiter.waiting)
+        n->state.replica->has_new_work = true;
     return f->wanted;
 }
 

@@ -128,6 +128,7 @@ void forward_await_read_index(struct node *n, struct waiter *t, int64_t lease)
     struct reader r = { .waiter = t, .lease = lease, .since_ms = loop_now_ms(n->loop) };
     t->waiting++;
     VEC_PUSH(&n->state.replica->forward.gathered, &n->alloc, r);
+    n->state.replica->has_new_work = true;
 }
 
 void forward_get_lease_ttl(struct node *n, struct waiter *t, int64_t lease)

@@ -152,6 +152,7 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
     }
     VEC_PUSH(&n->state.replica->command_ends, &n->alloc, n->state.replica->commands.len);
     VEC_PUSH(&n->state.replica->submitted, &n->alloc, p);
+    n->state.replica->has_new_work = true;
     return ERR_OK;
 }
 
@@ -644,12 +645,8 @@ void proposer_process_pending(struct node *n)
     submit(n);
     start_disk_write(n);
     request_fences(n);
-    size_t queued = n->state.replica->submitted.n;
-    forward_process_reads(n);
-    /* A write that waited for a read index has just been proposed. On an idle member, nothing else
-     * would submit it before the next timer. */
-    if (n->state.replica->submitted.n > queued)
-        node_request_iteration(n);
+    n->state.replica->has_new_work = false;
+    forward_process_reads(n); /* A write that waited for a read index is proposed here. */
 }
 
 /* Times out the waiters of uncommitted entries. Such an entry may still be committed later. */

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "core/keys/keys.h"
 #include "core/region/table.h"
+#include "node/replica/flush.h"
 #include "node/replica/peers.h"
 #include "node/replica/reconfigure.h"
 
@@ -160,6 +161,13 @@ static bool on_iteration(struct node *n)
     cluster_propose_member_details(n);
     peers_flush(n);
     return more;
+}
+
+void replica_flush(struct node *n)
+{
+    peers_flush(n);
+    if (n->state.replica->has_new_work)
+        node_request_iteration(n);
 }
 
 void replica_finish_install(struct node *n)

@@ -152,6 +152,7 @@ struct replica {
     const struct machine_done *long_done;
     size_t long_step;   /* keys per step; smaller in tests */
     bool taking;        /* true inside proposer_handle_update */
+    bool has_new_work;  /* a proposal or read was queued after proposer_process_pending looked */
     bool level_news;    /* a member connected or changed, so the cluster version may rise */
     bool level_settled; /* startup no longer waits for the cluster version to rise */
     /* When startup began to wait for the cluster version to rise; 0 if it is not waiting. */

@@ -25,6 +25,7 @@
 #include "node/replication/replication.h"
 #include "node/mesh/mesh.h"
 #include "node/provider/provider.h"
+#include "node/replica/flush.h"
 #include "node/replica/replica.h"
 #include "node/rollout/rollout.h"
 #include "node/secrets/secrets.h"
@@ -39,6 +40,7 @@ static bool server_on_iteration(struct node *n)
     if (n->machine.applied_index >= replica_last_index_at_startup(n))
         slabs_stop_prefaulting(&n->state.server->slabs);
     ready_announce_once(n);
+    replica_flush(n);
     return conn_any_sent(n) && streams_have_lagging_watchers(n);
 }
 

@@ -6,6 +6,7 @@
 #include "base/arena.h"
 #include "base/check.h"
 #include "base/map.h"
+#include "node/replica/peers_int.h"
 #include "node/replica/replica_int.h"
 #include "world.h"
 
@@ -89,6 +90,32 @@ void check_started(struct host *h)
     check_digest(h);
 }
 
+/* Names work that another loop iteration would start at once, or returns NULL. */
+static const char *ready_work(const struct node *n)
+{
+    const struct replica *r = n->state.replica;
+    bool can_forward = forward_can_reach_leader(n);
+    if (r->submitted.n && !r->submitted.items[0].fence && (can_forward || replica_is_leader(n)))
+        return "a proposal";
+    if (r->forward.gathered.n && can_forward)
+        return "a read";
+    if (r->fences.wanted > r->fences.passed && !r->fences.waiter.waiting)
+        return "a read barrier";
+    for (size_t i = 0; r->peers && i < r->peers->outs.n; i++) {
+        const struct link *l = &r->peers->outs.items[i]->link;
+        if (link_queued_bytes(l) && !l->blocked && !l->broken)
+            return "a frame";
+    }
+    return NULL;
+}
+
+static void check_no_lost_wakeup(struct host *h)
+{
+    const char *work = ready_work(h->node);
+    if (work && loop_next_us(h) > world_us)
+        violated("%s sleeps although %s is ready to be sent", h->name, work);
+}
+
 void check_turn(struct host *h)
 {
     if (transfer_is_loading_snapshot(h->node)) { /* there is no state to look at */
@@ -97,6 +124,7 @@ void check_turn(struct host *h)
         return;
     }
     check_digest(h);
+    check_no_lost_wakeup(h);
     if (h->wiped && h->node->state.replica->update.role == RAFT_LEADER)
         violated("%s lost its disk, and leads as the member that it was", h->name);
     for (size_t i = 0; i < leases.n; i++) {
