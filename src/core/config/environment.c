@@ -63,12 +63,27 @@ struct span environment_key(struct arena *arena, struct span name)
 
 /* ---- parents ---- */
 
+/* Recognizes the two forms that environment_build_put_txn writes. Validating a write reads every
+ * record, which is slow with the JSON parser. */
+static bool parse_canonical_record(struct span record, struct span *parent)
+{
+    struct span head = SPAN("{\"parent\":\""), tail = SPAN("\"}");
+    *parent = SPAN_NONE;
+    if (record.len < head.len + tail.len || !span_starts(record, head))
+        return span_is(record, "{}");
+    *parent = span_of(record.data + head.len, record.len - head.len - tail.len);
+    return span_equal(span_from(record, record.len - tail.len), tail) &&
+           environment_name_is_valid(*parent);
+}
+
 /* Clients can write this key through other APIs, so a malformed record means no parent. */
 struct span environment_parse_parent(struct span record, struct arena *arena)
 {
     char why[JSONR_WHY_MAX];
-    struct span out = SPAN_NONE;
+    struct span out = SPAN_NONE, canonical;
     json_t *json;
+    if (parse_canonical_record(record, &canonical))
+        return canonical.len ? arena_copy(arena, canonical) : out;
     if (record.len > RECORD_BYTES_MAX || jsonr_read(record, &json, why) != ERR_OK)
         return out;
     const json_t *parent = json_object_get(json, "parent");

@@ -53,3 +53,29 @@ TEST(environment_inherits_from_the_nearest)
     arena_close(&arena);
     EXPECT(heap.used == 0 && json.used == 0);
 }
+
+TEST(environment_record_is_read_in_any_json_form)
+{
+    static const char *const cases[][2] = {
+        { "{}", "" },
+        { "", "" },
+        { "{\"parent\":\"a\"}", "a" },
+        { "{\"parent\": \"a\"}", "a" },
+        { "{\"parent\":\"\\u0061\"}", "a" },
+        { "{\"parent\":\"a\",\"note\":\"b\"}", "a" },
+        { "{\"parent\":\"a/b\"}", "" },
+        { "{\"parent\":\"\"}", "" },
+        { "{\"parent\":\"}", "" },
+        { "{\"parent\":\"abc", "" },
+    };
+    struct alloc heap, json;
+    struct arena arena;
+    alloc_heap(&heap);
+    alloc_heap(&json);
+    jsonr_use(&json);
+    arena_open(&arena, &heap);
+    for (size_t i = 0; i < sizeof(cases) / sizeof(*cases); i++)
+        EXPECT(span_is(environment_parse_parent(span_text(cases[i][0]), &arena), cases[i][1]));
+    arena_close(&arena);
+    EXPECT(heap.used == 0 && json.used == 0);
+}

@@ -111,26 +111,22 @@ enum err limit_check(const struct limit_rule *r)
     return says ? ERR_OK : ERR_BAD_REQUEST;
 }
 
-/* Parents and depths anew. */
-static void nest(struct entries *v)
+/* Updates parents and depths after `prefix` was added or removed at index `at`. Only the entries
+ * that begin with it are affected. Returns false if one of them is nested too deeply. */
+static bool nest(struct entries *v, size_t at, struct span prefix)
 {
-    struct entry *before = NULL;
-    for (size_t i = 0; i < v->n; i++) {
+    struct entry *before = at ? v->items[at - 1] : NULL;
+    bool fits = true;
+    for (size_t i = at; i < v->n && span_starts(v->items[i]->public.rule.name, prefix); i++) {
         struct entry *e = v->items[i];
         while (before && !span_starts(e->public.rule.name, before->public.rule.name))
             before = before->parent;
         e->parent = before;
         e->depth = before ? before->depth + 1 : 1;
+        fits = fits && e->depth <= LIMIT_DEPTH_MAX;
         before = e;
     }
-}
-
-static bool too_deep(const struct entries *v)
-{
-    for (size_t i = 0; i < v->n; i++)
-        if (v->items[i]->depth > LIMIT_DEPTH_MAX)
-            return true;
-    return false;
+    return fits;
 }
 
 static void take_out(struct limit_table *t, struct entries *v, size_t i)
@@ -138,6 +134,8 @@ static void take_out(struct limit_table *t, struct entries *v, size_t i)
     struct entry *e = v->items[i];
     memmove(v->items + i, v->items + i + 1, (v->n - i - 1) * sizeof(e));
     v->n--;
+    if (e->public.rule.kind == LIMIT_PREFIX)
+        nest(v, i, e->public.rule.name);
     t->rates -= e->public.rule.rate > 0;
     entry_free(t, e);
 }
@@ -157,13 +155,9 @@ static enum err add(struct limit_table *t, const struct limit_rule *r)
     memmove(v->items + at + 1, v->items + at, (v->n - 1 - at) * sizeof(e));
     v->items[at] = e;
     t->rates += r->rate > 0;
-    if (r->kind == LIMIT_USER)
-        return ERR_OK;
-    nest(v);
-    if (!too_deep(v))
+    if (r->kind == LIMIT_USER || nest(v, at, r->name))
         return ERR_OK;
     take_out(t, v, at);
-    nest(v);
     return ERR_LIMITS_TOO_MANY;
 }
 
@@ -191,8 +185,6 @@ enum err limit_delete(struct limit_table *t, uint8_t kind, struct span name)
     if (!find(v, name))
         return ERR_LIMIT_NOT_FOUND;
     take_out(t, v, upto(v, name) - 1);
-    if (kind == LIMIT_PREFIX)
-        nest(v);
     return ERR_OK;
 }
 

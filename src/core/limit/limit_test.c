@@ -219,3 +219,22 @@ TEST(limit_model)
                 EXPECT(limit_at(t, k)->keys == keys[i]);
     EXPECT(done(t));
 }
+
+TEST(limit_nesting_follows_additions_and_deletions)
+{
+    struct prng random = { .state = 7 };
+    struct limit_table *t = table();
+    for (int round = 0; round < 5000; round++) {
+        char name[5] = "";
+        for (size_t i = 0, len = (size_t)prng_below(&random, sizeof(name)); i < len; i++)
+            name[i] = "ab"[prng_below(&random, 2)];
+        struct span key = span_text(name);
+        if (limit_delete(t, LIMIT_PREFIX, key) != ERR_OK)
+            EXPECT(set(t, quota(name, 1, 0)) == ERR_OK);
+        limit_change(t, key, 1, 0);
+        for (size_t i = 0; i < limit_count(t); i++)
+            EXPECT(limit_at(t, i)->keys == span_starts(key, limit_at(t, i)->rule.name));
+        limit_change(t, key, -1, 0);
+    }
+    EXPECT(done(t));
+}
