@@ -116,7 +116,7 @@ $O/askers: $(filter $O/src/base/%,$(OBJ)) $(call runner,perf/askers) ; $(LINK)
 $O/linear: $(filter $O/src/base/%,$(OBJ)) $(addprefix $O/tests/sim/,linear.o linear_main.o)
 	$(LINK)
 # Many subscribers of /v1/subscribe and a publisher: see its head.
-$O/subscribers: $(filter $O/src/base/%,$(OBJ)) $(call runner,push) ; $(LINK)
+$O/subscribers: $(filter $O/src/base/%,$(OBJ)) $(call runner,push) ; $(LINK) -lssl -lcrypto
 # Raft alone, with nothing else that could go wrong.
 $O/sim_raft: $(filter $O/src/base/% $O/src/core/raft/%,$(OBJ)) ; $(LINK)
 $O/sim_raft: $(call runner,sim/raft)
@@ -290,6 +290,8 @@ bench: all
 	@tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
 ifndef AGAINST
 	@tests/py tests/cluster/push.py --measure
+	@tests/py tests/perf/fleet.py
+	@tests/py tests/perf/fleet.py --plain
 	@tests/py tests/perf/rollouts.py
 	@tests/py tests/perf/imports.py
 	@tests/py tests/perf/handshakes.py

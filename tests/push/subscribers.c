@@ -1,7 +1,7 @@
 /* subscribers: many WebSocket subscribers, spread over servers, and one publisher:
  *
  *   subscribers --port P[,P...] [--clients N] [--rate N] [--seconds S] [--idle]
- *               [--cut S [--rude]]
+ *               [--cut S [--rude]] [--tls] [--fleet TOKEN]
  *
  * The publisher PUTs a config N times a second at the first port; its value says which publication
  * it is and when it was sent. Every subscriber acknowledges what it hears and, when its connection
@@ -9,11 +9,17 @@
  * every publication. Prints "name=value" words. --idle: they subscribe, "ready" is printed, and
  * they stay until standard input ends. --cut: after so many seconds all close their connections at
  * once, and come back when the server has told them to (reconnect_ms of welcome, Retry-After);
- * --rude: they come back at once, and again 10 ms after each refusal. One thread. */
+ * --rude: they come back at once, and again 10 ms after each refusal. One thread.
+ *
+ * With --fleet, subscriptions are resolved and use the token, and the caller publishes. For each
+ * publication number on standard input, a report is printed once all subscribers have it. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <netinet/tcp.h>
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -23,18 +29,21 @@
 #include <unistd.h>
 #include "base/buf.h"
 #include "base/check.h"
+#include "base/format.h"
 
 enum { CLIENTS_MAX = 50000, PORTS_MAX = 8, EVENTS = 256, OPENING_MAX = 100, WAIT_MS = 100 };
 enum { LATENCIES_MAX = 4 << 20, GIVE_UP_S = 30, WINDOW_US = 1000000, RUDE_US = 10000 };
+enum { FLEET_GIVE_UP_S = 300 };
 
 enum state { WAITING, OPENING, SUBSCRIBING, HEARING };
 
 struct client {
     int fd;
+    SSL *tls;
     enum state state;
     size_t port;
-    int64_t again_us; /* WAITING: when to try */
-    int64_t reconnect_us; /* what the server has told */
+    int64_t again_us;        /* WAITING: when to try */
+    int64_t reconnect_us;    /* what the server has told */
     int64_t revision, heard; /* highest; the newest publication */
     struct buf in;
 };
@@ -43,7 +52,9 @@ static struct {
     int ports[PORTS_MAX];
     size_t n_ports, n, opening, hearing;
     double rate, seconds, cut;
-    bool idle, rude;
+    bool idle, rude, has_input;
+    const char *fleet_token;
+    SSL_CTX *tls;
     struct client *clients;
     struct alloc heap;
     int epoll, publisher;
@@ -86,6 +97,53 @@ static void send_all(int fd, struct span s)
         return; /* the next read tells */
 }
 
+/* The key exchange is fixed, because its cost varies tenfold with the system's default. */
+static void use_tls(void)
+{
+    all.tls = SSL_CTX_new(TLS_client_method());
+    CHECK(all.tls && SSL_CTX_set1_groups_list(all.tls, "X25519"));
+    SSL_CTX_set_mode(all.tls, SSL_MODE_RELEASE_BUFFERS);
+    CHECK(signal(SIGPIPE, SIG_IGN) != SIG_ERR);
+}
+
+static void client_send(struct client *c, struct span s)
+{
+    if (c->tls)
+        SSL_write(c->tls, s.data, (int)s.len);
+    else
+        send_all(c->fd, s);
+}
+
+static void send_upgrade(struct client *c)
+{
+    buf_reset(&all.frame);
+    buf_text(&all.frame, "GET /v1/subscribe HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\n"
+                         "Connection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
+                         "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n");
+    if (all.fleet_token)
+        buf_format(&all.frame, "Authorization: Bearer %s\r\n", all.fleet_token);
+    buf_text(&all.frame, "\r\n");
+    client_send(c, buf_all(&all.frame));
+}
+
+/* Like recv. It also advances the TLS handshake, and sends the request after it. */
+static ssize_t client_receive(struct client *c, uint8_t *out, size_t max)
+{
+    if (!c->tls)
+        return recv(c->fd, out, max, 0);
+    bool established = SSL_is_init_finished(c->tls);
+    ERR_clear_error();
+    int got = SSL_read(c->tls, out, (int)max);
+    if (got > 0)
+        return got;
+    if (SSL_get_error(c->tls, got) != SSL_ERROR_WANT_READ)
+        return 0;
+    if (!established && SSL_is_init_finished(c->tls))
+        send_upgrade(c);
+    errno = EAGAIN;
+    return -1;
+}
+
 /* One text frame of a client, masked with zeros. */
 __attribute__((format(printf, 2, 3))) static void say(struct client *c, const char *format, ...)
 {
@@ -105,7 +163,7 @@ __attribute__((format(printf, 2, 3))) static void say(struct client *c, const ch
     }
     buf_put(&all.frame, no_mask, 4);
     buf_put(&all.frame, text, (size_t)n);
-    send_all(c->fd, buf_all(&all.frame));
+    client_send(c, buf_all(&all.frame));
 }
 
 /* ---- subscribers ---- */
@@ -116,6 +174,8 @@ static void broke(struct client *c, int64_t after_us)
     all.opening -= c->state == OPENING || c->state == SUBSCRIBING;
     if (c->fd >= 0)
         close(c->fd);
+    SSL_free(c->tls);
+    c->tls = NULL;
     c->fd = -1;
     c->state = WAITING;
     c->again_us = clock_us() + after_us;
@@ -125,10 +185,6 @@ static void broke(struct client *c, int64_t after_us)
 
 static void begin(struct client *c)
 {
-    static const char request[] =
-        "GET /v1/subscribe HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\n"
-        "Connection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
-        "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
     struct epoll_event e = { .events = EPOLLIN | EPOLLRDHUP, .data.ptr = c };
     c->fd = open_socket(all.ports[c->port], true);
     if (c->fd < 0) {
@@ -139,7 +195,12 @@ static void begin(struct client *c)
     c->state = OPENING;
     all.opening++;
     epoll_ctl(all.epoll, EPOLL_CTL_ADD, c->fd, &e);
-    send_all(c->fd, SPAN(request));
+    if (all.tls) {
+        c->tls = SSL_new(all.tls);
+        CHECK(c->tls && SSL_set_fd(c->tls, c->fd));
+    }
+    if (!c->tls || SSL_connect(c->tls) == 1)
+        send_upgrade(c);
 }
 
 /* The server is not spared then. */
@@ -151,6 +212,8 @@ static size_t opening_max(void)
 static void open_some(void)
 {
     int64_t now = clock_us();
+    if (all.hearing + all.opening == all.n)
+        return;
     for (size_t i = 0; i < all.n && all.opening < opening_max(); i++)
         if (all.clients[i].state == WAITING && all.clients[i].again_us <= now)
             begin(&all.clients[i]);
@@ -198,13 +261,30 @@ static bool opened(struct client *c)
     count_back();
     buf_consume(&c->in, (size_t)(end - c->in.data) + 4);
     c->state = SUBSCRIBING;
-    say(c, "{\"type\":\"hello\",\"client\":\"load\",\"instance\":\"%d\"}", (int)(c - all.clients));
-    if (c->revision)
+    /* A fleet has several processes, whose instance names must differ. */
+    long long first = all.fleet_token ? (long long)getpid() * CLIENTS_MAX : 0;
+    say(c, "{\"type\":\"hello\",\"client\":\"load\",\"instance\":\"%lld\"}",
+        first + (c - all.clients));
+    if (all.fleet_token)
+        say(c,
+            "{\"type\":\"subscribe\",\"id\":1,\"prefix\":\"push/\",\"resolve\":true,\"runs\":%lld}",
+            (long long)c->revision);
+    else if (c->revision)
         say(c, "{\"type\":\"subscribe\",\"id\":1,\"prefix\":\"push/\",\"revision\":%lld}",
             (long long)c->revision);
     else
         say(c, "{\"type\":\"subscribe\",\"id\":1,\"prefix\":\"push/\"}");
     return true;
+}
+
+/* A view may skip publications, and repeats the last one after a reconnect. */
+static void on_view(struct client *c, struct span text, int64_t revision)
+{
+    int64_t number = number_behind(text, "\"value\":\"", -1);
+    if (number > c->heard && all.latencies < LATENCIES_MAX)
+        all.latency[all.latencies++] = (uint32_t)(clock_us() - number_behind(text, " at ", 0));
+    c->heard = number > c->heard ? number : c->heard;
+    say(c, "{\"type\":\"ack\",\"revision\":%lld}", (long long)revision);
 }
 
 static void hear(struct client *c, struct span text)
@@ -225,6 +305,8 @@ static void hear(struct client *c, struct span text)
             all.latency[all.latencies++] = (uint32_t)(clock_us() - sent_us);
         say(c, "{\"type\":\"ack\",\"revision\":%lld}", (long long)revision);
     }
+    if (span_starts(text, SPAN("{\"type\":\"view\"")))
+        on_view(c, text, revision);
     c->reconnect_us = number_behind(text, "\"reconnect_ms\":", c->reconnect_us / 1000) * 1000;
     if (!memmem(text.data, text.len, "{\"type\":\"welcome\"", 17))
         c->revision = revision > c->revision ? revision : c->revision;
@@ -235,7 +317,7 @@ static bool next_frame(struct client *c)
 {
     const uint8_t *d = c->in.data;
     size_t head = 2, len;
-    if (c->in.len < 4)
+    if (c->in.len < 2 || (d[1] == 126 && c->in.len < 4))
         return false;
     len = d[1];
     if (len == 126) {
@@ -247,6 +329,8 @@ static bool next_frame(struct client *c)
         return false;
     if (d[0] == 0x81)
         hear(c, span_of(d + head, len));
+    if (d[0] == 0x89) /* ping */
+        client_send(c, SPAN("\x8a\x80\0\0\0\0"));
     buf_consume(&c->in, head + len);
     return true;
 }
@@ -254,7 +338,7 @@ static bool next_frame(struct client *c)
 static void on_client(struct client *c)
 {
     static uint8_t room[256 << 10];
-    ssize_t got = recv(c->fd, room, sizeof(room), 0);
+    ssize_t got = client_receive(c, room, sizeof(room));
     if (got < 0 && errno == EAGAIN)
         return;
     if (got <= 0) {
@@ -334,6 +418,8 @@ static void turn(int wait_ms)
     for (int i = 0; i < n; i++) {
         if (!events[i].data.ptr)
             on_publisher();
+        else if (events[i].data.ptr == stdin)
+            all.has_input = true;
         else
             on_client(events[i].data.ptr);
     }
@@ -350,7 +436,7 @@ static bool all_heard(void)
 
 static bool wait_for(bool (*condition)(void))
 {
-    int64_t end = clock_us() + (int64_t)GIVE_UP_S * 1000000;
+    int64_t end = clock_us() + (int64_t)(all.fleet_token ? FLEET_GIVE_UP_S : GIVE_UP_S) * 1000000;
     while (!condition() && clock_us() < end)
         turn(10);
     return condition();
@@ -383,8 +469,8 @@ static int report(bool complete, double seconds)
            "missed=%lld repeated=%lld behind=%lld broken=%lld refused=%lld failed=%lld\n",
            all.n, (long long)all.published, (double)all.published / seconds,
            (long long)all.latencies, at_share(0.5), at_share(0.99), at_share(1),
-           (long long)all.missed, (long long)all.repeated, (long long)silent,
-           (long long)all.broken, (long long)all.refused, (long long)all.failed);
+           (long long)all.missed, (long long)all.repeated, (long long)silent, (long long)all.broken,
+           (long long)all.refused, (long long)all.failed);
     if (all.cut_us)
         printf("most_back_in_a_second=%lld all_back_ms=%lld\n", (long long)all.most_in_window,
                (long long)(all.back_us - all.cut_us) / 1000);
@@ -421,15 +507,32 @@ static int run(void)
     return report(wait_for(all_heard), seconds);
 }
 
+static int run_fleet(void)
+{
+    struct epoll_event e = { .events = EPOLLIN, .data.ptr = stdin };
+    char line[32];
+    CHECK(epoll_ctl(all.epoll, EPOLL_CTL_ADD, STDIN_FILENO, &e) == 0);
+    for (;;) {
+        while (!all.has_input)
+            turn(WAIT_MS);
+        if (!fgets(line, sizeof(line), stdin))
+            return 0;
+        all.has_input = false;
+        all.published = strtoll(line, NULL, 10);
+        if (!wait_for(all_heard) || report(true, 1) || fflush(stdout))
+            return 1;
+        all.latencies = 0;
+    }
+}
+
 static void read_ports(char *text)
 {
     for (char *one = strtok(text, ","); one && all.n_ports < PORTS_MAX; one = strtok(NULL, ","))
         all.ports[all.n_ports++] = atoi(one);
 }
 
-int main(int argc, char **argv)
+static void read_options(int argc, char **argv)
 {
-    struct rlimit files = { CLIENTS_MAX + 100, CLIENTS_MAX + 100 };
     all.n = 1000;
     all.rate = 20;
     all.seconds = 5;
@@ -439,6 +542,10 @@ int main(int argc, char **argv)
             all.idle = true;
         else if (strcmp(argv[i], "--rude") == 0)
             all.rude = true;
+        else if (strcmp(argv[i], "--tls") == 0)
+            use_tls();
+        else if (has && strcmp(argv[i], "--fleet") == 0)
+            all.fleet_token = argv[++i];
         else if (has && strcmp(argv[i], "--cut") == 0)
             all.cut = atof(argv[++i]);
         else if (has && strcmp(argv[i], "--port") == 0)
@@ -450,11 +557,19 @@ int main(int argc, char **argv)
         else if (has && strcmp(argv[i], "--seconds") == 0)
             all.seconds = atof(argv[++i]);
     }
+}
+
+int main(int argc, char **argv)
+{
+    struct rlimit files;
+    read_options(argc, argv);
     if (!all.n_ports || !all.n || all.n > CLIENTS_MAX || all.rate <= 0) {
         fprintf(stderr, "subscribers --port P[,P...] [--clients N] [--rate N] [--seconds S] "
-                        "[--idle] [--cut S [--rude]]\n");
+                        "[--idle] [--cut S [--rude]] [--tls] [--fleet TOKEN]\n");
         return 2;
     }
+    CHECK(getrlimit(RLIMIT_NOFILE, &files) == 0);
+    files.rlim_cur = files.rlim_max;
     setrlimit(RLIMIT_NOFILE, &files);
     alloc_heap(&all.heap);
     buf_open(&all.answer, &all.heap);
@@ -467,5 +582,5 @@ int main(int argc, char **argv)
         all.clients[i].port = i % all.n_ports;
         buf_open(&all.clients[i].in, &all.heap);
     }
-    return run();
+    return all.fleet_token ? run_fleet() : run();
 }

@@ -1,0 +1,168 @@
+"""Measures a fleet of resolved subscriptions on three members, with TLS and a token.
+
+    tests/py tests/perf/fleet.py [--clients 50000] [--rounds 5] [--plain]
+
+Each subscription has its own WebSocket connection (tests/push) and a view of ten configs. The
+fleet connects and receives some changes. Then a follower is killed and restarted, and its clients
+reconnect while another client writes. With --plain, the subscribers do not use TLS.
+"""
+import argparse
+import contextlib
+import os
+import resource
+import select
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+from lib.node import ROOT, free_port
+from lib.sdk import SecureCluster, poll
+
+SUBSCRIBERS = os.path.join(ROOT, "build", "release", "subscribers")
+CLIENTS_PER_PROCESS, SPARE_DESCRIPTORS, CONFIGS = 10000, 2000, 10
+
+
+class Fleet:
+    """The subscriber processes, and the config that they follow."""
+
+    def __init__(self, cluster, clients):
+        self.cluster, self.clients = cluster, clients
+        self.processes, self.published = [], 0
+
+    def start(self, args):
+        for first in range(0, self.clients, CLIENTS_PER_PROCESS):
+            count = min(CLIENTS_PER_PROCESS, self.clients - first)
+            self.processes.append(subprocess.Popen(
+                [SUBSCRIBERS, "--clients", str(count), *args],
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+
+    def close(self):
+        for process in self.processes:
+            process.kill()
+            process.wait()
+
+    def publish(self):
+        self.published += 1
+        value = "%d at %d" % (self.published, time.monotonic() * 1e6)
+        self.cluster.call("PUT", "/v1/config/push/value", dict(value=value))
+
+    def await_delivery(self, meanwhile=lambda: None):
+        """Returns the report of each process, once all subscribers have the last publication."""
+        reports = []
+        for process in self.processes:
+            print(self.published, file=process.stdin, flush=True)
+        for process in self.processes:
+            while not select.select([process.stdout], [], [], 0.1)[0]:
+                meanwhile()
+            words = process.stdout.readline().split() or sys.exit("a change did not arrive")
+            reports.append({k: float(v) for k, v in (word.split("=") for word in words)})
+        return reports
+
+    def await_acknowledgements(self):
+        poll(lambda: self.cluster.call("GET", "/v1/deliveries?prefix=push/&limit=1")["counts"],
+             lambda counts: counts["running"] >= self.clients, "all clients have acknowledged")
+
+
+def cpu_us(cluster):
+    ticks = 0
+    for member in cluster.running():
+        with open("/proc/%d/stat" % member.process.pid, encoding="ascii") as f:
+            ticks += sum(map(int, f.read().rsplit(")", 1)[1].split()[11:13]))
+    return ticks * 1e6 / os.sysconf("SC_CLK_TCK")
+
+
+def memory_bytes(cluster):
+    return sum(member.memory_kib("RssAnon") for member in cluster.running()) * 1024
+
+
+def show(what, value, unit=""):
+    print("%-60s %8.0f %s" % (what, value, unit), flush=True)
+
+
+def measure_connecting(cluster, fleet, args):
+    fleet.publish()
+    memory, cpu = memory_bytes(cluster), cpu_us(cluster)
+    fleet.start(args)
+    fleet.await_delivery()
+    fleet.await_acknowledgements()
+    show("subscribers", fleet.clients)
+    show("server memory per subscriber", (memory_bytes(cluster) - memory) / fleet.clients, "bytes")
+    show("server CPU to connect one", (cpu_us(cluster) - cpu) / fleet.clients, "us")
+
+
+def measure_changes(cluster, fleet, rounds):
+    cpu, received, acknowledged = cpu_us(cluster), [], []
+    for _ in range(rounds):
+        began = time.monotonic()
+        fleet.publish()
+        received.append(max(report["p99_ms"] for report in fleet.await_delivery()))
+        fleet.await_acknowledgements()
+        acknowledged.append((time.monotonic() - began) * 1000)
+    show("server CPU per change and subscriber",
+         (cpu_us(cluster) - cpu) / rounds / fleet.clients, "us")
+    show("until received, p99 of the slowest process, median", statistics.median(received), "ms")
+    show("until all have acknowledged, median", statistics.median(acknowledged), "ms")
+    show("until all have acknowledged, longest", max(acknowledged), "ms")
+
+
+def measure_reconnecting(cluster, fleet):
+    def term():
+        return int(cluster.call("POST", "/v3/maintenance/status", {})["header"]["raft_term"])
+
+    def write():
+        sent = time.monotonic()
+        cluster.call("PUT", "/v1/keys/probe", "x")
+        waits.append((time.monotonic() - sent) * 1000)
+
+    victim = cluster.followers()[-1]    # not the first member, which receives the writes
+    waits, first_term, began = [], term(), time.monotonic()
+    victim.kill()
+    victim.start()
+    write()
+    fleet.publish()
+    fleet.await_delivery(write)
+    show("a follower is killed: until all have the next change",
+         (time.monotonic() - began) * 1000, "ms")
+    show("  elections", term() - first_term)
+    show("  median of %d writes" % len(waits), statistics.median(waits), "ms")
+    show("  longest write", max(waits), "ms")
+
+
+def prepare(cluster):
+    """Writes the configs that do not change, and returns a token that can read them."""
+    for i in range(1, CONFIGS):
+        cluster.call("PUT", "/v1/config/push/setting%d" % i, dict(value=i))
+    cluster.call("POST", "/v1/roles/app?action=grant",
+                 dict(environment="default", prefix="push/", verbs=["read"]))
+    cluster.call("PUT", "/v1/service-accounts/app", dict(roles=["app"]))
+    return cluster.call("POST", "/v1/service-accounts/app?action=key", {})["key"]
+
+
+def main():
+    _, descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)
+    parser = argparse.ArgumentParser(description=__doc__.split("\n", maxsplit=1)[0])
+    parser.add_argument("--clients", type=int, default=50000)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--plain", action="store_true")
+    options = parser.parse_args()
+    needed = max(options.clients // 3, min(options.clients, CLIENTS_PER_PROCESS))
+    if descriptors < needed + SPARE_DESCRIPTORS:
+        sys.exit("raise ulimit -Hn to %d, or lower --clients" % (needed + SPARE_DESCRIPTORS))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
+    with tempfile.TemporaryDirectory() as folder:
+        cluster, ports = SecureCluster(folder), []
+        for member in cluster.members.values():
+            ports.append(str(free_port() if options.plain else member.port))
+            if options.plain:
+                member.args += ["--listen", "%s,http://127.0.0.1:%s" % (member.url, ports[-1])]
+        with cluster, contextlib.closing(Fleet(cluster, options.clients)) as fleet:
+            args = ["--port", ",".join(ports), "--fleet", prepare(cluster)]
+            measure_connecting(cluster, fleet, args + ([] if options.plain else ["--tls"]))
+            measure_changes(cluster, fleet, options.rounds)
+            measure_reconnecting(cluster, fleet)
+
+
+if __name__ == "__main__":
+    main()
