@@ -5,6 +5,7 @@ import http.client
 import json
 import os
 import pathlib
+import socket
 import ssl
 import time
 import unittest
@@ -260,6 +261,44 @@ class CertificateTest(Case):
         serial = x509.load_pem_x509_certificate(certificate.read_bytes()).serial_number
         Api(self.root.node, self.root.token).cli("mesh", "revoke", f"{serial:X}", check=True)
         self.await_revoked(tokens)
+
+    def test_intermediate_ca(self):
+        self.start(tls=True)
+        self.set_password("ann")
+        folder, now = pathlib.Path(self.root.folder), datetime.datetime.utcnow()
+        day = datetime.timedelta(days=1)
+        keys = [ec.generate_private_key(ec.SECP256R1()) for _ in range(3)]
+        names = [x509.Name.from_rfc4514_string(n) for n in ("CN=anchor", "CN=team", "CN=ann")]
+        anchor, team, ann = (
+            x509.CertificateBuilder(
+                names[issuer], names[i], keys[i].public_key(), i + 1, now - day, now + days * day)
+            .add_extension(x509.BasicConstraints(i < 2, None), True)
+            .sign(keys[issuer], hashes.SHA256()).public_bytes(PEM)
+            for i, issuer, days in ((0, 0, 9), (1, 0, 1), (2, 1, 9)))
+        crl = x509.CertificateRevocationListBuilder(names[0], now, now + day)
+        crl = crl.add_revoked_certificate(x509.RevokedCertificateBuilder(2, now).build())
+        (folder / "crl.pem").write_bytes(crl.sign(keys[0], hashes.SHA256()).public_bytes(PEM))
+        (folder / "ca.pem").write_bytes(anchor + pathlib.Path(self.root.cert).read_bytes())
+        (folder / "ann.pem").write_bytes(ann + team + keys[2].private_bytes(
+            PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
+        own, others = (ssl.create_default_context(cafile=self.root.cert) for _ in range(2))
+        own.load_cert_chain(folder / "ann.pem")
+        others.load_cert_chain(self.root.cert, self.root.node.key)
+        self.enterContext(mock.patch("ssl.create_default_context", return_value=others))
+        self.restart("--client-cert-auth", "--trusted-ca-file", folder / "ca.pem")
+        tokens, session, address = [], None, ("127.0.0.1", self.root.port)
+        for resumed in (False, True, True):
+            connection = http.client.HTTPConnection(*address)
+            self.addCleanup(connection.close)
+            connection.sock = own.wrap_socket(
+                socket.create_connection(address), server_hostname=address[0], session=session)
+            connection.request("POST", "/v1/auth/token/create", json.dumps({"ttl": YEARS}))
+            tokens.append(self.using(json.load(connection.getresponse())["auth"]["client_token"]))
+            self.assertEqual(connection.sock.session_reused, resumed)
+            session = connection.sock.session
+        self.assert_valid(tokens, DAY)
+        self.restart("--client-crl-file", folder / "crl.pem")
+        self.assert_revoked(tokens)
 
     def test_client_certificate(self):
         self.start(tls=True)

@@ -97,13 +97,20 @@ static bool is_revoked(const struct rules *r, X509 *cert)
 int64_t tls_certificate_ends_s(const struct tls_context *c, struct span der)
 {
     const struct rules *r = c ? SSL_CTX_get_ex_data(c->ctx, rules_index()) : NULL;
-    X509 *cert = der.len ? d2i_X509(NULL, &der.data, (long)der.len) : NULL;
-    struct tm end;
-    bool valid =
-        cert && !(r && is_revoked(r, cert)) && ASN1_TIME_to_tm(X509_get0_notAfter(cert), &end) == 1;
-    X509_free(cert);
+    int64_t earliest = der.len ? INT64_MAX : 0;
+    while (der.len && earliest > 0) { /* the peer's certificate, then its intermediate CAs */
+        const uint8_t *next = der.data;
+        X509 *cert = d2i_X509(NULL, &next, (long)der.len);
+        struct tm end;
+        bool valid = cert && !(r && is_revoked(r, cert)) &&
+                     ASN1_TIME_to_tm(X509_get0_notAfter(cert), &end) == 1;
+        int64_t ends = valid ? (int64_t)timegm(&end) : 0;
+        earliest = ends < earliest ? ends : earliest;
+        der = span_from(der, (size_t)(next - der.data));
+        X509_free(cert);
+    }
     ERR_clear_error();
-    return valid ? (int64_t)timegm(&end) : 0;
+    return earliest;
 }
 
 static bool has_cn(X509 *cert, const char *name, size_t len)

@@ -27,6 +27,8 @@ bool tls_is_usable_key(const EVP_PKEY *key);
 /* A context with the default settings that verifies its peer. It has no certificates or CAs yet. */
 SSL_CTX *tls_new_mutual_context(bool client);
 void tls_resume_open(SSL_CTX *ctx); /* a server's: which sessions may be taken up again */
+/* Appends, as DER, the CAs between the peer's certificate and the trust anchor. */
+void tls_append_intermediates(const SSL *ssl, struct buf *out);
 
 /* A text of OpenSSL's last error; ERR_BAD_REQUEST. */
 enum err tls_refuse(const char *what, const char *which, char *why);

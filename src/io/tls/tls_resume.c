@@ -22,15 +22,60 @@ static int64_t chain_ends_s(const SSL *ssl)
     return ends;
 }
 
-/* Stores the chain's expiry in a new ticket. A resumed session keeps the expiry from its own
- * ticket. */
+/* Returns `offset` unused bytes followed by the intermediate CAs of the verified chain as DER, or
+ * NULL on failure. The caller frees the result with OPENSSL_free. */
+static unsigned char *encode_intermediates(const SSL *ssl, size_t offset, size_t *len)
+{
+    STACK_OF(X509) *chain = SSL_get0_verified_chain(ssl);
+    int anchor = sk_X509_num(chain) - 1;
+    *len = offset;
+    for (int i = 1; i < anchor; i++) {
+        int size = i2d_X509(sk_X509_value(chain, i), NULL);
+        if (size <= 0)
+            return NULL;
+        *len += (size_t)size;
+    }
+    unsigned char *data = OPENSSL_zalloc(*len + 1);
+    if (!data)
+        return NULL;
+    unsigned char *at = data + offset;
+    for (int i = 1; i < anchor; i++)
+        i2d_X509(sk_X509_value(chain, i), &at);
+    return data;
+}
+
+void tls_append_intermediates(const SSL *ssl, struct buf *out)
+{
+    void *data = NULL;
+    size_t len = 0;
+    if (SSL_session_reused(ssl)) {
+        SSL_SESSION_get0_ticket_appdata(SSL_get_session(ssl), &data, &len);
+        if (len > sizeof(int64_t))
+            buf_span(out, span_from(span_of(data, len), sizeof(int64_t)));
+        return;
+    }
+    data = encode_intermediates(ssl, 0, &len);
+    if (data && len)
+        buf_put(out, data, len);
+    OPENSSL_free(data);
+}
+
+/* Stores the chain's expiry and intermediate CAs in a new ticket. A resumed session keeps those
+ * from its own ticket. */
 static int write_ticket(SSL *ssl, void *context)
 {
     (void)context;
     if (SSL_session_reused(ssl))
         return 1;
     int64_t ends = chain_ends_s(ssl);
-    return SSL_SESSION_set1_ticket_appdata(SSL_get_session(ssl), &ends, sizeof(ends));
+    size_t len = 0;
+    unsigned char *data = encode_intermediates(ssl, sizeof(ends), &len);
+    if (!data)
+        return 0;
+    memcpy(data, &ends, sizeof(ends));
+    int stored = SSL_SESSION_set1_ticket_appdata(SSL_get_session(ssl), data, len);
+    OPENSSL_free(data);
+    return stored;
 }
 
 static SSL_TICKET_RETURN read_ticket(SSL *ssl, SSL_SESSION *session, const unsigned char *name,
@@ -41,7 +86,7 @@ static SSL_TICKET_RETURN read_ticket(SSL *ssl, SSL_SESSION *session, const unsig
     int64_t ends = 0;
     (void)ssl, (void)name, (void)name_len, (void)context;
     bool good = status == SSL_TICKET_SUCCESS || status == SSL_TICKET_SUCCESS_RENEW;
-    if (good && SSL_SESSION_get0_ticket_appdata(session, &data, &len) == 1 && len == sizeof(ends))
+    if (good && SSL_SESSION_get0_ticket_appdata(session, &data, &len) == 1 && len >= sizeof(ends))
         memcpy(&ends, data, sizeof(ends));
     if (!good || ends <= time(NULL)) /* OpenSSL refuses a certificate from its notAfter on. */
         return SSL_TICKET_RETURN_IGNORE_RENEW; /* forces a full handshake */
