@@ -135,8 +135,7 @@ class Issuer:
                 "token_endpoint": self.url + "/token",
                 "userinfo_endpoint": self.url + "/userinfo",
                 "end_session_endpoint": self.url + "/logout",
-                "device_authorization_endpoint": self.url + "/device",
-                "backchannel_logout_supported": True}
+                "device_authorization_endpoint": self.url + "/device"}
             if self.secret:
                 body["token_endpoint_auth_methods_supported"] = ["client_secret_basic"]
         elif path.endswith("/keys"):

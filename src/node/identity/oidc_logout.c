@@ -30,8 +30,7 @@ void oidc_set_session_name(struct call *call, const struct oidc_claims *c)
 {
     struct arena *arena = &call->arena;
     call->caller.session = SPAN_NONE;
-    if (call->caller.issuer || !oidc_get_caller_issuer(call)->discovery.tells_of_logouts ||
-        !c->subject.len)
+    if (call->caller.issuer || !c->subject.len)
         return;
     call->caller.session = ARENA_JOIN(arena, hash_name(arena, c->issuer, c->subject),
                                       hash_name(arena, c->issuer, c->session));
