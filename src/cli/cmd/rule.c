@@ -51,7 +51,9 @@ static void note_gaps(const json_t *answer)
               "them\n",
               stderr);
     if (guard && !jsonr_get_bool(guard, "flags"))
-        fputs("note: this guard does not cover flags; \"flags\": true includes them\n", stderr);
+        fputs("note: this guard does not cover flags; they need a guard with \"flags\": true "
+              "and no slash in its name\n",
+              stderr);
 }
 
 static bool requires_review(const json_t *guard)
