@@ -43,8 +43,10 @@ def free_port():
         claim = socket.socket(socket.AF_UNIX)
         try:
             claim.bind("\0confman-test-port-%d" % port)
-            with socket.socket() as s:
-                s.bind(("127.0.0.1", port))
+            # Tests also use the port on other addresses, and for DNS. Nothing is served here.
+            for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
+                with socket.socket(type=kind) as s:
+                    s.bind(("", port))
         except OSError as e:
             claim.close()
             if e.errno != errno.EADDRINUSE:

@@ -17,6 +17,7 @@ marked json or yaml are parsed. Everywhere, the commands, options, parameters, m
 links that a page names must exist.
 """
 import collections
+import functools
 import json
 import os
 import re
@@ -190,6 +191,7 @@ class Names(unittest.TestCase):
         self.assertEqual(bad, [])
 
     def test_links(self):
+        @functools.cache
         def anchors(path):
             heads = re.findall(r"^#+ (.*)$", FENCE.sub("", text_of(path)), re.M)
             return {re.sub(r"[^\w\- ]", "", h.lower()).replace(" ", "-") for h in heads}
