@@ -391,8 +391,8 @@ def show_type(schema: Schema) -> str:
     return name or str(schema.get("type", "any"))
 
 
-def show_field(schema: Schema, name: str) -> str:
-    return "`%s%s`" % (name, "" if name in schema.get("required", ()) else "?")
+def show_field(schema: Schema, name: str, parent: str = "") -> str:
+    return "`%s%s%s`" % (parent, name, "" if name in schema.get("required", ()) else "?")
 
 
 def show_parameter(one: Schema) -> str:
@@ -425,6 +425,18 @@ def show_operation(method: str, path: str, op: Schema) -> Iterator[str]:
             yield ("- %s: %s%s" % (status, content and content + ". ", about)).rstrip()
 
 
+def show_rows(schema: Schema, parent: str = "") -> Iterator[str]:
+    """Yields a table row for each field, including the fields of nested objects."""
+    for key, one in schema["properties"].items():
+        inner = one.get("items", one)
+        nested = "properties" in inner
+        kind, separator = ("object", ".") if inner is one else ("array of objects", "[].")
+        yield "| %s | %s | %s |" % (show_field(schema, key, parent),
+                                    kind if nested else show_type(one), one.get("description", ""))
+        if nested:
+            yield from show_rows(inner, parent + key + separator)
+
+
 def show_schema(name: str, schema: Schema) -> Iterator[str]:
     yield "\n### %s\n" % name
     if "description" in schema:
@@ -432,10 +444,8 @@ def show_schema(name: str, schema: Schema) -> Iterator[str]:
     if "properties" not in schema:
         yield "One of: %s." % show_type(schema)
         return
-    yield "| field | type | |\n|---|---|---|"
-    for key, one in schema["properties"].items():
-        yield "| %s | %s | %s |" % (show_field(schema, key), show_type(one),
-                                    one.get("description", ""))
+    yield "| field | type | description |\n|---|---|---|"
+    yield from show_rows(schema)
 
 
 def show_reference(api: Api) -> Iterator[str]:
@@ -449,7 +459,8 @@ def show_reference(api: Api) -> Iterator[str]:
             section = op["tags"][0]
             yield "\n## " + section
         yield from show_operation(method, path, op)
-    yield "\n## Types\n\nA field with `?` may be absent."
+    yield ("\n## Types\n\nA field with `?` may be absent. `members[].name` means the field `name` "
+           "of each object in the array `members`.")
     for name, schema in sorted(api.types.used.items()):
         yield from show_schema(name, schema)
 

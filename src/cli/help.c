@@ -76,11 +76,12 @@ void help_overview(const struct cli_command *const *all)
 struct selection {
     const struct cli_verb *verbs[COMMAND_VERBS_MAX];
     int n;
+    const char *command;
 };
 
 static struct selection select_verbs(const struct cli_command *c, const char *const *words, int n)
 {
-    struct selection s = { .n = 0 };
+    struct selection s = { .command = c->name };
     for (const struct cli_verb *v = c->verbs; v->usage; v++)
         if (verb_starts_with(v, words, n))
             s.verbs[s.n++] = v;
@@ -93,7 +94,7 @@ static bool declares(const struct cli_verb *v, const struct cli_option *option)
     return i >= 0 && v->options[i] == option;
 }
 
-/* Writes the option's text. Unless all selected verbs have the option, their names precede it. */
+/* Writes the option's text. Unless all selected verbs have the option, their names follow it. */
 static void describe(const struct selection *s, const struct cli_option *option,
                      char out[LINE_BYTES])
 {
@@ -102,12 +103,17 @@ static void describe(const struct selection *s, const struct cli_option *option,
     for (int i = 0; i < s->n; i++) {
         const struct cli_verb *v = s->verbs[i];
         size_t used = strlen(names);
-        int length = verb_name_length(v) ? verb_name_length(v) : (int)strlen(v->usage);
-        if (declares(v, option))
-            snprintf(names + used, sizeof(names) - used, "%s%.*s", n++ ? ", " : "", length,
+        if (!declares(v, option))
+            continue;
+        const char *separator = n++ ? ", " : ". Applies to: ";
+        if (verb_name_length(v))
+            snprintf(names + used, sizeof(names) - used, "%s%.*s", separator, verb_name_length(v),
+                     v->usage);
+        else
+            snprintf(names + used, sizeof(names) - used, "%s%s %s", separator, s->command,
                      v->usage);
     }
-    snprintf(out, LINE_BYTES, "%s%s%s", n < s->n ? names : "", n < s->n ? ": " : "", option->text);
+    snprintf(out, LINE_BYTES, "%s%s", option->text, n < s->n ? names : "");
 }
 
 typedef void option_printer(const struct cli_option *option, const char *text);
@@ -129,7 +135,7 @@ static void each_option(const struct selection *s, option_printer *print)
         }
 }
 
-static const struct selection globals = { { &cli_globals }, 1 };
+static const struct selection globals = { { &cli_globals }, 1, "" };
 
 /* ---- one command ---- */
 
@@ -230,7 +236,7 @@ static void page_command(const struct cli_command *c)
     printf("\n## confman %s%s%s\n\n%s.\n\n    %s\n\n", c->name, *usage ? " " : "", usage, c->text,
            c->example);
     if (command_has_verbs(c)) {
-        puts("| | |\n|---|---|");
+        puts("| verb | description |\n|---|---|");
         for (const struct cli_verb *v = c->verbs; v->usage; v++) {
             printf("| `%s ", c->name);
             for (const char *at = v->usage; *at; at++)
@@ -246,23 +252,24 @@ void help_markdown(const struct cli_command *const *all)
 {
     puts("# Command line\n\n"
          "Generated from the tables in `src/cli/cmd` by `make docs`.\n\n"
-         "put, get, del, watch, txn, lease, member, auth, user, role (except grant and revoke), "
-         "mirror, lock, elect, alarm, defrag, hash, status and compact work against any etcd v3 "
-         "server; the others need a confman server.\n\n"
+         "These commands work with any etcd v3 server: `put`, `get`, `del`, `watch`, `txn`, "
+         "`lease`, `member`, `auth`, `user`, `role` (except `grant` and `revoke`), `mirror`, "
+         "`lock`, `elect`, `alarm`, `defrag`, `hash`, `status` and `compact`. The other "
+         "commands need a confman server.\n\n"
          "Exit status: 0 done, 1 refused or not found, 2 wrong usage, 3 the server cannot be "
          "reached or did not answer in time. In JSON, keys and values are strings when they are "
          "UTF-8, else `{\"base64\": ...}`.\n\n"
-         "A verb refuses an option that it does not list, or warns if that option is harmless. An "
-         "option that is not a list takes one value. Put `--` before an argument that starts with "
-         "a dash and a letter; a VALUE needs that only for `-h`, `-o` and `-e`. A value that looks "
-         "like an option, such as `-dry-run`, gets a warning unless it follows "
-         "`--`. An option refuses `--dry-run` as its value, except in the form "
+         "A verb refuses options that are not listed for it. If the option is harmless, the "
+         "verb only prints a warning. Only options that are lists accept several values.\n\n"
+         "Put `--` before an argument that starts with a dash and a letter. For a VALUE "
+         "argument, `--` is required only if the value is `-h`, `-o` or `-e`. Other values that "
+         "look like options, such as `-dry-run`, cause a warning without `--`. To pass the text "
+         "`--dry-run` as the value of an option, use an equals sign: "
          "`--change-log=--dry-run`.\n\n" VALUE_SYNTAX
-         " A bare number counts seconds or bytes, unless the option says "
-         "otherwise.\n\n"
-         "## Options of every command\n\nThese, and `--environment`, may also come before the "
-         "command. In the option lists below, names before a colon are the verbs that accept the "
-         "option. Defaults and environment variables are in parentheses.\n");
+         " A number without a unit means seconds or bytes, unless the option says otherwise.\n\n"
+         "## Options of every command\n\n"
+         "These options and `--environment` may also come before the command. A name in "
+         "parentheses, such as CONFMAN_TOKEN, is an environment variable that sets the option.\n");
     each_option(&globals, page_option);
     for (; *all; all++)
         if ((*all)->verbs)

@@ -223,23 +223,27 @@ static int run_account(const struct options *o, struct arena *arena)
 /* ---- confman service-account ---- */
 
 static const struct cli_option opt_roles = { "roles", OPTION_TEXT, "NAME,...",
-                                             .text = "replace its roles with these" };
+                                             .text = "replace the account's roles with these" };
 static const struct cli_option opt_disabled = {
     "disabled", OPTION_FLAG,
-    .text = "refuse all its keys; --disabled=false enables the account again"
+    .text = "refuse all keys of the account; --disabled=false enables the account again"
 };
 static const struct cli_option opt_key_ttl = { "key-ttl", OPTION_SECONDS, "DURATION",
-                                               .text = "how long the key is valid (forever)" };
+                                               .text = "how long the key is valid (default: "
+                                                       "forever)" };
 static const struct cli_option opt_grace = { "grace", OPTION_SECONDS, "DURATION",
-                                             .text = "how long the previous keys stay valid (0)" };
+                                             .text = "how long the previous keys stay valid "
+                                                     "(default: 0)" };
 
 static const struct cli_verb service_account_verbs[] = {
     { "list", VERB_READS, run_account, .text = "list accounts" },
-    { "show NAME", VERB_READS, run_account, .text = "show its roles and the IDs of its keys" },
+    { "show NAME", VERB_READS, run_account,
+      .text = "show an account's roles and the IDs of its "
+              "keys" },
     { "set NAME", VERB_WRITES, run_account,
       .text = "create the user service:NAME, or update it with --roles and --disabled",
       .options = { &opt_roles, &opt_disabled }, .would = "create or change service account $1" },
-    { "delete NAME", VERB_DESTROYS, run_account, .text = "delete it",
+    { "delete NAME", VERB_DESTROYS, run_account, .text = "delete an account",
       .would = "delete service account $1 with all its keys" },
     { "key add NAME", VERB_WRITES, run_account, .text = "create a key, and print it once",
       .options = { &opt_key_ttl }, .would = "add a key to service account $2" },

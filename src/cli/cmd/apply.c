@@ -124,7 +124,7 @@ static int run_apply(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_commit = {
     "commit", OPTION_TEXT, "ID",
-    .text = "the commit of DIR, for the change log (GITHUB_SHA or CI_COMMIT_SHA)"
+    .text = "the commit of DIR, for the change log (default: GITHUB_SHA or CI_COMMIT_SHA)"
 };
 static const struct cli_option opt_plan = {
     "plan", OPTION_TEXT, "FILE", .text = "apply DIR only if this saved plan is still current"
@@ -151,11 +151,11 @@ const struct cli_command apply_command = {
     .name = "apply",
     .group = GROUP_CONFIGS,
     .summary = "apply a file of changes, or a directory",
-    .text = "apply the changes in a JSON or YAML file as one transaction, like POST /v1/txn: "
-            "configs, flags, references to secrets, and the registration, deregistration or "
-            "maintenance of services. Or make the cluster match a directory "
-            "(docs/configs/directory.md); if a step of that fails, the earlier ones are undone, "
-            "and the exit status is 5 if some could not be",
+    .text = "apply the changes in a JSON or YAML file as one transaction, like POST /v1/txn. The "
+            "file can change configs, flags, references to secrets, and service instances. With "
+            "DIR, make the cluster match that directory (docs/configs/directory.md). If a step "
+            "fails, the earlier steps are undone. The exit status is 5 if a step could not be "
+            "undone",
     .example = "confman apply release-7.json --change-log 'release 7' --dry-run",
     .verbs = apply_verbs,
 };

@@ -35,7 +35,8 @@ static int auth_status(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_kind = {
     "kind", OPTION_TEXT, "config|flag|secret|service|consul|key|vault",
-    .text = "what RESOURCE is (config; secret with --namespace, service with --services)"
+    .text = "the kind of RESOURCE. The default is secret with --namespace, service with "
+            "--services, and config otherwise"
 };
 static const struct cli_option opt_can_i_namespace = { "namespace", OPTION_TEXT, "NAME",
                                                        .text = "the namespace of the secret" };
@@ -52,8 +53,8 @@ static const struct cli_verb auth_verbs[] = {
       .risk = "Anyone who can connect can then read and change everything." },
     { "status", VERB_READS, auth_status, .text = "show whether authentication is enabled" },
     { "can-i USER VERB RESOURCE", VERB_READS, cli_can_i,
-      .text = "show whether that is allowed, and which role, policy or guard decides; exits with 0 "
-              "for yes, 1 for no, and 2 or more for an error",
+      .text = "show whether a user may perform an action, and which role, policy or guard "
+              "decides; exits with 0 for yes, 1 for no, and 2 or more for an error",
       .options = { &opt_kind, &opt_environment, &opt_can_i_namespace, &opt_services } },
     { 0 },
 };

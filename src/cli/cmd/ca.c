@@ -16,12 +16,13 @@ const struct cli_option opt_ca_cert = {
     .text = "the certificate (PEM) of your own CA, instead of a generated one"
 };
 const struct cli_option opt_ca_key = { "ca-key", OPTION_TEXT, "FILE",
-                                       .text = "its private key (PEM), which the cluster stores" };
+                                       .text = "the private key (PEM) of --ca-cert, which the "
+                                               "cluster stores" };
 const struct cli_option opt_token_uses = { "uses", OPTION_NUMBER, "N",
-                                           .text =
-                                               "how many machines can join with the token (1)" };
+                                           .text = "how many machines can join with the token "
+                                                   "(default: 1)" };
 const struct cli_option opt_token_ttl = { "ttl", OPTION_SECONDS, "DURATION",
-                                          .text = "how long the token is valid (24h)" };
+                                          .text = "how long the token is valid (default: 24h)" };
 
 static const struct cli_option opt_token_region = {
     "region", OPTION_TEXT, "NAME",
@@ -186,7 +187,7 @@ static const struct cli_verb ca_verbs[] = {
     { "export [FILE]", VERB_READS, ca_export, .confirms = true,
       .text = "print the CA certificates that clients should trust, or write them to a file" },
     { "rotate", VERB_WRITES, ca_rotate,
-      .text = "start to replace the CA; both CAs are trusted until finish",
+      .text = "start to replace the CA; both CAs are trusted until you run ca finish",
       .options = { &opt_ca_cert, &opt_ca_key }, .would = "start to replace the cluster CA" },
     { "finish", VERB_DESTROYS, ca_finish, .text = "stop trusting the former CA",
       .would = "drop the former CA, so that clients which trust only it cannot connect" },
@@ -302,7 +303,7 @@ static const struct cli_verb token_verbs[] = {
     { "list", VERB_READS, token_list,
       .text = "list the tokens, and the machines that have joined and not started" },
     { "revoke ID", VERB_WRITES, token_revoke,
-      .text = "revoke a token, also for machines that joined with it and have not started",
+      .text = "revoke a token, and cancel the joins of machines that used it but have not started",
       .would = "revoke join token $1" },
     { 0 },
 };
@@ -311,9 +312,8 @@ const struct cli_command join_token_command = {
     .name = "join-token",
     .group = GROUP_OPERATIONS,
     .summary = "create, list and revoke tokens for confman join",
-    .text = "tokens with which machines join the cluster, or start a new region. Whoever has one "
-            "can get the seal key "
-            "and all data, so treat it like root's password",
+    .text = "tokens with which machines join the cluster, or start a new region. Anyone who has a "
+            "token can get the seal key and all data, so treat it like root's password",
     .example = "confman join-token create --uses 2 --ttl 1h",
     .verbs = token_verbs,
 };

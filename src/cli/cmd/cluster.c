@@ -206,16 +206,18 @@ static int run_cluster(const struct options *o, struct arena *arena)
 /* ---- confman cluster ---- */
 
 static const struct cli_option opt_nodes = { "nodes", OPTION_NUMBER, "N",
-                                             .text = "the number of members (3)" };
+                                             .text = "the number of members (default: 3)" };
 static const struct cli_option opt_regions = { "regions", OPTION_NUMBER, "N",
                                                .text =
                                                    "start N clusters and join them as regions" };
 static const struct cli_option opt_data_dir = {
-    "data-dir", OPTION_TEXT, "DIR", .text = "the parent of the members' data directories (data)"
+    "data-dir", OPTION_TEXT, "DIR",
+    .text = "the parent of the members' data directories (default: "
+            "data)"
 };
 static const struct cli_option opt_base_port = { "base-port", OPTION_NUMBER, "PORT",
-                                                 .text =
-                                                     "the client port of the first member (2379)" };
+                                                 .text = "the client port of the first member "
+                                                         "(default: 2379)" };
 
 static const struct cli_verb cluster_verbs[] = {
     { "up", VERB_WRITES, run_cluster,
@@ -228,8 +230,8 @@ const struct cli_command cluster_command = {
     .name = "cluster",
     .group = GROUP_OPERATIONS,
     .summary = "run a test cluster on this machine",
-    .text = "start a cluster on this machine for trying out, until interrupted: clients on "
-            "base-port, +2, +4..., members on the ports between",
+    .text = "run a test cluster on this machine until interrupted. The client ports are "
+            "--base-port, --base-port + 2, and so on. The ports in between are the peer ports",
     .example = "confman cluster up --nodes 3 --data-dir /tmp/cluster --base-port 2379",
     .verbs = cluster_verbs,
     .offline = true,

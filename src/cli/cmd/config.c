@@ -368,13 +368,13 @@ static int document(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_type = {
     "type", OPTION_TEXT, "string|number|boolean|json|bytes",
-    .text = "the type of the value (string); all but string and bytes are given as JSON"
+    .text = "the type of the value (default: string). Write number, boolean and json values as JSON"
 };
 static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",
-                                                        .text =
-                                                            "start at this revision, and go back" };
+                                                        .text = "list the versions at or before "
+                                                                "this revision" };
 static const struct cli_option opt_format = { "format", OPTION_TEXT, "json|yaml|properties|env",
-                                              .text = "the output format (json)" };
+                                              .text = "the output format (default: json)" };
 
 static const struct cli_verb config_verbs[] = {
     { "get KEY", VERB_READS, get, .text = "print a value",
@@ -387,7 +387,7 @@ static const struct cli_verb config_verbs[] = {
     { "delete KEY", VERB_WRITES, delete, .text = "delete a config",
       .options = { &opt_environment, &opt_change_log, &opt_force, &opt_now },
       .would = "delete config $1" },
-    { "history KEY", VERB_READS, pages, .text = "list its versions, newest first",
+    { "history KEY", VERB_READS, pages, .text = "list the versions, newest first",
       .options = { &opt_environment, &opt_own, &opt_history_revision } },
     { "document [PREFIX]", VERB_READS, document,
       .text = "print configs as one file, with references and secrets resolved",

@@ -339,13 +339,13 @@ static const struct cli_verb context_verbs[] = {
       .text = "store --endpoint, the TLS options, --user, --password-file, --token and --timeout",
       .options = { &opt_replace } },
     { "use NAME", VERB_WRITES, run_use, .would = "make $1 the current context",
-      .text = "make it the current context" },
+      .text = "select the current context" },
     { "unset", VERB_WRITES, run_unset, .would = "unset the current context",
       .text = "clear the current context" },
     { "list", VERB_READS, run_list, .text = "list the contexts" },
-    { "show [NAME]", VERB_READS, run_show, .text = "show its settings, without the token" },
+    { "show [NAME]", VERB_READS, run_show, .text = "show a context's settings, without the token" },
     { "delete NAME", VERB_WRITES, run_delete, .would = "delete context $1 with its login",
-      .text = "forget it and its login" },
+      .text = "delete a context and its stored login" },
     { 0 },
 };
 
@@ -354,7 +354,8 @@ const struct cli_command context_command = {
     .group = GROUP_ACCESS,
     .summary = "store how to reach each cluster",
     .text = "a context has the endpoints, TLS files and login of one cluster. Commands use the "
-            "current one, or that of --context; options and variables override its settings",
+            "current context unless you give --context. Options and environment variables "
+            "override the context's settings",
     .example = "confman context add prod --endpoint 10.0.0.1:2379,10.0.0.2:2379 --cacert ca.pem",
     .verbs = context_verbs,
     .local = true,

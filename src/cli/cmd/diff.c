@@ -56,11 +56,14 @@ int run_diff(const struct options *o, struct arena *arena)
 /* ---- confman diff ---- */
 
 const struct cli_option opt_diff_from = { "from", OPTION_NUMBER, "REVISION",
-                                          .text = "the revision to compare from (the newest)" };
+                                          .text = "the revision to compare from (default: the "
+                                                  "newest)" };
 const struct cli_option opt_diff_to = { "to", OPTION_NUMBER, "REVISION",
-                                        .text = "the revision to compare to (the newest)" };
+                                        .text = "the revision to compare to (default: the "
+                                                "newest)" };
 const struct cli_option opt_to_environment = { "to-environment", OPTION_TEXT, "NAME",
-                                               .text = "the environment to compare to (the same)" };
+                                               .text = "the environment to compare to (default: "
+                                                       "--environment)" };
 const struct cli_option opt_inherited = { "inherited", OPTION_FLAG,
                                           .text = "include inherited configs" };
 

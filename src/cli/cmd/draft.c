@@ -191,7 +191,7 @@ static int run_draft(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_state = {
     "state", OPTION_TEXT, "NAME",
-    .text = "only open, scheduled, rolling, published, rejected or failed ones"
+    .text = "only drafts in this state: open, scheduled, rolling, published, rejected or failed"
 };
 static const struct cli_option opt_show_revision = {
     "revision", OPTION_NUMBER, "N",
@@ -204,9 +204,11 @@ static const struct cli_verb draft_verbs[] = {
       .text = "create a draft from {\"title\", \"change_log\", \"changes\"}; - is standard input",
       .options = { &opt_environment, &opt_confirm, &opt_force, &opt_now },
       .would = "propose the changes in $1 as a draft" },
-    { "show ID", VERB_READS, run_draft, .text = "print it, with what it would change now",
+    { "show ID", VERB_READS, run_draft,
+      .text = "print a draft, and what publishing it now would "
+              "change",
       .options = { &opt_show_revision }, .ignores = "environment" },
-    { "edit ID FILE", VERB_WRITES, run_draft, .text = "replace its text",
+    { "edit ID FILE", VERB_WRITES, run_draft, .text = "replace the contents of a draft",
       .options = { &opt_environment, &opt_show_revision, &opt_confirm, &opt_force, &opt_now },
       .would = "replace the changes of draft $1" },
     { "comment ID TEXT", VERB_WRITES, run_draft, .text = "add a comment",
@@ -215,18 +217,19 @@ static const struct cli_verb draft_verbs[] = {
       .options = { &opt_show_revision }, .ignores = "environment", .would = "approve draft $1" },
     { "reject ID [TEXT]", VERB_WRITES, run_draft, .text = "reject a draft",
       .options = { &opt_show_revision }, .ignores = "environment", .would = "reject draft $1" },
-    { "publish ID", VERB_WRITES, run_draft, .text = "apply its changes as one transaction",
+    { "publish ID", VERB_WRITES, run_draft, .text = "apply a draft's changes as one transaction",
       .options = { &opt_show_revision, &opt_confirm, &opt_force, &opt_now },
       .would = "publish draft $1" },
     { "schedule ID TIME", VERB_WRITES, run_draft,
-      .text = "publish it at a time such as 2026-12-01T04:00:00Z",
+      .text = "publish a draft at a time such as 2026-12-01T04:00:00Z",
       .options = { &opt_show_revision, &opt_force, &opt_now },
       .would = "schedule draft $1 for $2" },
     { "cancel ID", VERB_WRITES, run_draft, .text = "cancel the scheduled publication",
       .options = { &opt_show_revision }, .ignores = "environment",
       .would = "cancel the schedule of draft $1" },
-    { "delete ID", VERB_DESTROYS, run_draft, .text = "delete it", .options = { &opt_show_revision },
-      .ignores = "environment", .would = "delete draft $1 with its comments and approvals" },
+    { "delete ID", VERB_DESTROYS, run_draft, .text = "delete a draft",
+      .options = { &opt_show_revision }, .ignores = "environment",
+      .would = "delete draft $1 with its comments and approvals" },
     { 0 },
 };
 
@@ -236,7 +239,7 @@ const struct cli_command draft_command = {
     .summary = "propose, review and publish changes",
     .text = "a draft is a set of changes that is proposed, reviewed, and published as one "
             "transaction, at once or at a scheduled time. FILE is {\"title\", \"change_log\", "
-            "\"changes\"} as JSON or YAML, - is standard input",
+            "\"changes\"} as JSON or YAML; - is standard input",
     .example = "confman draft schedule 17 2026-12-01T04:00:00Z",
     .verbs = draft_verbs,
     .ignores = "state confirm force now",

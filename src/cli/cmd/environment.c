@@ -91,16 +91,20 @@ static const struct cli_option opt_parent = { "parent", OPTION_TEXT, "NAME",
                                               .text = "the environment to inherit from" };
 
 static const struct cli_option opt_force_delete = {
-    "force", OPTION_FLAG, .text = "even if other environments inherit from it"
+    "force", OPTION_FLAG,
+    .text = "delete the environment even if other environments inherit from "
+            "it"
 };
 
 static const struct cli_verb environment_verbs[] = {
     { "list", VERB_READS, run_environment, .text = "list environments with their parents" },
-    { "get NAME", VERB_READS, run_environment, .text = "show one" },
+    { "get NAME", VERB_READS, run_environment, .text = "show an environment" },
     { "set NAME", VERB_WRITES, run_environment,
-      .text = "set the environment that it inherits from; without --parent, none",
+      .text = "set the parent of an environment; without --parent, remove the parent",
       .options = { &opt_parent, &opt_dry_run, &opt_confirm, &opt_now } },
-    { "delete NAME", VERB_WRITES, run_environment, .text = "remove its parent; its configs stay",
+    { "delete NAME", VERB_WRITES, run_environment,
+      .text = "detach an environment from its "
+              "parent; no configs are deleted",
       .options = { &opt_dry_run, &opt_confirm, &opt_force_delete, &opt_now } },
     { 0 },
 };
@@ -109,8 +113,8 @@ const struct cli_command environment_command = {
     .name = "environment",
     .group = GROUP_CONFIGS,
     .summary = "choose which environment inherits from which",
-    .text = "an environment inherits the configs that it lacks from its parent. set without "
-            "--parent removes the parent; delete does too, and deletes no config",
+    .text = "manage environments. An environment inherits from its parent every config that it "
+            "does not set itself",
     .example = "confman environment set prod --parent base",
     .verbs = environment_verbs,
     .ignores = "confirm now",

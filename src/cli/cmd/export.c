@@ -48,7 +48,7 @@ static int run_export(const struct options *o, struct arena *arena)
 /* ---- confman export ---- */
 
 static const struct cli_option opt_format = { "format", OPTION_TEXT, "yaml|json|env",
-                                              .text = "the output format (yaml)" };
+                                              .text = "the output format (default: yaml)" };
 static const struct cli_option opt_dir = { "dir", OPTION_TEXT, "DIR",
                                            .text =
                                                "write a new directory for confman plan and apply",

@@ -505,16 +505,18 @@ static int run_disable(const struct options *o, struct arena *arena)
 /* ---- confman flag ---- */
 
 static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
-                                                    .text = "even if other flags depend on it" };
+                                                    .text = "change or delete a flag even if "
+                                                            "other flags depend on it" };
 static const struct cli_option opt_name_prefix = { "prefix", OPTION_FLAG,
                                                    .text =
                                                        "all flags whose names begin with NAME" };
 static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",
-                                                        .text =
-                                                            "start at this revision, and go back" };
+                                                        .text = "list the versions at or before "
+                                                                "this revision" };
 static const struct cli_option opt_format = { "format", OPTION_TEXT,
                                               "flagd|launchdarkly|unleash|growthbook|goff",
-                                              .text = "the system that wrote the file (flagd)" };
+                                              .text = "the system that wrote the file (default: "
+                                                      "flagd)" };
 
 static const struct cli_verb flag_verbs[] = {
     { "list", VERB_READS, run_list, .text = "list flags", .options = { &opt_environment, &opt_own },
@@ -522,40 +524,40 @@ static const struct cli_verb flag_verbs[] = {
     { "get NAME", VERB_READS, run_get_one, .text = "print a definition",
       .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
     { "set NAME [DEFINITION|-]", VERB_WRITES, run_set, .would = "set flag $1",
-      .text = "write a definition, in JSON or, from standard input, YAML. Its fields are enabled, "
-              "percentage, target_users, variants, defaultVariant, targeting, state, kill, "
-              "schedule, prerequisites, bucketing and metadata",
+      .text = "write a flag definition in JSON; standard input may also be YAML. The fields are "
+              "enabled, percentage, target_users, variants, defaultVariant, targeting, state, "
+              "kill, schedule, prerequisites, bucketing and metadata",
       .options = { &opt_environment, &opt_change_log, &opt_now } },
     { "delete NAME", VERB_WRITES, run_delete, .would = "delete flag $1", .text = "delete a flag",
       .options = { &opt_environment, &opt_delete_force, &opt_change_log, &opt_now },
       .ignores = "format" },
     { "eval NAME [MEMBER=VALUE...]", VERB_READS, run_eval,
-      .text = "evaluate it for a context such as targetingKey=ann", .options = { &opt_environment },
-      .ignores = "dry-run format" },
+      .text = "evaluate a flag for a context such as targetingKey=ann",
+      .options = { &opt_environment }, .ignores = "dry-run format" },
     { "explain NAME [MEMBER=VALUE...]", VERB_READS, run_explain,
-      .text = "evaluate it, and show each step", .options = { &opt_environment },
+      .text = "evaluate a flag, and show each step", .options = { &opt_environment },
       .ignores = "dry-run format" },
     { "enable NAME", VERB_WRITES, run_enable, .would = "enable flag $1",
-      .text = "turn it on, even if it has kill: true or enabled: false",
+      .text = "turn a flag on, even if it has kill: true or enabled: false",
       .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now }, .ignores = "format" },
     { "disable NAME", VERB_WRITES, run_disable, .would = "disable flag $1",
-      .text = "turn it off: everybody gets the default",
+      .text = "turn a flag off: everybody gets the default",
       .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now }, .ignores = "format" },
-    { "history NAME", VERB_READS, run_history, .text = "list its versions, newest first",
+    { "history NAME", VERB_READS, run_history, .text = "list the versions, newest first",
       .options = { &opt_environment, &opt_history_revision } },
     { "diff [NAME]", VERB_READS, run_diff,
       .text = "compare revisions or environments; without NAME, all flags",
       .options = { &opt_name_prefix, &opt_diff_from, &opt_diff_to, &opt_environment,
                    &opt_to_environment, &opt_inherited } },
     { "rollback REVISION|TIME|vVERSION [NAME...]", VERB_WRITES, flag_rollback,
-      .text = "restore flags as they were, such as v3 or 1h (ago)",
+      .text = "restore earlier flag definitions; v3 means version 3, and 1h means one hour ago",
       .options = { &opt_name_prefix, &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm,
                    &opt_delete_force, &opt_now } },
     { "export [PREFIX]", VERB_READS, flag_export,
-      .text = "print flags as a file for import; without PREFIX also shared rules",
+      .text = "print flags as a file for import; without PREFIX, include the shared rules",
       .options = { &opt_environment, &opt_inherited, &opt_revision } },
     { "import [FILE|-]", VERB_WRITES, flag_import,
-      .text = "read a file of flagd, or an export of another system",
+      .text = "read a flagd file, or an export of another system",
       .options = { &opt_environment, &opt_format, &opt_dry_run, &opt_change_log, &opt_now } },
     { 0 },
 };

@@ -102,7 +102,7 @@ static int import_file(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_import_format = {
     "format", OPTION_TEXT, "json|yaml|env|properties|toml|ini|xml|configmap",
-    .text = "the format of the file (from its name)"
+    .text = "the format of the file (default: from its name)"
 };
 static const struct cli_option opt_numbers_as_text = {
     "numbers-as-text", OPTION_FLAG,
@@ -120,29 +120,34 @@ static const struct cli_option opt_below = { "below", OPTION_TEXT, "PREFIX",
 static const struct cli_option opt_replace = { "replace", OPTION_FLAG,
                                                .text = "delete configs that are not in the file" };
 static const struct cli_option opt_partial = {
-    "partial", OPTION_FLAG, .text = "accepted for older scripts: an import is always complete"
+    "partial", OPTION_FLAG, .text = "has no effect, because an import is always complete"
 };
 static const struct cli_option opt_follow = {
-    "follow", OPTION_FLAG, .text = "keep copying what changes at the source, deletions too"
+    "follow", OPTION_FLAG, .text = "keep copying changes from the source, including deletions"
 };
 static const struct cli_option opt_source_query = {
-    "source-query", OPTION_TEXT, "SQL", .text = "rows of key, value[, environment[, type]]"
+    "source-query", OPTION_TEXT, "SQL",
+    .text = "a query that returns the columns key, value[, "
+            "environment[, type]]"
 };
 static const struct cli_option opt_redis_format = {
     "format", OPTION_TEXT, "cache",
     .text = "read the keys config:KEY:ENVIRONMENT that a sink writes"
 };
 static const struct cli_option opt_source_namespace = { "source-namespace", OPTION_TEXT, "ID",
-                                                        .text = "the namespace to read (public)" };
+                                                        .text = "the namespace to read "
+                                                                "(default: public)" };
 static const struct cli_option opt_source_profiles = {
     "source-profiles", OPTION_TEXT, "NAME,...",
-    .text = "the profiles in the names of files (guessed)"
+    .text = "the Spring profiles that occur in file names (default: guessed)"
 };
 static const struct cli_option opt_consul_to = {
     "to", OPTION_TEXT, "ADDRESS", .text = "where a member serves Consul's API (its --listen-consul)"
 };
 static const struct cli_option opt_consul_only = {
-    "only", OPTION_TEXT, "PART,...", .text = "with --to: acls, keys, services, queries (all)"
+    "only", OPTION_TEXT, "PART,...",
+    .text = "what to copy with --to: acls, keys, services, "
+            "queries (default: all)"
 };
 static const struct cli_option opt_from_endpoint = { "from-endpoint", OPTION_TEXT, "HOST:PORT,...",
                                                      .text = "the endpoints of a running etcd" };
@@ -161,13 +166,15 @@ static const struct cli_verb import_verbs[] = {
                    &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now } },
     { "postgres URL", VERB_WRITES, import_system,
-      .text = "read the tables configurations and feature_flags, or a query",
+      .text = "read the tables \"configurations\" and \"feature_flags\", or the result of "
+              "--source-query",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_query,
                    &opt_source_password_file } },
     { "redis URL", VERB_WRITES, import_system,
-      .text = "read strings and hashes; with --format cache, config:KEY:ENVIRONMENT",
+      .text = "read strings and hashes; with --format cache, read keys named "
+              "config:KEY:ENVIRONMENT",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_redis_format,
@@ -198,8 +205,8 @@ static const struct cli_verb import_verbs[] = {
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix,
                    &opt_source_profiles } },
     { "etcd", VERB_WRITES, import_etcd,
-      .text = "create a data directory with all revisions of an etcd, from a running cluster, a "
-              "snapshot or a data directory; accepts the server's --data-dir, --name, "
+      .text = "create a data directory with all revisions from etcd. The source is a running "
+              "cluster, a snapshot or a data directory. Accepts the server's --data-dir, --name, "
               "--initial-cluster, --initial-cluster-token",
       .options = { &opt_from_endpoint, &opt_from_snapshot, &opt_from_data_dir, &opt_source_cacert,
                    &opt_source_cert, &opt_source_key, &opt_source_insecure_skip_tls_verify,
@@ -211,10 +218,10 @@ const struct cli_command import_command = {
     .name = "import",
     .group = GROUP_CONFIGS,
     .summary = "read configs from a file or another system",
-    .text = "import configs from a file (docs/configs/files.md), all or none, or from another "
-            "system (docs/migrate/import.md). import etcd creates a data directory with all "
-            "revisions of "
-            "an etcd; for a cluster, take one snapshot and import it once for each member",
+    .text = "import configs from a file (docs/configs/files.md) or from another system "
+            "(docs/migrate/import.md). A file is imported completely or not at all. To migrate an "
+            "etcd cluster, take one snapshot, and run import etcd on that snapshot once for each "
+            "member",
     .example = "confman import app.yaml --below app/ --environment prod --dry-run",
     .verbs = import_verbs,
 };

@@ -288,7 +288,7 @@ static const struct cli_option opt_token_file = {
 };
 static const struct cli_option opt_replace = {
     "replace", OPTION_TEXT, "MEMBER",
-    .text = "the name or ID of a dead member, which is removed when this one starts"
+    .text = "the name or ID of a dead member, which is removed when the new member starts"
 };
 static const struct cli_option opt_server = {
     "server", OPTION_TEXT, "HOST:PORT,...",
@@ -306,8 +306,8 @@ const struct cli_command join_command = {
     .group = GROUP_OPERATIONS,
     .summary = "set up a further member or region with a join token",
     .text = "get a certificate and the seal key from the cluster, and write a settings file and a "
-            "context. The machine becomes a member, or a new region if the token names one, when "
-            "its server starts",
+            "context. The machine becomes a member when its server starts. With a token for a new "
+            "region, the machine starts that region instead",
     .example = "confman join --token-file token --advertise host2",
     .verbs = join_verbs,
     .offline = true,

@@ -305,7 +305,7 @@ const struct cli_command put_command = {
     .name = "put",
     .group = GROUP_KEYS,
     .summary = "write a key",
-    .text = "write a key; - or no value reads it from standard input",
+    .text = "write a key; if VALUE is - or omitted, the value is read from standard input",
     .example = "confman put greeting hello",
     .verbs = put_verbs,
 };
@@ -333,7 +333,7 @@ const struct cli_command get_command = {
     .name = "get",
     .group = GROUP_KEYS,
     .summary = "read a key or a range",
-    .text = "read a key or a range; exit status 1 when there is nothing",
+    .text = "read a key or a range; exits with 1 if no key is found",
     .example = "confman get --prefix app/",
     .verbs = get_verbs,
 };
@@ -352,7 +352,7 @@ const struct cli_command del_command = {
     .name = "del",
     .group = GROUP_KEYS,
     .summary = "delete a key or a range",
-    .text = "delete a key or a range; prints how many there were",
+    .text = "delete a key or a range; prints the number of deleted keys",
     .example = "confman del --prefix app/old/",
     .verbs = del_verbs,
 };

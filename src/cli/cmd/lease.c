@@ -205,17 +205,18 @@ static int keep_alive(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_once = { "once", OPTION_FLAG, .text = "renew once, and exit" };
 static const struct cli_option opt_keys = { "keys", OPTION_FLAG,
-                                            .text = "also list the keys that are attached to it" };
+                                            .text = "also list the keys that are attached to "
+                                                    "the lease" };
 
 static const struct cli_verb lease_verbs[] = {
     { "grant TTL", VERB_WRITES, grant,
       .text = "create a lease with a TTL in seconds, or a duration such as 1h; prints its ID",
       .would = "grant a lease with the TTL $1" },
-    { "revoke ID", VERB_DESTROYS, revoke, .text = "revoke it, and delete its keys",
+    { "revoke ID", VERB_DESTROYS, revoke, .text = "revoke a lease, and delete its keys",
       .would = "revoke lease $1 and delete its keys" },
-    { "keep-alive ID", VERB_WRITES, keep_alive, .text = "renew it until interrupted",
+    { "keep-alive ID", VERB_WRITES, keep_alive, .text = "renew a lease until interrupted",
       .options = { &opt_once } },
-    { "timetolive ID", VERB_READS, time_to_live, .text = "show its remaining time",
+    { "timetolive ID", VERB_READS, time_to_live, .text = "show a lease's remaining time",
       .options = { &opt_keys } },
     { "list", VERB_READS, list, .text = "list all leases" },
     { 0 },

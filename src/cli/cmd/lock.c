@@ -290,7 +290,7 @@ static int run_elect(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_ttl = {
     "ttl", OPTION_SECONDS, "DURATION",
-    .text = "how long it is kept after this client disappears (60s)"
+    .text = "how long the lock or leadership is kept after this client disappears (default: 60s)"
 };
 
 static const struct cli_verb lock_verbs[] = {

@@ -167,8 +167,8 @@ const struct cli_command login_command = {
     .name = "login",
     .group = GROUP_ACCESS,
     .summary = "log in",
-    .text = "log in and store the session for later commands: in a browser by single sign-on "
-            "(OIDC), or with --user by password",
+    .text = "log in and store the session for later commands. By default, this uses single "
+            "sign-on (OIDC) in a browser. With --user, it uses a password",
     .example = "confman login --user ann",
     .verbs = login_verbs,
 };

@@ -159,8 +159,8 @@ const struct cli_command defrag_command = {
     .name = "defrag",
     .group = GROUP_OPERATIONS,
     .summary = "free space of an etcd server; confman frees its own",
-    .text = "defragment an etcd v3 server; a confman server needs none, because compaction frees "
-            "its space",
+    .text = "defragment an etcd v3 server; a confman server needs no defragmentation, because "
+            "compaction frees its space",
     .example = "confman defrag",
     .verbs = defrag_verbs,
 };
@@ -168,7 +168,9 @@ const struct cli_command defrag_command = {
 /* ---- confman hash ---- */
 
 static const struct cli_option opt_hash_revision = {
-    "revision", OPTION_NUMBER, "N", .text = "hash the keys up to this revision (the newest)"
+    "revision", OPTION_NUMBER, "N",
+    .text = "hash the keys up to this revision (default: the "
+            "newest)"
 };
 
 static const struct cli_verb hash_verbs[] = {
@@ -180,8 +182,9 @@ const struct cli_command hash_command = {
     .name = "hash",
     .group = GROUP_OPERATIONS,
     .summary = "compare the state of servers",
-    .text = "print hashes for comparing servers: of all keys and their versions up to --revision "
-            "(HashKV), and of the whole state (Hash; comparable only within one cluster)",
+    .text = "print two hashes for comparing servers. HashKV is the hash of all keys and their "
+            "versions up to --revision. Hash is the hash of the whole state, and is comparable "
+            "only within one cluster",
     .example = "confman hash --revision 42",
     .verbs = hash_verbs,
 };

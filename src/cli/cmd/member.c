@@ -391,23 +391,24 @@ static int cancel(const struct options *o, struct arena *arena)
 /* ---- confman member ---- */
 
 static const struct cli_option opt_peer = { "peer", OPTION_TEXT, "HOST:PORT",
-                                            .text =
-                                                "the address at which the other members reach it" };
+                                            .text = "the address at which the other members reach "
+                                                    "this member" };
 static const struct cli_option opt_learner = { "learner", OPTION_FLAG,
-                                               .text = "without a vote, until it is promoted" };
+                                               .text = "add the member as a learner, which does "
+                                                       "not vote until it is promoted" };
 
 static const struct cli_verb member_verbs[] = {
     { "list", VERB_READS, list, .text = "list members with their IDs, addresses and state" },
     { "add NAME", VERB_WRITES, add, .text = "add a member; prints how to start it",
       .options = { &opt_peer, &opt_learner }, .would = "add member $1" },
-    { "remove MEMBER", VERB_DESTROYS, remove_member, .text = "remove it",
+    { "remove MEMBER", VERB_DESTROYS, remove_member, .text = "remove a member",
       .would = "remove member $1, whose data directory can never rejoin the cluster" },
     { "promote MEMBER", VERB_WRITES, promote,
-      .text = "give a learner its vote, once it has caught up",
+      .text = "make a learner a voting member, once it has caught up",
       .would = "promote learner $1 to a voter" },
-    { "update MEMBER", VERB_WRITES, update, .text = "change its peer address",
+    { "update MEMBER", VERB_WRITES, update, .text = "change a member's peer address",
       .options = { &opt_peer }, .would = "change the peer address of member $1" },
-    { "lead MEMBER", VERB_WRITES, lead, .text = "hand leadership over to it",
+    { "lead MEMBER", VERB_WRITES, lead, .text = "transfer leadership to a member",
       .would = "transfer leadership to member $1" },
     { "cancel", VERB_WRITES, cancel,
       .text = "cancel a change that cannot complete because too few members are up",

@@ -297,30 +297,36 @@ static int run_mesh(const struct options *o, struct arena *arena)
 /* ---- confman mesh ---- */
 
 static const struct cli_option opt_domain = {
-    "domain", OPTION_TEXT, "NAME", .text = "the trust domain (derived from the cluster's ID)"
+    "domain", OPTION_TEXT, "NAME",
+    .text = "the trust domain (default: derived from the cluster's "
+            "ID)"
 };
 static const struct cli_option opt_ttl = { "ttl", OPTION_SECONDS, "DURATION",
-                                           .text = "how long certificates last (24h)" };
+                                           .text = "how long certificates last (default: 24h)" };
 static const struct cli_option opt_root_key_out = {
     "root-key-out", OPTION_TEXT, "FILE",
     .text = "store the root CA's private key in this new file instead of the cluster"
 };
 static const struct cli_option opt_admit_ttl = { "ttl", OPTION_SECONDS, "DURATION",
-                                                 .text = "how long the join token lasts (10m)" };
+                                                 .text = "how long the join token lasts "
+                                                         "(default: 10m)" };
 static const struct cli_option opt_uses = { "uses", OPTION_NUMBER, "N",
-                                            .text = "how many instances can use the token (1)" };
+                                            .text = "how many instances can use the token "
+                                                    "(default: 1)" };
 static const struct cli_option opt_admit_environment = {
     "environment", OPTION_TEXT, "NAME",
-    .text = "the environment whose configs it may read (default)"
+    .text = "the environment whose configs the service may read (default: \"default\")"
 };
 static const struct cli_option opt_configs = { "configs", OPTION_TEXT, "PREFIX",
-                                               .text = "the configs that it may read (SERVICE/)" };
+                                               .text = "the configs that the service may read "
+                                                       "(default: SERVICE/)" };
 static const struct cli_option opt_secrets = {
     "secrets", OPTION_TEXT, "NAMESPACE/PREFIX",
-    .text = "the secrets that it may read (secret/SERVICE/)"
+    .text = "the secrets that the service may read (default: secret/SERVICE/)"
 };
 static const struct cli_option opt_local = { "local", OPTION_FLAG,
-                                             .text = "in this region, without the home region" };
+                                             .text = "act in this region, without contacting "
+                                                     "the home region" };
 static const struct cli_option opt_rotate_force = { "force", OPTION_FLAG,
                                                     .text = "take the next step without waiting" };
 static const struct cli_option opt_renew_ttl = { "ttl", OPTION_SECONDS, "DURATION",
@@ -337,17 +343,17 @@ static const struct cli_verb mesh_verbs[] = {
     { "status", VERB_READS, run_mesh,
       .text = "show the CA, dependencies, traffic splits and problems", .ignores = "ns" },
     { "admit SERVICE", VERB_WRITES, run_mesh,
-      .text = "create its user and role; prints a join token",
+      .text = "create a service's user and role; prints a join token",
       .options = { &opt_ns, &opt_admit_ttl, &opt_uses, &opt_admit_environment, &opt_configs,
                    &opt_secrets },
       .would = "admit service $1 to the mesh" },
     { "remove SERVICE", VERB_DESTROYS, run_mesh,
-      .text = "delete its user: it gets no more certificates", .options = { &opt_ns },
-      .would = "remove service $1 from the mesh, and delete its user" },
+      .text = "delete a service's user, so that the service gets no more certificates",
+      .options = { &opt_ns }, .would = "remove service $1 from the mesh, and delete its user" },
     { "explain FROM TO [METHOD [PATH]]", VERB_READS, run_mesh,
       .text = "show whether a call is allowed, and by which rule", .options = { &opt_ns } },
     { "callers SERVICE", VERB_READS, run_mesh,
-      .text = "list who called it, and what its rules refuse or would refuse",
+      .text = "list a service's callers, and the calls that its rules refuse or would refuse",
       .options = { &opt_ns } },
     { "revoke SERIAL", VERB_DESTROYS, run_mesh, .text = "revoke one certificate",
       .options = { &opt_local }, .would = "revoke certificate $1" },
@@ -363,8 +369,8 @@ const struct cli_command mesh_command = {
     .name = "mesh",
     .group = GROUP_FEATURES,
     .summary = "mutual TLS between services, and who may call whom",
-    .text = "the service mesh: its certificate authority, which services belong to it, and who may "
-            "call whom; confman service sidecar puts a program into it",
+    .text = "manage the service mesh: its certificate authority, which services belong to it, and "
+            "who may call whom. To run a program in the mesh, use confman service sidecar",
     .example = "confman mesh admit web --environment prod",
     .verbs = mesh_verbs,
 };

@@ -717,11 +717,11 @@ static int run_mirror(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_target_prefix = {
     "target-prefix", OPTION_TEXT, "PREFIX",
-    .text = "the prefix of the keys at the target (the same)"
+    .text = "the prefix of the keys at the target (default: --source-prefix)"
 };
 static const struct cli_option opt_mark = {
     "mark", OPTION_TEXT, "KEY",
-    .text = "the key at the target that stores the progress (confman/mirror)"
+    .text = "the key at the target that stores the progress (default: confman/mirror)"
 };
 
 static const struct cli_verb mirror_verbs[] = {
@@ -737,9 +737,9 @@ const struct cli_command mirror_command = {
     .name = "mirror",
     .group = GROUP_OPERATIONS,
     .summary = "copy another etcd server's keys, and follow it",
-    .text = "copy the keys of another etcd v3 server (HOST:PORT) and follow its changes until "
-            "interrupted, one transaction for each revision; resumes where it stopped. Revision "
-            "numbers and leases are not copied",
+    .text = "copy the keys of another etcd v3 server (HOST:PORT) and keep copying its changes "
+            "until interrupted. Each revision becomes one transaction. A restarted mirror resumes "
+            "where it stopped. Revision numbers and leases are not copied",
     .example = "confman mirror 10.0.0.1:2379 --endpoint 127.0.0.1:2379 --until-caught-up",
     .verbs = mirror_verbs,
 };

@@ -171,12 +171,13 @@ static const struct cli_option opt_max_keys = { "max-keys", OPTION_NUMBER, "N",
                                                 .text =
                                                     "the maximum number of keys below the prefix" };
 static const struct cli_option opt_max_bytes = { "max-bytes", OPTION_SIZE, "SIZE",
-                                                 .text =
-                                                     "the maximum size of their keys and values" };
+                                                 .text = "the maximum total size of the keys and "
+                                                         "values below the prefix" };
 static const struct cli_option opt_rate = { "rate", OPTION_NUMBER, "N",
-                                            .text = "requests a second, on each node" };
+                                            .text = "the maximum number of requests per second, "
+                                                    "on each node" };
 static const struct cli_option opt_burst = {
-    "burst", OPTION_NUMBER, "N", .text = "requests allowed in a burst (the same as --rate)"
+    "burst", OPTION_NUMBER, "N", .text = "requests allowed in a burst (default: the same as --rate)"
 };
 
 static const struct cli_verb quota_verbs[] = {

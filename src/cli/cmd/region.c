@@ -374,12 +374,14 @@ static int run_rejoin(const struct options *o, struct arena *arena)
 static const struct cli_option opt_peer = { "peer", OPTION_TEXT, "HOST:PORT,...",
                                             .text = "the peer addresses of the region's members" };
 static const struct cli_option opt_remove_force = {
-    "force", OPTION_FLAG, .text = "expel it, even if it is down or the last region of a prefix"
+    "force", OPTION_FLAG,
+    .text = "expel the region, even if it is down or has the last copy of a "
+            "prefix"
 };
 static const struct cli_option opt_webhook = { "webhook", OPTION_TEXT, "URL",
                                                .text = "the program that merges siblings" };
 static const struct cli_option opt_home_force = {
-    "force", OPTION_FLAG, .text = "move it although the present home cannot be reached"
+    "force", OPTION_FLAG, .text = "move the home even if the current home region cannot be reached"
 };
 static const struct cli_option opt_preview = { "preview", OPTION_TEXT,
                                                "first-writer|siblings|home:REGION",
@@ -395,22 +397,24 @@ static const struct cli_option opt_rejoin_force = {
     "force", OPTION_FLAG, .text = "take over from standby without waiting for the other regions"
 };
 static const struct cli_option opt_drain_force = {
-    "force", OPTION_FLAG, .text = "even if it is the last region of a prefix"
+    "force", OPTION_FLAG, .text = "drain the region even if it has the last copy of a prefix"
 };
 static const struct cli_option opt_share_force = {
     "force", OPTION_FLAG,
-    .text = "change a shared prefix's policy, or take regions off its list, deleting their copies"
+    .text = "allow changing a shared prefix's policy or removing regions from it; removed regions "
+            "delete their copies"
 };
 static const struct cli_option opt_region = {
     "region", OPTION_TEXT, "NAME",
-    .text = "the region that recorded the conflict; * clears it in all regions (any)"
+    .text = "the region that recorded the conflict; * clears the conflict in all regions (default: "
+            "any)"
 };
 
 static const struct cli_verb region_verbs[] = {
     { "status", VERB_READS, run_region,
       .text = "show the regions with their lag, shared prefixes and alarms" },
     { "add NAME", VERB_WRITES, run_region,
-      .text = "name this cluster as the first region, or add the one at --peer",
+      .text = "name this cluster as the first region, or add the cluster at --peer as a region",
       .options = { &opt_peer, &opt_dry_run } },
     { "remove NAME", VERB_DESTROYS, run_region,
       .text = "let a region hand over its writes and leave; --force expels it",
@@ -418,20 +422,23 @@ static const struct cli_verb region_verbs[] = {
       .would = "remove region $1; if it is expelled, the other regions lose the writes that "
                "only it has" },
     { "drain NAME", VERB_WRITES, run_region,
-      .text = "stop its shared writes, and wait until the others have received them",
+      .text = "stop a region's writes to shared keys, and wait until the other regions have all "
+              "its writes",
       .options = { &opt_drain_force }, .would = "drain region $1" },
     { "drill NAME [SECONDS]", VERB_WRITES, run_region,
-      .text = "disconnect it for a time, and report the effect on clients",
+      .text = "disconnect a region temporarily, and report the effect on clients",
       .would = "cut region $1 off for a drill" },
     { "share PREFIX POLICY [REGION...]", VERB_WRITES, run_share,
-      .text = "share a prefix with all regions or only these, or change its list",
+      .text = "share a prefix with all regions or the listed regions; run it again to change the "
+              "list",
       .options = { &opt_webhook, &opt_share_force }, .would = "share prefix $1 with the policy $2",
       .destroys_if = deletes_copies },
     { "unshare PREFIX", VERB_WRITES, run_region,
       .text = "end the sharing; each region keeps its copy as local keys",
       .would = "stop sharing prefix $1" },
     { "home PREFIX REGION", VERB_WRITES, run_region,
-      .text = "move the home of a prefix; confman/ has configs and secrets",
+      .text = "change the home region of a prefix; the prefix confman/ contains configs and "
+              "secrets",
       .options = { &opt_home_force }, .would = "move the home of prefix $1 to region $2" },
     { "what-if-lost NAME", VERB_READS, run_region,
       .text = "list acknowledged writes that only that region has", .options = { &opt_limit } },
@@ -445,14 +452,15 @@ static const struct cli_verb region_verbs[] = {
       .text = "delete the record of a conflict in all regions",
       .would = "delete conflict $1 with the value that lost" },
     { "restore-all NAME [PREFIX]", VERB_WRITES, region_restore_all,
-      .text = "restore what that region wrote while it was expelled, or no longer the home",
+      .text = "restore the writes that a region made after it was expelled or replaced as the "
+              "home region",
       .options = { &opt_restore_force },
       .would = "restore the writes of region $1 that await review" },
     { "discard-all NAME [PREFIX]", VERB_DESTROYS, region_discard_all,
-      .text = "discard those writes instead", .ignores = "force",
+      .text = "discard the writes that restore-all would restore", .ignores = "force",
       .would = "delete the writes of region $1 that await review" },
     { "repair [NAME]", VERB_WRITES, run_region,
-      .text = "compare with one region or all now, and repair differences",
+      .text = "compare the shared keys with one region or all regions, and repair differences",
       .options = { &opt_from }, .would = "compare regions and repair differences" },
     { "compare [NAME]", VERB_WRITES, run_region, .text = "the same as repair",
       .options = { &opt_from }, .would = "compare regions and repair differences" },
@@ -461,7 +469,7 @@ static const struct cli_verb region_verbs[] = {
     { "withdraw", VERB_WRITES, run_region, .text = "cancel a change that waits for other regions",
       .would = "withdraw the pending change of the region table" },
     { "accept-clock", VERB_WRITES, run_region,
-      .text = "let all regions apply writes that are stamped in the future",
+      .text = "let all regions apply writes that have future timestamps",
       .would = "accept writes with timestamps in the future" },
     { "restamp", VERB_WRITES, run_region,
       .text = "give this region's held writes new timestamps, once its clock is correct",
@@ -476,9 +484,10 @@ const struct cli_command region_command = {
     .name = "region",
     .group = GROUP_OPERATIONS,
     .summary = "join clusters as regions, and see their lag and conflicts",
-    .text = "join clusters as regions that share keys asynchronously; a POLICY is home (written in "
-            "one region) or replicated (written in all), or a type that merges: counter, "
-            "bounded-counter, set, siblings, first-writer, max, min",
+    .text = "join clusters as regions that share keys asynchronously. With the POLICY home, keys "
+            "are written in one region. With replicated, they are written in any region. POLICY "
+            "can also be a type that merges concurrent writes: counter, bounded-counter, set, "
+            "siblings, first-writer, max, min",
     .example = "confman region add us --peer 10.1.0.1:2380,10.1.0.2:2380",
     .verbs = region_verbs,
 };

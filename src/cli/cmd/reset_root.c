@@ -90,7 +90,8 @@ static int run_reset_root(const struct options *o, struct arena *arena)
 }
 
 static const struct cli_option opt_wait = { "wait", OPTION_SECONDS, "DURATION",
-                                            .text = "how long to wait for the member (20s)" };
+                                            .text = "how long to wait for the member (default: "
+                                                    "20s)" };
 
 static const struct cli_verb reset_root_verbs[] = {
     { "", VERB_WRITES, run_reset_root,
@@ -102,8 +103,9 @@ const struct cli_command reset_root_command = {
     .name = "reset-root",
     .group = GROUP_ACCESS,
     .summary = "give root a new password, on a member's machine",
-    .text = "set a new password for the user root and print it. Instead of a login, it needs write "
-            "access to the directory of a running member that confman init or join has set up",
+    .text = "set a new password for the user root and print it. The command needs no login, only "
+            "write access to the directory of a running member. That member must have been set up "
+            "by confman init or confman join",
     .example = "confman reset-root --dir /var/lib/confman",
     .verbs = reset_root_verbs,
     .offline = true,

@@ -142,20 +142,19 @@ static const struct cli_option opt_grant_services = {
 };
 static const struct cli_option opt_verbs = {
     "verbs", OPTION_TEXT, "VERB,...",
-    .text = "for configs and flags: read, propose, approve, put, delete, publish, write, admin "
-            "(includes schemas, which span environments), override; for secrets: reveal, write, "
-            "admin; for services: read, write"
+    .text = "the actions. For configs and flags: read, propose, approve, put, delete, publish, "
+            "write, admin, override. Here admin includes schemas, which apply to all environments. "
+            "For secrets: reveal, write, admin. For services: read, write"
 };
 
 static const struct cli_verb role_verbs[] = {
     { "add NAME", VERB_WRITES, role_add, .text = "make a role", .would = "add role $1" },
-    { "delete NAME", VERB_DESTROYS, role_delete, .text = "delete it",
+    { "delete NAME", VERB_DESTROYS, role_delete, .text = "delete a role",
       .would = "delete role $1 with its permissions, and revoke it from all users" },
-    { "get NAME", VERB_READS, role_get, .text = "show what it permits" },
+    { "get NAME", VERB_READS, role_get, .text = "show a role's permissions" },
     { "list", VERB_READS, role_list, .text = "list roles" },
     { "grant NAME [PREFIX]", VERB_WRITES, cli_grant,
-      .text = "permit --verbs for configs and flags of an environment, secrets of a --namespace, "
-              "or --services",
+      .text = "allow the actions in --verbs on configs and flags, on secrets, or on services",
       .options = { &opt_grant_environment, &opt_grant_namespace, &opt_grant_services, &opt_verbs },
       .ignores = "prefix", .would = "grant permissions to role $1" },
     { "revoke NAME [PREFIX]", VERB_WRITES, cli_grant, .text = "revoke verbs that grant has given",
@@ -176,8 +175,8 @@ const struct cli_command role_command = {
     .group = GROUP_ACCESS,
     .summary = "manage roles, and what they permit",
     .text = "manage roles (RBAC). grant-permission allows read, write or readwrite on keys. grant "
-            "allows --verbs below PREFIX on the configs and flags of an --environment, the secrets "
-            "of a --namespace, or the --services of a namespace",
+            "allows the actions in --verbs on names that begin with PREFIX. Use --environment for "
+            "configs and flags, --namespace for secrets, or --services for services",
     .example = "confman role grant dev app/ --environment prod --verbs read,write",
     .verbs = role_verbs,
 };

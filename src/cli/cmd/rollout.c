@@ -370,33 +370,38 @@ static int run_rollout(const struct options *o, struct arena *arena)
 /* ---- confman rollout ---- */
 
 static const struct cli_option opt_type = { "type", OPTION_TEXT, "string|number|boolean|json|bytes",
-                                            .text = "the type of the value (unchanged)" };
+                                            .text = "the type of the value (default: unchanged)" };
 static const struct cli_option opt_flag = { "flag", OPTION_FLAG,
                                             .text = "KEY is a flag, and VALUE its new definition" };
 static const struct cli_option opt_draft = { "draft", OPTION_NUMBER, "ID",
                                              .text = "roll out this draft" };
 static const struct cli_option opt_waves = {
     "waves", OPTION_TEXT, "WAVE,...",
-    .text = "such as 1,10%,tier=canary,50%@zone=a,zone,all (1,10%,zone,all)"
+    .text = "the waves, such as 1,10%,tier=canary,50%@zone=a,zone,all (default: 1,10%,zone,all)"
 };
 static const struct cli_option opt_bake = { "bake", OPTION_SECONDS, "DURATION",
-                                            .text = "how long each wave is watched (5m)" };
+                                            .text = "how long each wave must stay healthy "
+                                                    "(default: 5m)" };
 static const struct cli_option opt_query = {
     "query", OPTION_TEXT, "PROMQL",
-    .text = "a gate; $in and $out match the hosts with and without the new value"
+    .text = "a Prometheus query to use as a gate; $in and $out match the hosts with and without "
+            "the new value"
 };
 static const struct cli_option opt_min = { "min", OPTION_TEXT, "NUMBER",
-                                           .text = "roll back when the query is below it" };
+                                           .text = "roll back when the result of --query is "
+                                                   "below this number" };
 static const struct cli_option opt_max = { "max", OPTION_TEXT, "NUMBER",
-                                           .text = "roll back when the query is above it" };
+                                           .text = "roll back when the result of --query is "
+                                                   "above this number" };
 static const struct cli_option opt_hook = { "hook", OPTION_LIST, "NAME",
-                                            .text = "a gate; one of the server's rollout-hooks" };
+                                            .text = "a webhook to use as a gate, from the "
+                                                    "server's --rollout-hooks" };
 static const struct cli_option opt_approvals = {
-    "approvals", OPTION_NUMBER, "N", .text = "a gate: the number of approvals that each wave needs"
+    "approvals", OPTION_NUMBER, "N", .text = "the number of approvals that each wave needs"
 };
 static const struct cli_option opt_start_by = {
     "by", OPTION_TEXT, "LABEL,...",
-    .text = "clients with equal values for these labels change together (client,host)"
+    .text = "clients with equal values for these labels change together (default: client,host)"
 };
 static const struct cli_option opt_hours = {
     "hours", OPTION_TEXT, "TEXT", .text = "when waves may begin, in UTC, as 'mon-fri 08:00-15:00'"
@@ -405,29 +410,31 @@ static const struct cli_option opt_beside = { "beside", OPTION_FLAG,
                                               .text = "do not wait for rollouts of related keys" };
 static const struct cli_option opt_errors_max = { "errors-max", OPTION_NUMBER, "N",
                                                   .text =
-                                                      "how many units may report an error (0)" };
+                                                      "how many units (groups of clients; see "
+                                                      "--by) may report an error (default: 0)" };
 static const struct cli_option opt_reporters = {
     "reporters", OPTION_TEXT, "USER,...",
-    .text = "only the clients of these users count; a trailing * is a wildcard (all)"
+    .text = "use only the reports of these users' clients; a trailing * is a wildcard (default: "
+            "all)"
 };
 static const struct cli_option opt_restarts_percent = {
     "restarts-percent", OPTION_NUMBER, "N",
-    .text = "share of a program's units that restart at a time (25)"
+    .text = "percentage of an application's units that may restart at the same time (default: 25)"
 };
 static const struct cli_option opt_away = {
     "away", OPTION_SECONDS, "DURATION",
-    .text = "roll back when units stay disconnected for this long (60s)"
+    .text = "roll back when units stay disconnected for this long (default: 60s)"
 };
 static const struct cli_option opt_unhealthy = {
     "unhealthy", OPTION_SECONDS, "DURATION",
-    .text = "roll back when an instance is critical for this long (10s)"
+    .text = "roll back when an instance is critical for this long (default: 10s)"
 };
 static const struct cli_option opt_wait = {
-    "wait", OPTION_FLAG, .text = "follow it to its end; exit status 1 if it is rolled back"
+    "wait", OPTION_FLAG, .text = "wait until the rollout finishes; exit with 1 if it is rolled back"
 };
 static const struct cli_option opt_state = {
     "state", OPTION_TEXT, "NAME",
-    .text = "only active, waiting, going, held, paused, done or undone ones"
+    .text = "only rollouts in this state: active, waiting, going, held, paused, done or undone"
 };
 
 static const struct cli_verb rollout_verbs[] = {
@@ -460,21 +467,23 @@ static const struct cli_verb rollout_verbs[] = {
     { "list", VERB_READS, run_rollout, .text = "list rollouts, newest first",
       .options = { &opt_state, &opt_limit }, .ignores = "dry-run" },
     { "status [ID]", VERB_READS, run_rollout,
-      .text = "show its waves and gates; without ID list those under way",
+      .text = "show a rollout's waves and gates; without ID, list the active rollouts",
       .options = { &opt_limit, &opt_wait }, .ignores = "environment dry-run" },
     { "clients ID", VERB_READS, run_rollout, .text = "list which client has which value",
       .options = { &opt_limit }, .ignores = "environment dry-run" },
     { "pause ID [WHY]", VERB_WRITES, run_rollout,
-      .text = "begin no further wave; gates can still roll it back", .ignores = "environment",
-      .would = "pause rollout $1" },
+      .text = "begin no further wave; a failed gate can still roll the change back",
+      .ignores = "environment", .would = "pause rollout $1" },
     { "resume ID [WHY]", VERB_WRITES, run_rollout, .text = "continue after a pause",
       .ignores = "environment", .would = "resume rollout $1" },
-    { "approve ID [WHY]", VERB_WRITES, run_rollout, .text = "approve its next wave",
+    { "approve ID [WHY]", VERB_WRITES, run_rollout, .text = "approve the next wave of a rollout",
       .ignores = "environment", .would = "approve the next wave of rollout $1" },
     { "next ID [WHY]", VERB_WRITES, run_rollout,
       .text = "skip the bake time and any gates that hold the rollout", .ignores = "environment",
       .would = "advance rollout $1 to its next wave" },
-    { "abort ID [WHY]", VERB_WRITES, run_rollout, .text = "roll it back, for everybody at once",
+    { "abort ID [WHY]", VERB_WRITES, run_rollout,
+      .text = "roll the change back for all clients "
+              "at once",
       .ignores = "environment", .would = "abort rollout $1" },
     { 0 },
 };

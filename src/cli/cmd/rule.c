@@ -215,12 +215,13 @@ static int set(const struct options *o, struct arena *arena)
 static const struct cli_verb schema_verbs[] = {
     { "get NAME", VERB_READS, get, .text = "print a schema" },
     { "set NAME [FILE|-]", VERB_WRITES, set,
-      .text = "write it, and report how many existing values violate it",
+      .text = "write a schema, and report how many existing values violate it",
       .would = "set the schema of $1" },
     { "list", VERB_READS, list, .text = "list schemas" },
-    { "delete NAME", VERB_WRITES, delete, .text = "delete it", .would = "delete the schema of $1" },
+    { "delete NAME", VERB_WRITES, delete, .text = "delete a schema",
+      .would = "delete the schema of $1" },
     { "check NAME [FILE|-]", VERB_READS, set,
-      .text = "report how many existing values would violate it" },
+      .text = "report how many existing values would violate a schema" },
     { 0 },
 };
 
@@ -240,11 +241,12 @@ const struct cli_command schema_command = {
 static const struct cli_verb guard_verbs[] = {
     { "get NAME", VERB_READS, get, .text = "print a guard" },
     { "set NAME [FILE|-]", VERB_WRITES, set,
-      .text = "write it: max_value_bytes, max_deleted_percent, approvals, author_may_approve, "
-              "rollout, environments, flags, refuse_raw",
+      .text = "write a guard; its fields are max_value_bytes, max_deleted_percent, approvals, "
+              "author_may_approve, rollout, environments, flags, refuse_raw",
       .would = "set the guard of $1" },
     { "list", VERB_READS, list, .text = "list guards" },
-    { "delete NAME", VERB_WRITES, delete, .text = "delete it", .would = "delete the guard of $1" },
+    { "delete NAME", VERB_WRITES, delete, .text = "delete a guard",
+      .would = "delete the guard of $1" },
     { 0 },
 };
 

@@ -9,7 +9,7 @@ static const struct cli_option opt_run_prefix = { "prefix", OPTION_TEXT, "PREFIX
                                                   .text = "only configs with this prefix" };
 static const struct cli_option opt_map = {
     "map", OPTION_LIST, "KEY=VARIABLE",
-    .text = "use another variable name for a config; an empty name leaves it out"
+    .text = "use another variable name for a config; an empty name omits the config"
 };
 static const struct cli_option opt_file = {
     "file", OPTION_LIST, "KEY=PATH",
@@ -21,12 +21,12 @@ static const struct cli_option opt_secret = {
 };
 static const struct cli_option opt_on_change = {
     "on-change", OPTION_TEXT, "restart|signal:NAME|exec:COMMAND|none",
-    .text = "what to do when configs have changed (restart)"
+    .text = "what to do when configs have changed (default: restart)"
 };
 static const struct cli_option opt_reload_timeout = {
     "reload-timeout", OPTION_SECONDS, "DURATION",
-    .text = "with --on-change exec: a command that takes longer counts as failed, and is killed "
-            "when newer values arrive (1m)"
+    .text = "timeout of the --on-change exec command. A slower command counts as failed, and is "
+            "killed when newer values arrive (default: 1m)"
 };
 static const struct cli_option opt_cache_file = {
     "cache-file", OPTION_TEXT, "FILE",
@@ -37,15 +37,18 @@ static const struct cli_option opt_cache_key_file = {
     .text = "also cache secrets, encrypted with the 32-byte key in this file"
 };
 static const struct cli_option opt_follow_secrets = {
-    "follow-secrets", OPTION_FLAG, .text = "apply new versions of secrets as --on-change says"
+    "follow-secrets", OPTION_FLAG,
+    .text = "also perform the --on-change action when a secret has "
+            "a new version"
 };
 static const struct cli_option opt_spread = {
     "spread", OPTION_SECONDS, "DURATION",
-    .text = "with --follow-secrets: the time over which the instances apply a new version (1m)"
+    .text = "with --follow-secrets: the time over which the instances apply a new version "
+            "(default: 1m)"
 };
 static const struct cli_option opt_client = {
     "client", OPTION_TEXT, "NAME",
-    .text = "the client name in confman deliveries (the program's name)"
+    .text = "the client name in confman deliveries (default: the program's name)"
 };
 static const struct cli_option opt_label = {
     "label", OPTION_LIST, "NAME=VALUE",
@@ -54,22 +57,25 @@ static const struct cli_option opt_label = {
 static const struct cli_option opt_service = {
     "service", OPTION_TEXT, "NAME",
     .text = "register the program as an instance of this service once it accepts connections on "
-            "--port, and deregister it before it is stopped"
+            "--port. The instance is deregistered before the program is stopped"
 };
 static const struct cli_option opt_port = {
     "port", OPTION_NUMBER, "N", .text = "with --service: the port that the program listens on"
 };
 static const struct cli_option opt_check = {
     "check", OPTION_TEXT, "/PATH|URL|exec:COMMAND",
-    .text = "with --service: a health check that must return 2xx or exit with 0 (a TCP connection)"
+    .text = "with --service: a health check that must return 2xx or exit with 0 (default: a TCP "
+            "connection)"
 };
 static const struct cli_option opt_drain = {
     "drain", OPTION_SECONDS, "DURATION",
-    .text = "with --service: how long the program keeps running after it is deregistered (1s)"
+    .text = "with --service: how long the program keeps running after it is deregistered (default: "
+            "1s)"
 };
 static const struct cli_option opt_host = {
     "host", OPTION_TEXT, "HOST",
-    .text = "with --service: the address to register (this machine's, as the server sees it)"
+    .text = "with --service: the address to register (default: this machine's address, as the "
+            "server sees it)"
 };
 
 static const struct cli_verb run_verbs[] = {
@@ -87,9 +93,10 @@ const struct cli_command run_command = {
     .name = "run",
     .group = GROUP_CONFIGS,
     .summary = "start a program with its configs",
-    .text = "start a program with the configs of an environment as variables (key app/db-host "
-            "below --prefix app/ is DB_HOST) or files, and restart or notify it when they change. "
-            "Signals are forwarded, and the exit status is the program's",
+    .text = "start a program with the configs of an environment as variables or files. For "
+            "example, with --prefix app/, the key app/db-host becomes DB_HOST. When the configs "
+            "change, the program is restarted or notified. Signals are forwarded, and the exit "
+            "status is the program's",
     .example =
         "confman run --environment prod --prefix app/ --cache-file /var/cache/app -- ./server",
     .verbs = run_verbs,

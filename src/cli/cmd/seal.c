@@ -256,10 +256,10 @@ static int run_approle(const struct options *o, struct arena *arena)
 /* ---- confman seal ---- */
 
 static const struct cli_option opt_shares = { "shares", OPTION_NUMBER, "N",
-                                              .text = "the number of key shares (5)" };
+                                              .text = "the number of key shares (default: 5)" };
 static const struct cli_option opt_threshold = { "threshold", OPTION_NUMBER, "N",
-                                                 .text =
-                                                     "the number of shares needed to unseal (3)" };
+                                                 .text = "the number of shares needed to unseal "
+                                                         "(default: 3)" };
 static const struct cli_option opt_renew = { "renew", OPTION_FLAG,
                                              .text = "replace the existing seal" };
 static const struct cli_option opt_share_file = {
@@ -290,7 +290,7 @@ static const struct cli_verb seal_verbs[] = {
                "secrets",
       .per_member = true },
     { "export", VERB_READS, run_seal_copy,
-      .text = "print the seal's settings, which hold no plain key, for a new region" },
+      .text = "print the seal's settings, for a new region; they contain no unencrypted key" },
     { "import CONFIG", VERB_WRITES, run_seal_copy,
       .text = "give an empty cluster the seal of the regions that it will join",
       .would = "import the seal of another cluster", .per_member = true },
@@ -311,17 +311,17 @@ const struct cli_command seal_command = {
 /* ---- confman approle ---- */
 
 static const struct cli_option opt_ttl = { "ttl", OPTION_SECONDS, "DURATION",
-                                           .text = "how long its tokens last" };
+                                           .text = "the lifetime of the AppRole's tokens" };
 
 static const struct cli_verb approle_verbs[] = {
     { "list", VERB_READS, run_approle, .text = "list AppRoles" },
     { "put NAME", VERB_WRITES, run_approle, .text = "let the user NAME log in as an AppRole",
       .options = { &opt_ttl }, .would = "create or change AppRole $1" },
-    { "get NAME", VERB_READS, run_approle, .text = "show one" },
-    { "role-id NAME", VERB_READS, run_approle, .text = "print its role ID" },
+    { "get NAME", VERB_READS, run_approle, .text = "show an AppRole" },
+    { "role-id NAME", VERB_READS, run_approle, .text = "print an AppRole's role ID" },
     { "secret-id NAME", VERB_WRITES, run_approle, .text = "create a secret ID, and print it",
       .would = "make a secret ID for AppRole $1" },
-    { "delete NAME", VERB_DESTROYS, run_approle, .text = "delete it",
+    { "delete NAME", VERB_DESTROYS, run_approle, .text = "delete an AppRole",
       .would = "delete AppRole $1 with its secret IDs" },
     { 0 },
 };

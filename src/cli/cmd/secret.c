@@ -547,22 +547,24 @@ static const struct cli_option opt_search = {
     .text = "list recursively the paths that contain TEXT, in any letter case"
 };
 static const struct cli_option opt_version = { "version", OPTION_TEXT, "N",
-                                               .text = "read this version (the newest)" };
+                                               .text = "read this version (default: the newest)" };
 static const struct cli_option opt_reason = { "reason", OPTION_TEXT, "TEXT",
                                               .text = "the reason, for the audit log" };
 static const struct cli_option opt_put_version = {
     "version", OPTION_TEXT, "N",
-    .text = "write only if this is the newest version; 0: only if there is none"
+    .text = "write only if this is the newest version; 0: only if the secret does not exist"
 };
 static const struct cli_option opt_versions = { "versions", OPTION_TEXT, "N,...",
-                                                .text = "these versions (the newest)" };
+                                                .text = "the version numbers (default: the "
+                                                        "newest)" };
 static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
-                                                    .text = "even if configs refer to it" };
+                                                    .text = "delete the secret even if configs "
+                                                            "refer to it" };
 static const struct cli_option opt_rotate_force = { "force", OPTION_FLAG,
-                                                    .text =
-                                                        "even if the namespace has no secrets" };
+                                                    .text = "rotate the key even if the namespace "
+                                                            "has no secrets" };
 static const struct cli_option opt_undelete_versions = { "versions", OPTION_TEXT, "N,...",
-                                                         .text = "these versions; required" };
+                                                         .text = "the version numbers; required" };
 static const struct cli_option opt_from_vault = {
     "from-vault", OPTION_TEXT, "URL",
     .text = "the Vault to copy from (with VAULT_TOKEN, VAULT_CACERT, VAULT_NAMESPACE)"
@@ -578,25 +580,29 @@ static const struct cli_verb secret_verbs[] = {
     { "get PATH", VERB_READS, run_secret, .text = "print a secret",
       .options = { &opt_namespace, &opt_version, &opt_field, &opt_reason }, .ignores = "dry-run" },
     { "put PATH NAME=VALUE...", VERB_WRITES, run_secret,
-      .text =
-          "write a new version; NAME=- reads the value from standard input, - alone a JSON object",
+      .text = "write a new version. NAME=- reads one value from standard input; a single - reads a "
+              "JSON object",
       .options = { &opt_namespace, &opt_put_version },
       .would = "write a new version of secret $1" },
     { "patch PATH NAME=VALUE...", VERB_WRITES, run_secret,
       .would = "write a new version of secret $1",
-      .text = "as put, but the other fields keep their values",
+      .text = "like put, but the other fields keep their values",
       .options = { &opt_namespace, &opt_put_version } },
     { "list [PATH]", VERB_READS, run_list, .text = "list the secrets and folders in a folder",
       .options = { &opt_namespace, &opt_recursive, &opt_search }, .ignores = "dry-run" },
     { "versions PATH", VERB_READS, run_secret, .text = "list versions",
       .options = { &opt_namespace }, .ignores = "dry-run" },
-    { "delete PATH", VERB_WRITES, run_secret, .text = "delete the newest version, or --versions",
+    { "delete PATH", VERB_WRITES, run_secret,
+      .text = "delete the newest version, or the versions "
+              "in --versions",
       .options = { &opt_namespace, &opt_versions, &opt_delete_force },
       .would = "mark versions of secret $1 as deleted" },
     { "undelete PATH", VERB_WRITES, run_secret, .text = "bring deleted versions back",
       .options = { &opt_namespace, &opt_undelete_versions },
       .would = "restore deleted versions of secret $1" },
-    { "destroy PATH", VERB_DESTROYS, run_secret, .text = "remove the data of versions for good",
+    { "destroy PATH", VERB_DESTROYS, run_secret,
+      .text = "permanently erase the data of the "
+              "versions in --versions",
       .options = { &opt_namespace, &opt_undelete_versions, &opt_delete_force },
       .would = "destroy the data of versions of secret $1" },
     { "remove PATH", VERB_DESTROYS, run_secret, .text = "remove the secret with all versions",
@@ -611,7 +617,8 @@ static const struct cli_verb secret_verbs[] = {
       .options = { &opt_namespace, &opt_rotate_force },
       .would = "make a new key for the namespace" },
     { "import", VERB_WRITES, secret_import,
-      .text = "copy mounts, secrets with their versions, and policies --from-vault",
+      .text = "copy mounts, secrets with their versions, and policies from the Vault at "
+              "--from-vault",
       .options = { &opt_from_vault, &opt_import_dry_run, &opt_import_overwrite },
       .confirms = true },
     { 0 },
@@ -621,12 +628,12 @@ const struct cli_command secret_command = {
     .name = "secret",
     .group = GROUP_FEATURES,
     .summary = "store passwords and keys",
-    .text = "manage secrets, which are stored encrypted. put accepts NAME=VALUE, NAME=- (the value "
-            "on standard input) or - (a JSON object on standard input). patch accepts the same and "
-            "keeps the other fields (null in the object removes one). delete can be undone; "
-            "destroy and remove (all versions) cannot. rotate creates a new key for the namespace "
-            "and re-encrypts its secrets. configure sets max_versions, delete_after_s, "
-            "check_required, and for a namespace reason_required",
+    .text = "manage secrets, which are stored encrypted. put accepts NAME=VALUE, NAME=- (the "
+            "value on standard input) or - (a JSON object on standard input). patch accepts the "
+            "same arguments and keeps the other fields; a JSON null removes a field. delete can "
+            "be undone; destroy and remove (all versions) cannot. rotate creates a new key for "
+            "the namespace and re-encrypts its secrets. configure sets max_versions, "
+            "delete_after_s and check_required. For a namespace, it also sets reason_required",
     .example = "confman secret put db/password value=hunter2",
     .verbs = secret_verbs,
     .ignores = "force overwrite reason",

@@ -271,13 +271,14 @@ static int run_service(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_id = {
     "id", OPTION_TEXT, "ID",
-    .text = "the instance's ID on its host (derived from service, host and port)"
+    .text = "the instance's ID on its host (default: derived from service, host and port)"
 };
 static const struct cli_option opt_metadata = { "metadata", OPTION_LIST, "NAME=VALUE",
                                                 .text = "metadata for callers" };
 static const struct cli_option opt_ttl = {
     "ttl", OPTION_SECONDS, "DURATION",
-    .text = "mark it critical after this long without a heartbeat (no heartbeats needed)"
+    .text = "mark the instance critical after this long without a heartbeat (default: no "
+            "heartbeats needed)"
 };
 static const struct cli_option opt_list_tags = { "tags", OPTION_TEXT, "TAG,...",
                                                  .text = "only instances that have these tags" };
@@ -292,34 +293,39 @@ static const struct cli_option opt_service = { "service", OPTION_TEXT, "NAME",
                                                .text = "the name of the program's service" };
 static const struct cli_option opt_port = {
     "port", OPTION_NUMBER, "N",
-    .text = "where the program listens on 127.0.0.1 (none, for a program that only calls others)"
+    .text = "where the program listens on 127.0.0.1 (default: none, for a program that only calls "
+            "others)"
 };
 static const struct cli_option opt_host = {
     "host", OPTION_TEXT, "IP",
-    .text = "the address to register (this machine's, as the server sees it)"
+    .text = "the address to register (default: this machine's address, as the server sees it)"
 };
 static const struct cli_option opt_upstream = {
     "upstream", OPTION_LIST, "SERVICE[=IP:PORT]",
-    .text = "a service that the program calls, and its local address (a free port)"
+    .text = "a service that the program calls, and its local address (default: a free port)"
 };
 static const struct cli_option opt_mesh_port = { "mesh-port", OPTION_NUMBER, "N",
-                                                 .text = "the port for mutual TLS (a free one)" };
+                                                 .text = "the port for mutual TLS (default: a "
+                                                         "free one)" };
 static const struct cli_option opt_only_mesh = { "only-mesh", OPTION_FLAG,
                                                  .text = "do not register the plain port" };
 static const struct cli_option opt_health = {
-    "health", OPTION_TEXT, "/PATH", .text = "a health check path that must return 2xx (a TCP check)"
+    "health", OPTION_TEXT, "/PATH",
+    .text = "a health check path that must return 2xx (default: a "
+            "TCP check)"
 };
 static const struct cli_option opt_status = { "status", OPTION_TEXT, "HOST:PORT",
                                               .text = "serve /ready and /metrics here" };
 static const struct cli_option opt_envoy = { "envoy", OPTION_TEXT, "PATH",
-                                             .text = "the Envoy binary (envoy)" };
+                                             .text = "the Envoy binary (default: envoy)" };
 static const struct cli_option opt_otlp = { "otlp", OPTION_TEXT, "HOST:PORT",
                                             .text = "send traces to this OTLP/gRPC collector" };
 static const struct cli_option opt_access_log = { "access-log", OPTION_TEXT, "FILE",
                                                   .text = "log each request as a line of JSON" };
 static const struct cli_option opt_dir = {
     "dir", OPTION_TEXT, "DIR",
-    .text = "the directory for its key and state (~/.local/state/confman/mesh/...)"
+    .text = "the directory for the service's key and state (default: "
+            "~/.local/state/confman/mesh/...)"
 };
 static const struct cli_option opt_join_file = {
     "join-file", OPTION_TEXT, "FILE",
@@ -329,7 +335,7 @@ static const struct cli_option opt_exec = {
     "exec", OPTION_TEXT, "COMMAND", .text = "a shell command to run whenever the files change"
 };
 static const struct cli_option opt_once = { "once", OPTION_FLAG,
-                                            .text = "get or renew it, and exit" };
+                                            .text = "get or renew the certificate, and exit" };
 
 static const struct cli_verb service_verbs[] = {
     { "register NAME [HOST:]PORT", VERB_WRITES, run_service,
@@ -348,7 +354,7 @@ static const struct cli_verb service_verbs[] = {
       .ignores = "ns", .would = "turn maintenance $2 for instance $1" },
     { "heartbeat ID", VERB_WRITES, run_service, .text = "send a heartbeat for an instance",
       .ignores = "ns id zone tags metadata", .would = "send a heartbeat for instance $1" },
-    { "deregister ID", VERB_WRITES, run_service, .text = "remove it", .ignores = "ns",
+    { "deregister ID", VERB_WRITES, run_service, .text = "remove an instance", .ignores = "ns",
       .would = "deregister instance $1" },
     { "sidecar [-- COMMAND...]", VERB_WRITES, run_sidecar,
       .text = "run a program in the mesh, behind Envoy",
@@ -368,9 +374,9 @@ const struct cli_command service_command = {
     .name = "service",
     .group = GROUP_FEATURES,
     .summary = "register and find instances of services",
-    .text =
-        "register and discover the instances of services. list NAME shows the available instances; "
-        "one in maintenance is excluded from discovery until maintenance is turned off",
+    .text = "register and discover the instances of services. list NAME shows the available "
+            "instances. An instance in maintenance is excluded from discovery until maintenance is "
+            "turned off",
     .example = "confman service register web 10.0.0.5:8080 --tags v2",
     .verbs = service_verbs,
     .ignores = "any reason",

@@ -33,18 +33,21 @@ const struct cli_option opt_member_dir = {
     .text = "the member's directory, for settings, keys and data (" SETUP_DEFAULT_DIR ")"
 };
 const struct cli_option opt_member_name = { "name", OPTION_TEXT, "NAME",
-                                            .text = "the member's name (from --advertise)" };
+                                            .text = "the member's name (default: from "
+                                                    "--advertise)" };
 const struct cli_option opt_bind = {
     "bind", OPTION_TEXT, "ADDRESS",
-    .text = "listen only on this IP address; needed if --advertise is not one of this machine's"
+    .text = "listen only on this IP address; needed if --advertise is not an address of this "
+            "machine"
 };
 const struct cli_option opt_port = { "port", OPTION_NUMBER, "PORT",
-                                     .text = "the port for clients (2379)" };
+                                     .text = "the port for clients (default: 2379)" };
 const struct cli_option opt_peer_port = { "peer-port", OPTION_NUMBER, "PORT",
-                                          .text = "the port for other members (--port + 1)" };
+                                          .text = "the port for other members (default: --port "
+                                                  "+ 1)" };
 const struct cli_option opt_metrics_port = { "metrics-port", OPTION_NUMBER, "PORT",
-                                             .text =
-                                                 "the port for probes and metrics (--port + 2)" };
+                                             .text = "the port for probes and metrics (default: "
+                                                     "--port + 2)" };
 const struct cli_option opt_set = {
     "set", OPTION_LIST, "NAME=VALUE",
     .text =

@@ -19,7 +19,7 @@ const struct cli_option opt_range_end = {
     "range-end", OPTION_TEXT, "KEY", .text = "all keys from KEY up to, but not including, this one"
 };
 const struct cli_option opt_limit = { "limit", OPTION_NUMBER, "N",
-                                      .text = "show at most this many" };
+                                      .text = "show at most this many results" };
 const struct cli_option opt_revision = { "revision", OPTION_NUMBER, "N",
                                          .text = "read as of this revision" };
 const struct cli_option opt_keys_only = { "keys-only", OPTION_FLAG, .text = "print only the keys" };
@@ -33,7 +33,7 @@ const struct cli_option opt_del_force = {
     "force", OPTION_FLAG, .text = "allow a range that includes secrets, encryption keys or a CA"
 };
 const struct cli_option opt_environment = { "environment", OPTION_TEXT, "NAME",
-                                            .text = "the environment (default)" };
+                                            .text = "the environment (default: \"default\")" };
 const struct cli_option opt_own = { "own", OPTION_FLAG,
                                     .text = "exclude values inherited from parent environments" };
 const struct cli_option opt_change_log = { "change-log", OPTION_TEXT, "TEXT",
@@ -42,31 +42,32 @@ const struct cli_option opt_now = {
     "now", OPTION_FLAG, .text = "write for all clients at once, bypassing a rollout or its guard"
 };
 const struct cli_option opt_force = { "force", OPTION_FLAG,
-                                      .text = "also change or delete what other configs refer to" };
+                                      .text = "change or delete a config even if other configs "
+                                              "refer to it" };
 const struct cli_option opt_dry_run = { "dry-run", OPTION_FLAG,
                                         .text = "show what would change, and change nothing" };
 const struct cli_option opt_confirm = { "confirm", OPTION_FLAG,
                                         .text = "go ahead when a guard asks for confirmation" };
 const struct cli_option opt_namespace = {
-    "namespace", OPTION_TEXT, "NAME",
-    .text = "the namespace of secrets, which has its own keys (secret)"
+    "namespace", OPTION_TEXT, "NAME", .text = "the namespace of the secrets (default: \"secret\")"
 };
 const struct cli_option opt_ns = { "ns", OPTION_TEXT, "NAME",
-                                   .text = "the namespace of the service (default)" };
+                                   .text = "the namespace of the service (default: \"default\")" };
 const struct cli_option opt_tags = { "tags", OPTION_TEXT, "TAG,...",
                                      .text = "the tags of the instance" };
 const struct cli_option opt_zone = { "zone", OPTION_TEXT, "NAME",
-                                     .text = "the zone that it runs in" };
+                                     .text = "the zone of the instance" };
 const struct cli_option opt_until_caught_up = {
     "until-caught-up", OPTION_FLAG,
-    .text = "exit when caught up, after comparing every key; for a cut-over"
+    .text = "catch up, compare every key, and exit; use this for a cut-over"
 };
 const struct cli_option opt_overwrite = { "overwrite", OPTION_FLAG,
                                           .text = "replace or delete what the target already has" };
 const struct cli_option opt_source_prefix = { "source-prefix", OPTION_TEXT, "PREFIX",
                                               .text = "only keys with this prefix" };
 const struct cli_option opt_source_password_file = { "source-password-file", OPTION_TEXT, "FILE",
-                                                     .text = "its password" };
+                                                     .text = "read the password for the source "
+                                                             "from this file" };
 const struct cli_option opt_source_cacert = { "source-cacert", OPTION_TEXT, "FILE",
                                               .text =
                                                   "CA certificates to trust at the source (PEM)" };
@@ -77,7 +78,8 @@ const struct cli_option opt_source_user = { "source-user", OPTION_TEXT, "NAME[:P
 const struct cli_option opt_source_cert = { "source-cert", OPTION_TEXT, "FILE",
                                             .text = "the client certificate for the source (PEM)" };
 const struct cli_option opt_source_key = { "source-key", OPTION_TEXT, "FILE",
-                                           .text = "its private key (PEM)" };
+                                           .text = "the private key of the client certificate "
+                                                   "(PEM)" };
 const struct cli_option opt_source_insecure_skip_tls_verify = {
     "source-insecure-skip-tls-verify", OPTION_FLAG,
     .text = "use TLS at the source, but do not verify its certificate"

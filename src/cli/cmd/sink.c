@@ -118,7 +118,7 @@ static const struct cli_option opt_to = {
 };
 static const struct cli_option opt_file = {
     "file", OPTION_TEXT, "FILE",
-    .text = "its settings in YAML (without --to: /etc/confman/sinks/NAME.yaml)"
+    .text = "the sink's settings in YAML (without --to: /etc/confman/sinks/NAME.yaml)"
 };
 static const struct cli_option opt_set = { "set", OPTION_LIST, "NAME=VALUE",
                                            .text = "one setting, such as prefix=app/" };
@@ -131,12 +131,14 @@ static const struct cli_option opt_run_until_caught_up = {
     "until-caught-up", OPTION_FLAG, .text = "exit when the target has caught up"
 };
 static const struct cli_option opt_runner = {
-    "runner", OPTION_TEXT, "NAME", .text = "the runner's name in sink list (host and process)"
+    "runner", OPTION_TEXT, "NAME",
+    .text = "the runner's name in sink list (default: host and "
+            "process)"
 };
 
 static const struct cli_verb sink_verbs[] = {
     { "run NAME", VERB_WRITES, run,
-      .text = "run a sink until interrupted; a second runner of that name stands by",
+      .text = "run a sink until interrupted; a second process for the same sink waits as a standby",
       .options = { &opt_to, &opt_file, &opt_set, &opt_run_overwrite, &opt_resync,
                    &opt_run_until_caught_up, &opt_runner } },
     { "verify NAME", VERB_READS, verify,

@@ -267,11 +267,11 @@ static int save_to_file(const struct options *o, struct arena *arena)
 /* ---- confman snapshot ---- */
 
 static const struct cli_option opt_etcd = { "etcd", OPTION_FLAG,
-                                            .text =
-                                                "as etcd's database, which etcdctl can restore" };
+                                            .text = "save in etcd's database format, which etcdctl "
+                                                    "can restore" };
 static const struct cli_option opt_bump_revision = {
     "bump-revision", OPTION_NUMBER, "N",
-    .text = "add N to the revision, to exceed all that watchers have seen"
+    .text = "add N to the revision, so that it exceeds every revision that watchers have seen"
 };
 static const struct cli_option opt_mark_compacted = {
     "mark-compacted", OPTION_FLAG,
@@ -303,8 +303,8 @@ static const struct cli_verb snapshot_verbs[] = {
       .text = "describe a backup, and verify its checksums" },
     { "verify FILE", VERB_READS, run_offline,
       .text = "test-restore a backup and decrypt its secrets; accepts the server's "
-              "--seal-key-file, its other seal options and --config-file. Exits with 1 if it is "
-              "damaged, 4 if the seal key is missing, 5 if the key is wrong",
+              "--seal-key-file, its other seal options and --config-file. Exits with 1 if the "
+              "backup is damaged, 4 if the seal key is missing, 5 if the key is wrong",
       .options = { &opt_seal_key, &opt_share_file } },
     { "restore FILE", VERB_WRITES, run_offline,
       .text = "create the data directory of a new cluster, once for each member; accepts the "
@@ -318,10 +318,8 @@ const struct cli_command snapshot_command = {
     .name = "snapshot",
     .group = GROUP_OPERATIONS,
     .summary = "back up and restore",
-    .text = "save writes a backup of the whole store at one revision; status describes a backup; "
-            "verify proves that it restores and that its secrets can be decrypted; restore creates "
-            "the data directory of a new cluster from it, with the server's "
-            "--data-dir, --name, --initial-cluster, --initial-cluster-token, once for each member",
+    .text = "save, inspect, verify and restore backups. A backup contains the whole store at one "
+            "revision",
     .example = "confman snapshot save backup.snap",
     .verbs = snapshot_verbs,
 };

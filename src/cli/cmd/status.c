@@ -167,8 +167,8 @@ const struct cli_command status_command = {
     .name = "status",
     .group = GROUP_OPERATIONS,
     .summary = "show the state of each member",
-    .text = "each member's role, state, lag, version and free disk. Exits with 1 if the cluster "
-            "cannot accept writes",
+    .text = "show each member's role, state, lag, version and free disk space. Exits with 1 if "
+            "the cluster cannot accept writes",
     .example = "confman status --output json",
     .verbs = status_verbs,
 };

@@ -168,15 +168,16 @@ static int run_timeline(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_around = {
     "around", OPTION_TEXT, "TIME",
-    .text = "half an hour before and after it: 03:12, 2h (ago), or 2026-11-21T09:00:00Z"
+    .text = "only changes within 30 minutes of this time, such as 03:12, 2h (ago), or "
+            "2026-11-21T09:00:00Z"
 };
 static const struct cli_option opt_minutes = {
     "minutes", OPTION_MINUTES, "DURATION",
-    .text = "how long before and after --around; a bare number counts minutes (30)"
+    .text = "how long before and after --around; a bare number counts minutes (default: 30)"
 };
 static const struct cli_option opt_timeline_prefix = { "prefix", OPTION_FLAG,
-                                                       .text =
-                                                           "optional: PREFIX is always a prefix" };
+                                                       .text = "has no effect, because PREFIX is "
+                                                               "always a prefix" };
 static const struct cli_option opt_timeline_environment = {
     "environment", OPTION_TEXT, "NAME", .text = "only changes in this environment"
 };
@@ -193,8 +194,9 @@ const struct cli_command timeline_command = {
     .group = GROUP_OPERATIONS,
     .summary = "see what was changed around a moment, and undo it",
     .text = "list all changes, newest first, with the author, the reason, and the command that "
-            "undoes each: configs, flags, versions of secrets, schemas and guards; without PREFIX "
-            "also users, roles, members, alarms and quotas. Retention: docs/configs/history.md",
+            "undoes each change. The list includes configs, flags, versions of secrets, schemas "
+            "and guards. Without PREFIX, it also includes users, roles, members, alarms and "
+            "quotas. For retention, see docs/configs/history.md",
     .example = "confman timeline --around 03:12 --prefix payments/",
     .verbs = timeline_verbs,
 };

@@ -326,8 +326,9 @@ const struct cli_command txn_command = {
     .name = "txn",
     .group = GROUP_KEYS,
     .summary = "change several keys if conditions hold",
-    .text = "run a transaction from FILE or standard input. It has three parts, separated by empty "
-            "lines: comparisons, the operations if they all hold, and the operations otherwise",
+    .text = "run a transaction from FILE or standard input. It has three parts, separated by "
+            "empty lines: comparisons, the operations to run if all comparisons are true, and the "
+            "operations to run otherwise",
     .example = "printf 'mod(\"k\") = \"0\"\\n\\nput k first\\n\\nget k\\n' | confman txn",
     .verbs = txn_verbs,
 };

@@ -126,23 +126,25 @@ static int run_value(const struct options *o, struct arena *arena)
 
 static const struct cli_verb value_verbs[] = {
     { "get KEY", VERB_READS, run_value, .text = "print the merged value" },
-    { "increase KEY [N]", VERB_WRITES, run_value, .text = "add N, or 1, to a counter",
+    { "increase KEY [N]", VERB_WRITES, run_value, .text = "add N (default: 1) to a counter",
       .would = "increase counter $1" },
     { "decrease KEY [N]", VERB_WRITES, run_value,
-      .text = "subtract N, or 1; a bounded counter uses this region's share",
+      .text = "subtract N (default: 1) from a counter; a bounded counter uses this region's share",
       .would = "decrease counter $1" },
     { "give KEY N REGION", VERB_WRITES, run_value,
       .text = "move N of this region's share to another region",
       .would = "give $2 of counter $1 to region $3" },
     { "reclaim KEY N REGION", VERB_WRITES, run_value,
-      .text = "take N of a removed region's share; N may be oversold",
+      .text = "take over N of a removed region's share; if that region had already spent it, up "
+              "to N is spent twice",
       .would = "reclaim $2 of counter $1 from region $3" },
     { "add KEY ELEMENT...", VERB_WRITES, run_value, .text = "add elements to a set",
       .would = "add elements to set $1" },
     { "remove KEY ELEMENT...", VERB_WRITES, run_value, .text = "remove elements from a set",
       .would = "remove elements from set $1" },
     { "write KEY JSON [ID...]", VERB_WRITES, run_value,
-      .text = "write a sibling in place of those with these IDs", .would = "write a value of $1" },
+      .text = "write a value that replaces the siblings with these IDs",
+      .would = "write a value of $1" },
     { 0 },
 };
 
@@ -152,8 +154,9 @@ const struct cli_command value_command = {
     .summary = "counters, sets and siblings that merge between regions",
     .text =
         "read and change values that merge between regions, and print the result. Other clients "
-        "put the operation: {\"add\":N} to a counter, {\"add\":[...],\"remove\":[...]} to a set, "
-        "{\"value\":...,\"replaces\":[...]} to siblings, a whole number to max and min",
+        "change a value by writing an operation to its key: {\"add\":N} to a counter, "
+        "{\"add\":[...],\"remove\":[...]} to a set, {\"value\":...,\"replaces\":[...]} to "
+        "siblings, an integer to max and min",
     .example = "confman value increase likes/post-1",
     .verbs = value_verbs,
 };

@@ -157,7 +157,8 @@ const struct cli_command watch_command = {
     .name = "watch",
     .group = GROUP_KEYS,
     .summary = "print changes as they happen",
-    .text = "print changes as they happen, resuming by itself, until interrupted",
+    .text = "print changes as they happen, until interrupted; the watch resumes after a lost "
+            "connection",
     .example = "confman watch --prefix app/ --revision 42",
     .verbs = watch_verbs,
 };

@@ -107,12 +107,11 @@ void param_print_help_all(void)
 
 void param_print_markdown(void)
 {
-    printf(
-        "# Parameters\n\n"
-        "Generated from `src/node/params/param.def` by `make docs`.\n"
-        "[The settings file](../operate/operations.md#settings) describes the forms of values.\n\n"
-        "| flag and YAML name | variable | default | range | unit | meaning |\n"
-        "|---|---|---|---|---|---|\n");
+    printf("# Parameters\n\n"
+           "Generated from `src/node/params/param.def` by `make docs`.\n"
+           "For the syntax of values, see [Settings](../operate/operations.md#settings).\n\n"
+           "| flag and YAML name | variable | default | range | unit | meaning |\n"
+           "|---|---|---|---|---|---|\n");
     for (size_t i = 0; i < PARAM_COUNT; i++) {
         char value[DEFAULT_TEXT_MAX], name[PARAM_VARIABLE_MAX], range[64] = "";
         default_text(&param_table[i], value);

@@ -13,7 +13,8 @@ static void print_errors(void)
 {
     printf("# Errors\n\n"
            "Generated from `src/base/err.def` by `make docs`. `code` is the stable name in a REST "
-           "problem; gRPC clients get the number. The APIs of etcd, Consul, Vault and Eureka "
+           "error response. gRPC clients get the status code in the gRPC column. "
+           "The APIs of etcd, Consul, Vault and Eureka "
            "return the compatible text if there is one.\n\n"
            "| code | HTTP | gRPC | text | compatible text |\n"
            "|---|---|---|---|---|\n");
@@ -30,14 +31,14 @@ static void print_peer_frames(void)
            "encoding. Generated from `src/link/peer/peer.def` by `make docs`.\n\n"
            "| type | name | meaning | fields |\n"
            "|---|---|---|---|\n");
-#define U8(x) " " #x " u8,"
-#define FLAG(x) " " #x " flag,"
-#define ID(x) " " #x " id,"
-#define NUMBER(x) " " #x " number,"
-#define SIGNED(x) " " #x " signed,"
-#define BYTES(x, max) " " #x " bytes,"
-#define TEXT(x, max) " " #x " text,"
-#define CODE(x) " " #x " error,"
+#define U8(x) " `" #x "` u8,"
+#define FLAG(x) " `" #x "` flag,"
+#define ID(x) " `" #x "` id,"
+#define NUMBER(x) " `" #x "` number,"
+#define SIGNED(x) " `" #x "` signed,"
+#define BYTES(x, max) " `" #x "` bytes,"
+#define TEXT(x, max) " `" #x "` text,"
+#define CODE(x) " `" #x "` error,"
 #define MESSAGE(x) " a raft message,"
 #define REFUSAL(number, NAME, name, text)
 #define FRAME(number, NAME, name, text, fields)                                                    \
