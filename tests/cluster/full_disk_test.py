@@ -156,3 +156,22 @@ class FullDisks(unittest.TestCase):
         await_event(lambda: b"DISABLED" in evaluate(full).body, "it serves the flag as disabled")
         await_metric([full], "confman_nospace", 0)
         self.cluster.settle()
+
+    @isolated
+    def test_a_new_member_installs_its_checkpoint_once_it_has_space(self):
+        cluster = self.enterContext(Cluster(1))
+        leader = cluster.leader()
+        leader.stop()  # after a restart, the leader has only a checkpoint to send
+        leader.start().wait_ready()
+        cluster.small_disks = True
+        new = cluster.add(2)
+        new.joins = leader.peer
+        resize(new, "size=30m")  # room for the checkpoint, but not for the log
+        done = run(leader.endpoint, leader.folder, "member", "add", new.name, "--peer", new.peer)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        new.start()
+        await_event(lambda: new.log().count("no room to install") > 12, "the retries fail too")
+        self.assertNotIn("loading a checkpoint", new.log())  # its term is not yet on disk
+        resize(new, ROOMY)
+        new.wait_ready()
+        self.assertLess(ask(new, "PUT", "/v1/keys/k", b"v").status, 300)

@@ -317,6 +317,11 @@ static void check_done(struct job *job)
 void transfer_advance_receiver(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
+    /* A batch that waits for disk space must reach the log before the log is replaced. That can
+     * take long, and a draining member ignores Raft's messages, so let the leader offer again. */
+    if (r->phase == RECEIVE_DRAINING && !n->state.replica->disk_busy &&
+        n->state.replica->disk_job.waiting)
+        abort_receive(n, "there is no room to install a checkpoint", ERR_DISK_FULL);
     if (r->phase != RECEIVE_DRAINING || n->state.replica->disk_busy ||
         n->state.replica->records.len || r->chunks || upkeep_has_disk_work(n) ||
         transfer_has_send_jobs(n) || !subsystems_release_key_versions(n))
