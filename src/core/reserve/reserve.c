@@ -45,6 +45,20 @@ static bool updates_instance(const struct write *w)
            w->put->value.len <= w->old->value_size + CATALOG_OUTPUT_MAX;
 }
 
+/* Putting a host into maintenance also creates the host's own record, if it has none. */
+static bool adds_host_for_maintenance(const struct write *w)
+{
+    struct catalog_key_parts host;
+    if (!catalog_key_read(w->put->key, CATALOG_SERVICES, &host) || host.service.len)
+        return false;
+    for (size_t i = 0; i < w->txn->n_success; i++) {
+        const struct kv_op *op = &w->txn->success[i];
+        if (op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(KEYS_MAINTENANCE)))
+            return true;
+    }
+    return false;
+}
+
 /* Returns the definition that the flag's environment reads now: its own, or an inherited one. */
 static const struct kv_version *current_flag(const struct write *w)
 {
@@ -148,6 +162,7 @@ static const struct rule {
     { KEYS_CLUSTER_CA, overwrites, RESERVE_EMERGENCY, true },
     { KEYS_MAINTENANCE, always, RESERVE_EMERGENCY, true },
     { KEYS_SERVICE, deregisters, RESERVE_EMERGENCY, true },
+    { KEYS_SERVICE, adds_host_for_maintenance, RESERVE_EMERGENCY, false },
     { KEYS_SERVICE, updates_instance, RESERVE_UPKEEP, false },
     { KEYS_HEALTH, always, RESERVE_UPKEEP, true },
     { KEYS_SERVICES, always, RESERVE_UPKEEP, true },
