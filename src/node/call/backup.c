@@ -160,7 +160,9 @@ static void backups_tick(struct node *n)
     if (!b || b->busy || n->state.stopping)
         return;
     uint64_t size = n->mem.store->used, member_bytes = size + BACKUP_LEAVES_BYTES;
-    bool scans = replica_is_established_leader(n) && loop_now_ms(n->loop) >= b->look_ms;
+    /* A new region is empty at first, and its empty backup would count for a whole interval. */
+    bool scans = replica_is_established_leader(n) && !cluster_awaits_region(n) &&
+                 loop_now_ms(n->loop) >= b->look_ms;
     if (!scans && file_free_bytes(n->params.data_dir) >= member_bytes)
         return;
     b->busy = true;
