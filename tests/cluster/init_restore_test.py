@@ -38,6 +38,10 @@ class Recovery(unittest.TestCase):
         a.endpoint = "https://localhost:%d" % a.port
         restore = ("init", *a.options("--advertise", "localhost", "--bind", "127.0.0.1"))
         self.assertIn("needs --restore", a.run(*restore, "--copy", status=2).stderr)
+        cut = shutil.copy(backup, backup + ".cut")
+        os.truncate(cut, 500)
+        refused = a.run(*restore, "--restore", cut, "--seal-key", key, status=1)
+        self.assertEqual(refused.stderr.count("damaged or truncated"), 1)
         a.run(*restore, "--restore", backup, "--seal-key", key)
         a.start()
         a.root("put", "k", "v", "--endpoint", a.endpoint, "--cacert", old.path("tls/ca.pem"),
@@ -109,11 +113,13 @@ class Recovery(unittest.TestCase):
         shutil.rmtree(a.path("data"))
         a.run("snapshot", "restore", backup, "--data-dir", a.path("data"))
 
-        token, early = a.start("--advertise-peer=").token(), site.machine("early")
+        token = a.start("--advertise-peer=", "--listen-peers=").token()
+        early = site.machine("early")
         self.assertIn("no peer address", early.join(token, status=1).stderr)
         self.assertFalse(os.path.exists(early.dir))
         a.stop()
-        self.grow(a.start(), "b", token)
+        self.grow(a.start("--advertise-peer=", "--listen-peers=127.0.0.1:%d" % a.peer_port), "b",
+                  token)
 
     def test_a_region_from_a_backup_that_is_older_than_the_seal_key(self):
         site = self.enterContext(Site())
@@ -124,6 +130,10 @@ class Recovery(unittest.TestCase):
         us.start()
         backup, old = site.folder + "/backup.snap", shutil.copy(eu.path("seal.key"), site.folder)
         us.root("snapshot", "save", backup)
+        scheduled = wait_until(lambda: list(pathlib.Path(us.path("backups")).glob("*.snap")), 60,
+                               "the new region has a scheduled backup")
+        verified = us.run("snapshot", "verify", str(scheduled[0]), "--seal-key-file", old)
+        self.assertRegex(verified.stdout, "cluster_ca_keys +1")
         new = os.urandom(32)
         for machine in (eu, us):
             machine.stop()

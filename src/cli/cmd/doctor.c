@@ -54,14 +54,15 @@ static void print_report(const json_t *report)
 /* The fallback report, for when the caller cannot log in or the member is not ready to make one. */
 static json_t *report_only(const char *reason)
 {
+    const char *action = "For a full report, log in, or try another member with --endpoint.";
+    if (span_starts(span_text(reason), SPAN("No quorum")))
+        action = "Check that most members run, and try another one with --endpoint. Without a "
+                 "quorum nobody can log in with a password; the steps in "
+                 "docs/runbooks/lost-quorum.md need no login.";
     return json_pack("{s:s, s:b, s:s, s:[], s:[{s:s, s:s, s:s, s:s}], s:[{s:[s], s:s}], s:[]}",
                      "status", "problems", "writable", false, "unwritable_reason", reason,
                      "members", "findings", "check", "writes", "severity", "error", "title", reason,
-                     "action",
-                     "Check that most members run, and try another one with --endpoint. Without a "
-                     "quorum nobody can log in with a password; the steps in "
-                     "docs/runbooks/lost-quorum.md need no login.",
-                     "not_checked", "checks", "everything else", "reason",
+                     "action", action, "not_checked", "checks", "everything else", "reason",
                      "the server refused the request", "passed");
 }
 

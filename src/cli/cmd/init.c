@@ -299,14 +299,21 @@ static int restore_backup(const struct init *x)
     if (verified != EXIT_DONE && verified != EXIT_REFUSED)
         return report_log(x, "the backup cannot be opened with this seal. If the key was replaced "
                              "since, add --set seal-key-file-previous=OLD_FILE");
-    if (verified == EXIT_DONE) /* or its warnings would be repeated */
-        (void)unlink(setup_path(s, "setup.log"));
+    /* Both commands report the same warnings and the same damage, so keep their logs apart. */
+    const char *log = setup_path(s, "setup.log");
+    struct buf verify_log;
+    buf_open(&verify_log, &cli_heap);
+    if (verified != EXIT_DONE)
+        (void)door_file(log, &verify_log);
+    struct span unusable = arena_copy(x->arena, buf_all(&verify_log));
+    buf_close(&verify_log);
+    (void)unlink(log);
     if (run_child(x, restore) != EXIT_DONE)
         return report_log(x, "the backup cannot be restored");
     if (verified != EXIT_DONE)
-        (void)report_log(x, "warning: some records of the backup cannot be used");
-    else
-        relay_warnings(x);
+        fprintf(stderr, "confman: init: warning: some records of the backup cannot be used:\n%.*s",
+                SPAN_ARG(unusable));
+    relay_warnings(x);
     return EXIT_DONE;
 }
 

@@ -417,12 +417,13 @@ static void check_load(struct doctor_report *r, const struct doctor_member *m)
 
 static void check_seal(struct doctor_report *r, const struct doctor_member *m)
 {
+    const char *client = m->client[0] ? m->client : "HOST:PORT"; /* not yet published */
     if (m->facts.sealed)
         add(r, DOCTOR_SEAL, DOCTOR_WARNING, m, "%s is sealed", m->name)->action =
             arena_format(r->arena,
                          "It cannot read or write secrets. To see which key it lacks: confman seal "
                          "status --endpoint %.*s",
-                         (int)strcspn(m->client, ","), m->client);
+                         (int)strcspn(client, ","), client);
 }
 
 /* ---- settings ---- */

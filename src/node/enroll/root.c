@@ -54,7 +54,10 @@ void enroll_reset_root_if_requested(struct node *n)
         return;
     *reset = (struct password_reset){ .waiter.ops = &ops, .node = n };
     memcpy(reset->hash, r.auth.hash.data, r.auth.hash.len);
-    if (replica_propose(n, &r, &reset->waiter, 0) != ERR_OK)
+    enum err e = replica_propose(n, &r, &reset->waiter, 0);
+    if (e != ERR_OK && node_is_copy(n) && region_is_on_standby(n))
+        refuse(n, "this cluster is a test copy of a region, so its users cannot be changed");
+    if (e != ERR_OK)
         return;
     audit_log_internal_write(n, &r, "reset-root");
     node_request_iteration(n);

@@ -165,6 +165,16 @@ static struct told *report_of(struct node *n, uint64_t id)
     return free;
 }
 
+/* Without --advertise-peer, --listen-peers gives the address if it names one host and port. */
+static bool knows_own_address(const struct node *n)
+{
+    struct tcp_address a;
+    const char *url = n->state.replica->peer_url;
+    return n->params.advertise_peer[0] ||
+           (!strchr(url, ',') && tcp_parse(url, &a, NULL) == ERR_OK && strcmp(a.port, "0") != 0 &&
+            a.host[0] && strcmp(a.host, "0.0.0.0") != 0 && strcmp(a.host, "::") != 0);
+}
+
 /* Updates m with the details that the member has reported. Returns true if anything changed. */
 static bool merge_report(struct node *n, struct member *m)
 {
@@ -175,7 +185,7 @@ static bool merge_report(struct node *n, struct member *m)
         news = true;
     }
     /* A sole member has no address if it was restored or first started without one. */
-    if (n->state.replica->cluster.alone && !m->info.peer_url.len && n->params.advertise_peer[0]) {
+    if (n->state.replica->cluster.alone && !m->info.peer_url.len && knows_own_address(n)) {
         m->info.peer_url = span_text(n->state.replica->peer_url);
         news = true;
     }
