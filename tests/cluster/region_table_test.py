@@ -140,6 +140,33 @@ class Table(unittest.TestCase):
 
 @pytest.mark.check
 class Failures(unittest.TestCase):
+    def test_local_keys_below_a_prefix_that_was_shared_meanwhile_become_conflicts(self):
+        federation = self.enterContext(Federation(eu=1, us=1))
+        eu, us = federation.join()
+        eu.cli("region", "share", "kept/", "counter")
+        eu.cli("value", "increase", "kept/n", "3")
+        keys = {"count/mine", "count/both", "list/mine", "list/both"}
+        for key in keys:
+            us.cli("put", key, "local")
+        federation.settle()
+        eu.cli("region", "remove", "us", "--force")
+        eu.cli("region", "share", "count/", "counter")
+        for name in "list/", "same-group/":
+            eu.cli("region", "share", name, "replicated", "eu")
+        eu.cli("value", "increase", "count/both", "5")
+        eu.cli("put", "list/both", "shared")
+        eventually(lambda: "ALARM removed" in us.cli("region", "status"))
+        us.cli("region", "rejoin")
+        us.sees("count/both", "5")
+        federation.settle()
+        us.cli("del", "count/mine")
+        self.assertEqual(us.ask("GET", "keys/count/mine").status, 404)
+        eu.cli("region", "share", "list/", "replicated", "eu", "us")
+        us.sees("list/both", "shared")
+        eventually(lambda: us.ask("GET", "keys/list/mine").status == 404)
+        us.sees("kept/n", "3")
+        self.assertEqual({c["key"] for c in us.get("conflicts")["items"]}, keys)
+
     def test_without_authentication_no_home_is_taken(self):
         f = self.enterContext(Federation(eu=1, us=1, ap=1))
         eu, us, ap = f.join()

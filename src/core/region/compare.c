@@ -13,10 +13,12 @@
 #include "base/crc.h"
 #include "base/siphash.h"
 #include "core/region/sync_int.h"
+#include "core/region/typed.h"
 
 enum phase {
     OPENED,
     BEGUN,
+    SAVING_STRAYS,
     HASHING,
     DIGESTED,
     SENDING,
@@ -40,6 +42,10 @@ struct comparison {
     struct region_vector theirs, their_stable;
     struct verification verification;
     struct region_pin *pin;
+    struct {
+        size_t rule, budget;
+        struct span next; /* the key at which the scan continues */
+    } strays;
     VEC(uint64_t) hashes;
     size_t sent; /* number of hashes processed so far */
     unsigned bits;
@@ -181,6 +187,54 @@ static enum progress step_begun(struct region_sync *y, struct comparison *c)
     y->status.unverified += c->verification.unverified.n > 0;
     c->pin = pin_open(*y->state, c->group);
     c->jumps = (*y->state)->jumps;
+    c->phase = SAVING_STRAYS;
+    return CONTINUING;
+}
+
+static bool visit_stray(void *context, struct span key, const struct kv_version *v)
+{
+    struct region_sync *y = context;
+    const struct region_state *s = *y->state;
+    struct comparison *c = y->comparison;
+    const struct region_rule *rule = &state_table(s)->rules[c->strays.rule];
+    if (!span_starts(key, rule->prefix))
+        return false;
+    if (!window_open(y) || !c->strays.budget--) {
+        c->strays.next = arena_copy(&c->arena, key);
+        return false;
+    }
+    if (!v || (rule->type && region_count_crdt_parts(s, key)))
+        return true;
+    struct entry here = entry_from_version(s, v), none = { .key = key, .time_ms = y->wall_ms };
+    bool is_swept = here.hlc && !rule->type; /* by reshare.c */
+    if (is_swept || !conflict_encode_entry(s, rule->group, &here, &none, sync_bytes(y)))
+        return true;
+    c->entries++;
+    propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
+    return true;
+}
+
+/* A region that missed the sharing of a prefix may have plain keys below it. This saves those that
+ * no snapshot visits as conflicts. They lie below a merging type, or below a prefix of
+ * other regions. A replicated write would replace them without a conflict. */
+static enum progress step_save_strays(struct region_sync *y, struct comparison *c)
+{
+    enum { STEP_KEYS = 1024 };
+    const struct region_state *s = *y->state;
+    const struct region_table *t = state_table(s);
+    bool joins = !c->repair && regions_is_joining(s->table, c->group);
+    c->strays.budget = STEP_KEYS;
+    for (; joins && c->strays.rule < t->n_rules; c->strays.rule++) {
+        const struct region_rule *rule = &t->rules[c->strays.rule];
+        bool merging = rule->group == c->group && rule->type;
+        bool foreign = c->group == AUTH_GROUP && !state_in_group(s, rule->group);
+        struct span from = c->strays.next.len ? c->strays.next : rule->prefix;
+        c->strays.next = SPAN_NONE;
+        if (merging || foreign)
+            kv_scan(s->kv, from, 0, visit_stray, y);
+        if (c->strays.next.len)
+            return CONTINUING;
+    }
     c->phase = y->exchange.peer ? HASHING : PRUNING;
     return CONTINUING;
 }
@@ -485,8 +539,8 @@ static void finish(struct region_sync *y, struct comparison *c)
 bool comparison_run_step(struct region_sync *y)
 {
     static enum progress (*const phases[PHASES])(struct region_sync *, struct comparison *) = {
-        step_opened,          step_begun,         step_hashing, step_digested, step_send_hashes,
-        step_receive_entries, step_receive_lacks, step_prune,   step_join,
+        step_opened,      step_begun,           step_save_strays,   step_hashing, step_digested,
+        step_send_hashes, step_receive_entries, step_receive_lacks, step_prune,   step_join,
     };
     struct comparison *c = y->comparison;
     struct exchange *x = &y->exchange;

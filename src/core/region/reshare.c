@@ -132,9 +132,34 @@ void reshare_sweep_stop(struct region_sync *y)
     y->sweep = (struct sweep){ 0 };
 }
 
+/* A region that missed the sharing of a prefix may have local keys below it. This gives such a key
+ * a stale stamp, which loses to any write. The next pass then turns it into a conflict. */
+static void mark_local_key_stale(struct region_sync *y, struct entry e)
+{
+    const struct region_state *s = *y->state;
+    const struct region_rule *rule = entry_rule(s, &e);
+    if (!rule || !rule->since || !state_in_group(s, rule->group) || !is_settled(s, rule))
+        return;
+    const struct region_vector *applied = &s->groups[rule->group].applied;
+    if (!applied->n)
+        return;
+    e.hlc = 1;
+    /* A stamp must name a stream of the group. */
+    e.origin =
+        region_vector_get(applied, s->table->origin) ? s->table->origin : applied->items[0].origin;
+    entry_encode(&e, sync_bytes(y));
+    y->sweep.found = true;
+    sync_propose(y, (struct region_command){ .kind = REGION_DO_REPAIR,
+                                             .group = rule->group,
+                                             .number = state_table(s)->epoch,
+                                             .bytes = buf_all(&y->bytes) });
+}
+
 static bool visit_leftover(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
+    if (e->fate == FATE_UNSTAMPED && !e->hlc && e->there == THERE_VALUE)
+        mark_local_key_stale(y, *e);
     if (is_leftover(*y->state, e)) {
         y->sweep.found = true;
         sync_propose(y, (struct region_command){
