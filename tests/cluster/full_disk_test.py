@@ -1,6 +1,7 @@
 """Members of a cluster whose disks or stores fill up."""
 import json
 import os
+import shutil
 import subprocess
 import time
 import unittest
@@ -54,6 +55,53 @@ class SmallStore(unittest.TestCase):
                 api.Compact(pb.CompactionRequest(revision=put.header.revision, physical=True),
                             timeout=SECONDS)
             self.assertLess(cluster.leader().status(SECONDS).dbSize, 2 << 20)
+
+
+@confman_only
+class SlowCheckpoint(unittest.TestCase):
+    # At this rate, a checkpoint takes three minutes.
+    ARGS = ("--checkpoint-log-bytes", "12MiB", "--checkpoint-bytes-per-second", "65536")
+
+    def fill(self, member):
+        for key in range(17):
+            ask(member, "PUT", "/v1/keys/k%d" % key, os.urandom(1 << 20))
+
+    def test_a_new_member_catches_up(self):
+        with Cluster(1, args=self.ARGS) as cluster:
+            leader, new = cluster.leader(), cluster.add(2)
+            self.fill(leader)
+            new.joins = leader.peer
+            done = run(leader.endpoint, leader.folder, "member", "add", new.name,
+                       "--peer", new.peer)
+            self.assertEqual(done.returncode, 0, done.stderr)
+            new.start().wait_ready()
+            self.assertEqual(ask(new, "GET", "/v1/keys/k16").status, 200)
+
+    @pytest.mark.check
+    @isolated
+    def test_the_checkpoint_ends_when_the_disk_is_short_of_space(self):
+        cluster = Cluster(1, args=self.ARGS, small_disks=True)
+        member, = cluster.members.values()
+        resize(member, ROOMY)
+        with cluster:
+            self.fill(member)
+            before = member.metrics()["confman_checkpoints_total"]
+            resize(member, "size=%d" % (shutil.disk_usage(member.data).used + (30 << 20)))
+            await_event(lambda: member.metrics()["confman_checkpoints_total"] > before,
+                        "the checkpoint is written")
+
+    def test_a_full_store_is_compacted(self):
+        with Cluster(1, args=("--store-bytes-max", "16MiB", *self.ARGS)) as cluster:
+            member = cluster.leader()
+            api = member.api()
+            self.addCleanup(api.close)
+            self.fill(member)
+            await_metric([member], "confman_nospace", 1)
+            for start in (b"k1", b"k"):  # a compaction keeps the deletions of its own revision
+                gone = api.DeleteRange(pb.DeleteRangeRequest(key=start, range_end=b"l"),
+                                       timeout=SECONDS)
+            api.Compact(pb.CompactionRequest(revision=gone.header.revision), timeout=SECONDS)
+            await_metric([member], "confman_nospace", 0)
 
 
 @pytest.mark.check

@@ -311,15 +311,27 @@ static bool exceeds_rate_limit(const struct node *n)
 }
 
 /* The rate limit does not apply while shutdown or a checkpoint from the leader is waiting. */
-static void next_piece_when_allowed(void *context)
+static void next_piece_when_allowed(struct node *n)
 {
-    struct node *n = context;
     struct upkeep *u = n->state.replica->upkeep;
     bool urgent = n->state.stopping || transfer_is_installing_snapshot(n);
     if (!urgent && !u->aside && exceeds_rate_limit(n))
         loop_timer_set(n->loop, &u->pace, loop_now_ms(n->loop) + CHECKPOINT_PACE_MS);
     else
         next_piece(n);
+}
+
+/* A running checkpoint blocks compaction and the freeing of disk space. A lagging member can use it
+ * only while the later entries are still in memory. So when space is short or a member waits, the
+ * checkpoint pauses only once per piece. */
+static void on_throttle_timer(void *context)
+{
+    struct node *n = context;
+    if (n->state.replica->upkeep->reclaim_due || replica_store_is_nearly_full(n) ||
+        transfer_wants_checkpoint(n))
+        next_piece(n);
+    else
+        next_piece_when_allowed(n);
 }
 
 static void writer_done(struct job *job)
@@ -535,7 +547,7 @@ void upkeep_open(struct node *n)
     u->node = n;
     u->job = (struct writer_job){ .job = { .run = writer_run, .done = writer_done }, .node = n };
     u->trim = (struct writer_job){ .job = { .run = writer_run, .done = trim_done }, .node = n };
-    u->pace = (struct loop_timer){ .callback = next_piece_when_allowed, .context = n };
+    u->pace = (struct loop_timer){ .callback = on_throttle_timer, .context = n };
     buf_open(&u->job.piece, &n->alloc);
     u->log_bytes_at = 0 - n->state.replica->log_bytes_read;
     u->credentials_saved = credentials_revision(n);
