@@ -60,10 +60,10 @@ bool tls_clients_support(struct span certificates);
 void tls_context_mesh(struct tls_context *c, struct span roots);
 /* Appends the peer's certificate as PEM if it claims to be of the mesh. */
 bool tls_peer_mesh(const struct tls *t, struct buf *out);
-/* Appends the peer's certificate as DER, if it has shown one. */
+/* Appends the peer's certificate and its intermediate CAs as DER, if it has shown one. */
 void tls_peer_certificate(const struct tls *t, struct buf *out);
-/* When that certificate expires, in seconds since 1970. 0: the revocation list of c, which may be
- * NULL, names it. */
+/* The earliest expiry of that certificate and its intermediate CAs, in seconds since 1970. 0: the
+ * revocation list of c, which may be NULL, names one of them. */
 int64_t tls_certificate_ends_s(const struct tls_context *c, struct span der);
 
 /* The earliest expiry in cert_file (with its chain) and in ca_file, in seconds since 1970. Both

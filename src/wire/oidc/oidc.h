@@ -22,8 +22,7 @@ struct oidc_discovery {
     struct span issuer, keys_url; /* always there */
     /* Or empty. */
     struct span login_url, token_url, info_url, logout_url, device_url;
-    bool secret_in_head;   /* the client's secret may not stand in the form */
-    bool tells_of_logouts; /* it calls when somebody has logged out (Back-Channel Logout 1.0) */
+    bool secret_in_head; /* the client's secret may not stand in the form */
 };
 
 /* ERR_BAD_REQUEST: no JSON object, or without issuer and jwks_uri. Spans are in the arena. */
