@@ -44,3 +44,9 @@ TEST(err_translate_keeps_what_surrounds_a_text)
     EXPECT(translates_to("the key a/mvcc: is odd", "the key a/mvcc: is odd"));
     EXPECT(err_from_text("no such text") == ERR_OK && err_from_code("no_such_code") == ERR_OK);
 }
+
+TEST(err_keeps_the_text_by_which_released_clients_split_a_deletion)
+{
+    EXPECT(!strcmp(err_text(ERR_REGION_MANY), "more than 10000 keys that regions share would be "
+                                              "written at once: do it in steps"));
+}
