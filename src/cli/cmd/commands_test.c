@@ -129,7 +129,7 @@ TEST(cli_help_lists_the_options_of_the_verb)
     EXPECT(strstr(text, "confman config set KEY VALUE") && strstr(text, "-e, --environment NAME"));
     EXPECT(strstr(text, "--endpoint") && !strstr(text, "--revision") && !strstr(text, "undone"));
     text = help_for(&config_command, wrong, 1);
-    EXPECT(strstr(text, "history KEY") && strstr(text, "get, list: read as of"));
+    EXPECT(strstr(text, "history KEY") && strstr(text, "Applies to: get, list"));
     text = help_for(&service_account_command, key, 1);
     EXPECT(strstr(text, "key rotate NAME") && !strstr(text, "show NAME"));
     EXPECT(strstr(help_for(&secret_command, destroy, 1), "This cannot be undone."));
