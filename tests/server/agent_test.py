@@ -784,6 +784,27 @@ class ProxyTest(AgentTest):
                           for verb in ("fail", "deregister")], [500, 404])
         self.wait_for_checks({"service:shop": "warning"})
 
+    def test_the_registering_token_writes_to_a_lost_service_but_not_without_permission(self):
+        self.enable_auth()
+        token = self.add_reader("app")
+        self.must("PUT", "/v1/roles/app", {"permissions": [
+            {"right": "readwrite", "prefix": "confman/%s/default/shop/" % kind}
+            for kind in ("service", "health", "maintenance")]})
+        agent = self.agent(start=False)
+        agent.args += ["--token-file", agent.write("token", self.root)]
+        agent.start().must("PUT", "agent/service/register", TTL_SERVICE, token)
+        for lost in ({}, {"ServiceID": "shop"}, {"CheckID": "service:shop"}):
+            self.must("PUT", "catalog/deregister", {"Node": "host-a", **lost})
+            agent.must("PUT", "agent/check/warn/service:shop", token=token)
+            self.wait_for_checks({"service:shop": "warning"})
+        self.must("PUT", "/v1/roles/app", {"permissions": []})
+        self.assertEqual([agent.call("PUT", "agent/" + path, None, token)[0] for path in (
+            "check/fail/service:shop", "check/deregister/service:shop", "service/deregister/shop")],
+            [500, 404, 404])
+        local = agent.must("GET", "agent/checks", token=self.root)
+        self.assertEqual(local["service:shop"]["Status"], "warning")
+        self.wait_for_checks({"service:shop": "warning"})
+
     def test_web_pages_are_kept_out(self):
         agent = self.agent(args=["--host-whitelist", "ours.test"])
         for method, path, headers, wanted in (

@@ -255,6 +255,7 @@ struct agent_sync {
     struct arena arena; /* of the request in flight */
     struct loop_timer wake, compare, beat, after_merge;
     enum sync_step step; /* of the comparison with the cluster that is under way */
+    bool holds_writes;   /* of clients, until lost entries are registered again */
     bool node_unsent;
     /* The node's address and metadata are written with catalog/register, which needs a quorum. */
     bool record_unsent;
@@ -281,6 +282,8 @@ void sync_start(struct agent *a);
 void sync_close(struct agent *a);
 void sync_wake(struct agent *a); /* there may be something to send */
 void sync_compare_in(struct agent *a, int64_t ms);
+/* Starts a new comparison. Clients' writes wait for its repairs. No request may be in flight. */
+void sync_repair_before_writes(struct agent *a);
 /* Sends a request below /v1/ as this node. The arguments may be in a->sync.arena. */
 void sync_send(struct agent *a, const char *method, struct span path, struct span token,
                struct span body, void (*done)(struct exchange *x, const struct http1_response *r));

@@ -201,6 +201,13 @@ void sync_compare_in(struct agent *a, int64_t ms)
         agent_set_timer(a, t, ms, begin_comparison, a);
 }
 
+void sync_repair_before_writes(struct agent *a)
+{
+    a->sync.holds_writes = true;
+    a->sync.step = STEP_NONE;
+    begin_comparison(a);
+}
+
 static const char *read_address(struct agent *a, const struct jdoc *self)
 {
     struct catalog_address ip;
@@ -752,6 +759,16 @@ static void leave(struct agent *a)
     }
 }
 
+/* Clients' writes alternate with the agent's own requests. `next` is the entry to send, if any. */
+static bool take_clients_turn(struct agent_sync *s, const struct agent_entry *next)
+{
+    bool compares = s->step != STEP_NONE;
+    bool repairs = compares || (next && (next->unsent || next->list_due));
+    s->holds_writes = s->holds_writes && repairs;
+    s->clients_turn = !s->clients_turn;
+    return !s->holds_writes && (s->clients_turn || !(next || compares));
+}
+
 static void proceed(void *context)
 {
     struct agent *a = context;
@@ -766,13 +783,11 @@ static void proceed(void *context)
     }
     bool sends = a->joined && !s->paused && !s->renamed && s->step == STEP_NONE;
     struct agent_entry *e = sends ? next_entry(a) : NULL;
-    bool own = e || s->step != STEP_NONE;
-    s->clients_turn = !s->clients_turn;
-    if (a->writes && (s->clients_turn || !own))
+    if (take_clients_turn(s, e) && a->writes)
         write_start_next(a);
     else if (e)
         send_entry(e);
-    else if (own)
+    else if (s->step != STEP_NONE)
         send_step(a);
     if (s->step == STEP_NONE && !(e && e->is.kind == CONSUL_IS_SERVICE))
         agent_report_readiness(a);

@@ -13,6 +13,7 @@ struct client_write {
     struct consul_call call;
     struct consul_definitions defined; /* by a registration */
     enum catalog_status status;        /* that an update reports */
+    bool retried;
 };
 
 static bool is_registration(enum consul_op op)
@@ -146,8 +147,8 @@ static void apply(struct client_write *w, bool sent)
                                         "--data-dir, so a restart would undo it"));
 }
 
-/* True if the write needs no member's consent, because it updates or removes an entry with a token
- * that has been allowed to before. */
+/* True if the write updates or removes an entry with a token that has been allowed to before. Such
+ * a write is accepted while no member can be reached. */
 static bool is_by_owner(const struct client_write *w)
 {
     const struct agent_entry *e = target_of(w);
@@ -187,7 +188,13 @@ static void on_response(struct exchange *x, const struct http1_response *r)
         sync_compare_in(a, AGENT_RETRY_MS);
     if (r && (r->status == 403 || write_is_unknown(r)))
         forget_reporter(w);
-    if (accepted || ((!r || write_is_unknown(r)) && is_by_owner(w)))
+    /* "Unknown" means a lost entry or a lost permission. After a repair, only the latter remains. */
+    if (r && write_is_unknown(r) && is_by_owner(w) && !w->retried) {
+        w->retried = true;
+        sync_repair_before_writes(a);
+        return;
+    }
+    if (accepted || (!r && is_by_owner(w)))
         apply(w, accepted);
     else if (w->client && r)
         agent_respond_with(w->client, r);
