@@ -90,6 +90,40 @@ class VaultFieldsTest(unittest.TestCase):
         self.root.write("sys/auth/lowered/tune", max_lease_ttl="system")
         self.assertIn(renewed(token), range(3601, 7201))
 
+    def test_renewals_follow_the_period_of_the_role(self):
+        def renewed(token, **body):
+            return token.write("auth/token/renew-self", **body)["lease_duration"]
+
+        self.root.write("sys/auth/period", type="approle")
+        token = self.nobody.login("period/login", **self.root.approle(
+            "r", "period", token_policies="p", token_period="10h"))
+        self.root.write("auth/period/role/r", token_period="1h")
+        self.assertEqual(renewed(token), 3600)
+        self.root.write("auth/period/role/r", token_period=0, token_ttl="2h", token_max_ttl="20h")
+        self.assertEqual(renewed(token), 7200)
+        self.assertIn(renewed(token, increment="100h"), range(36001, 72001))
+        self.root.write("auth/token/roles/period", token_period="10h", allowed_policies="p")
+        token = self.root.login("token/create/period")
+        self.root.write("auth/token/roles/period", token_explicit_max_ttl="1h")
+        self.assertIn(renewed(token), range(1, 3601))
+
+    def test_a_user_cannot_renew_a_removed_policy(self):
+        self.root.write("sys/auth/staff", type="userpass")
+        self.root.write("auth/staff/users/ann", password="secret", token_policies="Admin,p")
+        token = self.nobody.login("staff/login/ann", password="secret")
+        token.write("auth/token/renew-self")
+        self.root.write("auth/staff/users/ann", token_policies="p")
+        self.refused(token, "auth/token/renew-self", "policies have changed")
+
+    def test_empty_token_policies_remove_the_policies(self):
+        self.root.write("sys/auth/cleared", type="approle")
+        role = "auth/cleared/role/r"
+        for body in (dict(policies=["p"], token_policies=[]), dict(token_policies=None),
+                     dict(token_policies=[], policies=["p"])):
+            self.root.write(role, policies="p")
+            self.root.write(role, **body)
+            self.assertEqual(self.root.read(role)["token_policies"], [], body)
+
     def test_fields_that_are_not_offered_read_as_empty(self):
         public = ec.generate_private_key(ec.SECP256R1()).public_key().public_bytes(
             serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo).decode()

@@ -205,6 +205,28 @@ static json_t *read_value(struct field_parser *r, const struct field *f, json_t 
     return text ? read_scalar(r, f, text) : fail(r, NULL, "expected a single value without NUL");
 }
 
+/* Stores a value that was given as `name`, which is the field's current or old name. If both names
+ * are given, an empty value is ignored. The exception is the current name of a role's token_ field:
+ * as in Vault, it always wins, so that a client can read a role, clear the field and write it back. */
+static void set_field(json_t *out, const struct field *f, const char *name, json_t *value,
+                      json_t *parameters)
+{
+    const char *key = (const char *)f->name.data;
+    json_t *before = json_object_getn(out, key, f->name.len);
+    json_t *current = json_object_getn(parameters, key, f->name.len);
+    bool is_current = span_is(f->name, name);
+    if (json_is_null(value)) {
+        if (!before && strcmp(name, "token_policies") == 0) /* Go encodes an empty list as null */
+            json_object_set_new(out, name, json_array());
+        return;
+    }
+    bool wins = !before || vault_asks_nothing(before) || (is_current && !vault_asks_nothing(value));
+    if (current && !json_is_null(current) && span_starts(f->name, SPAN("token_")))
+        wins = is_current;
+    if (wins)
+        json_object_setn_nocheck(out, key, f->name.len, value);
+}
+
 json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena, const char **why)
 {
     struct field_parser r = { arena, NULL };
@@ -228,12 +250,7 @@ json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena
                        : arena_format(arena, "%s is not offered here", name);
             return fail(&r, out, NULL);
         }
-        /* If both the old and the new name of a field are given, an empty or zero value is
-         * ignored. */
-        json_t *before = json_object_getn(out, (const char *)f.name.data, f.name.len);
-        if (!json_is_null(value) && (!before || vault_asks_nothing(before) ||
-                                     (span_is(f.name, name) && !vault_asks_nothing(value))))
-            json_object_setn_nocheck(out, (const char *)f.name.data, f.name.len, value);
+        set_field(out, &f, name, value, parameters);
         json_decref(value);
     }
     return out;

@@ -304,28 +304,57 @@ bool vault_on_token_lookup(struct vault_work *w)
     return respond_lookup(w, &h);
 }
 
-/* Returns the current maximum TTL from the token's role and auth method, or 0 if neither sets
- * one. */
-static int64_t current_max_ttl_ms(struct vault_work *w, const struct bearer_token *t)
+/* Returns the role or userpass user that the token was issued for, or NULL. */
+static json_t *current_role(struct vault_work *w, const struct bearer_token *t)
 {
     const struct kv_version *v = t->role.len ? secrets_store_get(w->node, t->role) : NULL;
     bool json = v && span_starts(kv_value(v), SPAN("{")); /* legacy AppRoles are binary */
-    json_t *role = json ? vault_read_record(w, arena_text(w->arena, t->role)) : NULL;
-    int64_t of_role_s = jsonr_get_integer(role, "token_max_ttl");
-    struct vault_mount mount;
-    vault_mount_find(w, arena_text(w->arena, t->path), &mount);
-    return 1000 * bearer_sooner(of_role_s, jsonr_get_integer(mount.record, "max_lease_ttl"));
+    return json ? vault_read_record(w, arena_text(w->arena, t->role)) : NULL;
 }
 
-/* As in Vault, a maximum that was lowered after the token was issued caps its renewals. */
+/* Lowers the token's limits to the current ones of its role and auth method. */
+static void apply_current_limits(struct vault_work *w, json_t *role, struct bearer_token *t)
+{
+    struct vault_mount mount;
+    vault_mount_find(w, arena_text(w->arena, t->path), &mount);
+    int64_t max_ms = 1000 * bearer_sooner(jsonr_get_integer(role, "token_max_ttl"),
+                                          jsonr_get_integer(mount.record, "max_lease_ttl"));
+    int64_t period_ms = 1000 * jsonr_get_integer(role, "token_period");
+    int64_t explicit_ms = 1000 * jsonr_get_integer(role, "token_explicit_max_ttl");
+    if (role && t->period_ms && !period_ms) {
+        t->period_ms = 0;
+        max_ms = bearer_sooner(max_ms, 1000 * vault_mount_ttl_s(&mount, true));
+    }
+    t->ttl_ms = bearer_sooner(t->ttl_ms, 1000 * jsonr_get_integer(role, "token_ttl"));
+    if (t->period_ms)
+        t->period_ms = bearer_sooner(t->period_ms, bearer_sooner(period_ms, max_ms));
+    else if (max_ms)
+        t->max_ms = bearer_sooner(t->max_ms, t->created_ms + max_ms);
+    if (explicit_ms && span_starts(t->path, SPAN("auth/token/")))
+        t->max_ms = bearer_sooner(t->max_ms, t->created_ms + explicit_ms);
+}
+
+/* Returns whether the token has a policy that a new login would not get. */
+static bool has_removed_policy(struct vault_work *w, json_t *role, const struct bearer_token *t)
+{
+    for (struct span rest = t->policies; rest.len;) {
+        const char *name = vault_lower(arena_text(w->arena, bearer_next(&rest, ',')));
+        if (strcmp(name, "default") != 0 &&
+            !vault_lists(json_object_get(role, "token_policies"), name))
+            return true;
+    }
+    return false;
+}
+
+/* As in Vault, limits that were lowered after the token was issued cap its renewals. Policies are
+ * compared only for userpass users, which are the records with a password hash. */
 static bool renew(struct vault_work *w, struct vault_token_ref *h)
 {
     struct bearer_token capped = h->token;
-    int64_t max_ms = current_max_ttl_ms(w, &capped);
-    if (capped.period_ms)
-        capped.period_ms = bearer_sooner(capped.period_ms, max_ms);
-    else if (max_ms)
-        capped.max_ms = bearer_sooner(capped.max_ms, capped.created_ms + max_ms);
+    json_t *role = current_role(w, &capped);
+    if (json_object_get(role, "hash") && has_removed_policy(w, role, &capped))
+        return VAULT_BAD(w, "policies have changed, not renewing; log in again");
+    apply_current_limits(w, role, &capped);
     if (capped.max_ms && capped.max_ms <= vault_now_ms(w))
         return VAULT_BAD(w, "past the max TTL, cannot renew");
     vault_token_extend(w, &capped, jsonr_get_integer(w->in, "increment") * 1000);
