@@ -1,7 +1,9 @@
 """Discovery requests at and beyond their limits, also on records written through etcd's API."""
+import json
 import re
 import socket
 import urllib.parse
+import urllib.request
 
 import dns.rcode
 import dns.reversename
@@ -41,6 +43,34 @@ class ReverseLookupTest(DiscoveryTest):
         self.assertEqual(self.call("PUT", "catalog/deregister", part)[0], 400)
         self.must("PUT", "catalog/deregister", node)
         self.assertNotIn("db", [n["Node"] for n in self.must("GET", "catalog/nodes")])
+
+    def test_a_check_id_does_not_keep_a_deregistered_instance(self):
+        self.must("PUT", "catalog/register", {
+            "Node": "db", "Address": "127.0.0.9", "Service": {"Service": "pg", "Port": 1},
+            "Check": {"Name": "c", "ServiceID": "pg"}})
+        self.must("PUT", "catalog/deregister", {"Node": "db", "ServiceID": "pg", "CheckID": "c"})
+        self.assertEqual(self.must("GET", "health/service/pg"), [])
+        self.must("PUT", "catalog/deregister", {"Node": "db"})
+
+    def test_a_renamed_instance_keeps_its_checks_and_maintenance(self):
+        self.must("PUT", "agent/service/register", {
+            "ID": "i", "Name": "old", "Check": {"TTL": "1h"},
+            "Checks": [{"TTL": "1h", "Status": "passing"}]})
+        self.must("PUT", "agent/service/maintenance/i?enable=true")
+        self.must("PUT", "agent/service/register", {"ID": "i", "Name": "new"})
+        self.assertEqual({c["CheckID"]: c["Status"] for c in self.must("GET", "health/checks/new")},
+                         {"service:i:1": "critical", "service:i:2": "passing",
+                          "_service_maintenance:i": "critical"})
+        self.must("PUT", "agent/service/deregister/i")
+
+    def test_renaming_over_rest_drops_unlisted_checks(self):
+        for service, ttl_s in ("before", 3600), ("after", 0):
+            body = json.dumps({"service": service, "id": "r", "port": 1, "ttl_s": ttl_s})
+            urllib.request.urlopen(urllib.request.Request(
+                f"http://127.0.0.1:{self.node.port}/v1/register", body.encode(),
+                {"content-type": "application/json"})).close()
+        self.assertEqual(self.must("GET", "health/checks/after"), [])
+        self.must("PUT", "agent/service/deregister/r")
 
     def test_after_deregistration(self):
         for gone in ({"Node": "db"}, {"Node": "db", "ServiceID": "pg"}):

@@ -17,7 +17,7 @@ struct given_service {
     const struct catalog_pair *meta;
     const struct catalog_tagged *tagged;
     size_t n_meta, n_tagged;
-    /* The checks in "Checks" are registered before the one in "Check", whatever the order of the
+    /* The checks in "Checks" are registered after the one in "Check", whatever the order of the
      * two fields in the body. */
     const struct jdoc *check, *checks;
 };
@@ -191,9 +191,10 @@ static bool is_wildcard_address(struct span address)
 static bool read_checks(struct reading *r, const struct given_service *s, size_t n,
                         struct parsed_check *list)
 {
-    size_t many = s->checks ? s->checks->n : 0;
+    size_t single = s->check != NULL;
     for (size_t i = 0; i < n; i++)
-        if (!consul_read_check_fields(r, i < many ? &s->checks->items[i] : s->check, &list[i]))
+        if (!consul_read_check_fields(r, i < single ? s->check : &s->checks->items[i - single],
+                                      &list[i]))
             return false;
     return true;
 }

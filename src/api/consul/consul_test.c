@@ -195,11 +195,11 @@ TEST(consul_call_reads_a_registration)
     EXPECT(span_is(s->name, "Web") && span_is(call.id, "web-1") && s->port == 80);
     EXPECT(s->n_tags == 2 && span_is(s->tags[1], "v2") && span_is(s->meta[0].value, "v"));
     EXPECT(s->passing == 5 && s->warning == 2 && s->tagged[0].port == 81);
-    EXPECT(s->n_checks == 2 && s->checks[0].ttl_ms == 2 && span_is(s->checks[0].id, "c"));
-    EXPECT(s->checks[1].ttl_ms == 90000 && s->checks[1].hide_after_ms == 90 * 60000);
-    EXPECT(span_is(s->checks[1].id, "service:web-1:2"));
-    EXPECT(span_is(s->checks[1].name, "Service 'Web' check"));
-    EXPECT(s->checks[0].initial == CATALOG_PASSING && s->checks[1].initial == CATALOG_CRITICAL);
+    EXPECT(s->n_checks == 2 && s->checks[1].ttl_ms == 2 && span_is(s->checks[1].id, "c"));
+    EXPECT(s->checks[0].ttl_ms == 90000 && s->checks[0].hide_after_ms == 90 * 60000);
+    EXPECT(span_is(s->checks[0].id, "service:web-1:1"));
+    EXPECT(span_is(s->checks[0].name, "Service 'Web' check"));
+    EXPECT(s->checks[1].initial == CATALOG_PASSING && s->checks[0].initial == CATALOG_CRITICAL);
     /* The body as python-consul writes it, preceded by a byte order mark as from Windows
      * editors. */
     EXPECT(parse_request("PUT /v1/agent/service/register",

@@ -274,14 +274,17 @@ static const struct jdoc *item_of(const struct jdoc *v, uint32_t i)
     return v->type == JDOC_ARRAY ? &v->items[i] : v;
 }
 
-/* Collects the checks in "Checks", and then those in "Check". Clients send an empty field for none.
- * As in Consul, an empty item of "Checks" is an invalid check. */
-static size_t collect_checks(const struct jdoc *service, const struct jdoc **out, size_t max)
+/* Collects the checks in the order in which Consul numbers them: "Check" comes before "Checks" in a
+ * request, and after it in a file. Clients send an empty field for none. As in Consul, an empty
+ * item of "Checks" is an invalid check. */
+static size_t collect_checks(const struct source *s, const struct jdoc *service,
+                             const struct jdoc **out, size_t max)
 {
     size_t n = 0;
-    for (int single = 0; single < 2; single++)
+    for (int pass = 0; pass < 2; pass++)
         for (uint32_t i = 0; i < service->n; i++) {
             const struct jdoc *field = &service->items[i];
+            bool single = pass == (is_users_file(s) ? 1 : 0);
             if (!is_named(field, single ? "Check" : "Checks", NULL))
                 continue;
             for (uint32_t k = 0; k < count_of(field) && n < max; k++)
@@ -298,7 +301,7 @@ static bool add_service(struct source *s, const struct jdoc *v)
         !add(s, CONSUL_IS_SERVICE, v, &(struct extra){ "Token", token_of(s, v) }, 1))
         return false;
     struct consul_definition service = s->out->items[s->out->n - 1];
-    size_t n = collect_checks(v, checks, CATALOG_CHECKS_MAX + 1);
+    size_t n = collect_checks(s, v, checks, CATALOG_CHECKS_MAX + 1);
     if (n > CATALOG_CHECKS_MAX)
         return refuse(&s->r, 400, "Invalid check: a service has at most %d checks",
                       CATALOG_CHECKS_MAX);

@@ -230,6 +230,7 @@ bool read_entry_deregister(struct reading *r)
                       "Request decode failed: the body has fields of a registration; give "
                       "ServiceID or CheckID, or only Node to deregister the whole node");
     out->service_id = g.service_id;
-    out->check_id = g.check_id;
+    /* As in Consul, CheckID counts only without a ServiceID. */
+    out->check_id = g.service_id.len ? SPAN_NONE : g.check_id;
     return true;
 }

@@ -281,6 +281,17 @@ static bool is_valid_name_and_id(struct span service, struct span id)
     return !service.len == !id.len;
 }
 
+/* Loads the instance that has this ID, whatever its service. Returns whether there is one. */
+static bool open_by_id(const struct catalog_scope *x, struct span id, struct draft *d)
+{
+    const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
+    const struct catalog_instance *i = a ? catalog_instance(a, id) : NULL;
+    if (!i)
+        return false;
+    open_draft(x, i->service->key, id, d);
+    return d->there;
+}
+
 enum err catalog_register(const struct catalog_scope *x, struct span id,
                           const struct catalog_record *r, bool replace, struct txn *out)
 {
@@ -290,6 +301,11 @@ enum err catalog_register(const struct catalog_scope *x, struct span id,
     if (!is_valid_name_and_id(service, id))
         return ERR_BAD_REQUEST;
     open_draft(x, service, id, &d);
+    /* An instance that changes its service name keeps its checks and its maintenance. */
+    struct draft former;
+    bool inherits = !d.there && !replace && open_by_id(x, id, &former);
+    if (inherits)
+        d.r = former.r;
     enum err e = deregister_duplicates(x, service, id, out);
     if (e == ERR_OK)
         e = merge(x, id, r, replace, &d, out);
@@ -297,6 +313,10 @@ enum err catalog_register(const struct catalog_scope *x, struct span id,
     d.h.alive = 0;
     if (e == ERR_OK)
         e = save(x, &d, out);
+    struct span reason;
+    if (e == ERR_OK && inherits && former.was[MAINTENANCE] &&
+        catalog_maintenance_read(kv_value(former.was[MAINTENANCE]), x->arena, &reason))
+        e = catalog_add_maintenance(x, r->name, id, reason, out);
     if (e == ERR_OK && replace && d.there && maintained(x, &d)) {
         guard_key(out, d.key[MAINTENANCE], d.was[MAINTENANCE]);
         put(out, d.key[MAINTENANCE], SPAN(CATALOG_NOT_MAINTAINED));

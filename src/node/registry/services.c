@@ -141,7 +141,11 @@ static enum err choose_replacement(struct call *call, const struct catalog_insta
                                    struct catalog_write *write)
 {
     struct span reason;
-    write->replace = stored && !catalog_in_maintenance(stored, &call->arena, &reason);
+    size_t at;
+    if (!stored) /* the instance may be changing its service name */
+        stored = catalog_find_write_target(registry_catalog(call->node), write, &at, &call->arena);
+    write->replace =
+        stored && stored->record && !catalog_in_maintenance(stored, &call->arena, &reason);
     return ERR_OK;
 }
 
