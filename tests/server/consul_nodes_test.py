@@ -26,6 +26,19 @@ class NodesTest(DiscoveryTest):
             found = self.must("GET", "session/info/" + made)[0]
             self.assertEqual(found["NodeChecks"], checks, body)
 
+    def test_escapes_in_filter_strings(self):
+        def path(literal):
+            return "catalog/nodes?filter=" + quote("Meta.k == " + literal)
+
+        self.register("escaped", NodeMeta={"k": "mé."})
+        for literal in (r'"\u006dé."', r'"\x6d\xc3\xA9."', r'"\155\u00e9."', r'"\U0000006dé\."'):
+            self.assertEqual([n["Node"] for n in self.must("GET", path(literal))], ["escaped"])
+        for literal in (r"`\x6dé.`", r'"m\xe9."', r'"\\d\"\n"'):
+            self.assertEqual(self.must("GET", path(literal)), [])
+        for literal in (r'"\d"', r'"\x6"', r'"\400"', r'"\ud800"', r'"\U00110000"', r'"\u0'):
+            with self.assertRaisesRegex(AssertionError, "Invalid escape"):
+                self.must("GET", path(literal))
+
     def test_sessions_end_with_their_node(self):
         self.register("db-1", Service={"Service": "db"})
         self.register("db-2", Service={"Service": "db"})

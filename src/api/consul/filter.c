@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/number.h"
+#include "base/text.h"
 
 enum kind { NODE_AND, NODE_OR, NODE_NOT, NODE_MATCH };
 
@@ -132,11 +133,38 @@ static struct span identifier(struct parser *p)
     return span_of(p->text.data + from, p->at - from);
 }
 
-static uint8_t unescaped(uint8_t c)
+static bool escape_digits(struct parser *p, int count, int base, uint32_t *out)
+{
+    for (*out = 0; count > 0; count--, p->at++) {
+        int digit = hex_digit_value(peek(p));
+        if (digit < 0 || digit >= base)
+            return false;
+        *out = *out * (uint32_t)base + (uint32_t)digit;
+    }
+    return true;
+}
+
+/* Decodes the escape after a backslash. Returns the number of bytes written, which is less than the
+ * length of the escape, or 0 if it is invalid. Unlike in Go, any punctuation may be escaped. */
+static size_t unescape(struct parser *p, uint8_t *out)
 {
     static const char from[] = "abfnrtv", to[] = "\a\b\f\n\r\t\v";
+    int c = peek(p);
+    uint32_t code;
+    p->at += !is_digit(c);
+    if (c == 'u' || c == 'U') {
+        bool valid = escape_digits(p, c == 'u' ? 4 : 8, 16, &code) && code <= 0x10ffff &&
+                     (code < 0xd800 || code > 0xdfff);
+        return valid ? utf8_encode(code, out) : 0;
+    }
+    if (c == 'x' || is_digit(c)) {
+        bool valid = c == 'x' ? escape_digits(p, 2, 16, &code) : escape_digits(p, 3, 8, &code);
+        *out = (uint8_t)code;
+        return valid && code <= UINT8_MAX;
+    }
     const char *at = c ? strchr(from, c) : NULL;
-    return at ? (uint8_t)to[at - from] : c;
+    *out = (uint8_t)(at ? to[at - from] : c);
+    return at || !is_letter(c);
 }
 
 /* Parses a Go string literal, in double quotes or backquotes. */
@@ -147,10 +175,14 @@ static bool string(struct parser *p, struct span *out)
         return note_expected(p, TOKEN_STRING);
     size_t from = ++p->at, n = 0;
     uint8_t *to = arena_alloc(p->arena, p->text.len - from + 1);
-    for (; peek(p) >= 0 && peek(p) != quote; p->at++) {
-        bool escape = quote == '"' && peek(p) == '\\' && p->at + 1 < p->text.len;
-        p->at += escape;
-        to[n++] = escape ? unescaped(p->text.data[p->at]) : p->text.data[p->at];
+    while (peek(p) >= 0 && peek(p) != quote) {
+        to[n] = p->text.data[p->at++];
+        size_t len = quote == '"' && to[n] == '\\' && peek(p) >= 0 ? unescape(p, to + n) : 1;
+        if (!len) {
+            p->why = "Invalid escape in a string literal; double the backslash, or use backquotes";
+            return false;
+        }
+        n += len;
     }
     if (peek(p) < 0) {
         p->why = "Unterminated string literal";
