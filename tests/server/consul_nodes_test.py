@@ -39,6 +39,15 @@ class NodesTest(DiscoveryTest):
             with self.assertRaisesRegex(AssertionError, "Invalid escape"):
                 self.must("GET", path(literal))
 
+    def test_a_check_of_another_node_is_refused(self):
+        check = {"Node": "other", "Name": "c"}
+        for body in ({"Check": check}, {"Checks": [check]}):
+            with self.assertRaisesRegex(AssertionError, "does not match node"):
+                self.register("own", **body)
+        self.assertEqual(self.must("GET", "health/node/own"), [])
+        self.register("Own", Checks=[{"Node": n, "Name": "c" + n} for n in ("Own", "oWN", "")])
+        self.assertEqual(len(self.must("GET", "health/node/Own")), 3)
+
     def test_sessions_end_with_their_node(self):
         self.register("db-1", Service={"Service": "db"})
         self.register("db-2", Service={"Service": "db"})

@@ -11,7 +11,7 @@ struct given_entry {
 
 struct external_check {
     struct parsed_check is;
-    struct span output;
+    struct span node, output;
     const struct jdoc *definition;
 };
 
@@ -42,6 +42,7 @@ static bool read_tagged_addresses(struct reading *r, const struct jdoc *v, void 
 #define CHECK_AT(field) offsetof(struct external_check, field)
 
 static const struct member check_members[] = {
+    { "Node", SHAPE_TEXT, CHECK_AT(node), NULL },
     { "CheckID", SHAPE_TEXT, CHECK_AT(is.id), NULL },
     { "Name", SHAPE_TEXT, CHECK_AT(is.name), NULL },
     { "Status", SHAPE_TEXT, CHECK_AT(is.status), NULL },
@@ -52,7 +53,6 @@ static const struct member check_members[] = {
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { "PeerName", SHAPE_EMPTY, 0, NULL },
-    { "Node", SHAPE_IGNORED, 0, NULL },
     { "ServiceName", SHAPE_IGNORED, 0, NULL },
     { "ServiceTags", SHAPE_IGNORED, 0, NULL },
     { "Type", SHAPE_IGNORED, 0, NULL },
@@ -64,13 +64,25 @@ static const struct member check_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
+/* A check may name only the node of its registration, in either case of letters. */
+static bool check_same_node(struct reading *r, struct span given)
+{
+    struct span node = r->call->entry->node;
+    bool same = given.len == node.len;
+    for (size_t i = 0; same && i < node.len; i++)
+        same = http_lower(given.data[i]) == http_lower(node.data[i]);
+    return same || !given.len ||
+           refuse(r, 500, "check node \"%.*s\" does not match node \"%.*s\"", SPAN_ARG(given),
+                  SPAN_ARG(node));
+}
+
 /* Parses one check. If its Definition has a target, the cluster's members probe it. */
 static bool read_external_check(struct reading *r, const struct jdoc *v,
                                 struct consul_external_check *out)
 {
     struct external_check c = { .definition = NULL };
     struct parsed_check how;
-    if (!consul_decode_object(r, v, "Check", check_members, &c))
+    if (!consul_decode_object(r, v, "Check", check_members, &c) || !check_same_node(r, c.node))
         return false;
     c.is.id = c.is.id.len ? c.is.id : c.is.name;
     if (!c.is.id.len)
