@@ -40,6 +40,18 @@ class VaultFieldsTest(unittest.TestCase):
             ("auth/userpass/login/root", dict(password="pw")), ("auth/token/create", {}))],
             ["", "token"])
 
+    def test_null_in_a_metadata_patch(self):
+        path = "secret/metadata/nulls"
+        full = dict(max_versions=3, cas_required=True, custom_metadata={"a": "b"},
+                    delete_version_after="1h0m0s")
+        for name, after in dict(full, max_versions=0, cas_required=False,
+                                custom_metadata=None).items():
+            self.root.write(path, **full)
+            status, _ = self.root.ask("PATCH", path, {name: None},
+                                      {"Content-Type": "application/merge-patch+json"})
+            self.assertEqual(status, 204)
+            self.assert_has(path, **{**full, name: after})
+
     def test_tune(self):
         tune = "sys/auth/short/tune"
         self.root.write("sys/auth/short", type="approle")
