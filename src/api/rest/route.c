@@ -2,6 +2,7 @@
 #include "api/rest/rest_int.h"
 #include "api/rest/service/service.h"
 #include "api/rest/admin/region.h"
+#include "api/rest/change/rollout.h"
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"
 
@@ -204,6 +205,42 @@ static enum err check_staleness(struct rest_call *c, bool reads, const char **de
     return ERR_OK;
 }
 
+/* True if a write of configs, or an item in its list of changes, is for another environment. */
+static bool writes_outside(const struct rest_call *c, struct span environment)
+{
+    if (c->route == ROUTE_CONFIG)
+        return !span_equal(c->environment, environment);
+    const struct change_set *set = c->rollout ? c->rollout->start.set : c->change;
+    if (!set)
+        return false;
+    if (c->route == ROUTE_IMPORT || c->route == ROUTE_ROLLBACK)
+        return !set->undoes &&
+               (c->consent.restores_all || !span_equal(set->environment, environment));
+    if (!jdoc_is(set->list, JDOC_ARRAY))
+        return false;
+    for (uint32_t i = 0; i < set->list->n; i++) {
+        const struct jdoc *item = &set->list->items[i];
+        struct span own = jdoc_get_text(item, "environment");
+        if (!change_is_service(item) && !span_equal(own.len ? own : set->environment, environment))
+            return true;
+    }
+    return false;
+}
+
+/* Only the flag routes take their environment from the header. A caller who sends it with another
+ * write must not change an environment that it does not name. */
+static enum err check_environment_header(const struct http_request *http, const struct rest_call *c,
+                                         bool reads, const char **detail)
+{
+    struct span header;
+    if (reads || !http_header_find(http, "x-confman-environment", &header) || !header.len ||
+        !writes_outside(c, header))
+        return ERR_OK;
+    return http_refuse(detail, ERR_BAD_REQUEST,
+                       "X-Confman-Environment differs from the environment of this write; select "
+                       "the environment with ?environment=, and remove the header");
+}
+
 enum err rest_call(const struct http_request *http, struct arena *arena, struct rest_call *out,
                    const char **detail)
 {
@@ -235,6 +272,8 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
         return e;
     *detail = NULL;
     e = r->read(&asked, arena, out, detail);
+    if (e == ERR_OK)
+        e = check_environment_header(http, out, reads, detail);
     apply_consistency(out);
     bool evaluates = out->flag && !out->writes && !out->deletes;
     return e == ERR_OK && out->bounded ? check_staleness(out, reads || evaluates, detail) : e;
