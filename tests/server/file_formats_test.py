@@ -173,7 +173,7 @@ class FileFormatsTest(History):
     def test_bytes_is_an_ordinary_name_in_toml_and_ini(self):
         for name, text in (("a.toml", 'a."$bytes" = "aGk="'), ("a.ini", "[a]\n$bytes = aGk=")):
             self.bring(name, text)
-            self.assertEqual(self.stored(), {"a": {"$bytes": "aGk="}})
+            self.assertEqual(self.stored(), {"a": {"$json": {"$bytes": "aGk="}}})
             self.bring(name, text, "--nested")
             self.assertEqual(self.stored(), {"a/$bytes": "aGk="})
         self.bring("a.yaml", "a: !!binary aGk=\nb: {$bytes: aGk=}")

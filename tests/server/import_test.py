@@ -39,6 +39,18 @@ class ImportTest(History):
                               b'  "text": "a\\nb"\n}\n')
         self.assertEqual(self.done(self.bring(out, query + "&replace=true"))["changed"], 0)
 
+    def test_json_that_looks_like_a_binary_value(self):
+        values = {"a": {"$bytes": "YQ=="}, "b": {"$json": {"$bytes": "?"}}, "c": {"$json": 1},
+                  "d": {"x": {"$bytes": "YQ=="}}}
+        for key, value in values.items():
+            self.put("from/" + key, value)
+        for form in ("json", "yaml"):
+            query = "format=%s&prefix=" % form
+            file = self.export(query + self.name("from/")).body
+            self.assertEqual(yaml.safe_load(file)["c"], values["c"])
+            self.done(self.bring(file, query + self.name(form + "/")))
+            self.assertEqual({key: self.value(form + "/" + key) for key in values}, values)
+
     def test_parts_are_judged_as_a_whole(self):
         """A guard on deletions holds for all parts together; a dry run looks at each."""
         prefix = self.name("w/")

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
+#include "core/config/file_value.h"
 
 struct importer {
     struct change_set *c;
@@ -20,6 +21,12 @@ static const struct jdoc *bytes_in(const struct import *m, const struct jdoc *v)
     const struct jdoc *inner =
         v->type == JDOC_OBJECT && v->n == 1 ? jdoc_member(v, SPAN("$bytes")) : NULL;
     return jdoc_is(inner, JDOC_STRING) ? inner : NULL;
+}
+
+/* True if the value is in the object's only field, which is "$bytes" or "$json". */
+static bool is_wrapped(const struct import *m, const struct jdoc *v)
+{
+    return !m->no_bytes && file_value_needs_wrapper(v);
 }
 
 static const struct jdoc *tree_of(struct span text, struct arena *arena)
@@ -108,14 +115,15 @@ static void import_value(struct importer *i, const struct jdoc *v)
                                           .text = { (const uint8_t *)"bytes", 5 } };
     struct change_set *c = i->c;
     const struct jdoc *bytes = bytes_in(i->m, v);
+    const struct jdoc *value = is_wrapped(i->m, v) ? &v->items[0] : v;
     struct change *x = change_set_add_item(c, i->arena);
     const char *at, *detail = config_key_validation_error(buf_all(&i->name));
     /* An overlong name is truncated, because every value nested under it would hold a copy. */
     struct span name =
         span_of(i->name.data, i->name.len > CONFIG_KEY_MAX ? CONFIG_KEY_MAX : i->name.len);
     x->pointer = pointer_of(i, v);
-    if (!detail && config_value_from_json(bytes ? bytes : v, bytes ? &of_bytes : NULL, i->arena,
-                                          &x->value, &x->type, &at, &detail))
+    if (!detail && config_value_from_json(value, bytes ? &of_bytes : NULL, i->arena, &x->value,
+                                          &x->type, &at, &detail))
         detail = NULL;
     if (detail)
         change_error(c, ERR_BAD_REQUEST, x->pointer, detail);
@@ -132,7 +140,7 @@ static void import_object(struct importer *i, const struct jdoc *object)
     for (uint32_t k = 0; k < object->n && i->c->n_faults < CHANGE_FAULTS_MAX; k++) {
         const struct jdoc *v = jdoc_sorted_member(object, k);
         buf_span(&i->name, v->name);
-        if (i->m->nested && v->type == JDOC_OBJECT && v->n && !bytes_in(i->m, v)) {
+        if (i->m->nested && v->type == JDOC_OBJECT && v->n && !is_wrapped(i->m, v)) {
             buf_u8(&i->name, '/');
             import_object(i, v);
         } else {

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "core/config/file_value.h"
 #include "wire/dotenv/dotenv.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -85,7 +86,18 @@ enum err rest_read_export(const struct http_request *http, struct arena *arena, 
 
 /* ---- JSON ---- */
 
-static void json_value(struct jsonw *w, const struct kv_version *v)
+static bool needs_wrapper(const struct kv_version *v, struct arena *arena)
+{
+    struct jdoc_fault fault;
+    struct jdoc *tree;
+    struct span text = kv_value(v);
+    /* Most values need no parsing, because they have no dollar sign in either spelling. */
+    return v->type == KV_JSON &&
+           (memchr(text.data, '$', text.len) || memmem(text.data, text.len, "\\u0024", 6)) &&
+           jdoc_read(text, arena, &tree, &fault) == ERR_OK && file_value_needs_wrapper(tree);
+}
+
+static void json_value(struct jsonw *w, const struct kv_version *v, struct arena *arena)
 {
     struct span value = kv_value(v);
     if (v->type == KV_STRING || (v->type == KV_BYTES && utf8_valid(value))) {
@@ -98,6 +110,10 @@ static void json_value(struct jsonw *w, const struct kv_version *v)
         jsonw_put_text(w, "$bytes", buf_all(&b));
         jsonw_object_end(w);
         buf_close(&b);
+    } else if (needs_wrapper(v, arena)) {
+        jsonw_object(w);
+        jsonw_put_raw(w, "$json", value);
+        jsonw_object_end(w);
     } else {
         jsonw_raw(w, value);
     }
@@ -111,13 +127,13 @@ static struct span name_of(const struct rest_call *c, const struct kv_version *v
 }
 
 static void write_json(const struct rest_call *c, const struct kv_version *v, bool first,
-                       struct buf *out)
+                       struct arena *arena, struct buf *out)
 {
     struct jsonw w = { out, false };
     buf_text(out, first ? "{\n  " : ",\n  ");
     jsonw_key(&w, name_of(c, v));
     buf_u8(out, ' ');
-    json_value(&w, v);
+    json_value(&w, v, arena);
 }
 
 /* ---- YAML: blocks down to values, which are as JSON has them ---- */
@@ -199,13 +215,16 @@ static void write_yaml(const struct rest_call *c, const struct kv_version *v, st
     yaml_name(out, name_of(c, v));
     buf_u8(out, ':');
     if (v->type == KV_JSON && jdoc_read(kv_value(v), arena, &tree, &fault) == ERR_OK) {
-        yaml_value(out, tree, 1);
+        bool wrapped = file_value_needs_wrapper(tree);
+        if (wrapped)
+            buf_text(out, "\n  \"$json\":");
+        yaml_value(out, tree, wrapped ? 2 : 1);
     } else if (v->type == KV_BYTES && !utf8_valid(kv_value(v))) {
         buf_text(out, " !!binary ");
         base64_encode(kv_value(v), false, out);
     } else {
         buf_u8(out, ' ');
-        json_value(&w, v);
+        json_value(&w, v, arena);
     }
     buf_u8(out, '\n');
 }
@@ -376,7 +395,7 @@ static enum err export_config(struct rest_export *x, const struct kv *kv,
         return ERR_CONFLICT;
     }
     if (x->call->format == FORMAT_JSON) {
-        write_json(x->call, v, x->n == 0, out);
+        write_json(x->call, v, x->n == 0, arena, out);
     } else if (x->call->format == FORMAT_YAML) {
         buf_open(&plain, arena->alloc);
         write_yaml(x->call, v, arena, &plain);
