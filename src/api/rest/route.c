@@ -205,40 +205,45 @@ static enum err check_staleness(struct rest_call *c, bool reads, const char **de
     return ERR_OK;
 }
 
-/* True if a write of configs, or an item in its list of changes, is for another environment. */
-static bool writes_outside(const struct rest_call *c, struct span environment)
+/* True if a write of configs goes to `default`, other than through a change that names it. */
+static bool writes_default(const struct rest_call *c)
 {
     if (c->route == ROUTE_CONFIG)
-        return !span_equal(c->environment, environment);
+        return span_is(c->environment, "default");
     const struct change_set *set = c->rollout ? c->rollout->start.set : c->change;
-    if (!set)
+    if (!set || !span_is(set->environment, "default"))
         return false;
     if (c->route == ROUTE_IMPORT || c->route == ROUTE_ROLLBACK)
-        return !set->undoes &&
-               (c->consent.restores_all || !span_equal(set->environment, environment));
-    if (!jdoc_is(set->list, JDOC_ARRAY))
-        return false;
-    for (uint32_t i = 0; i < set->list->n; i++) {
+        return !set->undoes && !c->consent.restores_all;
+    for (uint32_t i = 0; jdoc_is(set->list, JDOC_ARRAY) && i < set->list->n; i++) {
         const struct jdoc *item = &set->list->items[i];
-        struct span own = jdoc_get_text(item, "environment");
-        if (!change_is_service(item) && !span_equal(own.len ? own : set->environment, environment))
+        if (!change_is_service(item) && !jdoc_get_text(item, "environment").len)
             return true;
     }
     return false;
 }
 
-/* Only the flag routes take their environment from the header. A caller who sends it with another
- * write must not change an environment that it does not name. */
+static enum err note_environment(void *found, struct span name, struct span value)
+{
+    *(bool *)found |= span_is(name, "environment") && value.len;
+    return ERR_OK;
+}
+
+/* Only the flag routes take their environment from the header. Another write that relies on it would change `default` by mistake. */
 static enum err check_environment_header(const struct http_request *http, const struct rest_call *c,
-                                         bool reads, const char **detail)
+                                         bool reads, struct arena *arena, const char **detail)
 {
     struct span header;
+    bool named = false;
     if (reads || !http_header_find(http, "x-confman-environment", &header) || !header.len ||
-        !writes_outside(c, header))
+        span_is(header, "default") || !writes_default(c))
         return ERR_OK;
+    enum err e = http_query_each(http->query, arena, note_environment, &named);
+    if (e != ERR_OK || named)
+        return e;
     return http_refuse(detail, ERR_BAD_REQUEST,
-                       "X-Confman-Environment differs from the environment of this write; select "
-                       "the environment with ?environment=, and remove the header");
+                       "X-Confman-Environment applies only to flags; select the environment of "
+                       "this write with ?environment=");
 }
 
 enum err rest_call(const struct http_request *http, struct arena *arena, struct rest_call *out,
@@ -273,7 +278,7 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
     *detail = NULL;
     e = r->read(&asked, arena, out, detail);
     if (e == ERR_OK)
-        e = check_environment_header(http, out, reads, detail);
+        e = check_environment_header(http, out, reads, arena, detail);
     apply_consistency(out);
     bool evaluates = out->flag && !out->writes && !out->deletes;
     return e == ERR_OK && out->bounded ? check_staleness(out, reads || evaluates, detail) : e;
