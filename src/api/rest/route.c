@@ -223,22 +223,16 @@ static bool writes_default(const struct rest_call *c)
     return false;
 }
 
-static enum err note_environment(void *found, struct span name, struct span value)
-{
-    *(bool *)found |= span_is(name, "environment") && value.len;
-    return ERR_OK;
-}
-
 /* Only the flag routes take their environment from the header. Another write that relies on it would change `default` by mistake. */
 static enum err check_environment_header(const struct http_request *http, const struct rest_call *c,
                                          bool reads, struct arena *arena, const char **detail)
 {
-    struct span header;
+    struct span header, value;
     bool named = false;
     if (reads || !http_header_find(http, "x-confman-environment", &header) || !header.len ||
         span_is(header, "default") || !writes_default(c))
         return ERR_OK;
-    enum err e = http_query_each(http->query, arena, note_environment, &named);
+    enum err e = http_query(http->query, "environment", arena, &value, &named);
     if (e != ERR_OK || named)
         return e;
     return http_refuse(detail, ERR_BAD_REQUEST,
