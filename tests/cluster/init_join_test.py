@@ -94,7 +94,7 @@ class ThreeMembers(unittest.TestCase):
         self.assertIn("is running", new.join(token, "--replace", "c", status=1).stderr)
         probe, spare = site.machine("d"), a.json("join-token", "create")
         extra = site.machine("e")
-        extra.join(a.token())
+        self.assertIn("must be within 7 days", extra.join(a.token()).stdout)
         c.process.send_signal(signal.SIGSTOP)   # It keeps its connections.
         wait_until(lambda: probe.join(spare["token"], "--replace", "c", "--server", a.endpoint,
                                       status=None).returncode == 0, 30, "c counts as down")
@@ -411,7 +411,8 @@ class Outages(unittest.TestCase):
         a, b, c = map(site.machine, "abc")
         token = a.init("--set", "managed-tls-ttl=12s")
         a.start()
-        b.join(token, "--set", "managed-tls-ttl=12s")
+        self.assertIn("must be before its certificate expires at 2",
+                      b.join(token, "--set", "managed-tls-ttl=12s").stdout)
         b.start()
         wait_until(lambda: a.voters() == list("ab") and signers(a) == ["current"] * 2, 30, "votes")
         a.root("ca", "rotate")

@@ -3,7 +3,9 @@
  * The token is sent only to a server whose certificate was signed by the CA that the token pins.
  * The member's key is stored before the request, so that a second attempt sends the same CSR and
  * the cluster does not count another use of the token. */
+#include <time.h>
 #include "base/format.h"
+#include "base/time.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/setup.h"
@@ -227,6 +229,19 @@ static int store_answer(struct join *j)
     return status == EXIT_DONE ? setup_commit(s) : status;
 }
 
+/* The machine cannot renew its certificate until it is in the cluster, so the first start needs
+ * both a valid admission and a valid certificate. */
+static const char *start_deadline(const struct join *j)
+{
+    struct x509_cert_info info;
+    char expiry[RFC3339_BYTES];
+    if (!x509_parse_cert(jsonr_get_text(j->answer, "certificate"), SPAN_NONE, j->arena, &info) ||
+        info.until_s >= time(NULL) + ENROLL_ADMISSION_TTL_S)
+        return arena_format(j->arena, "within %d days", ENROLL_ADMISSION_TTL_S / 86400);
+    rfc3339_write(info.until_s * 1000, expiry);
+    return arena_format(j->arena, "before its certificate expires at %s", expiry);
+}
+
 static void print_result(const struct join *j)
 {
     const struct setup *s = &j->setup;
@@ -245,14 +260,14 @@ static void print_result(const struct join *j)
     }
     if (region.len)
         printf("Set up %s in %s as the first member of the region %.*s.\nThe region is added at "
-               "its first start, which must be within %d days. For further members, then run "
+               "its first start, which must be %s. For further members, then run "
                "confman join-token create here.\n\n",
-               s->name, s->dir, SPAN_ARG(region), ENROLL_ADMISSION_TTL_S / 86400);
+               s->name, s->dir, SPAN_ARG(region), start_deadline(j));
     else
         printf(
             "Set up the member %s in %s.\nIt enters the cluster at its first start, which must be "
-            "within %d days, and votes once it has caught up.\n\n",
-            s->name, s->dir, ENROLL_ADMISSION_TTL_S / 86400);
+            "%s, and votes once it has caught up.\n\n",
+            s->name, s->dir, start_deadline(j));
     setup_print_summary(s);
     if (!s->own_seal && !json_object_get(j->answer, "seal_key"))
         puts("The cluster's seal is in shares, so run confman seal unseal after each start.");
