@@ -156,6 +156,8 @@ def run(default, rng, count):
     with Consul(default) as consul, consul_node(args=["--bcrypt-cost", "4"]) as node:
         fill(consul.port)
         tokens = add_tokens(consul.port, rng, count)
+        wait_until(lambda: all(t["AccessorID"] for t in must(consul.port, "GET", "acl/tokens")), 60,
+                   "Consul has given the legacy tokens their accessors")
         for path, body in (("user/add", dict(name="root", password="pw")),
                            ("user/grant", dict(user="root", role="root")), ("enable", {})):
             must(node.port, "POST", "/v3/auth/" + path, body, None)
