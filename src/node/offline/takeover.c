@@ -159,6 +159,10 @@ static enum err force_own_dir(struct takeover *t)
     if (e != ERR_OK)
         return e;
     e = storage_recover(s, &reader, t->why);
+    if (storage_dropped_log_bytes(s))
+        slog(SLOG_WARN,
+             "dropped an incomplete write at the end of the log; the new cluster lacks it",
+             "dropped_bytes=%llu", (unsigned long long)storage_dropped_log_bytes(s));
     if (e == ERR_OK)
         e = apply_log(t);
     if (e == ERR_OK)
