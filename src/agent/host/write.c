@@ -188,7 +188,8 @@ static void on_response(struct exchange *x, const struct http1_response *r)
         sync_compare_in(a, AGENT_RETRY_MS);
     if (r && (r->status == 403 || write_is_unknown(r)))
         forget_reporter(w);
-    /* "Unknown" means a lost entry or a lost permission. After a repair, only the latter remains. */
+    /* "Unknown" means a lost entry or a lost permission. After a repair, only the latter
+     * remains. */
     if (r && write_is_unknown(r) && is_by_owner(w) && !w->retried) {
         w->retried = true;
         sync_repair_before_writes(a);

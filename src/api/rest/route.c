@@ -223,7 +223,8 @@ static bool writes_default(const struct rest_call *c)
     return false;
 }
 
-/* Only the flag routes take their environment from the header. Another write that relies on it would change `default` by mistake. */
+/* Only the flag routes take their environment from the header. Another write that relies on it
+ * would change `default` by mistake. */
 static enum err check_environment_header(const struct http_request *http, const struct rest_call *c,
                                          bool reads, struct arena *arena, const char **detail)
 {

@@ -207,7 +207,8 @@ static json_t *read_value(struct field_parser *r, const struct field *f, json_t 
 
 /* Stores a value that was given as `name`, which is the field's current or old name. If both names
  * are given, an empty value is ignored. The exception is the current name of a role's token_ field:
- * as in Vault, it always wins, so that a client can read a role, clear the field and write it back. */
+ * as in Vault, it always wins, so that a client can read a role, clear the field and write it
+ * back. */
 static void set_field(json_t *out, const struct field *f, const char *name, json_t *value,
                       json_t *parameters)
 {
