@@ -176,6 +176,9 @@ class Routes(unittest.TestCase):
             self.client.root("POST", "/v3/auth/enable", {})
         if answer.status < 300 and (one.protocol, one.route) == ("vault", "SEAL"):
             self.client.root("POST", "/v1/seal/unseal")
+        if answer.status < 300 and (one.protocol, one.route) == ("vault", "ROTATE"):
+            wait_until(lambda: self.client.root("GET", "/v1/seal")["root_keys"] == 1, SECONDS,
+                       "the leader has rewrapped all keys and deleted the old root key")
         return answer
 
     def test_an_unknown_field_is_refused(self):

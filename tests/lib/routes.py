@@ -482,7 +482,7 @@ VAULT = [
     of_vault("SUBKEYS", "GET", "team/subkeys/{t}", None, SHOW, KV),
     *more_of_vault(),
     of_vault("SEAL", "POST", "sys/seal", None, ROOT_ONLY),
-    of_vault("ROTATE", "POST", "sys/rotate", None, ROOT_ONLY),    # sealed, so no rewrap follows
+    of_vault("ROTATE", "POST", "sys/rotate", None, ROOT_ONLY),
 ]
 
 
