@@ -130,6 +130,11 @@ const char *option_text_or(const struct options *o, const char *name, const char
 
 int64_t option_number_or(const struct options *o, const char *name, int64_t otherwise)
 {
+    return option_given(o, name) ? option_number(o, name) : otherwise;
+}
+
+int64_t option_nonzero_or(const struct options *o, const char *name, int64_t otherwise)
+{
     int64_t number = option_number(o, name);
     return number ? number : otherwise;
 }

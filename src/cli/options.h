@@ -78,9 +78,11 @@ const char *option_text(const struct options *o, const char *name);
 int64_t option_number(const struct options *o, const char *name); /* also durations and sizes */
 const struct option_list *option_list(const struct options *o, const char *name);
 bool option_given(const struct options *o, const char *name); /* also as --name=false or 0 */
-/* The same with a default, which for a number also replaces 0. */
+/* The same with a default for an option that is not given. */
 const char *option_text_or(const struct options *o, const char *name, const char *otherwise);
 int64_t option_number_or(const struct options *o, const char *name, int64_t otherwise);
+/* Only for options that were released with 0 as another way to ask for the default. */
+int64_t option_nonzero_or(const struct options *o, const char *name, int64_t otherwise);
 
 /* For code that serves several verbs, of which only some declare the option. For the others it
  * counts as not given. */

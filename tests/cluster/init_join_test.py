@@ -163,6 +163,7 @@ class OneMember(unittest.TestCase):
     def test_bad_addresses_and_settings_change_nothing(self):
         token = self.first.token()
         self.assert_refused(token, "cannot listen", "--port", self.first.port)
+        self.assert_refused(token, "1 to 65535", "--port", 0)
         self.assert_refused(token, "without a port", "--advertise", "127.0.0.1:1", status=2)
         self.assert_refused(token, "already has this name", "--name", "first")
         self.assert_refused(token, "no member is named", "--replace", "nobody")

@@ -172,7 +172,7 @@ static int run_cluster(const struct options *o, struct arena *arena)
     struct up u = { .dir = option_text_or(o, "data-dir", "data"),
                     .regions = option_number(o, "regions"),
                     .members = option_given(o, "nodes") ? option_number(o, "nodes") : 3,
-                    .port = option_number_or(o, "base-port", 2379) };
+                    .port = option_nonzero_or(o, "base-port", 2379) };
     int status = EXIT_DONE;
     char key[1024], why[CIPHER_WHY_MAX];
     (void)arena;

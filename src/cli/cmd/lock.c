@@ -28,7 +28,7 @@ static int bad_answer(void)
 
 static int grant(struct client *c, struct turn *t)
 {
-    struct pb_lease_grant_request m = { .ttl = option_number_or(t->o, "ttl", TTL_S) };
+    struct pb_lease_grant_request m = { .ttl = option_nonzero_or(t->o, "ttl", TTL_S) };
     struct pb_lease_grant_response r;
     struct buf request;
     struct span answer;

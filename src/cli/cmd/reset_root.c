@@ -77,13 +77,16 @@ static int run_reset_root(const struct options *o, struct arena *arena)
     const char *path = arena_format(arena, "%s/" ENROLL_RESET_FILE, dir);
     const char *refusal = arena_format(arena, "%s/" ENROLL_RESET_REFUSAL_FILE, dir);
     struct span password;
+    int64_t wait_s = option_number_or(o, "wait", WAIT_S);
+    if (wait_s < 1)
+        return cli_complain(EXIT_USAGE, "reset-root: --wait must be at least 1 second");
     int status = setup_choose_password(o, arena, &password);
     (void)unlink(refusal); /* left from an earlier request */
     process_catch_stop();  /* an interrupt ends the wait, which withdraws the request */
     if (status == EXIT_DONE)
         status = leave_request(dir, path, password, arena);
     if (status == EXIT_DONE)
-        status = await_server(path, refusal, option_number_or(o, "wait", WAIT_S));
+        status = await_server(path, refusal, wait_s);
     if (status == EXIT_DONE && !option_given(o, "root-password-file"))
         printf("%.*s\n", SPAN_ARG(password));
     return status;

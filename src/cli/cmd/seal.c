@@ -80,8 +80,8 @@ static int share_body(struct options *o, struct buf *body)
 static void shares_body(const struct options *o, const char *type, struct buf *body)
 {
     buf_format(body, "{\"type\":\"%s\",\"shares\":%lld,\"threshold\":%lld,\"renew\":%s}", type,
-               (long long)option_number_or(o, "shares", 5),
-               (long long)option_number_or(o, "threshold", 3),
+               (long long)option_nonzero_or(o, "shares", 5),
+               (long long)option_nonzero_or(o, "threshold", 3),
                option_flag(o, "renew") ? "true" : "false");
 }
 

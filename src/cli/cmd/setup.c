@@ -114,7 +114,7 @@ static int check_can_listen(const struct setup *s, const char *host, int64_t por
     char why[TCP_WHY_MAX] = "the port must be 1 to 65535";
     struct tcp_address a;
     int fd;
-    if (port > UINT16_MAX || tcp_parse(address(s, host, port), &a, NULL) != ERR_OK ||
+    if (port < 1 || port > UINT16_MAX || tcp_parse(address(s, host, port), &a, NULL) != ERR_OK ||
         tcp_listen(&a, &fd, why) != ERR_OK)
         return cli_complain(EXIT_REFUSED,
                             "this machine cannot listen on %s: %s. Check --advertise and --port; "
