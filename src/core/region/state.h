@@ -39,6 +39,9 @@ void region_set_vault_rules(struct region_state *s, bool enabled);
  * is removed (extra.c). The chain hashes of unconfirmed own records are kept, and a missing one
  * counts as a fork (beat.c). Call before each command that may write shared keys. */
 void region_set_rewind_rules(struct region_state *s, bool enabled);
+/* Enables the rules of cluster version 18, which docs/internals/invariants.md lists. Call before
+ * each command that may write shared keys. */
+void region_set_failover_rules(struct region_state *s, bool enabled);
 
 struct region_done {
     enum err err;    /* on error, nothing has changed */

@@ -131,6 +131,7 @@ struct region_state {
     bool cascade_rules;    /* see region_set_cascade_rules */
     bool vault_rules;      /* see region_set_vault_rules */
     bool rewind_rules;     /* see region_set_rewind_rules */
+    bool failover_rules;   /* see region_set_failover_rules */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;
