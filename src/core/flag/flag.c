@@ -75,7 +75,7 @@ static enum err refuse(struct making *m, const char *text)
 
 static int find_variant(const struct flag *f, struct span name)
 {
-    for (uint32_t i = 0; i < f->n_variants; i++)
+    for (uint32_t i = f->n_variants; i-- > 0;) /* the last of equal names, as in fval_find */
         if (span_equal(f->variants[i].name, name))
             return (int)i;
     return -1;
@@ -113,6 +113,7 @@ static enum err take_targeting(struct making *m, const struct fval_member *v)
 {
     if (v->value.type != FVAL_OBJECT)
         return refuse(m, "/targeting: must be an object");
+    m->flag->rule = NULL; /* a repeated field replaces the earlier one */
     if (!v->value.n)
         return ERR_OK;
     char why[FLAG_WHY_MAX];
