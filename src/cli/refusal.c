@@ -286,6 +286,24 @@ void refusal_note_empty(const struct options *o, const char *text)
         refusal_print(o, EXIT_DONE, NULL, text);
 }
 
+static bool same_field(const json_t *a, const json_t *b, const char *name)
+{
+    const json_t *x = json_object_get(a, name), *y = json_object_get(b, name);
+    return x == y || json_equal(x, y);
+}
+
+/* Errors can differ only in fields that are not printed, such as the name of a guard. */
+static bool repeats_earlier_error(const json_t *errors, size_t at)
+{
+    const json_t *a = json_array_get(errors, at);
+    for (size_t i = 0; i < at; i++) {
+        const json_t *b = json_array_get(errors, i);
+        if (same_field(a, b, "key") && same_field(a, b, "pointer") && same_field(a, b, "detail"))
+            return true;
+    }
+    return false;
+}
+
 void refusal_print_errors(const json_t *errors, const char *headline)
 {
     size_t i;
@@ -298,8 +316,7 @@ void refusal_print_errors(const json_t *errors, const char *headline)
         bool told = at && what && strncmp(headline, at, n) == 0 &&
                     strncmp(headline + n, ": ", 2) == 0 && strcmp(headline + n + 2, what) == 0;
         const char *key = json_string_value(json_object_get(one, "key"));
-        /* Errors about keys that the caller cannot read differ in nothing that is printed. */
-        if (i && !key && json_equal(one, json_array_get(errors, i - 1)))
+        if (repeats_earlier_error(errors, i))
             continue;
         if (what && !told && (key || n || strcmp(headline, what) != 0))
             cli_print_detail("%s%s%s%s%s", key ? key : "", key && n ? " " : "", at ? at : "",

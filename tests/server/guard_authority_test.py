@@ -1,11 +1,16 @@
 """Permissions on one environment give no authority over another one that is guarded."""
+import json
+import subprocess
 import unittest
 
 from lib.fleet import QUICK, SECONDS, Program, ask
-from lib.node import Node, confman_only, wait_until
+from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.protocols import b64
 
 OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+RULES = {"$evaluators": {"vip": {"==": [{"var": "targetingKey"}, "ann"]}}}
+NEEDS_FLAG = dict(OFF, prerequisites=[{"flag": "hid", "variant": "on"}])
+NEEDS_RULE = dict(OFF, targeting={"if": [{"$ref": "vip"}, "on", "off"]})
 
 
 @confman_only
@@ -56,6 +61,131 @@ class GuardAuthorityTest(unittest.TestCase):
         for verb, body in (("range", key), ("range", whole), ("put", key), ("deleterange", whole),
                            ("txn", {"success": [{"request_range": key}]})):
             self.call(user, "POST", "/v3/kv/" + verb, body, status)
+
+    def owner(self, environment, name="owner"):
+        user = self.user(name, {environment: "write"})
+        self.grant(user, environment, "admin")
+        return user
+
+    def grant(self, user, environment, verb):
+        self.call("root", "POST", f"/v1/roles/{user}?action=grant",
+                  {"environment": environment, "verbs": [verb]})
+
+    def write(self, user, environment, key, value, status=None, kind="config", query=""):
+        change = {"kind": kind, "environment": environment, "value": value}
+        change.update({"key": key} if key else {})
+        return self.call(user, "POST", "/v1/txn" + query, {"changes": [change]}, status)
+
+    def define_in_prod(self):
+        self.write("root", self.prod, "hid", OFF, kind="flag")
+        self.write("root", self.prod, None, RULES, kind="flagset")
+
+    def test_dependencies_in_relatives_need_read(self):
+        self.define_in_prod()
+        self.call("root", "PUT", "/v1/environments/" + self.other, {"parent": self.prod})
+        alias = {"$evaluators": {"alias": {"$ref": "vip"}, "vip": {"==": [1, 2]}}}
+        for env in self.base, self.other:
+            user = self.owner(env, env[-1])
+            self.write(user, env, "hid", OFF, kind="flag")  # an own definition does not help
+            self.write(user, env, None, alias, 403, "flagset")
+            self.write("root", env, None, alias, kind="flagset")
+            for flag in (NEEDS_FLAG, NEEDS_RULE,
+                         dict(OFF, targeting={"if": [{"$ref": "alias"}, "on", "off"]})):
+                self.write(user, env, "new", flag, 403, "flag")
+                self.call(user, "POST", "/v3/kv/put", {"key": b64(f"confman/flag/{env}/new"),
+                                                       "value": b64(json.dumps(flag))}, 403)
+                self.write("root", env, "old", flag, kind="flag")
+                self.call(user, "POST", "/v1/flags/old:evaluate?environment=" + env, {})
+                self.write(user, env, "old", dict(flag, state="DISABLED"), kind="flag")
+            self.write(user, env, "free",
+                       dict(OFF, prerequisites=[{"flag": env[-1], "variant": "on"}]), kind="flag")
+            self.grant(user, self.prod, "read")
+            self.grant(user, self.base, "read")
+            self.write(user, env, "new", NEEDS_RULE, kind="flag")
+
+    def test_a_new_parent_needs_read_on_dependencies(self):
+        self.define_in_prod()
+        user = self.owner(self.other)
+        self.grant(user, self.base, "admin")
+        for flag in NEEDS_FLAG, NEEDS_RULE:
+            self.write(user, self.other, "mine", flag, kind="flag")
+            for child, parent in (self.other, self.prod), (self.base, self.other):
+                refusal = self.call(user, "PUT", "/v1/environments/" + child, {"parent": parent},
+                                    403)
+                self.assertIn("read in environment " + self.prod, str(refusal))
+        self.write(user, self.other, "mine", OFF, kind="flag")
+        self.call(user, "PUT", "/v1/environments/" + self.other, {"parent": self.prod})
+
+    def test_a_staged_flag_counts_as_stored(self):
+        self.define_in_prod()
+        user = self.owner(self.other)
+        self.write(user, self.other, "mine", OFF, kind="flag")
+        self.call(user, "POST", "/v1/rollouts?environment=" + self.other, {
+            "changes": [{"kind": "flag", "key": "mine", "value": NEEDS_RULE}],
+            "gates": [{"person": 1}]})
+        for who, status in (user, 403), ("root", None):
+            self.call(who, "PUT", "/v1/environments/" + self.other, {"parent": self.prod}, status)
+        self.write(user, self.other, "mine", dict(NEEDS_RULE, state="DISABLED"), kind="flag")
+
+    def test_own_schema_reveals_no_value(self):
+        admin, writer = self.owner(self.base), self.user("writer", {self.base: "write"})
+        self.write("root", self.base, "token", "dev")
+        self.write("root", self.prod, "token", "prod")
+        refusals = []
+        for pattern, status in ("^[dp]", None), ("^d", 422):
+            self.call(admin, "PUT", "/v1/schemas/probe", {"pattern": pattern})
+            refusals.append(self.write(admin, self.base, "probe", "${token}", 403)["errors"])
+            self.write(writer, self.base, "probe", "${token}", status, query="?dry_run=true")
+        self.assertEqual(*refusals)
+        self.write(admin, self.base, "probe", "direct")
+        self.grant(admin, self.prod, "read")
+        self.write(admin, self.base, "probe", "${token}", 422)
+
+    def test_own_schema_reveals_no_staged_value(self):
+        admin = self.owner(self.base)
+        self.write("root", self.base, "token", "dev")
+        program = Program([self.node.endpoint], self.prod, "shop; instance=1", user="root")
+        self.addCleanup(program.close)
+        body = {"changes": [{"key": "token", "value": "prod"}], "gates": [{"person": 1}]}
+        wait_until(lambda: ask(self.node.endpoint, "POST", "/v1/rollouts?environment=" + self.prod,
+                               body, user="root")[0] < 300, SECONDS, "the rollout starts")
+        for pattern in "^[dp]", "^d":
+            self.call(admin, "PUT", "/v1/schemas/staged", {"pattern": pattern})
+            self.write(admin, self.base, "staged", "${token}", 403)
+
+    def test_a_dry_run_names_readable_dependents(self):
+        user = self.user("dev", {self.prod: "write"})
+        self.write("root", self.base, "host", "a")
+        self.write("root", self.base, "unlisted", "${host}")
+        for listed in False, True:
+            plan = self.write(user, self.prod, "host", "b", query="?dry_run=true")
+            self.assertEqual("unlisted" in str(plan), listed, plan)
+            self.grant(user, self.base, "read")
+
+    def test_a_flag_evaluates_as_it_is_checked(self):
+        """Checks and reviews see the last of two equal JSON names."""
+        for fields in ('"variants":{"off":true,"off":false}',
+                       '"variants":{"on":true,"off":false},'
+                       '"targeting":{"if":[true,"on"]},"targeting":{}'):
+            self.call("root", "POST", "/v3/kv/put", {
+                "key": b64(f"confman/flag/{self.prod}/f"),
+                "value": b64('{"defaultVariant":"off",' + fields + "}")})
+            result = self.call("root", "POST", "/v1/flags/f:evaluate?environment=" + self.prod, {})
+            self.assertIs(result["value"], False, fields)
+
+    def test_two_guards_print_one_refusal(self):
+        self.guard(approvals=1)
+        self.call("root", "PUT", "/v1/guards/twice", {"approvals": 1, "environments": [self.prod]})
+        self.addCleanup(self.call, "root", "DELETE", "/v1/guards/twice")
+        done = subprocess.run([confman_bin(), "config", "set", "twice", "1", "-e", self.base,
+                               "--endpoint", self.node.endpoint, "--user", "root:pw"],
+                              capture_output=True, text=True, check=False)
+        self.assertEqual(done.stderr.count("twice: it changes what"), 1, done.stderr)
+
+    def test_a_guard_needs_known_hooks(self):
+        refusal = self.call("root", "PUT", "/v1/guards/hooked",
+                            {"rollout": {"gates": [{"hook": "typo"}]}}, 422)
+        self.assertIn("--rollout-hooks", str(refusal))
 
     def test_shared_rules_name_admin(self):
         user = self.user("rev", {self.prod: "write"})

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/impact.h"
+#include "core/config/prerequisites.h"
 #include "core/config/rollout.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
@@ -11,6 +12,7 @@
 
 struct validator {
     struct variant_check *variants; /* NULL until a flag or shared rule is written */
+    struct prerequisite_check *prerequisites;
     const struct config_callbacks *world;
     const struct config_write_options *consent;
     const struct kv *kv;
@@ -276,6 +278,7 @@ static void check_leases(struct validator *c, const struct guard *g, struct span
 static void check_guard(struct validator *c, const struct kv_put *put)
 {
     struct guard any;
+    struct config_fault f;
     struct span name = span_from(put->key, keys_prefix(KEYS_GUARD).len);
     check_count(c, KEYS_GUARD, put->key);
     if (!guard_read(put->value, c->arena, &any, on_guard_error, c))
@@ -289,6 +292,8 @@ static void check_guard(struct validator *c, const struct kv_put *put)
         on_guard_error(c, SPAN("/flags"),
                        "flag names have no slash, so this guard would cover no flag: give the "
                        "flags a guard of their own, such as \"pay\" beside \"pay/\"");
+    else if (guard_has_unknown_hook(c->world, &any, c->arena, &f))
+        add_error(c, ERR_GUARD_INVALID, &f);
     else if (any.refuse_raw)
         check_leases(c, &any, put->key);
 }
@@ -448,13 +453,42 @@ static bool batch_has_checked(const struct validator *c, const struct kv_version
             span_equal(kv_author(c->kv, config), c->consent->judged_author));
 }
 
+static void refuse_schema_author(struct validator *c, const struct impact_value *v)
+{
+    struct span text = arena_format_span(
+        c->arena,
+        "your own schema would validate a value that you cannot read: you need the verb "
+        "read on all parts of that value in environment %.*s",
+        SPAN_ARG(v->environment->name));
+    add_error(c, ERR_PERMISSION_DENIED, &(struct config_fault){ .message = text });
+}
+
 /* The schema's own messages can quote the value, which may contain configs that the caller cannot
  * read. So the error names only the place. */
+static void enforce_schema(struct validator *c, const struct impact_value *v, struct span name,
+                           const struct schema *schema)
+{
+    if (!schema ||
+        !violates(c, schema, IMPACT_AFTER, v->source[IMPACT_AFTER], v->environment->name,
+                  v->stored[IMPACT_AFTER]) ||
+        was_invalid(c, v, schema))
+        return;
+    struct config_fault f = fault_about(c, v);
+    f.by = span_equal(f.key, v->name) ? "schema" : NULL;
+    f.name = arena_copy(c->arena, name);
+    f.message =
+        arena_format_span(c->arena, "%s in environment %.*s would violate its schema",
+                          f.by ? "the resolved value" : "a config that depends on this change",
+                          SPAN_ARG(f.environment));
+    add_error(c, ERR_SCHEMA_VIOLATED, &f);
+}
+
 static void enforce_schemas(struct validator *c, const struct impact_value *v)
 {
     struct span source = v->source[IMPACT_AFTER];
     struct rule_walk walk = { .key = v->name };
-    if (v->kind != LINK_CONFIG || !v->change || !source.len || c->faults->more)
+    if (v->kind != LINK_CONFIG || !source.len || c->faults->more ||
+        (!v->change && span_equal(source, v->source[IMPACT_BEFORE])))
         return;
     if (span_equal(source, v->cause) && ((v->direct && !c->consent->judged) ||
                                          !resolve_has_references(v->stored[IMPACT_AFTER].value)))
@@ -462,22 +496,13 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
     while (!c->impact.over && config_rule_walk_next_name(&walk)) {
         const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         impact_charge(&c->impact, IMPACT_LOOKUP_COST);
-        if (rule && batch_has_checked(c, rule, source))
+        if (!rule || batch_has_checked(c, rule, source))
             continue;
-        const struct schema *schema = rule ? get_schema(c, rule) : NULL;
-        if (!schema ||
-            !violates(c, schema, IMPACT_AFTER, source, v->environment->name,
-                      v->stored[IMPACT_AFTER]) ||
-            was_invalid(c, v, schema))
-            continue;
-        struct config_fault f = fault_about(c, v);
-        f.by = span_equal(f.key, v->name) ? "schema" : NULL;
-        f.name = arena_copy(c->arena, walk.name);
-        f.message =
-            arena_format_span(c->arena, "%s in environment %.*s would violate its schema",
-                              f.by ? "the resolved value" : "a config that depends on this change",
-                              SPAN_ARG(f.environment));
-        add_error(c, ERR_SCHEMA_VIOLATED, &f);
+        if (schema_is_by_caller(&c->impact, rule) &&
+            schema_result_reveals_value(&c->impact, v, c->scratch))
+            refuse_schema_author(c, v);
+        else if (v->change)
+            enforce_schema(c, v, walk.name, get_schema(c, rule));
     }
 }
 
@@ -575,8 +600,12 @@ static void on_staged_config(void *context, const struct staged_config *x)
     while (c->schemas && c->err == ERR_OK && config_rule_walk_next_name(&walk)) {
         const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         const struct schema *schema = rule ? get_schema(c, rule) : NULL;
-        if (schema && is_invalid(c, schema, x->read[IMPACT_AFTER]) &&
-            (before != ERR_OK || !is_invalid(c, schema, x->read[IMPACT_BEFORE])))
+        if (!schema)
+            continue;
+        if (x->hidden && schema_is_by_caller(&c->impact, rule))
+            refuse_schema_author(c, x->value);
+        else if (is_invalid(c, schema, x->read[IMPACT_AFTER]) &&
+                 (before != ERR_OK || !is_invalid(c, schema, x->read[IMPACT_BEFORE])))
             add_staged_error(c, ERR_SCHEMA_VIOLATED, x->rollout,
                              "a resolved value would violate its schema");
     }
@@ -765,15 +794,15 @@ static void check_environment(struct validator *c, struct span key, bool deletes
 
 static void check_prerequisites(struct validator *c, const struct kv_put *put)
 {
-    struct config_fault f = { .pointer = SPAN("/prerequisites") };
-    enum link_kind kind;
-    struct span name;
-    if (c->consent->judged || !prerequisites_find_denied(c->world, c->kv, put, c->scratch, &name))
+    struct config_fault f;
+    /* Batches and rollouts are checked when they start. */
+    if (c->consent->judged || (c->consent->rollout && c->consent->accepted) ||
+        span_starts(put->key, keys_prefix(KEYS_CONFIG)))
         return;
-    CHECK(link_parse_store_key(put->key, &kind, &f.environment, &f.key));
-    f.message = arena_format_span(
-        c->arena, "the prerequisite %.*s needs permission to read that flag", SPAN_ARG(name));
-    add_error(c, ERR_PERMISSION_DENIED, &f);
+    if (!c->prerequisites)
+        c->prerequisites = prerequisite_check_open(c->world, c->kv, c->resolving.txn, &c->kept);
+    if (prerequisite_check_denies(c->prerequisites, put, c->arena, &f))
+        add_error(c, ERR_PERMISSION_DENIED, &f);
 }
 
 static void check_variants(struct validator *c, const struct kv_put *put)
@@ -831,6 +860,7 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     c->resolving = (struct resolving){ .world = c->world, .kv = kv, .txn = txn, .seen = &c->seen };
     c->impact = (struct impact){ .world = c->world, .kv = kv, .txn = txn, .arena = &c->kept };
     c->cycles = NULL;
+    c->prerequisites = NULL;
     c->steps = 0;
     arena_open(scratch, c->arena->alloc);
     arena_open(&c->kept, c->arena->alloc);

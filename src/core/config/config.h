@@ -144,6 +144,8 @@ struct config_callbacks {
     /* True if several regions may write the plain key, so that its REST version depends on its
      * value (api/rest/config/key.c). May be NULL. */
     bool (*has_many_writers)(void *context, struct span key);
+    /* True if this member has the rollout hook. If NULL, every name is accepted. */
+    bool (*has_hook)(void *context, struct span name);
     /* Returns the era in which this region writes configs (core/region/era.h). May be NULL. */
     int64_t (*era)(void *context);
     /* Callbacks for references to external sources of values (Vault, environment variables).
@@ -685,7 +687,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
                                              struct request_fence *fence, struct arena *arena);
 
 /*
- * Returns ERR_PERMISSION_DENIED if a raw (key-value API) write gives a flag a prerequisite flag
+ * Returns ERR_PERMISSION_DENIED if a raw (key-value API) write adds a prerequisite or shared rule
  * that the caller is not allowed to read.
  */
 enum err prerequisites_authorize_raw(const struct config_callbacks *world, const struct kv *kv,

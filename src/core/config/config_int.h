@@ -176,10 +176,6 @@ size_t links_for_each_referrer(const struct links *l, enum link_kind kind, bool 
 
 /* Returns the list of a flag's prerequisites, which is empty if the definition is invalid. */
 struct fval prerequisites_of(struct span definition, struct arena *arena);
-/* True if the put writes a flag and adds a prerequisite that the caller cannot read. *denied is
- * then the name of that prerequisite. */
-bool prerequisites_find_denied(const struct config_callbacks *world, const struct kv *kv,
-                               const struct kv_put *put, struct arena *arena, struct span *denied);
 
 /* ---- variants.c ---- */
 

@@ -27,12 +27,6 @@ struct reached_environment {
     bool more_inherited;
 };
 
-static bool may_read(const struct impact *m, struct span key)
-{
-    struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
-    return !m->world->permits || m->world->permits(m->world->context, &r) == ERR_OK;
-}
-
 bool guard_name_is_visible(const struct impact *m, const struct guard_walk *w)
 {
     enum link_kind kind;
@@ -41,8 +35,8 @@ bool guard_name_is_visible(const struct impact *m, const struct guard_walk *w)
     if (span_starts(written, w->name))
         return true;
     return span_starts(w->value->name, w->name)
-               ? impact_is_readable(m, w->value, w->arena)
-               : may_read(m, config_key(w->arena, w->value->environment->name, w->name));
+               ? impact_may_read(m, impact_value_key(w->value, w->arena))
+               : impact_may_read(m, config_key(w->arena, w->value->environment->name, w->name));
 }
 
 static void add_guard(struct reached_environment *e, const struct guard_walk *w, bool visible,
@@ -74,7 +68,7 @@ static void add_inherited(const struct impact *m, struct reached_environment *e,
                           const struct impact_value *v, bool readable)
 {
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
-        readable = readable && (!v->source[side].len || may_read(m, v->source[side]));
+        readable = readable && (!v->source[side].len || impact_may_read(m, v->source[side]));
     if (readable && e->n_inherited < INHERITED_LISTED_MAX)
         e->inherited[e->n_inherited++] = v;
     else
@@ -86,7 +80,7 @@ static void add_value(struct impact *m, struct reached_environment *e, const str
 {
     bool readable = impact_is_readable(m, v, scratch), guarded = false;
     e->reached = true;
-    e->visible = e->visible || readable || v->direct;
+    e->visible = e->visible || v->direct || impact_may_read(m, impact_value_key(v, scratch));
     for (int waived = 0; waived < 2; waived++) {
         struct guard_walk w = { .impact = m, .value = v, .arena = scratch, .waived = waived };
         while (guard_walk_next(&w)) {
@@ -200,7 +194,7 @@ struct span impact_to_json(struct impact *m, struct arena *arena)
     for (const struct impact_environment *e = m->environments; e; e = e->next) {
         const struct reached_environment *r = map_get(&reached, (uintptr_t)e);
         if (r->reached &&
-            (r->guards || r->visible || may_read(m, environment_key(&scratch, e->name))))
+            (r->guards || r->visible || impact_may_read(m, environment_key(&scratch, e->name))))
             write_environment(&w, e->name, r);
     }
     jsonw_array_end(&w);

@@ -573,8 +573,16 @@ struct span impact_value_key(const struct impact_value *v, struct arena *arena)
     return impact_store_key(v->kind, v->environment->name, v->name, arena);
 }
 
+bool impact_may_read(const struct impact *m, struct span key)
+{
+    struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
+    return !m->world->permits || m->world->permits(m->world->context, &r) == ERR_OK;
+}
+
 bool impact_is_readable(const struct impact *m, const struct impact_value *v, struct arena *arena)
 {
-    struct request r = { .type = REQUEST_RANGE, .range = { .key = impact_value_key(v, arena) } };
-    return !m->world->permits || m->world->permits(m->world->context, &r) == ERR_OK;
+    bool readable = v->direct;
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
+        readable = readable || (v->source[side].len && impact_may_read(m, v->source[side]));
+    return readable && impact_may_read(m, impact_value_key(v, arena));
 }

@@ -144,7 +144,8 @@ bool impact_find_rule(struct impact *m, struct impact_environment *level, enum i
                       struct span name, struct found *out);
 /* Returns the store key that the value would have in its own environment. */
 struct span impact_value_key(const struct impact_value *v, struct arena *arena);
-/* True if the caller is allowed to read the value. */
+bool impact_may_read(const struct impact *m, struct span key);
+/* True if the caller can read the value in its environment and in the one that defines it. */
 bool impact_is_readable(const struct impact *m, const struct impact_value *v, struct arena *arena);
 /* True if the flag or rule refers to the shared rule directly. */
 bool impact_uses_rule(const struct fval *v, struct span name);
@@ -169,6 +170,7 @@ struct staged_config {
     const struct rollout *rollout;    /* one of these rollouts */
     enum err err[2];                  /* ERR_NOT_FOUND if the config is missing */
     struct found read[2];
+    bool hidden; /* the write affects it, and the caller cannot read all of its parts */
 };
 typedef void staged_config_callback(void *context, const struct staged_config *x);
 /* Visits the configs that can depend on both the write and a rollout. `all` is the write's impact
@@ -178,8 +180,19 @@ void staged_for_each_config(struct impact *write, struct impact *all, staged_con
 /* Returns a rollout whose new flags use a shared rule that the write removes, or NULL. */
 const struct rollout *staged_find_user_of_removed_rule(struct impact *all, struct arena *scratch);
 
+/* ---- schema_access.c ---- */
+
+/* True if the caller wrote the stored schema and cannot read all configs. */
+bool schema_is_by_caller(const struct impact *m, const struct kv_version *schema);
+/* True if the result of validating the value depends on a config that the caller cannot read. */
+bool schema_result_reveals_value(struct impact *m, const struct impact_value *v,
+                                 struct arena *scratch);
+
 /* ---- guard.c ---- */
 
+/* True if the guard's plan names a hook that this member does not have. */
+bool guard_has_unknown_hook(const struct config_callbacks *world, const struct guard *g,
+                            struct arena *arena, struct config_fault *out);
 /* True if the guard requires approvals or a rollout, or refuses raw writes. */
 bool guard_restricts_changes(const struct guard *g);
 

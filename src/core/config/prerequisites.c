@@ -1,104 +1,436 @@
-/* A flag reveals what its prerequisites evaluate to. So adding a prerequisite needs permission to
- * read that flag, as a reference to a config does. */
+/* A flag reveals what its prerequisites and shared rules evaluate to, so adding one needs
+ * permission to read it. Its name is looked up in the environment of the evaluation, so the
+ * definitions in all ancestors and descendants count. An overridden definition counts too, because
+ * the override can be deleted or expire with its lease. */
+#include "core/config/prerequisites.h"
+#include "base/check.h"
 #include "base/format.h"
-#include "core/config/config_int.h"
+#include "core/config/impact.h"
 #include "core/flag/flag.h"
+#include "core/flagset/flagset.h"
 
-struct lookup {
-    const struct config_callbacks *world;
-    const struct kv *kv;
-    struct arena *arena;
-    struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n_chain;
+struct level {
+    struct span name;
+    struct span chain[2][ENVIRONMENT_LEVELS_MAX]; /* indexed by enum impact_side */
+    size_t n_chain[2];
+    bool flags_readable, rules_readable;
+    struct fval rules;
+    const struct shared_rules *index; /* NULL until the rules are parsed */
+    uint64_t *seen_in;                /* for each rule, the last scope that followed it */
+    struct level *next, *next_in_scope;
 };
 
-/* Finds the definition that the environment uses, which is NULL for an unknown flag. Returns false
- * unless the caller can read the flag in the environment and in the ancestor that defines it. */
-static bool find_readable(const struct lookup *l, struct span name, const struct kv_version **out)
+struct prerequisite_check {
+    const struct config_callbacks *world;
+    const struct kv *kv;
+    const struct kv_txn *txn;
+    struct arena *arena, scratch;
+    struct level *levels; /* the environments seen so far */
+    struct level *scope;  /* those in which names are looked up */
+    uint64_t scopes;
+    size_t work;
+    const char *denied_kind; /* NULL if the limit on work caused the refusal */
+    struct span denied_name, denied_in;
+};
+
+static bool exceeds_budget(struct prerequisite_check *c, size_t work)
 {
-    *out = NULL;
-    for (size_t i = 0; i < l->n_chain && !*out; i++) {
-        struct request r = { .type = REQUEST_RANGE };
-        r.range.key = ARENA_JOIN(l->arena, keys_prefix(KEYS_FLAG), l->chain[i], SPAN("/"), name);
-        *out = kv_get(l->kv, r.range.key, 0);
-        if ((i == 0 || *out) && l->world->permits(l->world->context, &r) != ERR_OK)
-            return false;
-    }
+    c->work += work;
+    return c->work > IMPACT_WORK_MAX;
+}
+
+static bool deny(struct prerequisite_check *c, const char *kind, struct span name, struct span in)
+{
+    c->denied_kind = kind;
+    c->denied_name = name;
+    c->denied_in = in;
     return true;
+}
+
+static bool may_read(const struct prerequisite_check *c, struct span key, struct span end)
+{
+    struct request r = { .type = REQUEST_RANGE, .range = { .key = key, .range_end = end } };
+    return c->world->permits(c->world->context, &r) == ERR_OK;
+}
+
+/* Returns an empty value of the type if the JSON has no such field. */
+static struct fval field_of(struct span json, struct span name, uint8_t type, struct arena *arena)
+{
+    struct fval all;
+    char why[FLAG_WHY_MAX];
+    const struct fval *v = NULL;
+    if (json.len && fval_read(json, arena, &all, why) == ERR_OK && all.type == FVAL_OBJECT)
+        v = fval_find(&all, name);
+    return v && v->type == type ? *v : (struct fval){ .type = type };
 }
 
 struct fval prerequisites_of(struct span definition, struct arena *arena)
 {
-    struct fval all;
-    char why[FLAG_WHY_MAX];
-    const struct fval *list = NULL;
-    if (fval_read(definition, arena, &all, why) == ERR_OK && all.type == FVAL_OBJECT)
-        list = fval_find(&all, SPAN("prerequisites"));
-    return list && list->type == FVAL_LIST ? *list : (struct fval){ .type = FVAL_LIST };
+    return field_of(definition, SPAN("prerequisites"), FVAL_LIST, arena);
 }
 
-/* Prerequisites that the flag already has can stay, in their order, so that its owner can still
- * edit it and switch it off. */
-static bool find_denied(const struct lookup *l, struct span name, const struct fval *wanted,
-                        struct span *denied)
+/* ---- environments ---- */
+
+static struct level *level_of(struct prerequisite_check *c, struct span name)
 {
-    const struct kv_version *v;
-    struct fval old = { .type = FVAL_LIST };
-    uint32_t at = 0;
-    if (find_readable(l, name, &v) && v)
-        old = prerequisites_of(kv_value(v), l->arena);
-    for (uint32_t i = 0; i < wanted->n; i++) {
-        const struct fval *one = &wanted->items[i];
-        const struct fval *flag = one->type == FVAL_OBJECT ? fval_find(one, SPAN("flag")) : NULL;
-        if (!flag || flag->type != FVAL_TEXT || find_readable(l, fval_span(flag), &v))
+    for (struct level *l = c->levels; l; l = l->next, c->work++)
+        if (span_equal(l->name, name))
+            return l;
+    struct level *l = ARENA_NEW(c->arena, struct level);
+    struct span flags = flagset_key(c->arena, name, SPAN_NONE);
+    *l = (struct level){ .name = arena_copy(c->arena, name), .next = c->levels };
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
+        l->n_chain[side] = environment_chain_after(c->kv, side == IMPACT_AFTER ? c->txn : NULL,
+                                                   l->name, 0, c->arena, l->chain[side]);
+    l->flags_readable = may_read(c, flags, kv_prefix_end(flags, c->arena));
+    /* The list of all flags includes the shared rules. */
+    l->rules_readable =
+        l->flags_readable || may_read(c, flagset_shared_key(c->arena, name), SPAN_NONE);
+    return c->levels = l;
+}
+
+/* Loads the declared environments, and the named one with its ancestors. */
+static struct level *load_levels(struct prerequisite_check *c, struct span name)
+{
+    struct kv_range all = environment_records_range(&c->scratch);
+    struct kv_range_result found = { 0 };
+    all.limit = IMPACT_ENVIRONMENTS_MAX;
+    if (!c->levels)
+        CHECK(kv_range(c->kv, &all, &c->scratch, &found) == ERR_OK);
+    for (size_t i = 0; i < found.n; i++)
+        level_of(c, span_from(kv_key(found.items[i]), all.key.len));
+    struct level *own = level_of(c, name);
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
+        for (size_t i = 1; i < own->n_chain[side]; i++)
+            level_of(c, own->chain[side][i]);
+    return own;
+}
+
+static bool has_in_chain(const struct level *l, enum impact_side side, const struct level *other)
+{
+    for (size_t i = 0; i < l->n_chain[side]; i++)
+        if (span_equal(l->chain[side][i], other->name))
+            return true;
+    return false;
+}
+
+typedef bool relation(const struct level *l, const struct level *own);
+
+static bool is_relative(const struct level *l, const struct level *own)
+{
+    return has_in_chain(l, IMPACT_AFTER, own) || has_in_chain(own, IMPACT_AFTER, l);
+}
+
+static bool is_self_or_descendant(const struct level *l, const struct level *own)
+{
+    return has_in_chain(l, IMPACT_AFTER, own);
+}
+
+static bool is_new_ancestor(const struct level *l, const struct level *own)
+{
+    return has_in_chain(own, IMPACT_AFTER, l) && !has_in_chain(own, IMPACT_BEFORE, l);
+}
+
+/* Returns false if the caller can read everything in the new scope. */
+static bool set_scope(struct prerequisite_check *c, relation *includes, const struct level *own)
+{
+    bool restricted = false;
+    c->scope = NULL;
+    c->scopes++;
+    for (struct level *l = c->levels; l; l = l->next) {
+        if (!includes(l, own))
             continue;
-        while (at < old.n && !fval_same(&old.items[at], one))
-            at++;
-        *denied = fval_span(flag);
-        if (at == old.n)
+        l->next_in_scope = c->scope;
+        c->scope = l;
+        restricted |= !l->flags_readable;
+    }
+    return restricted;
+}
+
+/* ---- shared rules ---- */
+
+static long find_rule(struct prerequisite_check *c, struct level *l, struct span name)
+{
+    if (!l->index) {
+        const struct kv_version *v = kv_get(c->kv, flagset_shared_key(c->arena, l->name), 0);
+        l->rules =
+            field_of(v ? kv_value(v) : SPAN_NONE, SPAN("$evaluators"), FVAL_OBJECT, c->arena);
+        l->index = shared_rules_open(&l->rules, c->arena);
+        l->seen_in = ARENA_ARRAY(c->arena, uint64_t, l->rules.n + 1);
+        c->work += v ? IMPACT_COMPILE_COST * kv_value(v).len : 0;
+    }
+    return shared_rules_find(l->index, name);
+}
+
+struct rule_name {
+    struct span name;
+    struct rule_name *next;
+};
+
+static void push_references(struct prerequisite_check *c, const struct fval *v,
+                            struct rule_name **stack)
+{
+    c->work++;
+    for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
+        push_references(c, &v->items[i], stack);
+    for (uint32_t i = 0; v->type == FVAL_OBJECT && i < v->n; i++) {
+        const struct fval *x = &v->members[i].value;
+        push_references(c, x, stack);
+        if (!span_is(v->members[i].name, "$ref") || x->type != FVAL_TEXT)
+            continue;
+        struct rule_name *top = ARENA_NEW(&c->scratch, struct rule_name);
+        *top = (struct rule_name){ fval_span(x), *stack };
+        *stack = top;
+    }
+}
+
+/* Checks the rule and those that it refers to. */
+static bool rule_is_denied(struct prerequisite_check *c, struct span first)
+{
+    struct rule_name start = { first, NULL }, *stack = &start;
+    while (stack) {
+        struct span name = stack->name;
+        stack = stack->next;
+        for (struct level *l = c->scope; l; l = l->next_in_scope) {
+            if (exceeds_budget(c, 16 + name.len))
+                return true;
+            long at = find_rule(c, l, name);
+            if (at < 0 || l->seen_in[at] == c->scopes)
+                continue;
+            if (!l->rules_readable)
+                return deny(c, "shared rule", name, l->name);
+            l->seen_in[at] = c->scopes;
+            push_references(c, &l->rules.members[at].value, &stack);
+        }
+    }
+    return false;
+}
+
+/* Checks the references of `rule` that `old` lacks. `old` may be NULL. */
+static bool adds_denied_rule(struct prerequisite_check *c, const struct fval *rule,
+                             const struct fval *old)
+{
+    struct rule_name *wanted = NULL, *kept = NULL;
+    push_references(c, rule, &wanted);
+    if (old)
+        push_references(c, old, &kept);
+    for (; wanted; wanted = wanted->next) {
+        struct rule_name *same = kept;
+        while (same && !span_equal(same->name, wanted->name)) {
+            if (exceeds_budget(c, 8 + same->name.len))
+                return true;
+            same = same->next;
+        }
+        if (!same && rule_is_denied(c, wanted->name))
             return true;
     }
     return false;
 }
 
-bool prerequisites_find_denied(const struct config_callbacks *world, const struct kv *kv,
-                               const struct kv_put *put, struct arena *arena, struct span *denied)
+/* Checks the shared rules that replace those of `own`. If that is NULL, all count as new. */
+static bool flagset_is_denied(struct prerequisite_check *c, struct span text, struct level *own)
 {
-    struct lookup l = { .world = world, .kv = kv, .arena = arena };
-    enum link_kind kind;
-    struct span environment, name;
-    if (!world->permits || !link_parse_store_key(put->key, &kind, &environment, &name) ||
-        kind != LINK_FLAG || !link_flag_may_refer(put->value))
-        return false;
-    struct fval wanted = prerequisites_of(put->value, arena);
-    if (!wanted.n)
-        return false;
-    l.n_chain = environment_load_chain(kv, environment, 0, arena, l.chain);
-    return find_denied(&l, name, &wanted, denied);
+    struct fval rules = field_of(text, SPAN("$evaluators"), FVAL_OBJECT, &c->scratch);
+    for (uint32_t i = 0; i < rules.n; i++) {
+        long at = own ? find_rule(c, own, rules.members[i].name) : -1;
+        if (adds_denied_rule(c, &rules.members[i].value,
+                             at < 0 ? NULL : &own->rules.members[at].value))
+            return true;
+    }
+    return false;
 }
 
-/* ---- raw writes ---- */
+/* ---- flags ---- */
 
-static bool put_is_denied(const struct config_callbacks *world, const struct kv *kv,
-                          const struct kv_put *put, struct alloc *alloc)
+/* In the flag's own environment, the permission is needed even if the prerequisite is missing. */
+static bool prerequisite_is_denied(struct prerequisite_check *c, struct span name,
+                                   const struct level *own)
 {
-    struct arena scratch;
-    struct span name;
-    if (!keys_is_reserved(put->key))
+    for (const struct level *l = c->scope; l; l = l->next_in_scope) {
+        if (l->flags_readable)
+            continue;
+        if (exceeds_budget(c, 4 * (IMPACT_LOOKUP_COST + name.len)))
+            return true;
+        struct span key = flagset_key(&c->scratch, l->name, name);
+        if ((l == own || kv_get(c->kv, key, 0)) && !may_read(c, key, SPAN_NONE))
+            return deny(c, "prerequisite", name, l->name);
+    }
+    return false;
+}
+
+/* The dependencies of the old definition can stay, so that the flag's owner can still edit it and
+ * switch it off. Prerequisites must keep their order. */
+static bool flag_is_denied(struct prerequisite_check *c, struct span text, struct span old_text,
+                           const struct level *own)
+{
+    struct fval wanted = prerequisites_of(text, &c->scratch);
+    struct fval old = prerequisites_of(old_text, &c->scratch);
+    for (uint32_t i = 0, at = 0; i < wanted.n; i++) {
+        const struct fval *one = &wanted.items[i];
+        const struct fval *flag = one->type == FVAL_OBJECT ? fval_find(one, SPAN("flag")) : NULL;
+        if (!flag || flag->type != FVAL_TEXT || !prerequisite_is_denied(c, fval_span(flag), own))
+            continue;
+        while (at < old.n && !fval_same(&old.items[at], one))
+            at++;
+        if (at == old.n)
+            return true;
+        c->denied_kind = NULL;
+    }
+    wanted = field_of(text, SPAN("targeting"), FVAL_OBJECT, &c->scratch);
+    old = field_of(old_text, SPAN("targeting"), FVAL_OBJECT, &c->scratch);
+    return adds_denied_rule(c, &wanted, &old);
+}
+
+/* Returns the definition that a running rollout will write, or an empty span. */
+static struct span staged_definition(struct prerequisite_check *c, struct span key)
+{
+    const struct rollout *r =
+        c->world->rollouts
+            ? rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), key)
+            : NULL;
+    struct kv_txn txn;
+    struct found found;
+    bool written;
+    return r && staged_load_txn(r, c->kv, &c->scratch, &txn) &&
+                   config_lookup_after_txn(c->kv, &txn, NULL, key, 0, &written, &found)
+               ? found.value
+               : SPAN_NONE;
+}
+
+/* Compares with the definition that the environment uses, if the caller can read that. During a
+ * rollout it also uses the staged one. */
+static bool flag_write_is_denied(struct prerequisite_check *c, const struct level *own,
+                                 struct span name, struct span text)
+{
+    const struct kv_version *old = NULL;
+    for (size_t i = 0; i < own->n_chain[IMPACT_BEFORE] && !old; i++)
+        old = kv_get(c->kv, flagset_key(&c->scratch, own->chain[IMPACT_BEFORE][i], name), 0);
+    if (!old || !may_read(c, kv_key(old), SPAN_NONE))
+        return flag_is_denied(c, text, SPAN_NONE, own);
+    if (!flag_is_denied(c, text, kv_value(old), own))
         return false;
-    arena_open(&scratch, alloc);
-    bool denied = prerequisites_find_denied(world, kv, put, &scratch, &name);
-    arena_close(&scratch);
+    struct span staged = staged_definition(c, kv_key(old));
+    c->scopes++; /* the refused search has left rules half followed */
+    return !staged.len || flag_is_denied(c, text, staged, own);
+}
+
+/* ---- a new parent ---- */
+
+/* Checks all dependencies of a flag or of shared rules, if they belong to the environment. */
+static bool source_is_denied(struct prerequisite_check *c, const struct level *l, struct span key,
+                             struct span text)
+{
+    enum link_kind kind;
+    struct span environment, name;
+    if (exceeds_budget(c, IMPACT_LOOKUP_COST))
+        return true;
+    if (!link_parse_store_key(key, &kind, &environment, &name) || kind == LINK_CONFIG ||
+        !span_equal(environment, l->name) || !link_flag_may_refer(text))
+        return false;
+    if (!l->flags_readable && !may_read(c, key, SPAN_NONE))
+        return false; /* the caller cannot evaluate it */
+    if (exceeds_budget(c, IMPACT_COMPILE_COST * text.len))
+        return true;
+    return kind == LINK_RULE ? flagset_is_denied(c, text, NULL)
+                             : flag_is_denied(c, text, SPAN_NONE, NULL);
+}
+
+/* Checks the environment's stored, staged and newly written flags and shared rules. */
+static bool level_is_denied(struct prerequisite_check *c, const struct level *l)
+{
+    struct kv_range all = { .key = flagset_key(&c->scratch, l->name, SPAN_NONE) };
+    struct kv_range_result found;
+    all.range_end = kv_prefix_end(all.key, &c->scratch);
+    CHECK(kv_range(c->kv, &all, &c->scratch, &found) == ERR_OK);
+    for (size_t i = 0; i < found.n; i++) {
+        struct span key = kv_key(found.items[i]);
+        if (source_is_denied(c, l, key, kv_value(found.items[i])) ||
+            source_is_denied(c, l, key, staged_definition(c, key)))
+            return true;
+    }
+    for (size_t i = 0; i < c->txn->n_success; i++) {
+        const struct kv_op *op = &c->txn->success[i];
+        if (op->type == KV_OP_PUT && source_is_denied(c, l, op->put.key, op->put.value))
+            return true;
+    }
+    const struct kv_version *rules = kv_get(c->kv, flagset_shared_key(&c->scratch, l->name), 0);
+    return rules && source_is_denied(c, l, kv_key(rules), kv_value(rules));
+}
+
+static bool link_is_denied(struct prerequisite_check *c, const struct level *own, relation *from,
+                           relation *to)
+{
+    if (!set_scope(c, to, own))
+        return false;
+    for (const struct level *l = c->levels; l; l = l->next)
+        if (from(l, own) && level_is_denied(c, l))
+            return true;
+    return false;
+}
+
+/* ---- writes ---- */
+
+struct prerequisite_check *prerequisite_check_open(const struct config_callbacks *world,
+                                                   const struct kv *kv, const struct kv_txn *txn,
+                                                   struct arena *arena)
+{
+    struct prerequisite_check *c = ARENA_NEW(arena, struct prerequisite_check);
+    *c = (struct prerequisite_check){ .world = world, .kv = kv, .txn = txn, .arena = arena };
+    return c;
+}
+
+static bool put_is_denied(struct prerequisite_check *c, const struct kv_put *put,
+                          struct config_fault *f)
+{
+    enum link_kind kind;
+    if (c->txn && span_starts(put->key, keys_prefix(KEYS_ENV))) {
+        const struct level *own = load_levels(c, span_from(put->key, keys_prefix(KEYS_ENV).len));
+        return link_is_denied(c, own, is_self_or_descendant, is_new_ancestor) ||
+               link_is_denied(c, own, is_new_ancestor, is_self_or_descendant);
+    }
+    if (!link_parse_store_key(put->key, &kind, &f->environment, &f->key) || kind == LINK_CONFIG ||
+        !link_flag_may_refer(put->value))
+        return false;
+    if (exceeds_budget(c, 0))
+        return true;
+    struct level *own = load_levels(c, f->environment);
+    if (!set_scope(c, is_relative, own))
+        return false;
+    return kind == LINK_RULE ? flagset_is_denied(c, put->value, own)
+                             : flag_write_is_denied(c, own, f->key, put->value);
+}
+
+bool prerequisite_check_denies(struct prerequisite_check *c, const struct kv_put *put,
+                               struct arena *arena, struct config_fault *out)
+{
+    if (!c->world->permits)
+        return false;
+    *out = (struct config_fault){ .message = SPAN("too many prerequisites and shared rules to "
+                                                  "check: change fewer flags at once") };
+    c->denied_kind = NULL;
+    arena_open(&c->scratch, arena->alloc);
+    bool denied = put_is_denied(c, put, out);
+    if (denied && c->denied_kind)
+        out->message = arena_format_span(
+            arena, "a flag would use the %s %.*s, which needs the verb read in environment %.*s",
+            c->denied_kind, SPAN_ARG(c->denied_name), SPAN_ARG(c->denied_in));
+    arena_close(&c->scratch);
     return denied;
 }
 
-static bool txn_is_denied(const struct config_callbacks *world, const struct kv *kv,
-                          const struct kv_txn *t, struct alloc *alloc)
+/* Parents are not checked here, because only administrators can write their records raw. */
+static bool raw_put_is_denied(struct prerequisite_check *c, const struct kv_put *put)
+{
+    struct config_fault unused;
+    return keys_is_reserved(put->key) && prerequisite_check_denies(c, put, c->arena, &unused);
+}
+
+static bool raw_txn_is_denied(struct prerequisite_check *c, const struct kv_txn *t)
 {
     for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
         const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
-        if ((op->type == KV_OP_PUT && put_is_denied(world, kv, &op->put, alloc)) ||
-            (op->type == KV_OP_TXN && txn_is_denied(world, kv, op->txn, alloc)))
+        if ((op->type == KV_OP_PUT && raw_put_is_denied(c, &op->put)) ||
+            (op->type == KV_OP_TXN && raw_txn_is_denied(c, op->txn)))
             return true;
     }
     return false;
@@ -107,7 +439,11 @@ static bool txn_is_denied(const struct config_callbacks *world, const struct kv 
 enum err prerequisites_authorize_raw(const struct config_callbacks *world, const struct kv *kv,
                                      const struct request *r, struct alloc *alloc)
 {
-    bool denied = (r->type == REQUEST_PUT && put_is_denied(world, kv, &r->put, alloc)) ||
-                  (r->type == REQUEST_TXN && txn_is_denied(world, kv, &r->txn, alloc));
+    struct arena arena;
+    struct prerequisite_check c = { .world = world, .kv = kv, .arena = &arena };
+    arena_open(&arena, alloc);
+    bool denied = (r->type == REQUEST_PUT && raw_put_is_denied(&c, &r->put)) ||
+                  (r->type == REQUEST_TXN && raw_txn_is_denied(&c, &r->txn));
+    arena_close(&arena);
     return denied ? ERR_PERMISSION_DENIED : ERR_OK;
 }

@@ -11,16 +11,24 @@ struct search {
     staged_config_callback *visit;
     void *context;
     struct arena scratch;
-    uint64_t touched; /* the rollouts whose keys were looked up, one bit each */
+    uint64_t touched;         /* the rollouts whose keys were looked up, one bit each */
+    bool written, unreadable; /* true if that holds for some key that was looked up */
 };
 
 static void on_lookup(void *context, struct span key)
 {
     struct search *s = context;
+    struct found value;
+    bool written, exists = kv_get(s->write->kv, key, 0) != NULL;
     impact_charge(s->write, IMPACT_LOOKUP_COST);
     for (size_t i = 0; i < s->rollouts->n; i++)
-        if (rollout_plan_find_change(&s->rollouts->items[i]->plan, key))
+        if (rollout_plan_find_change(&s->rollouts->items[i]->plan, key)) {
             s->touched |= UINT64_C(1) << i;
+            exists = true;
+        }
+    (void)config_lookup_after_txn(s->write->kv, s->write->txn, NULL, key, 0, &written, &value);
+    s->written |= written;
+    s->unreadable = s->unreadable || (exists && !impact_may_read(s->write, key));
 }
 
 /* Resolves a config for a client of the rollouts `in`. Returns ERR_NOT_FOUND if it is missing. */
@@ -65,12 +73,14 @@ static void visit_subsets(struct search *s, const struct impact_value *v, uint64
 {
     struct staged_config x = { .value = v };
     s->touched = 0;
+    s->written = s->unreadable = false;
     x.err[IMPACT_AFTER] = read_config(s, v, IMPACT_AFTER, in, &x.read[IMPACT_AFTER]);
     uint64_t open = s->touched & ~decided;
     if (in) {
         x.rollout = s->rollouts->items[__builtin_ctzll(in)];
         x.err[IMPACT_BEFORE] = read_config(s, v, IMPACT_BEFORE, in, &x.read[IMPACT_BEFORE]);
         s->write->structural = true; /* the result depends on the other keys that were read */
+        x.hidden = s->unreadable && (s->written || s->write->scanned);
         s->visit(s->context, &x);
     }
     arena_reset(&s->scratch);

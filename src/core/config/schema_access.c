@@ -1,0 +1,50 @@
+/* A user who chooses a schema could read a value bit by bit from the results of validation. So a
+ * write by the schema's author is refused before validation if the value is not readable. */
+#include "core/config/impact.h"
+
+bool schema_is_by_caller(const struct impact *m, const struct kv_version *schema)
+{
+    /* The callback sets the request's author. */
+    struct request r = { .type = REQUEST_RANGE,
+                         .range = { .key = keys_prefix(KEYS_CONFIG),
+                                    .range_end = keys_prefix_end(KEYS_CONFIG) } };
+    return m->world->permits && m->world->permits(m->world->context, &r) != ERR_OK &&
+           span_equal(r.author, kv_author(m->kv, schema));
+}
+
+struct search {
+    const struct impact *m;
+    bool hidden;
+};
+
+static void on_lookup(void *context, struct span key)
+{
+    struct search *s = context;
+    s->hidden = s->hidden || (kv_get(s->m->kv, key, 0) && !impact_may_read(s->m, key));
+}
+
+bool schema_result_reveals_value(struct impact *m, const struct impact_value *v,
+                                 struct arena *scratch)
+{
+    struct search s = { m, false };
+    struct config_callbacks anybody = { .provides = m->world->provides,
+                                        .context = m->world->context };
+    if (!v->source[IMPACT_BEFORE].len && !resolve_has_references(v->stored[IMPACT_AFTER].value))
+        return false; /* a newly inherited value passes, whether it is valid or not */
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
+        struct resolving r = { .world = &anybody,
+                               .kv = m->kv,
+                               .arena = scratch,
+                               .txn = side == IMPACT_AFTER ? m->txn : NULL,
+                               .on_lookup = on_lookup,
+                               .on_lookup_context = &s };
+        struct found value = v->stored[side];
+        if (!v->source[side].len)
+            continue;
+        on_lookup(&s, v->source[side]);
+        (void)!resolve(&r, v->source[side], v->environment->name, value.value, value.type,
+                       &value.value);
+        impact_charge(m, resolve_reset_limits(&r));
+    }
+    return s.hidden;
+}
