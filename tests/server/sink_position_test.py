@@ -57,6 +57,8 @@ class ListedTarget(AnyTarget):
         self.assertIn("did not write, such as theirs in environment prod",
                       self.sync(*BOTH, status=1))
         self.assertIn("did not write", self.sync("--resync", status=1))
+        self.assertIn("did not write",
+                      self.sync("--set", "overwrite=true", "--overwrite=false", status=1))
         put(self.node, "ours", 2, "stage")
         self.sync(*STAGE)
         self.assertEqual(values(self.target), dict(ours=2, theirs=7))

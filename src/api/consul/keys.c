@@ -24,7 +24,7 @@ static bool read_put(struct reading *r, struct coordinate_op *op)
         return too_large(r, op->value.len);
     if (r->has_flags && !read_number(r, r->flags, &op->flags))
         return false;
-    if (r->has_cas && (r->has_acquire || r->has_release))
+    if (r->has_cas + r->has_acquire + r->has_release > 1)
         return refuse(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
     if (r->has_cas) {
         op->verb = COORDINATE_CAS;

@@ -102,6 +102,9 @@ static enum err parse_query_param(void *context, struct span name, struct span v
             return http_refuse(r->detail, ERR_BAD_REQUEST, "change_log is for writes of a config");
     } else if (span_is(name, "lease") && r->call->route == ROUTE_KEY) {
         q->lease = value;
+        if (!value.len) /* the key would never expire */
+            return http_refuse(r->detail, ERR_BAD_REQUEST,
+                               "lease is empty; give the ID of a lease");
     } else if (span_is(name, "page_token")) {
         q->page_token = value;
     } else if (span_is(name, "revision")) {
@@ -190,8 +193,12 @@ enum err conditions_read(const struct http_request *http, struct rest_call *c, c
             return http_refuse(detail, ERR_ROLLOUT_UNDER_WAY, STAGED_TAG);
         *detail = "if-match takes one version, as \"3\", or *";
         c->must_exist = span_is(match, "*");
+        int64_t in_query = c->version;
         if (!c->must_exist && !number_read(number, &c->version))
             return ERR_BAD_REQUEST;
+        if (c->has_version && c->version != in_query)
+            return http_refuse(detail, ERR_BAD_REQUEST,
+                               "version and if-match differ; give only one");
         c->has_version = c->has_version || !c->must_exist;
     }
     if (http_header_find(http, "if-none-match", &none)) {

@@ -4,6 +4,7 @@
 #include "api/rest/admin/region.h"
 #include "api/rest/change/rollout.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "wire/jdoc/jdoc.h"
 
 enum { IF_MATCH = 1, STALE = 2, HOT = 4, EVENTS = 8 }; /* the options in route.def */
@@ -128,10 +129,52 @@ static enum err check_unused_body(const struct http_request *http, const struct 
         "this request takes no fields in its body; its options are query parameters");
 }
 
-static enum err check_body(const struct http_request *http, const struct rest_call *c,
-                           struct arena *arena, const char **detail)
+/* The parameters that select what a write changes, or make it conditional. */
+static const char *const selectors[] = { "environment", "namespace", "prefix",   "keep",
+                                         "key",         "action",    "all",      "replace",
+                                         "dry_run",     "version",   "revision", "lease" };
+enum { SELECTORS = sizeof(selectors) / sizeof(*selectors) };
+
+struct selection {
+    bool given[SELECTORS];
+    struct span values[SELECTORS];
+    const char *conflict;
+};
+
+static enum err record_selector(void *context, struct span name, struct span value)
+{
+    struct selection *s = context;
+    for (size_t i = 0; i < SELECTORS; i++) {
+        if (!span_is(name, selectors[i]))
+            continue;
+        if (s->given[i] && !span_equal(s->values[i], value))
+            s->conflict = selectors[i];
+        s->given[i] = true;
+        s->values[i] = value;
+    }
+    return ERR_OK;
+}
+
+/* Routes use a parameter's last value, so an import with keep=a&keep=b would delete a. A malformed
+ * query is left for the route to report. */
+static enum err check_repeated_params(struct span query, struct arena *arena, const char **detail)
+{
+    if (!query.len || !memchr(query.data, '&', query.len))
+        return ERR_OK;
+    struct selection s = { .conflict = NULL };
+    if (http_query_each(query, arena, record_selector, &s) != ERR_OK || !s.conflict)
+        return ERR_OK;
+    *detail =
+        arena_format(arena, "%s is given twice with different values; give it once", s.conflict);
+    return ERR_BAD_REQUEST;
+}
+
+static enum err check_write(const struct http_request *http, const struct rest_call *c,
+                            struct arena *arena, const char **detail)
 {
     enum err e = check_body_dry_run(http, c, arena, detail);
+    if (e == ERR_OK)
+        e = check_repeated_params(http->query, arena, detail);
     return e == ERR_OK ? check_unused_body(http, c, arena, detail) : e;
 }
 
@@ -261,7 +304,7 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
     bool reads = out->head || span_is(http->method, "GET");
     enum err e = reads || r->options & IF_MATCH ? ERR_OK : reject_preconditions(http, detail);
     if (e == ERR_OK && !reads)
-        e = check_body(http, out, arena, detail);
+        e = check_write(http, out, arena, detail);
     if (e != ERR_OK)
         return e;
     struct http_request asked = *http;

@@ -1,6 +1,7 @@
 /* `confman draft`: changes that are proposed, reviewed and published, over the REST door. */
 #include <string.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/document.h"
@@ -95,15 +96,12 @@ static void print_draft(const json_t *d)
 
 static void print_answer(const json_t *a)
 {
-    const json_t *items = json_object_get(a, "items");
     if (json_object_get(a, "id")) {
         print_draft(a);
         return;
     }
     if (json_object_get(a, "deleted"))
         puts("OK");
-    if (items)
-        table_print(draft_columns, NULL, items, NULL);
 }
 
 /* {"text": ...} or {"at": ...}; empty: no body. */
@@ -123,7 +121,6 @@ static const struct verb {
     const char *word; /* what the second word is, in the body; "" a file is the body */
     bool of_one;
 } verbs[] = {
-    { "list", "GET", "", NULL, false },
     { "propose", "POST", "", "", false },
     { "show", "GET", "", NULL, true },
     { "edit", "PUT", "", "", true },
@@ -136,11 +133,58 @@ static const struct verb {
     { "cancel", "POST", ":cancel", NULL, true },
 };
 
+/* PUT replaces the draft's environment too, so an edit that names none repeats the stored one. */
+static int add_environment(const struct options *o, int64_t id, struct buf *path)
+{
+    struct buf stored;
+    json_t *draft;
+    if (!id || option_given(o, "environment")) {
+        path_query(path, "environment", option_text(o, "environment"));
+        return EXIT_DONE;
+    }
+    buf_open(&stored, &cli_heap);
+    buf_format(&stored, "/v1/drafts/%lld", (long long)id);
+    struct options current = *o;
+    current.consistency = "home"; /* A member that lags may not have the draft yet. */
+    int status = door_read(&current, "GET", &stored, SPAN_NONE, &draft);
+    path_query(path, "environment", jsonr_get_string(draft, "environment"));
+    json_decref(draft);
+    buf_close(&stored);
+    return status;
+}
+
+static int run_list(const struct options *o, struct arena *arena)
+{
+    json_t *items = json_array(), *all = json_pack("{s:o}", "items", items), *page;
+    int64_t before = 0;
+    int status;
+    do {
+        struct buf path;
+        buf_open(&path, arena->alloc);
+        buf_text(&path, "/v1/drafts");
+        path_query(&path, "state", option_text(o, "state"));
+        path_number(&path, "before", before);
+        status = door_read(o, "GET", &path, SPAN_NONE, &page);
+        buf_close(&path);
+        json_array_extend(items, json_object_get(page, "items"));
+        before = jsonr_get_integer(page, "next_before");
+        json_decref(page);
+    } while (status == EXIT_DONE && before);
+    if (status == EXIT_DONE && o->json) {
+        door_print(all, false);
+        putchar('\n');
+    } else if (status == EXIT_DONE) {
+        table_print(draft_columns, NULL, items, NULL);
+    }
+    json_decref(all);
+    return status;
+}
+
 static int run_verb(const struct options *o, const struct verb *v, struct buf *path,
-                    struct buf *body)
+                    struct buf *body, struct arena *arena)
 {
     json_t *a;
-    int64_t id, last = v->of_one ? 2 : 1;
+    int64_t id = 0, last = v->of_one ? 2 : 1;
     int status = EXIT_DONE;
     buf_text(path, "/v1/drafts");
     if (v->of_one && (!options_number(o->args[1], &id) || id < 1))
@@ -149,16 +193,15 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
                             v->name, o->args[1]);
     if (v->of_one)
         buf_format(path, "/%lld%s", (long long)id, v->action);
-    if (strcmp(v->name, "list") == 0)
-        path_query(path, "state", option_text(o, "state"));
-    if (strcmp(v->name, "publish") == 0 || (v->word && !v->word[0]))
-        path_query(path, "confirm", option_flag_if_declared(o, "confirm") ? "true" : NULL);
+    path_query(path, "confirm", option_flag_if_declared(o, "confirm") ? "true" : NULL);
     path_query(path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
-    if (v->of_one)
-        path_number(path, "revision", option_number_if_declared(o, "revision"));
+    if (v->of_one && option_given(o, "revision"))
+        path_query(path, "revision",
+                   arena_format(arena, "%lld", (long long)option_number(o, "revision")));
     if (v->word && !v->word[0]) {
-        path_query(path, "environment", option_text_if_declared(o, "environment"));
         status = document_read(o->args[last], body);
+        if (status == EXIT_DONE)
+            status = add_environment(o, id, path);
     } else if (v->word) {
         word_body(v->word, o->n_args > last ? o->args[last] : NULL, body);
     }
@@ -181,7 +224,7 @@ static int run_draft(const struct options *o, struct arena *arena)
     CHECK(v);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
-    int status = run_verb(o, v, &path, &body);
+    int status = run_verb(o, v, &path, &body, arena);
     buf_close(&path);
     buf_close(&body);
     return status;
@@ -199,7 +242,7 @@ static const struct cli_option opt_show_revision = {
 };
 
 static const struct cli_verb draft_verbs[] = {
-    { "list", VERB_READS, run_draft, .text = "list drafts", .options = { &opt_state } },
+    { "list", VERB_READS, run_list, .text = "list drafts", .options = { &opt_state } },
     { "propose FILE", VERB_WRITES, run_draft,
       .text = "create a draft from {\"title\", \"change_log\", \"changes\"}; - is standard input",
       .options = { &opt_environment, &opt_confirm, &opt_force, &opt_now },
@@ -208,7 +251,8 @@ static const struct cli_verb draft_verbs[] = {
       .text = "print a draft, and what publishing it now would "
               "change",
       .options = { &opt_show_revision }, .ignores = "environment" },
-    { "edit ID FILE", VERB_WRITES, run_draft, .text = "replace the contents of a draft",
+    { "edit ID FILE", VERB_WRITES, run_draft,
+      .text = "replace the contents of a draft; without --environment, it keeps its environment",
       .options = { &opt_environment, &opt_show_revision, &opt_confirm, &opt_force, &opt_now },
       .would = "replace the changes of draft $1" },
     { "comment ID TEXT", VERB_WRITES, run_draft, .text = "add a comment",

@@ -73,6 +73,7 @@ struct mirror {
     struct tally differs, replaced, deleted, kept; /* found by the last walk */
     bool spares_own; /* the target's range has confman/, and does not name it */
     bool warned;     /* that keys of the source are left out */
+    bool hides_key;  /* a key of the source is left out because the mark has its name */
 };
 
 /* Every transaction there is whole, with its mark. */
@@ -114,8 +115,14 @@ static struct span after(struct arena *arena, struct span key)
 /* Whether the mirror leaves this key of the target alone. at_source: the source has it, too. */
 static bool is_spared(struct mirror *m, struct span key, bool at_source)
 {
-    if (span_equal(key, m->mark))
+    if (span_equal(key, m->mark)) {
+        bool hides = at_source && !span_starts(key, OWN_PREFIX);
+        if (hides && !m->hides_key)
+            cli_complain(EXIT_DONE, "warning: %.*s is not copied, because it is the --mark",
+                         SPAN_ARG(key));
+        m->hides_key |= hides;
         return true;
+    }
     if (!m->spares_own || !span_starts(key, OWN_PREFIX))
         return false;
     if (at_source && !m->warned)
@@ -198,6 +205,11 @@ static int place(struct mirror *m, struct span key, size_t bytes, size_t *at)
 static int put(struct mirror *m, struct span key, struct span value)
 {
     size_t i;
+    if (!key.len)
+        return cli_complain(EXIT_REFUSED,
+                            "the source's key %.*s would have an empty name at the target; "
+                            "delete it, or give another --target-prefix",
+                            SPAN_ARG(m->prefix));
     int status = place(m, key, key.len + value.len, &i);
     m->puts[i] = (struct pb_put_request){ .key = key, .value = value };
     m->ops[i] = (struct pb_request_op){ .which_request = 2, .request_put = &m->puts[i] };
@@ -596,6 +608,9 @@ static int connect_all(struct mirror *m)
         return cli_complain(
             EXIT_REFUSED,
             "source and target are the same keys; choose another server or another prefix");
+    if (r.header->cluster_id == m->cluster && span_starts(m->mark, m->prefix))
+        return cli_complain(EXIT_REFUSED, "the mirror would copy its own mark without end; "
+                                          "give a --mark outside --source-prefix");
     struct pb_range_request of_own = {
         .key = OWN_PREFIX, .range_end = OWN_END, .revision = r.header->revision, .count_only = true
     };
@@ -615,8 +630,9 @@ static int end_well(struct mirror *m)
         int64_t revision = 0;
         status = compare(m, &revision);
         if (status == EXIT_DONE && !m->differs.n) {
-            printf("caught up at the source's revision %" PRId64 ": every key is the same%s\n",
-                   revision, m->warned ? ", except that confman/ was not copied" : "");
+            printf("caught up at the source's revision %" PRId64 ": every key is the same%s%s\n",
+                   revision, m->hides_key ? ", except the one that --mark names" : "",
+                   m->warned ? ", except that confman/ was not copied" : "");
             return EXIT_DONE;
         }
         nanosleep(&(struct timespec){ .tv_nsec = TRY_AGAIN_MS * 1000000L }, NULL);

@@ -127,6 +127,8 @@ static int set_quota(const struct options *o, const char *path)
     buf_open(&list, &cli_heap);
     buf_text(&list, "/v1/quotas");
     int status = door_read(o, "GET", &list, SPAN_NONE, &stored);
+    if (status == EXIT_DONE && dry_run_is_active())
+        warn_of_removed(o, stored);
     if (status == EXIT_DONE)
         status = ask(o, "PUT", path, span_text(body), false);
     if (status == EXIT_DONE)

@@ -96,8 +96,8 @@ static int gates_put(struct jsonw *w, const struct options *o, struct arena *are
                                            "are numbers such as 0.01");
 }
 
-static void seconds_put(struct jsonw *w, const char *field, const struct options *o,
-                        const char *option)
+static void put_if_given(struct jsonw *w, const char *field, const struct options *o,
+                         const char *option)
 {
     if (option_given(o, option))
         jsonw_put_number(w, field, option_number(o, option));
@@ -126,8 +126,8 @@ int rollout_write_start_body(const struct options *o, struct arena *arena, struc
                                         "leave out --environment");
     jsonw_object(&w);
     jsonw_put_number_if_set(&w, "draft", option_number(o, "draft"));
-    jsonw_put_number_if_set(&w, "errors_max", option_number(o, "errors-max"));
-    jsonw_put_number_if_set(&w, "restarts_percent", option_number(o, "restarts-percent"));
+    put_if_given(&w, "errors_max", o, "errors-max");
+    put_if_given(&w, "restarts_percent", o, "restarts-percent");
     jsonw_put_string_if_set(&w, "change_log", option_text(o, "change-log"));
     jsonw_put_string_if_set(&w, "hours", option_text(o, "hours"));
     if (option_flag(o, "beside"))
@@ -143,9 +143,9 @@ int rollout_write_start_body(const struct options *o, struct arena *arena, struc
     int status = gates_put(&w, o, arena);
     if (status == EXIT_DONE && option_text(o, "waves"))
         status = waves_put(&w, option_text(o, "waves"), arena);
-    seconds_put(&w, "bake_s", o, "bake");
-    seconds_put(&w, "away_s", o, "away");
-    seconds_put(&w, "unhealthy_s", o, "unhealthy");
+    put_if_given(&w, "bake_s", o, "bake");
+    put_if_given(&w, "away_s", o, "away");
+    put_if_given(&w, "unhealthy_s", o, "unhealthy");
     if (status == EXIT_DONE && !option_number(o, "draft"))
         status = change_put(&w, o, arena);
     jsonw_object_end(&w);

@@ -223,7 +223,7 @@ static int approle_verb(const struct options *o, const struct verb *v, struct bu
         path_add(path, o->args[1], "");
     }
     buf_text(path, v->path);
-    if (put && option_number(o, "ttl"))
+    if (put && option_given(o, "ttl"))
         buf_format(body, "{\"token_ttl\":%lld}", (long long)option_number(o, "ttl"));
     int status = door_ask(o, v->method, path, buf_all(body), &a);
     if (status == EXIT_DONE && !o->json) {

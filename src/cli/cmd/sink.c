@@ -50,12 +50,15 @@ static int read_settings(const struct options *o, struct sink_settings *s, struc
     if (file && read_file(file, s, arena) != EXIT_DONE)
         return EXIT_USAGE;
     s->to = option_text_or(o, "to", s->to);
+    size_t in_file = s->n_environments;
     for (int i = 0; i < option_list(o, "set")->n && !fault; i++) {
         const char *pair = option_list(o, "set")->items[i], *equals = strchr(pair, '=');
         fault = equals ? sink_settings_set(s, span_of(pair, (size_t)(equals - pair)),
                                            span_text(equals + 1), arena)
                        : "--set wants NAME=VALUE";
     }
+    if (in_file && s->n_environments > in_file)
+        cli_complain(EXIT_DONE, "warning: --set environments adds to the environments in %s", file);
     if (!fault)
         fault = sink_settings_finish(s, arena);
     return fault ? cli_complain(EXIT_USAGE, "sink %s: %s", o->args[1], fault) : EXIT_DONE;
@@ -67,7 +70,8 @@ static int run(const struct options *o, struct arena *arena)
     int status = read_settings(o, &s, arena);
     if (status != EXIT_DONE)
         return status;
-    s.overwrite = s.overwrite || option_flag(o, "overwrite");
+    if (option_given(o, "overwrite"))
+        s.overwrite = option_flag(o, "overwrite");
     return sink_run(o, &s, arena);
 }
 

@@ -185,11 +185,16 @@ static int read_text(struct text_txn *t, FILE *in)
     char *line = NULL;
     size_t room = 0;
     int part = 0, number = 0, status = EXIT_DONE;
-    while (status == EXIT_DONE && getline(&line, &room, in) >= 0) {
+    ssize_t length;
+    while (status == EXIT_DONE && (length = getline(&line, &room, in)) >= 0) {
         number++;
-        line[strcspn(line, "\r\n")] = 0;
+        size_t end = strcspn(line, "\r\n");
+        bool cut = end + strspn(line + end, "\r\n") < (size_t)length;
+        line[end] = 0;
         char *kept = arena_text(t->arena, span_text(line));
-        if (!line[strspn(line, " \t")])
+        if (cut)
+            status = bad(number, "a line cannot contain a zero byte or a carriage return");
+        else if (!line[strspn(line, " \t")])
             part++;
         else if (part == 0)
             status = read_compare(t, kept, number);
@@ -206,15 +211,21 @@ static int read_text(struct text_txn *t, FILE *in)
 
 /* ---- the answer ---- */
 
-static void print_response(const struct pb_response_op *r)
+static void print_response(const struct pb_response_op *r, const struct pb_range_request *get)
 {
-    if (r->which_response == 1)
+    if (r->which_response == 1 && get && get->count_only)
+        printf("%lld\n", (long long)r->response_range->count);
+    else if (r->which_response == 1)
         for (size_t i = 0; i < r->response_range->n_kvs; i++)
             print_pair(&r->response_range->kvs[i], false, false);
     else if (r->which_response == 2)
         puts("OK");
     else if (r->which_response == 3)
         printf("%lld\n", (long long)r->response_delete_range->deleted);
+    if (r->which_response == 2 && r->response_put->prev_kv)
+        print_pair(r->response_put->prev_kv, false, false);
+    for (size_t i = 0; r->which_response == 3 && i < r->response_delete_range->n_prev_kvs; i++)
+        print_pair(&r->response_delete_range->prev_kvs[i], false, false);
 }
 
 static void write_response(struct jsonw *w, const struct pb_response_op *r)
@@ -224,20 +235,32 @@ static void write_response(struct jsonw *w, const struct pb_response_op *r)
         write_range_json(w, r->response_range, false);
     } else if (r->which_response == 2) {
         jsonw_put_bool(w, "put", true);
+        if (r->response_put->prev_kv) {
+            jsonw_name(w, "prev_kv");
+            write_pair_json(w, r->response_put->prev_kv, true);
+        }
     } else if (r->which_response == 3) {
-        jsonw_put_number(w, "deleted", r->response_delete_range->deleted);
+        const struct pb_delete_range_response *d = r->response_delete_range;
+        jsonw_put_number(w, "deleted", d->deleted);
+        if (d->n_prev_kvs) {
+            jsonw_put_array(w, "prev_kvs");
+            for (size_t i = 0; i < d->n_prev_kvs; i++)
+                write_pair_json(w, &d->prev_kvs[i], true);
+            jsonw_array_end(w);
+        }
     }
     jsonw_object_end(w);
 }
 
-static void show(const struct options *o, const struct pb_txn_response *r)
+static void show(const struct text_txn *t, const struct pb_txn_response *r)
 {
     struct buf b;
     struct jsonw w;
-    if (!o->json) {
+    if (!t->o->json) {
+        int branch = !r->succeeded;
         puts(r->succeeded ? "SUCCESS" : "FAILURE");
-        for (size_t i = 0; i < r->n_responses; i++)
-            print_response(&r->responses[i]);
+        for (size_t i = 0; i < r->n_responses && i < t->ops[branch].n; i++)
+            print_response(&r->responses[i], t->ops[branch].items[i].request_range);
         return;
     }
     buf_open(&b, &cli_heap);
@@ -269,7 +292,7 @@ static int send_txn(const struct options *o, struct text_txn *t)
     int status = grpc_once(o, "/etcdserverpb.KV/Txn", &request, t->arena, &answer);
     buf_close(&request);
     if (status == EXIT_DONE && pb_txn_response_decode(answer, t->arena, &r) == ERR_OK)
-        show(o, &r);
+        show(t, &r);
     return status;
 }
 

@@ -275,7 +275,7 @@ static int run_pass(struct import_state *m, int64_t *changed)
 {
     *changed = 0;
     int status = read_source(m);
-    if (status == EXIT_DONE && !option_flag(m->o, "dry-run"))
+    if (status == EXIT_DONE && (m->mirrors || !option_flag(m->o, "dry-run")))
         status = each_unit(m, dry_run_unit, changed);
     if (status == EXIT_DONE && (*changed || !m->h.quiet))
         status = each_unit(m, import_unit, changed);

@@ -137,6 +137,7 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
                                            "batch",    "environment", "change_log", NULL };
     struct change_set *c = call->change;
     struct jdoc *body;
+    struct span in_query = c->environment;
     c->plan = change_set_plan_rollback;
     call->consent.accepted = true;
     enum err e = change_body(arena_copy(arena, http->body), arena, &body, detail);
@@ -152,6 +153,9 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
         e = read_target(c, body, arena, detail);
     if (e != ERR_OK)
         return e;
+    if (!span_is(in_query, "default") && !span_equal(in_query, c->environment))
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "the query and the body name different environments; give only one");
     *detail = ENVIRONMENT_RULE;
     if (!environment_name_is_valid(c->environment))
         return ERR_BAD_REQUEST;

@@ -141,6 +141,8 @@ static enum err read_context(struct asking *a)
         return ERR_OK;
     struct span text = arena_copy(a->arena, a->http->body);
     enum err e = fval_read(text, a->arena, body, why);
+    if (e == ERR_BODY_TOO_LARGE)
+        return http_refuse(a->detail, e, "a context has at most 256 KiB; send fewer fields");
     if (e != ERR_OK)
         return http_refuse(a->detail, e, e == ERR_BODY_NOT_JSON ? why : NULL);
     const struct fval *context = fval_find(body, SPAN("context"));
@@ -230,7 +232,9 @@ static enum err put(struct asking *a, struct span key)
     char *why = arena_alloc(a->arena, FLAG_WHY_MAX);
     enum err e = flag_validate(a->flag->name, a->http->body, a->arena, why);
     if (e != ERR_OK)
-        return http_refuse(a->detail, e, e == ERR_BODY_TOO_LARGE ? NULL : why);
+        return http_refuse(a->detail, e,
+                           e == ERR_BODY_TOO_LARGE ? "a flag's definition has at most 256 KiB"
+                                                   : why);
     struct kv_op write = { .type = KV_OP_PUT,
                            .put = { .key = key, .value = a->http->body, .type = KV_JSON } };
     return write_txn(a, write, key);

@@ -13,7 +13,7 @@ struct reading {
     struct secret_ask *ask;
     const char **detail;
     struct span action;
-    bool metadata, all, has_versions;
+    bool metadata, all, has_versions, has_prefix;
 };
 
 /* ---- the query ---- */
@@ -34,9 +34,20 @@ static enum err read_numbers(struct reading *r, struct span list)
     return ERR_OK;
 }
 
+/* Reading "1" or "True" as false would keep a secret that was to be removed, or reveal its data. */
+static enum err read_switch(struct reading *r, struct span value, bool *out)
+{
+    *out = span_is(value, "true");
+    if (*out || !value.len || span_is(value, "0") || http_is_word(value, "false"))
+        return ERR_OK;
+    return http_refuse(r->detail, ERR_BAD_REQUEST,
+                       "all, metadata and recursive must be true or false");
+}
+
 static enum err take_pair(void *context, struct span name, struct span value)
 {
     struct reading *r = context;
+    r->has_prefix |= span_is(name, "prefix") && value.len;
     if (span_is(name, "namespace"))
         r->ask->name_space = value;
     else if (span_is(name, "prefix"))
@@ -44,15 +55,15 @@ static enum err take_pair(void *context, struct span name, struct span value)
     else if (span_is(name, "after"))
         r->ask->after = value;
     else if (span_is(name, "recursive"))
-        r->ask->recursive = span_is(value, "true");
+        return read_switch(r, value, &r->ask->recursive);
     else if (span_is(name, "reason"))
         r->ask->reason = value;
     else if (span_is(name, "action"))
         r->action = value;
     else if (span_is(name, "metadata"))
-        r->metadata = span_is(value, "true");
+        return read_switch(r, value, &r->metadata);
     else if (span_is(name, "all"))
-        r->all = span_is(value, "true");
+        return read_switch(r, value, &r->all);
     else if (span_is(name, "force"))
         r->call->consent.forced = span_is(value, "true");
     else if (span_is(name, "versions"))
@@ -303,6 +314,9 @@ static enum err read_of_seal(struct reading *r)
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "what is done to the seal is init, unseal, seal, rotate, migrate, "
                            "rewrap, export or import");
+    if (r->has_prefix || !span_is(r->ask->name_space, SECRET_NAMESPACE))
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "the seal covers all secrets; remove namespace and prefix");
     r->ask->verb = of_seal[i].verb;
     bool wants_body = r->ask->verb == SECRET_INIT || r->ask->verb == SECRET_IMPORT ||
                       r->ask->verb == SECRET_MIGRATE;
@@ -315,17 +329,31 @@ static enum err check_versions(struct reading *r)
     const struct secret_ask *a = r->ask;
     bool needs = a->verb == SECRET_UNDELETE || a->verb == SECRET_DESTROY;
     bool selects = needs || a->verb == SECRET_DELETE;
-    bool writes = r->call->writes || r->call->deletes || span_is(r->http->method, "POST");
     if ((needs || (selects && r->has_versions)) && !a->n_numbers)
         return http_refuse(r->detail, ERR_BAD_REQUEST, "versions must say which");
-    if (writes && r->has_versions && !selects)
+    if (r->has_versions && !selects)
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "versions is for delete (without all), undelete and destroy");
-    if (writes && a->has_check && a->verb != SECRET_PUT && a->verb != SECRET_PATCH)
+    if (a->has_check && a->verb != SECRET_PUT && a->verb != SECRET_PATCH)
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "version is for get, put and patch; delete, undelete and destroy take "
                            "versions");
     return ERR_OK;
+}
+
+/* Refuses the parameters of another request. PUT with action=patch would drop the other fields. */
+static enum err check_write_parameters(struct reading *r)
+{
+    bool posts = span_is(r->http->method, "POST");
+    if (r->action.len && !posts)
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "action needs the method POST");
+    if (!posts && !r->call->writes && !r->call->deletes)
+        return ERR_OK;
+    if (r->all && !r->call->deletes)
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "all needs the method DELETE");
+    if (r->has_prefix || (r->metadata && !span_is(r->action, "configure")))
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "prefix and metadata are for reads");
+    return check_versions(r);
 }
 
 static enum err read_verb(struct reading *r, bool of_one)
@@ -351,7 +379,7 @@ static enum err read_verb(struct reading *r, bool of_one)
                 "or configure of a namespace");
         a->verb = actions[i].verb;
     }
-    enum err e = check_versions(r);
+    enum err e = check_write_parameters(r);
     if (e != ERR_OK)
         return e;
     a->check = a->version;
