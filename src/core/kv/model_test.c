@@ -174,6 +174,11 @@ static struct kv_txn *some_txn(struct world *w, int deep)
             c[i].range_end = some_end(w);
         c[i].number = (int64_t)below(w, c[i].target == KV_IF_VERSION ? 4 : 60) - 1;
         c[i].value = below(w, 2) ? SPAN("abc") : SPAN_NONE;
+        if (c[i].range_end.len && below(w, 2)) { /* the store answers these from its history */
+            c[i].target = KV_IF_MOD;
+            c[i].result = KV_IF_LESS;
+            c[i].number = kv_revision(w->kv) + 1 - (int64_t)below(w, 4);
+        }
     }
     t->compares = c;
     t->success = some_ops(w, deep, &t->n_success);

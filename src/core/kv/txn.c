@@ -45,6 +45,31 @@ static bool absent_holds(const struct kv_compare *c)
     return c->target != KV_IF_VALUE && holds(c, NULL);
 }
 
+static bool all_hold_in_history(const struct kv *kv, const struct kv_compare *c,
+                                const struct kv_bounds *b, size_t first)
+{
+    for (size_t i = first; i < kv->history.n; i++) {
+        const struct kv_key *key = key_of(kv_queue_at(&kv->history, i));
+        if (span_compare(key_span(key), b->begin) < 0 || kv_bounds_past(b, key))
+            continue;
+        const struct kv_version *v = kv_visible(key, kv_newest(kv));
+        if (v && !holds(c, v))
+            return false;
+    }
+    return true;
+}
+
+/* Only a key that was written since revision R can fail "mod_revision < R". True if the last
+ * `count` versions of the history include all such writes. */
+static bool recent_history_decides(const struct kv *kv, const struct kv_compare *c, size_t count)
+{
+    return c->target == KV_IF_MOD && c->result == KV_IF_LESS && c->number > kv->compact &&
+           count < kv->history.n &&
+           kv_queue_at(&kv->history, kv->history.n - count - 1)->mod_revision < c->number;
+}
+
+/* A compare for an unchanged range costs by the keys in the range or by the writes since the
+ * revision, whichever are fewer. Every config write has one for schemas and one for guards. */
 static bool compare_one(const struct kv *kv, const struct kv_compare *c)
 {
     struct kv_bounds b = kv_bounds(c->key, c->range_end);
@@ -56,9 +81,13 @@ static bool compare_one(const struct kv *kv, const struct kv_compare *c)
     const struct kv_key *key = kv_walk_key(&w);
     if (!key || kv_bounds_past(&b, key))
         return absent_holds(c);
-    for (; (key = kv_walk_key(&w)) != NULL && !kv_bounds_past(&b, key); kv_walk_next(&w))
+    for (size_t n = 0; (key = kv_walk_key(&w)) != NULL && !kv_bounds_past(&b, key); n++) {
+        if (recent_history_decides(kv, c, n))
+            return all_hold_in_history(kv, c, &b, kv->history.n - n);
         if (!holds(c, kv_now(kv, key)))
             return false;
+        kv_walk_next(&w);
+    }
     return true;
 }
 
