@@ -22,7 +22,7 @@ from lib.vault import vault_node
 CONNECTIONS, RATIO_MAX, SECONDS = 16, 12, 300
 # A tenth of what the server allows.
 SIZE_MAX = {"environments": 19, "schemas": 100, "guards": 100, "quotas": 400,
-            "vault-secret-ids": 1000}
+            "guarded-configs": 100, "guarded-envs": 19, "vault-secret-ids": 1000}
 STEPS = ("create", "read", "change", "delete")
 FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
 
@@ -223,6 +223,17 @@ def put_config(n: str, value: int) -> Request:
     return "PUT", "/v1/config/%s.k" % n, dict(value=value)
 
 
+def guarded_configs(server: Server, size: int) -> Iterator[Any]:
+    """Configs beside as many guards and schemas, which the first step creates too."""
+    rules = [("PUT", "/v1/%s/g%d" % (path, i), body) for i in range(size) for path, body in (
+        ("guards", dict(approvals=1, environments=["e%d" % (i % 3)])),
+        ("schemas", dict(type="number")))]
+    steps = KINDS["configs"](server, size)
+    yield next(steps, None)
+    server.ask("rest", rules)
+    yield from steps
+
+
 KINDS: dict[str, Kind] = {
     "keys": at("rest", "/v1/keys/%s", "a", "b"),
     "leases": kind(
@@ -238,6 +249,9 @@ KINDS: dict[str, Kind] = {
     "flags": at("rest", "/v1/flags/%s", FLAG, dict(FLAG, defaultVariant="off")),
     "schemas": at("rest", "/v1/schemas/%s", dict(type="string"), dict(type="number")),
     "guards": at("rest", "/v1/guards/%s", {}, dict(approvals=2)),
+    "guarded-configs": guarded_configs,
+    "guarded-envs": at("rest", "/v1/environments/%s", {}, dict(parent="base"),
+                       first=[("PUT", "/v1/environments/base", {}), ("PUT", "/v1/guards/g", {})]),
     "drafts": kind(
         "rest", lambda n: ("POST", "/v1/drafts", draft(n, 1)),
         lambda n: ("GET", "/v1/drafts/" + n, None),

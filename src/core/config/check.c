@@ -679,7 +679,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
     check_new_ancestors(c);
     if (c->consent->approvals && m->structural && m->seen)
         impact_read_dependencies(m);
-    if (c->guards && !m->over && guard_any_refuses_raw(c->kv, c->scratch))
+    if (c->guards && !m->over && links_guard_may_refuse_raw(c->world->links))
         check_new_leases(c, from, to);
     if (must_check_rollouts(c))
         check_new_rollouts(c, from, to);
@@ -783,8 +783,9 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     /* A parent needs no record, and may have had none at the revision of a rollback. */
     if (c->consent->judged || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
-    enum err e = deletes ? environment_check_deletion(c->world, c->kv, txn, key, c->scratch, &why)
-                         : environment_check_record(c->kv, txn, key, c->scratch, &why);
+    enum err e = deletes
+                     ? environment_check_deletion(c->world, c->kv, txn, key, c->scratch, &why)
+                     : environment_check_record(c->world->links, c->kv, txn, key, c->scratch, &why);
     if (e == ERR_OK)
         return;
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);

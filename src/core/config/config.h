@@ -20,6 +20,7 @@
 #include "wire/jdoc/jdoc.h"
 #include "wire/json/json.h"
 
+struct links;
 struct mesh_name;
 
 enum {
@@ -93,14 +94,14 @@ bool environment_iterate_names(const struct kv *kv, struct span *from, struct ar
                                struct span *name);
 /* Builds the transaction that sets an environment's parent (empty for none). Errors:
  * ERR_ENVIRONMENTS, ERR_CYCLE. */
-enum err environment_build_put_txn(const struct kv *kv, struct span name, struct span parent,
-                                   struct arena *arena, struct kv_txn *out,
+enum err environment_build_put_txn(const struct links *links, const struct kv *kv, struct span name,
+                                   struct span parent, struct arena *arena, struct kv_txn *out,
                                    const char **detail) MUST_CHECK;
 /* Builds the transaction that deletes an environment's record. Returns ERR_REFERRED if other
  * environments inherit from it and forced is false. */
-enum err environment_build_delete_txn(const struct kv *kv, struct span name, bool forced,
-                                      struct arena *arena, struct kv_txn *out,
-                                      const char **detail) MUST_CHECK;
+enum err environment_build_delete_txn(const struct links *links, const struct kv *kv,
+                                      struct span name, bool forced, struct arena *arena,
+                                      struct kv_txn *out, const char **detail) MUST_CHECK;
 
 /* ---- callbacks and options supplied by the caller ---- */
 
@@ -304,7 +305,7 @@ const char *resolve_error_message(const struct resolving *r, struct span key,
  * and shared rules. Every applied change must be passed to links_apply_changes. */
 struct links *links_open(struct alloc *alloc);
 void links_close(struct links *l);
-/* Rebuilds the index after the store is loaded. Scans every config and flag. */
+/* Rebuilds the index after the store is loaded. Scans configs, flags, guards and environments. */
 void links_rebuild(struct links *l, const struct kv *kv);
 void links_apply_changes(struct links *l, const struct kv_change *changes, size_t n);
 size_t links_count(const struct links *l);
@@ -673,7 +674,8 @@ bool guard_raw_write_is_guardable(const struct kv *kv, const struct request *r);
  * True if a raw (key-value API) write touches a config, flag or environment, and some guard has
  * "refuse_raw" set.
  */
-bool guard_raw_write_needs_check(const struct kv *kv, const struct request *r, struct arena *arena);
+bool guard_raw_write_needs_check(const struct links *links, const struct kv *kv,
+                                 const struct request *r);
 /* Returns the names of the guards that lack "refuse_raw", which point into the store. */
 const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n);
 enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };

@@ -14,10 +14,11 @@ size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, st
 
 /* Checks the record that the transaction puts under this key against the limits on inheritance and
  * on the number of environments. Errors: ERR_ENVIRONMENTS, ERR_CYCLE. */
-enum err environment_check_record(const struct kv *kv, const struct kv_txn *txn, struct span key,
-                                  struct arena *arena, const char **detail) MUST_CHECK;
+enum err environment_check_record(const struct links *links, const struct kv *kv,
+                                  const struct kv_txn *txn, struct span key, struct arena *arena,
+                                  const char **detail) MUST_CHECK;
 /* Returns ERR_REFERRED if the transaction deletes this record and leaves an environment that has
- * it as its parent. *detail names the children that the caller may read, or all without world. */
+ * it as its parent. *detail names the children that the caller may read. */
 enum err environment_check_deletion(const struct config_callbacks *world, const struct kv *kv,
                                     const struct kv_txn *txn, struct span key, struct arena *arena,
                                     const char **detail) MUST_CHECK;
@@ -73,7 +74,6 @@ extern const struct guard guard_none;
 bool guard_read(struct span text, struct arena *arena, struct guard *out,
                 void (*tell)(void *context, struct span pointer, const char *why), void *context);
 bool guard_applies_to(const struct guard *g, struct span environment);
-bool guard_any_refuses_raw(const struct kv *kv, struct arena *arena);
 
 /* Counts the configs that a transaction deletes, per guard and environment. */
 struct guard_counts {
@@ -165,6 +165,18 @@ bool link_parse_store_key(struct span key, enum link_kind *kind, struct span *en
                           struct span *name);
 /* False if the definition of a flag certainly has no prerequisites and uses no shared rules. */
 bool link_flag_may_refer(struct span value);
+/* Returns an index of the guards alone, which the caller closes. */
+struct links *links_open_for_guards(const struct kv *kv, struct alloc *alloc);
+/* These three are exact, except that they return true if the index is NULL. */
+bool links_guard_may_refuse_raw(const struct links *l);
+bool links_may_cross_environments(const struct links *l); /* a reference names an environment */
+bool links_may_have_children(const struct links *l, struct span environment, struct arena *arena);
+/* Visits each environment that is listed by a guard that restricts changes, until the callback
+ * returns false. */
+void links_for_each_guarded_environment(const struct links *l,
+                                        bool (*visit)(void *context, struct span name),
+                                        void *context);
+
 /* Calls the callback for each key that refers to the target, until it returns false. place is the
  * referrers' own environment or, if `exactly` is set, the environment named in their reference. For
  * a secret, place is the namespace. */

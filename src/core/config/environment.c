@@ -209,11 +209,30 @@ static struct span *names_after(const struct kv *kv, const struct kv_txn *txn, s
     return names;
 }
 
-enum err environment_check_record(const struct kv *kv, const struct kv_txn *txn, struct span key,
-                                  struct arena *arena, const char **detail)
+/* True if no other record can depend on this one: the environment has no children, and the
+ * transaction puts no other record. */
+static bool stays_leaf(const struct links *links, const struct kv_txn *txn, struct span key,
+                       struct arena *arena)
 {
-    size_t n;
-    const struct span *names = names_after(kv, txn, arena, &n);
+    struct span records = keys_prefix(KEYS_ENV);
+    for (size_t i = 0; i < txn->n_success; i++) {
+        const struct kv_op *op = &txn->success[i];
+        if (op->type == KV_OP_PUT && span_starts(op->put.key, records) &&
+            !span_equal(op->put.key, key))
+            return false;
+    }
+    return !links_may_have_children(links, span_from(key, records.len), arena);
+}
+
+enum err environment_check_record(const struct links *links, const struct kv *kv,
+                                  const struct kv_txn *txn, struct span key, struct arena *arena,
+                                  const char **detail)
+{
+    size_t n = 0;
+    bool fits = kv_get(kv, key, 0) ||
+                kv_count(kv, keys_prefix(KEYS_ENV), keys_prefix_end(KEYS_ENV)) < ENVIRONMENTS_MAX;
+    const struct span *names =
+        fits && stays_leaf(links, txn, key, arena) ? NULL : names_after(kv, txn, arena, &n);
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
     *detail = "there would be more than 200 environments";
     if (n > ENVIRONMENTS_MAX && !kv_get(kv, key, 0))
@@ -237,7 +256,7 @@ static bool may_read_record(const struct config_callbacks *world, struct span na
                             struct arena *arena)
 {
     struct request r = { .type = REQUEST_RANGE, .range = { .key = environment_key(arena, name) } };
-    return !world || !world->permits || world->permits(world->context, &r) == ERR_OK;
+    return !world->permits || world->permits(world->context, &r) == ERR_OK;
 }
 
 enum err environment_check_deletion(const struct config_callbacks *world, const struct kv *kv,
@@ -246,7 +265,7 @@ enum err environment_check_deletion(const struct config_callbacks *world, const 
 {
     size_t n, children = 0, listed = 0;
     struct buf b;
-    if (!kv_get(kv, key, 0))
+    if (!kv_get(kv, key, 0) || stays_leaf(world->links, txn, key, arena))
         return ERR_OK;
     const struct span *names = names_after(kv, txn, arena, &n);
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
@@ -267,7 +286,7 @@ enum err environment_check_deletion(const struct config_callbacks *world, const 
     return children ? ERR_REFERRED : ERR_OK;
 }
 
-/* The checks read all environment records, so the transaction requires that none has changed. */
+/* The checks depend on all records, so the transaction requires that none has changed. */
 static struct kv_txn record_txn(const struct kv *kv, struct kv_op *ops, size_t n,
                                 struct arena *arena)
 {
@@ -277,8 +296,9 @@ static struct kv_txn record_txn(const struct kv *kv, struct kv_op *ops, size_t n
         struct kv_txn){ .compares = unchanged, .success = ops, .n_compares = 1, .n_success = n };
 }
 
-enum err environment_build_put_txn(const struct kv *kv, struct span name, struct span parent,
-                                   struct arena *arena, struct kv_txn *out, const char **detail)
+enum err environment_build_put_txn(const struct links *links, const struct kv *kv, struct span name,
+                                   struct span parent, struct arena *arena, struct kv_txn *out,
+                                   const char **detail)
 {
     struct span key = environment_key(arena, name);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2);
@@ -293,16 +313,19 @@ enum err environment_build_put_txn(const struct kv *kv, struct span name, struct
     ops[0].put.value = arena_take(arena, &b);
     ops[1] = (struct kv_op){ .type = KV_OP_RANGE, .range = { .key = key } };
     *out = record_txn(kv, ops, 2, arena);
-    return environment_check_record(kv, out, key, arena, detail);
+    return environment_check_record(links, kv, out, key, arena, detail);
 }
 
-enum err environment_build_delete_txn(const struct kv *kv, struct span name, bool forced,
-                                      struct arena *arena, struct kv_txn *out, const char **detail)
+enum err environment_build_delete_txn(const struct links *links, const struct kv *kv,
+                                      struct span name, bool forced, struct arena *arena,
+                                      struct kv_txn *out, const char **detail)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     *op = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = environment_key(arena, name) } };
     *out = record_txn(kv, op, 1, arena);
-    if (forced || environment_check_deletion(NULL, kv, out, op->del.key, arena, detail) == ERR_OK)
+    struct config_callbacks anybody = { .links = links };
+    if (forced ||
+        environment_check_deletion(&anybody, kv, out, op->del.key, arena, detail) == ERR_OK)
         return ERR_OK;
     *detail = arena_format(arena, "%s; ?force=true takes it away all the same", *detail);
     return ERR_REFERRED;

@@ -409,15 +409,6 @@ static bool refuses_raw(struct span text, struct arena *arena)
            guard_read(text, arena, &g, ignore_error, NULL) && g.refuse_raw;
 }
 
-bool guard_any_refuses_raw(const struct kv *kv, struct arena *arena)
-{
-    struct kv_range_result found = read_all_guards(kv, arena);
-    for (size_t i = 0; i < found.n; i++)
-        if (refuses_raw(kv_value(found.items[i]), arena))
-            return true;
-    return false;
-}
-
 const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n)
 {
     struct kv_range_result found = read_all_guards(kv, arena);

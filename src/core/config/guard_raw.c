@@ -108,9 +108,10 @@ bool guard_raw_write_is_guardable(const struct kv *kv, const struct request *r)
     return w.touches;
 }
 
-bool guard_raw_write_needs_check(const struct kv *kv, const struct request *r, struct arena *arena)
+bool guard_raw_write_needs_check(const struct links *links, const struct kv *kv,
+                                 const struct request *r)
 {
-    return guard_raw_write_is_guardable(kv, r) && guard_any_refuses_raw(kv, arena);
+    return guard_raw_write_is_guardable(kv, r) && links_guard_may_refuse_raw(links);
 }
 
 /* Builds one sorted transaction from all branches. Two versions of an environment's record or of

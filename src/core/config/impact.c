@@ -82,19 +82,6 @@ struct impact_environment *impact_find_environment(struct impact *m, struct span
     return with_chains(m, environment_of(m, name));
 }
 
-static void load_environments(struct impact *m)
-{
-    struct kv_range all = environment_records_range(&m->scratch);
-    struct kv_range_result found;
-    all.limit = IMPACT_ENVIRONMENTS_MAX;
-    enum err e = kv_range(m->kv, &all, &m->scratch, &found);
-    CHECK(e == ERR_OK);
-    m->over = m->over || found.more;
-    m->has_records = found.n > 0;
-    for (size_t i = 0; i < found.n; i++)
-        environment_of(m, span_from(kv_key(found.items[i]), all.key.len));
-}
-
 static bool inherits(struct impact *m, struct impact_environment *e,
                      const struct impact_environment *from)
 {
@@ -468,6 +455,45 @@ static struct span written_key(const struct kv_op *op)
     if (op->type == KV_OP_PUT)
         return op->put.key;
     return op->type == KV_OP_DELETE ? op->del.key : SPAN_NONE;
+}
+
+/* Returns the only environment that the transaction writes to, if no other one can inherit from it
+ * or refer to it. Otherwise returns an empty name. */
+static struct span find_isolated_environment(struct impact *m)
+{
+    struct span only = SPAN_NONE;
+    if (m->txn->n_success > KV_OPS_MAX || links_may_cross_environments(m->world->links))
+        return SPAN_NONE;
+    for (size_t i = 0; i < m->txn->n_success; i++) {
+        struct span key = written_key(&m->txn->success[i]), environment, name;
+        enum link_kind kind;
+        if (!impact_applies_to(key))
+            continue;
+        if (!link_parse_store_key(key, &kind, &environment, &name))
+            environment = span_from(key, keys_prefix(KEYS_ENV).len);
+        if (!environment.len || (only.len && !span_equal(only, environment)))
+            return SPAN_NONE;
+        only = environment;
+    }
+    return links_may_have_children(m->world->links, only, &m->scratch) ? SPAN_NONE : only;
+}
+
+/* Loads the environments that the transaction can reach. Their ancestors are loaded on demand. */
+static void load_environments(struct impact *m)
+{
+    struct span records = keys_prefix(KEYS_ENV), only = find_isolated_environment(m);
+    int64_t count = kv_count(m->kv, records, keys_prefix_end(KEYS_ENV));
+    struct kv_range range = only.len
+                                ? (struct kv_range){ .key = environment_key(&m->scratch, only) }
+                                : environment_records_range(&m->scratch);
+    struct kv_range_result found;
+    range.limit = IMPACT_ENVIRONMENTS_MAX;
+    enum err e = kv_range(m->kv, &range, &m->scratch, &found);
+    CHECK(e == ERR_OK);
+    m->over = m->over || count > IMPACT_ENVIRONMENTS_MAX;
+    m->has_records = count > 0;
+    for (size_t i = 0; i < found.n; i++)
+        environment_of(m, span_from(kv_key(found.items[i]), records.len));
 }
 
 void impact_compute(struct impact *m, size_t from, size_t to)

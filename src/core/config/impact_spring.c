@@ -46,37 +46,19 @@ static void add_views_of(struct impact *m, const struct guard *g)
         add_view(m, g->environments->items[i].text);
 }
 
-static void ignore_error(void *context, struct span pointer, const char *why)
+static bool on_guarded_environment(void *context, struct span name)
 {
-    (void)context, (void)pointer, (void)why;
-}
-
-struct guard_scan {
-    struct impact *impact;
-    struct span parsed; /* the text parsed last; an equal guard adds no view */
-};
-
-static bool on_guard(void *context, struct span key, const struct kv_version *stored)
-{
-    struct guard_scan *scan = context;
-    struct impact *m = scan->impact;
-    struct span text = kv_value(stored);
-    struct guard g;
-    if (!span_starts(key, keys_prefix(KEYS_GUARD)))
-        return false;
-    /* Every write passes here, so only guards that can have a list of environments are parsed. */
-    if (!text.len || !memchr(text.data, '[', text.len) || span_equal(text, scan->parsed))
-        return true;
-    scan->parsed = text;
-    if (guard_read(text, &m->scratch, &g, ignore_error, NULL))
-        add_views_of(m, &g);
+    struct impact *m = context;
+    add_view(m, name);
     arena_reset(&m->scratch);
     return !m->over;
 }
 
 void impact_add_spring_views(struct impact *m)
 {
-    kv_scan(m->kv, keys_prefix(KEYS_GUARD), 0, on_guard, &(struct guard_scan){ .impact = m });
+    struct links *own = m->world->links ? NULL : links_open_for_guards(m->kv, m->arena->alloc);
+    links_for_each_guarded_environment(own ? own : m->world->links, on_guarded_environment, m);
+    links_close(own);
     if (m->new_guard)
         add_views_of(m, m->new_guard);
 }

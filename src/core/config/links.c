@@ -1,17 +1,25 @@
 /* An index of references, from the target to the keys that refer to it. It is updated with every
- * change, so that finding the referrers of a key needs no search through the store. */
+ * change, so that finding the referrers of a key needs no search through the store. It also
+ * holds what environments and guards name, so that a write need not read all of them. */
 #include "base/check.h"
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/map.h"
 #include "base/tree.h"
 #include "base/vec.h"
-#include "core/config/config_int.h"
 #include "core/config/explain.h"
+#include "core/config/impact.h"
 #include "core/flag/flag.h"
 
 enum {
     LINKS_PER_KEY_MAX = RESOLVE_REFERENCES_MAX /* further references of a key are not indexed */
 };
+
+/* The targets of guards and environments. They start with a digit, and those of references with a
+ * letter. GUARDED_ENVIRONMENT must sort first. */
+#define GUARDED_ENVIRONMENT SPAN("0") /* followed by its name */
+#define PARENT_ENVIRONMENT SPAN("1")  /* followed by its name */
+#define REFUSES_RAW SPAN("2")
 
 struct source;
 struct target;
@@ -41,7 +49,8 @@ struct links {
     struct alloc *alloc;
     struct arena arena; /* scratch memory for parsing one value */
     struct tree targets, sources;
-    size_t n;
+    size_t n;           /* links that are references */
+    size_t n_qualified; /* references that name an environment */
 };
 
 static struct target *target_of(const struct tree_node *node)
@@ -84,6 +93,16 @@ size_t links_count(const struct links *l)
 
 /* ---- adding and removing links ---- */
 
+static bool is_reference(const struct target *t)
+{
+    return t->name.data[0] > '9';
+}
+
+static bool names_environment(const struct target *t)
+{
+    return t->name.data[0] == 'C'; /* see link_name */
+}
+
 static void target_drop(struct links *l, struct outbound link)
 {
     struct target *t = link.target;
@@ -91,7 +110,8 @@ static void target_drop(struct links *l, struct outbound link)
     struct inbound last = t->from.items[--t->from.n];
     t->from.items[link.index] = last;
     last.source->to.items[last.index].index = link.index;
-    l->n--;
+    l->n -= is_reference(t);
+    l->n_qualified -= names_environment(t);
     if (t->from.n)
         return;
     CHECK(tree_remove(&l->targets, &t->name) == &t->node);
@@ -157,14 +177,9 @@ struct link_scan {
     struct span key, environment;
 };
 
-static void link_add(const struct link_scan *g, enum link_kind kind, bool exactly,
-                     struct span place, struct span name)
+static void link_to(struct links *l, struct source *s, struct span target)
 {
-    struct links *l = g->l;
-    struct source *s = source_at(l, g->key);
-    if (s->to.n == LINKS_PER_KEY_MAX)
-        return;
-    struct target *t = target_at(l, link_name(kind, exactly, place, name, &l->arena));
+    struct target *t = target_at(l, target);
     /* A source's links are added together, so a duplicate can only be the target's last link. */
     if (t->from.n && t->from.items[t->from.n - 1].source == s)
         return;
@@ -172,7 +187,16 @@ static void link_add(const struct link_scan *g, enum link_kind kind, bool exactl
     struct inbound from = { s, s->to.n };
     VEC_PUSH(&s->to, l->alloc, to);
     VEC_PUSH(&t->from, l->alloc, from);
-    l->n++;
+    l->n += is_reference(t);
+    l->n_qualified += names_environment(t);
+}
+
+static void link_add(const struct link_scan *g, enum link_kind kind, bool exactly,
+                     struct span place, struct span name)
+{
+    struct source *s = source_at(g->l, g->key);
+    if (s->to.n < LINKS_PER_KEY_MAX)
+        link_to(g->l, s, link_name(kind, exactly, place, name, &g->l->arena));
 }
 
 /* ---- extracting references from a value ---- */
@@ -254,17 +278,48 @@ bool link_parse_store_key(struct span key, enum link_kind *kind, struct span *en
     return false;
 }
 
+static void ignore_error(void *context, struct span pointer, const char *why)
+{
+    (void)context, (void)pointer, (void)why;
+}
+
+/* GUARD_BYTES_MAX limits the number of links. */
+static void index_guard(struct links *l, struct span key, struct span text)
+{
+    struct guard g;
+    if (!guard_read(text, &l->arena, &g, ignore_error, NULL) || !guard_restricts_changes(&g))
+        return;
+    if (g.refuse_raw)
+        link_to(l, source_at(l, key), REFUSES_RAW);
+    for (uint32_t i = 0; g.environments && i < g.environments->n; i++)
+        link_to(l, source_at(l, key),
+                ARENA_JOIN(&l->arena, GUARDED_ENVIRONMENT, g.environments->items[i].text));
+}
+
+static void index_environment(struct links *l, struct span key, struct span record)
+{
+    struct span parent = environment_parse_parent(record, &l->arena);
+    if (parent.len)
+        link_to(l, source_at(l, key), ARENA_JOIN(&l->arena, PARENT_ENVIRONMENT, parent));
+}
+
 static void index_key(struct links *l, struct span key, const struct kv_version *now)
 {
     struct link_scan g = { .l = l, .key = key };
-    enum link_kind kind;
+    enum link_kind kind = LINK_CONFIG;
     struct span name;
-    if (!link_parse_store_key(key, &kind, &g.environment, &name))
+    bool guard = span_starts(key, keys_prefix(KEYS_GUARD));
+    bool environment = span_starts(key, keys_prefix(KEYS_ENV));
+    if (!guard && !environment && !link_parse_store_key(key, &kind, &g.environment, &name))
         return;
     source_drop(l, key);
     if (now->tombstone)
         return;
-    if (kind == LINK_CONFIG)
+    if (guard)
+        index_guard(l, key, kv_value(now));
+    else if (environment)
+        index_environment(l, key, kv_value(now));
+    else if (kind == LINK_CONFIG)
         config_for_each_reference(kv_value(now), now->type, &l->arena, index_reference, &g);
     else
         index_flag(&g, kv_value(now));
@@ -329,6 +384,51 @@ void links_rebuild(struct links *l, const struct kv *kv)
     index_prefix(l, kv, KEYS_CONFIG);
     index_prefix(l, kv, KEYS_FLAG);
     index_prefix(l, kv, KEYS_FLAGSET);
+    index_prefix(l, kv, KEYS_GUARD);
+    index_prefix(l, kv, KEYS_ENV);
+}
+
+struct links *links_open_for_guards(const struct kv *kv, struct alloc *alloc)
+{
+    struct links *l = links_open(alloc);
+    index_prefix(l, kv, KEYS_GUARD);
+    return l;
+}
+
+/* ---- lookups ---- */
+
+static bool may_have_target(const struct links *l, struct span name)
+{
+    return !l || tree_find(&l->targets, &name);
+}
+
+bool links_guard_may_refuse_raw(const struct links *l)
+{
+    return may_have_target(l, REFUSES_RAW);
+}
+
+bool links_may_have_children(const struct links *l, struct span environment, struct arena *arena)
+{
+    return may_have_target(l, ARENA_JOIN(arena, PARENT_ENVIRONMENT, environment));
+}
+
+bool links_may_cross_environments(const struct links *l)
+{
+    return !l || l->n_qualified;
+}
+
+void links_for_each_guarded_environment(const struct links *l,
+                                        bool (*visit)(void *context, struct span name),
+                                        void *context)
+{
+    struct tree_path path;
+    tree_path_open(&l->targets, &path);
+    for (struct tree_node *node; (node = tree_path_next(&path)) != NULL;) {
+        struct span name = target_of(node)->name;
+        if (!span_starts(name, GUARDED_ENVIRONMENT) ||
+            !visit(context, span_from(name, GUARDED_ENVIRONMENT.len)))
+            return;
+    }
 }
 
 size_t links_for_each_referrer(const struct links *l, enum link_kind kind, bool exactly,

@@ -200,12 +200,14 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     struct node *n = call->node;
     struct arena scratch;
     struct request_fence fence = { 0 };
-    if (!guard_raw_write_needs_check(n->machine.kv, r, &n->turn))
+    if (!guard_raw_write_is_guardable(n->machine.kv, r))
         return ERR_OK;
     struct config_callbacks world = { .permits = auth_enabled(n->machine.auth) ? permits : NULL,
                                       .provides = has_provider,
                                       .context = call };
     config_fill_callbacks(n, &world);
+    if (!guard_raw_write_needs_check(world.links, n->machine.kv, r))
+        return ERR_OK;
     arena_open(&scratch, &n->alloc);
     enum guard_raw_verdict verdict =
         guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);

@@ -69,9 +69,10 @@ enum err rest_plan_environment(struct rest_call *c, const struct kv *kv, struct 
     struct kv_txn txn;
     enum err e = ERR_OK;
     if (c->writes)
-        e = environment_build_put_txn(kv, c->key, c->parent, arena, &txn, detail);
+        e = environment_build_put_txn(c->world->links, kv, c->key, c->parent, arena, &txn, detail);
     else if (c->deletes)
-        e = environment_build_delete_txn(kv, c->key, c->consent.forced, arena, &txn, detail);
+        e = environment_build_delete_txn(c->world->links, kv, c->key, c->consent.forced, arena,
+                                         &txn, detail);
     c->request.type = c->writes || c->deletes ? REQUEST_TXN : REQUEST_RANGE;
     if (c->request.type == REQUEST_RANGE)
         c->request.range = (struct kv_range){ .key = environment_key(arena, c->key) };
