@@ -46,7 +46,20 @@ class QuorumTest(unittest.TestCase):
             for path in ("kv/a?stale", blocking + "&stale&wait=10ms", "session/list?stale",
                          "catalog/services", "health/service/consul", "event/list"):
                 self.assertEqual(ask(path).status, 200, path)
+            self.check_that_a_check_cannot_move(ask)
             self.check_an_agent(cluster, alone, ask)
+
+    def check_that_a_check_cannot_move(self, ask):
+        service = b'{"Name": "%s", "ID": "%s", "Check": {"CheckID": "v", "TTL": "1h"}}'
+        for name in (b"old", b"new"):
+            self.assertEqual(ask("agent/service/register", "PUT", service % (name, b"a/1")).status,
+                             200)
+        for kind, body in (("service", service % (b"b", b"b")),
+                           ("check", b'{"Name": "v", "TTL": "1h"}')):
+            answer = ask("agent/%s/register" % kind, "PUT", body)
+            self.assertEqual(answer.status, 500)
+            self.assertIn(b"needs a quorum", answer.body)
+        self.assertEqual([c["ServiceID"] for c in ask("health/state/critical").json], ["a/1"])
 
     def check_an_agent(self, cluster, alone, ask):
         """It starts, stops and restarts without a quorum, and completes its node afterwards."""

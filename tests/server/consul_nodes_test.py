@@ -48,6 +48,59 @@ class NodesTest(DiscoveryTest):
         self.register("Own", Checks=[{"Node": n, "Name": "c" + n} for n in ("Own", "oWN", "")])
         self.assertEqual(len(self.must("GET", "health/node/Own")), 3)
 
+    def test_a_node_is_renamed_by_its_id(self):
+        def nodes():
+            return [n["Node"] for n in self.must("GET", "catalog/nodes")
+                    if n["Address"] == "192.0.2.1"]
+
+        id = str(uuid.uuid4())
+        self.register("live", NodeMeta={"peer": id},
+                      Check={"Name": "serfHealth", "Status": "passing"})
+        self.register("old", ID=id, Service={"Service": "db"})
+        self.session("old")
+        self.enable_auth()
+        token = self.add_reader("narrow")
+        for prefixes in (["/"], ["/old/", "db/"], ["/new/", "db/"]):
+            self.must("PUT", "/v1/roles/narrow", {"permissions": [
+                {"right": "readwrite", "prefix": "confman/%s/default/%s" % (kind, prefix)}
+                for kind in ("service", "health", "maintenance") for prefix in prefixes]})
+            body = {"Node": "new", "Address": "192.0.2.1", "ID": id}
+            self.assertEqual(self.call("PUT", "catalog/register", body, token),
+                             (403, "Permission denied"))
+        with self.assertRaisesRegex(AssertionError, "reserved"):
+            self.register("live", ID=id)
+        self.register("live", ID=id, SkipNodeUpdate=True)
+        self.register("old", ID=id)
+        self.assertEqual(nodes(), ["live", "old"])
+        self.assertEqual(len(self.must("GET", "catalog/service/db")), 1)
+        self.register("new", ID=id.upper(), Service={"Service": "web"})
+        self.assertEqual(nodes(), ["live", "new"])
+        self.assertEqual(self.must("GET", "catalog/service/db"), [])
+        self.assertEqual(list(self.must("GET", "catalog/node/new")["Services"]), ["web"])
+        wait_until(lambda: not self.must("GET", "session/list"), SECONDS, "the session ends")
+
+    def test_a_renamed_service_keeps_its_status_and_sessions(self):
+        service = {"ID": "r", "Check": {"TTL": "1h"}}
+        self.must("PUT", "agent/service/register", {"Name": "a", **service})
+        self.must("PUT", "agent/check/pass/service:r")
+        session = self.must("PUT", "session/create", {"Checks": ["service:r"]})["ID"]
+        for name, query in (("b", ""), ("c", "?replace-existing-checks=true")):
+            self.must("PUT", "agent/service/register" + query, {"Name": name, **service})
+            self.assertEqual(self.must("GET", "health/checks/" + name)[0]["Status"], "passing")
+            self.must("PUT", "session/renew/" + session)
+
+    def test_an_oversized_registration_is_told_the_limit(self):
+        tags = ["%0200d" % i for i in range(400)]
+        with self.assertRaisesRegex(AssertionError, "64 KiB"):
+            self.must("PUT", "agent/service/register", {"Name": "big", "Tags": tags})
+        with self.assertRaisesRegex(AssertionError, "64 KiB"):
+            self.register("big", Service={"Service": "big", "Tags": tags})
+
+    def test_both_spellings_of_separator(self):
+        self.must("PUT", "kv/a/b", b"1")
+        for name in ("separator", "seperator"):
+            self.assertEqual(self.must("GET", "kv/?keys&%s=/" % name), ["a/"])
+
     def test_sessions_end_with_their_node(self):
         self.register("db-1", Service={"Service": "db"})
         self.register("db-2", Service={"Service": "db"})

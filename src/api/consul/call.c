@@ -73,6 +73,7 @@ static void read_plain_parameter(struct reading *r, struct span name, struct spa
         { "keys", &c->keys, NULL },
         { "raw", &c->raw, NULL },
         { "separator", NULL, &c->separator },
+        { "seperator", NULL, &c->separator }, /* Consul accepts this spelling too. */
         { "name", NULL, &c->event },
         { "limit", NULL, &r->limit },
         { "connect", NULL, &r->connect },

@@ -301,9 +301,9 @@ enum err catalog_register(const struct catalog_scope *x, struct span id,
     if (!is_valid_name_and_id(service, id))
         return ERR_BAD_REQUEST;
     open_draft(x, service, id, &d);
-    /* An instance that changes its service name keeps its checks and its maintenance. */
+    /* A new service name does not change which checks, results and maintenance are kept. */
     struct draft former;
-    bool inherits = !d.there && !replace && open_by_id(x, id, &former);
+    bool inherits = !d.there && open_by_id(x, id, &former);
     if (inherits)
         d.r = former.r;
     enum err e = deregister_duplicates(x, service, id, out);
@@ -314,7 +314,7 @@ enum err catalog_register(const struct catalog_scope *x, struct span id,
     if (e == ERR_OK)
         e = save(x, &d, out);
     struct span reason;
-    if (e == ERR_OK && inherits && former.was[MAINTENANCE] &&
+    if (e == ERR_OK && inherits && !replace && former.was[MAINTENANCE] &&
         catalog_maintenance_read(kv_value(former.was[MAINTENANCE]), x->arena, &reason))
         e = catalog_add_maintenance(x, r->name, id, reason, out);
     if (e == ERR_OK && replace && d.there && maintained(x, &d)) {

@@ -176,6 +176,7 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
 /* ---- write.c, entry.c ---- */
 
 void consul_write(struct call *call);
+void consul_refuse_write(struct call *call, enum err e); /* for an error of registry_write */
 void consul_handle_catalog_write(struct call *call); /* handles catalog/register and /deregister */
 
 /* ---- keys and sessions ---- */

@@ -1,4 +1,5 @@
 /* Implements catalog/register and catalog/deregister as a sequence of registry writes. */
+#include <strings.h>
 #include "base/check.h"
 #include "node/consul/consul_int.h"
 
@@ -15,6 +16,7 @@ struct consul_registration {
     uint32_t follower; /* Where to resume the search for instances that use their node's address. */
     int64_t revoked;   /* the lease of the last session that a deregistration has ended */
     struct span agent;
+    struct span renamed; /* the node to register once `agent`, which had its ID, is removed */
     struct catalog_record record;
     struct catalog_check checks[CATALOG_CHECKS_MAX];
 };
@@ -26,7 +28,7 @@ static void finish(struct call *call, enum err e)
     if (e == ERR_OK)
         consul_respond(call, &a);
     else
-        consul_refuse(call, e);
+        consul_refuse_write(call, e);
 }
 
 static const struct catalog_agent *agent_of(struct call *call)
@@ -290,6 +292,12 @@ static void next_stage(struct call *call, enum err e)
 static void on_removed(struct call *call, enum err e)
 {
     bool none = e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND;
+    struct consul_registration *x = consul_of(call)->entering;
+    if (x->renamed.len) {
+        x->agent = x->renamed;
+        next_stage(call, none ? ERR_OK : e);
+        return;
+    }
     /* Every node has this check, even if it is not stored. */
     if (none && span_is(consul_of(call)->call.entry->check_id, CONSUL_HOST_CHECK) &&
         !may_write_node(call))
@@ -350,6 +358,75 @@ static void deregister(struct call *call)
         end_next_session(consul_of(call), NULL);
     else
         call_refuse(&consul_of(call)->request, ERR_PERMISSION_DENIED);
+}
+
+/* ---- renaming a node ---- */
+
+/* A quick test on the encoded record, which spares parsing the record of every node. */
+static bool mentions_uuid(struct span text, struct span uuid)
+{
+    for (size_t i = 0; i + uuid.len <= text.len; i++)
+        if (text.data[i + 8] == '-' &&
+            strncasecmp((const char *)text.data + i, (const char *)uuid.data, uuid.len) == 0)
+            return true;
+    return false;
+}
+
+static bool has_uuid(struct call *call, const struct catalog_agent *a, struct span uuid)
+{
+    struct catalog_record r;
+    if (!a || !a->itself || !a->itself->record || !mentions_uuid(kv_value(a->itself->record), uuid))
+        return false;
+    catalog_read_instance(a->itself, &call->node->turn, &r);
+    return r.n_more && r.more[0].value.len == uuid.len && mentions_uuid(r.more[0].value, uuid);
+}
+
+/* Returns the named node whose ID the request gives to another node, or NULL. */
+static const struct catalog_agent *find_former_node(struct call *call)
+{
+    const struct consul_call *c = &consul_of(call)->call;
+    struct span id = c->entry->facts.n_more ? c->entry->facts.more[0].value : SPAN_NONE;
+    struct catalog_walk walk;
+    if (!coordinate_is_uuid(id) || skips_node(call) || has_uuid(call, agent_of(call), id))
+        return NULL;
+    catalog_iterate_agents(registry_catalog(call->node), c->name_space, &walk);
+    for (const struct catalog_agent *a; (a = catalog_next_agent(&walk));)
+        if (a->named && has_uuid(call, a, id))
+            return a;
+    return NULL;
+}
+
+static bool node_has_heartbeat(struct call *call)
+{
+    size_t at;
+    const struct catalog_instance *i = consul_find_session_check(
+        call->node, agent_of(call), SPAN(CONSUL_HOST_CHECK), &at, &call->node->turn);
+    return i && catalog_get_check_status(i, at) != CATALOG_CRITICAL;
+}
+
+/* As in Consul, a rename deregisters the former node with everything on it. That comes first, so
+ * that a retry completes an interrupted request. */
+static void begin_registration(struct call *call)
+{
+    struct consul_registration *x = consul_of(call)->entering;
+    const struct catalog_agent *former = find_former_node(call);
+    struct http_answer a;
+    if (!former) {
+        next_stage(call, ERR_OK);
+        return;
+    }
+    bool allowed = may_write_node(call), reserved = node_has_heartbeat(call);
+    x->renamed = x->agent;
+    x->agent = arena_copy(&call->arena, former->text);
+    if (!allowed || !may_remove_node(call)) {
+        consul_refuse(call, ERR_PERMISSION_DENIED);
+    } else if (reserved) {
+        consul_text_response(
+            500, SPAN("Error while renaming Node ID: the name is reserved by a live node"), &a);
+        consul_respond(call, &a);
+    } else {
+        remove_next(call, ERR_OK);
+    }
 }
 
 /* ---- entry point ---- */
@@ -470,6 +547,6 @@ void consul_handle_catalog_write(struct call *call)
         consul_text_response(500, SPAN("Missing service registration"), &a);
         consul_respond(call, &a);
     } else {
-        next_stage(call, ERR_OK);
+        begin_registration(call);
     }
 }

@@ -53,6 +53,20 @@ static bool may_read_target(struct consul_query *q, struct span id)
     return i && i->record && call_allows(&q->request, call_key(CALL_READ, kv_key(i->record)));
 }
 
+void consul_refuse_write(struct call *call, enum err e)
+{
+    const char *why = registry_explain_write_error(call, e);
+    struct http_answer a;
+    if (!why) {
+        consul_refuse(call, e);
+    } else if (e == ERR_NO_LEADER) {
+        consul_format_response(&call->arena, 500, &a, "No cluster leader: %s", why);
+        consul_respond(call, &a);
+    } else {
+        call_refuse_http(call, e, why);
+    }
+}
+
 static void on_written(struct call *call, enum err e)
 {
     const struct consul_call *c = &consul_of(call)->call;
@@ -68,7 +82,7 @@ static void on_written(struct call *call, enum err e)
         consul_format_response(&call->arena, rows[row].unknown, &a, "%s%.*s%s", rows[row].before,
                                (int)id.len, (const char *)id.data, rows[row].behind);
     } else {
-        consul_refuse(call, e);
+        consul_refuse_write(call, e);
         return;
     }
     consul_respond(call, &a);

@@ -66,6 +66,8 @@ const char *registry_validate_checks(struct node *n, const struct catalog_record
  * points to must live as long as the call. */
 typedef void registry_done(struct call *call, enum err e);
 void registry_write(struct call *call, const struct catalog_write *write, registry_done *done);
+/* Returns a more specific text for the error of a write, or NULL. */
+const char *registry_explain_write_error(const struct call *call, enum err e);
 
 /* Like registry_write, for a write that is derived from the stored instance. Before each attempt,
  * `revise` derives it again from `stored`, which is NULL if the instance is not registered. It must

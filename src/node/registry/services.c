@@ -68,7 +68,7 @@ static void respond_from_catalog(struct call_request *request)
 
 static void refuse_write(struct call *call, enum err e)
 {
-    const char *detail = NULL;
+    const char *detail = registry_explain_write_error(call, e);
     if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND)
         detail = call->rest->service->verb == SERVICE_HEARTBEAT
                      ? "no instance with this ID waits for a heartbeat: register it again"

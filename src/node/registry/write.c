@@ -132,6 +132,19 @@ static void add_to_journal(struct registry_work *w)
         stored(&w->stored, e);
 }
 
+/* True if the transaction takes a check from another instance. Such a write cannot be provisional,
+ * because the journal is merged one instance at a time. */
+static bool moves_check(const struct registry_work *w, const struct txn *t)
+{
+    struct catalog_key_parts at;
+    for (size_t i = 0; i < t->n_ops; i++)
+        if (t->ops[i].type == KV_OP_PUT &&
+            catalog_key_read(t->ops[i].put.key, CATALOG_SERVICES, &at) &&
+            !span_equal(at.id, w->place.id))
+            return true;
+    return false;
+}
+
 /* Applies to a provisional write the checks that it would undergo if it were committed through
  * Raft. */
 static enum err check_provisional(struct registry_work *w, const struct txn *t)
@@ -162,6 +175,8 @@ static void run_provisional(struct call_request *request)
     e = t.n_ops ? check_provisional(w, &t) : ERR_OK;
     if (e == ERR_OK)
         e = authorize_instance(w);
+    if (e == ERR_OK && moves_check(w, &t))
+        e = ERR_NO_LEADER;
     if (e != ERR_OK)
         call_refuse(request, e);
     else if (t.n_ops || w->ask.op != CATALOG_CHECK_UPDATE)
@@ -279,7 +294,7 @@ static void commit(struct registry_work *w, const struct txn *t)
         call_refuse(&w->commit, e);
         return;
     }
-    if (may_be_provisional(w))
+    if (may_be_provisional(w) && !moves_check(w, t))
         loop_timer_set(n->loop, &w->timer, w->began_ms + PARTITION_WAIT_MS);
     w->stamp = loop_wall_ms(n->loop);
     call_commit(&w->commit, &r);
@@ -375,4 +390,14 @@ void registry_update(struct call *call, const struct catalog_write *ask, registr
 void registry_write(struct call *call, const struct catalog_write *ask, registry_done *done)
 {
     registry_update(call, ask, NULL, done);
+}
+
+const char *registry_explain_write_error(const struct call *call, enum err e)
+{
+    if (e == ERR_BAD_REQUEST)
+        return "a registration or maintenance reason must be valid UTF-8 of at most 64 KiB, and an "
+               "instance or node has at most 32 checks, including those registered earlier";
+    if (e == ERR_NO_LEADER && call->provisional)
+        return "moving a check ID to another instance needs a quorum; try again, or use a new ID";
+    return NULL;
 }
