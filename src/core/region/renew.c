@@ -21,6 +21,18 @@ static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_
     return true;
 }
 
+bool region_sync_peer_is_ahead(const struct region_sync *y, struct span region)
+{
+    const struct region_state *s = *y->state;
+    const struct peer *p = sync_peer_find(y, region);
+    for (uint32_t group = 1; s && p && group <= REGION_GROUPS_MAX; group++)
+        if (p->groups[group].told && state_in_group(s, group) &&
+            region_vector_get(&p->groups[group].heads.applied, s->table->origin) >
+                region_vector_get(&s->groups[group].applied, s->table->origin))
+            return true;
+    return false;
+}
+
 bool renew_detect_fork(struct region_sync *y)
 {
     const struct region_state *s = *y->state;

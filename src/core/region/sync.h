@@ -75,6 +75,8 @@ void region_sync_on_disconnect(struct region_sync *y, struct span region);
 
 /* True if the group's replication records may be sent to the region now. */
 bool region_sync_may_send(const struct region_sync *y, struct span region, uint32_t group);
+/* True if the region has reported records of this region that this member lacks. */
+bool region_sync_peer_is_ahead(const struct region_sync *y, struct span region);
 /* True if the group's replication records may be accepted from the region now. */
 bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group);
 /*

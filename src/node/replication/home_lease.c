@@ -20,6 +20,7 @@ enum {
     SETTLE_MS = 3000,     /* the margin over HOME_LEASE_MS allows for clocks of different speed */
     LOST_AFTER_MS = 2000, /* a shorter lapse delays writes, and does not affect health */
     FENCED_REGIONS_MIN = 3,
+    FIRST_CONTACT_MS = 2000, /* how long a member that starts waits for silent regions */
 };
 
 /* Returns a hash of the homes that `home` has according to this region's state, or 0 if it has
@@ -75,6 +76,29 @@ void home_lease_record_failover(struct region *r)
     else
         txn_delete(&t, keys_prefix(KEYS_FAILOVER), SPAN_NONE);
     (void)!replica_propose_txn(r->n, &t); /* repeated every second until it is applied */
+}
+
+/* ---- after a start ----
+ *
+ * A member may have started from an old disk image, and would then reuse version numbers. So it
+ * does not write as a home before it has compared its records with each reachable region's. */
+
+static bool awaits_rollback_check(struct region *r)
+{
+    bool starting = !r->first_tick_ms || region_now_ms(r) - r->first_tick_ms < FIRST_CONTACT_MS;
+    bool awaits = false;
+    for (size_t i = 0; i < r->remotes.n; i++) {
+        struct remote *x = r->remotes.items[i];
+        if (x->saw_no_rollback || region_find(region_active_table(r), x->name) < 0)
+            continue;
+        x->saw_no_rollback = x->ever_heard && !region_sync_peer_is_ahead(r->sync, x->name);
+        awaits =
+            awaits || (x->ever_heard ? !x->saw_no_rollback && remote_is_alive(r, x) : starting);
+    }
+    /* In these states, writes are refused for a better reason. */
+    return (awaits || !r->first_tick_ms) && !standby_is_active(r) &&
+           !regions_renewal_reason(r->n->machine.regions) &&
+           hash_homes(r, region_own_name(r), region_own_name(r));
 }
 
 /* ---- the lease ---- */
@@ -136,6 +160,8 @@ enum region_lease region_home_lease(const struct node *n)
     if (transfer_is_loading_snapshot(n) || !region_active_table(r))
         return REGION_LEASE_HELD;
     enum region_lease state = lease_state(r);
+    if (awaits_rollback_check(r))
+        return REGION_LEASE_AWAITED;
     return state == REGION_LEASE_HELD || any_region_takes_homes(r) || failover_is_recorded(r)
                ? state
                : REGION_LEASE_HELD;
@@ -153,6 +179,8 @@ bool home_lease_is_out_of_reach(const struct region *r)
 
 void home_lease_tick(struct region *r)
 {
+    if (!r->first_tick_ms && region_active_table(r))
+        r->first_tick_ms = region_now_ms(r);
     bool held = region_home_lease(r->n) == REGION_LEASE_HELD;
     r->advanced |= !held || r->home_lease.was_missing; /* writes may be waiting for it */
     r->home_lease.was_missing = !held;
@@ -187,8 +215,9 @@ void home_lease_on_grant(struct region *r, const struct channel *c, const struct
     struct remote *x = c->member ? NULL : remote_find(r, span_text(c->name));
     int64_t now = loop_lasting_ms();
     follow_homes(r);
-    if (!x || !l->homes || !channel_is_trusted(r, c) || g->age_ms >= HOME_LEASE_MS ||
-        g->sent_ms <= (uint64_t)l->since_ms || g->sent_ms > (uint64_t)now)
+    if (!x || !x->ever_heard || !l->homes || !channel_is_trusted(r, c) ||
+        g->age_ms >= HOME_LEASE_MS || g->sent_ms <= (uint64_t)l->since_ms ||
+        g->sent_ms > (uint64_t)now)
         return;
     int64_t until_ms = (int64_t)g->sent_ms - (int64_t)g->age_ms + HOME_LEASE_MS;
     if (until_ms > x->confirmed_until_ms)

@@ -60,8 +60,8 @@ struct region_health_status {
 struct region_health_status region_health_status(const struct node *n, struct span name);
 const char *region_health_name(enum region_health health);
 
-/* Whether this region may write as a home. It always may unless failover is automatic and there are
- * three regions or more; see home_lease.c. */
+/* Whether this region may write as a home. Except just after a start, it always may unless failover
+ * is automatic and there are three regions or more; see home_lease.c. */
 enum region_lease {
     REGION_LEASE_HELD,
     REGION_LEASE_AWAITED, /* not now, but probably within seconds */

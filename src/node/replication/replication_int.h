@@ -108,6 +108,7 @@ struct remote {
     int64_t compared_ms, lost_ms;
     uint64_t lost; /* number of the region's records that no remaining region has */
     bool ever_heard, takes_homes;
+    bool saw_no_rollback;       /* at some time, it had no record of ours that this member lacked */
     int64_t confirmed_until_ms; /* how long its confirmation of our homes counts */
     uint8_t state;              /* enum feed_state */
     uint8_t fault;
@@ -182,6 +183,7 @@ struct region {
     struct fence fence;
     struct standby standby;
     struct home_lease home_lease;
+    int64_t first_tick_ms; /* when this member first ran with a region table */
     struct alarms_raised alarms;
     VEC(struct region_forwarding *) forwardings; /* sorted by id */
     VEC(struct region_task_run *) tasks;
