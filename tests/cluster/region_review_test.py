@@ -43,7 +43,9 @@ class TwoHomes(Readable):
     def setUp(self):
         if self.eu.ask("POST", "regions:home", dict(prefix="confman/", region="eu")).status == 200:
             self.all.settle()
-        self.eu.cli("region", "discard-all", "eu")
+        for r in self.eu, self.us:
+            for c in conflicts(r):
+                r.cli("region", "discard", c["id"])
 
     @contextlib.contextmanager
     def two_homes(self):

@@ -113,6 +113,7 @@ static enum err do_table(struct execution *x)
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
     uint64_t cut = state_table(s)->cut;
+    struct era_carry eras = era_before_new_rule(s, x->arena);
     record_cluster_identity(x);
     struct before_table before = {
         origin, x->c->number, s->table->renewing == REGION_END_RESTORED && !s->table->reissuing
@@ -125,8 +126,10 @@ static enum err do_table(struct execution *x)
                        : regions_gossip_apply(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         origin_on_table_changed(s, s->recovery_rules ? before : (struct before_table){ 0 });
-    if (cut != state_table(s)->cut)
+    if (cut != state_table(s)->cut) {
         reshare_regroup_items(s);
+        era_after_new_rule(s, eras, x->now_ms);
+    }
     return err;
 }
 

@@ -5,6 +5,7 @@
 #include "base/siphash.h"
 #include "core/mount/mount.h"
 #include "core/region/typed.h"
+#include "core/secret/keyring.h"
 #include "wire/json/json.h"
 
 static void write_hex(struct jsonw *w, const char *name, uint64_t v)
@@ -130,7 +131,10 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
 {
     struct entry write = *lost;
     struct arena arena;
-    if (nothing_lost(lost, won) || keyring_keep_loser(s, lost, won) ||
+    /* Revoked versions must not decrypt, so only the conflict keeps them. */
+    bool revoked_key =
+        s->failover_rules && why && !strcmp(why, "revoked") && keyring_is_transit(lost->key);
+    if (nothing_lost(lost, won) || (!revoked_key && keyring_keep_loser(s, lost, won)) ||
         takes_effect(s, group, lost, won) ||
         (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won)))
         return;

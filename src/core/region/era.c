@@ -20,17 +20,23 @@ static struct span marker_name(struct span prefix, uint8_t bytes[REGION_PREFIX_M
     return span_of(bytes, prefix.len + 1);
 }
 
+static struct region_op takeover_of(const struct regions *r, struct span name, uint64_t turn,
+                                    struct arena *arena)
+{
+    struct buf body;
+    buf_open(&body, arena->alloc);
+    buf_sized(&body, name);
+    buf_sized(&body, regions_own_name(r));
+    buf_varint(&body, turn);
+    return (struct region_op){ .kind = REGION_OP_HOME, .body = arena_take(arena, &body) };
+}
+
 struct region_op era_mark_forced_move(const struct regions *r, struct span prefix,
                                       struct arena *arena)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
-    struct buf body;
     CHECK(regions_upgraded(r));
-    buf_open(&body, arena->alloc);
-    buf_sized(&body, marker_name(prefix, bytes));
-    buf_sized(&body, regions_own_name(r));
-    buf_varint(&body, 1);
-    return (struct region_op){ .kind = REGION_OP_HOME, .body = arena_take(arena, &body) };
+    return takeover_of(r, marker_name(prefix, bytes), 1, arena);
 }
 
 static uint64_t count_takeovers(const struct regions *r, struct span name)
@@ -84,16 +90,20 @@ int64_t regions_version_era(const struct regions *r, struct span key)
     return era < ERA_MAX ? (int64_t)era : ERA_MAX;
 }
 
+static void write_takeover(struct region_state *s, uint32_t group, struct region_op op,
+                           int64_t now_ms)
+{
+    struct region_write_info about = { .time_ms = now_ms };
+    receive_apply_home_op(s, &op, write_record(s, group, write_next_timestamp(s), &op, 1, &about));
+}
+
 /* Marks the prefix as moved by force, unless it already is. */
 static void start_eras(struct region_state *s, const struct region_rule *rule, int64_t now_ms)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
     if (count_takeovers(s->table, marker_name(rule->prefix, bytes)))
         return;
-    struct region_op op = era_mark_forced_move(s->table, rule->prefix, &s->out);
-    struct region_write_info about = { .time_ms = now_ms };
-    receive_apply_home_op(s, &op,
-                          write_record(s, rule->group, write_next_timestamp(s), &op, 1, &about));
+    write_takeover(s, rule->group, era_mark_forced_move(s->table, rule->prefix, &s->out), now_ms);
 }
 
 /* True if the region was ever restored, rolled back or removed. Nobody can tell whether it lost
@@ -134,4 +144,40 @@ void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t 
         kv_counts_next((struct kv_counts){ e->count, e->version }, regions_version_era(r, e->key));
     e->count = next.number;
     e->version = next.version;
+}
+
+/* A forced move becomes stable only after all that was written in ignorance of it has arrived. A
+ * region with discarded records was expelled or rolled back, and may have acted as a home. */
+bool era_had_two_homes(const struct region_state *s, const struct entry *e)
+{
+    uint8_t bytes[REGION_PREFIX_MAX];
+    const struct region_rule *rule = rule_with_eras(s->table, e->key);
+    if (!rule)
+        return false;
+    const struct group *g = &s->groups[rule->group];
+    const struct home *forced = table_find_home(s->table, marker_name(rule->prefix, bytes));
+    return g->voids ||
+           (forced && forced->mark.number > region_vector_get(&g->stable, forced->mark.origin));
+}
+
+struct era_carry era_before_new_rule(const struct region_state *s, struct arena *arena)
+{
+    struct span prefix = state_table(s)->target.prefix;
+    if (!s->failover_rules || !prefix.len || !regions_version_era(s->table, prefix))
+        return (struct era_carry){ 0 };
+    return (struct era_carry){ arena_copy(arena, prefix), count_takeovers(s->table, prefix) };
+}
+
+/* A new rule starts without takeovers. Its founder writes as many again, in the command that lets
+ * it write, so that regions of all releases compute an era above the earlier ones. */
+void era_after_new_rule(struct region_state *s, struct era_carry carry, int64_t now_ms)
+{
+    const struct regions *r = s->table;
+    const struct region_rule *rule = carry.prefix.len ? rule_with_eras(r, carry.prefix) : NULL;
+    if (!rule || !table_owes_initial_sync(r, rule) || r->renewing ||
+        regions_is_joining(r, rule->group))
+        return;
+    for (uint64_t turn = 1; turn <= carry.takeovers; turn++)
+        write_takeover(s, rule->group, takeover_of(r, rule->prefix, turn, &s->out), now_ms);
+    start_eras(s, rule, now_ms);
 }

@@ -276,6 +276,8 @@ static bool walk_entry(struct walk *w, const struct entry *e)
 {
     int row = row_of(e->space, e->key);
     bool root = entry_is_user_or_role(e) && span_equal(e->key, AUTH_ROOT);
+    if (e->there == THERE_VALUE && row == KEYS_TRANSIT)
+        return keeps(w, GRANT_EXISTS);
     if (e->there != THERE_VALUE || !grants_are_tracked(e->space, e->key))
         return true;
     if (!root && row != KEYS_SECRET && !keeps(w, GRANT_EXISTS))
@@ -412,10 +414,10 @@ bool region_restore_may_undo_revocation(const struct region_conflict *c)
     if (c->lost.deleted || row < 0)
         return false;
     if (grants_are_of_identity(c->space, c->key) || row == KEYS_POLICY ||
-        span_starts(c->key, SPAN("confman/vault/data/")) ||
+        span_is(c->why, "revoked") || span_starts(c->key, SPAN("confman/vault/data/")) ||
         span_starts(c->key, SPAN(SECRET_TRANSIT "~auth:")))
         return true;
-    bool of_mount = row == KEYS_MOUNT || row == KEYS_VAULT || span_is(c->why, "revoked");
+    bool of_mount = row == KEYS_MOUNT || row == KEYS_VAULT;
     return (row == KEYS_SECRET || row == KEYS_TRANSIT || of_mount) && c->won.deleted &&
            c->won.number;
 }

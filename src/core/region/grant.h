@@ -3,7 +3,8 @@
  * A grant is the existence of a user, role, service account, Vault policy or Vault login record; a
  * password; a user's role; one direction of a permission; a service account's key or its being
  * enabled; a policy of a Vault login; or a version of a secret that is not destroyed. Each has a
- * 64-bit id, which is replicated and so must never change.
+ * 64-bit id, which is replicated and so must never change. From cluster version 18 on, revocation.c
+ * also tracks the existence of a transit key.
  *
  * If `deletions` is set, it is a further grant that a secret's version is not deleted at the
  * entry's time. Members below MACHINE_LEVEL_CASCADE do not know that grant. */

@@ -32,3 +32,13 @@ bool keyring_keep_loser(struct region_state *s, const struct entry *lost, const 
     keep(s, loss.keep, won);
     return loss.only_keys;
 }
+
+/* Encryptions leave no replicated trace, so nobody can tell whether the key was used. */
+void keyring_keep_destroyed(struct region_state *s, const struct entry *here,
+                            const struct entry *next)
+{
+    if (s->failover_rules && here->space == REGION_KEY && here->there == THERE_VALUE &&
+        !here->fate && keyring_is_transit(here->key) && era_had_two_homes(s, here) &&
+        keyring_drops_versions(here->value, next->value, &s->out))
+        conflict_add(s, AUTH_GROUP, here, next, "revoked");
+}

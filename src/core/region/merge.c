@@ -214,6 +214,8 @@ static void replace(struct region_state *s, uint32_t group, const struct entry *
     if (conflict ||
         (here->fate > FATE_DROP && !superseded && merge_must_discard_entry(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
+    else
+        keyring_keep_destroyed(s, here, theirs);
 }
 
 static void merge(struct region_state *s, uint32_t group, const struct entry *theirs,

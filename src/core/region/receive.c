@@ -93,6 +93,8 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
         entry_store(s, group, op);
         if (entry_is_valid(&here) && !had_seen(s, group, op, r, &here))
             conflict_add(s, group, &here, op, NULL);
+        else
+            keyring_keep_destroyed(s, &here, op);
         return;
     }
     hidden_keep_loser(s, group, &here, op);

@@ -18,13 +18,14 @@ static void reissue(struct region_sync *y, uint8_t space, struct span key)
         y, (struct region_command){ .kind = REGION_DO_REISSUE, .number = space, .bytes = key });
 }
 
-/* An identity that was changed on a rolled-back disk may hold grants that the lost records revoked,
+/* An entry that was changed on a rolled-back disk may hold grants that the lost records revoked,
  * and their markers may be gone. It is not replicated again, so it becomes a conflict. Its own
  * revocations still take effect, through their markers. */
 static bool may_undo_revocation(const struct regions *t, const struct entry *e)
 {
+    int row = e->space == REGION_KEY ? keys_find_reserved_prefix(e->key) : -1;
     return t->renewing == REGION_END_FORKED && regions_upgraded(t) && e->there == THERE_VALUE &&
-           grants_are_of_identity(e->space, e->key);
+           (grants_are_tracked(e->space, e->key) || row == KEYS_MOUNT || row == KEYS_TRANSIT);
 }
 
 static bool visit_entry(void *context, const struct entry *e)

@@ -1,11 +1,21 @@
-/* Finds and repeats the changes that narrow a Vault login record (restriction.h). Each field has
+/* Finds and repeats the changes that narrow a Vault record (restriction.h). Each field has
  * one rule, which repeats a change on any value. A write narrows a field if that rule changes the
  * field's old value.
  *
  * The rules are part of the state machine: changing the table takes a new cluster version. */
 #include "core/region/restriction.h"
+#include "base/format.h"
 #include "base/siphash.h"
+#include "core/bearer/role_json.h"
+#include "core/mount/mount.h"
+#include "core/policy/edit.h"
+#include "core/secret/keyring.h"
 #include "wire/json/json.h"
+
+#define NO_ADDRESS "0.0.0.0/32"
+#define DENYING "denying_policies" /* in a marker: the added token_policies that have a "deny" */
+
+enum record_kind { LOGIN, MOUNT, TRANSIT, POLICY, OTHER };
 
 struct field;
 
@@ -27,6 +37,7 @@ struct field {
     int64_t zero;        /* of a number: what 0 stands for */
     const char *strict;  /* of a choice: its stricter value */
     const char *unset;   /* of a choice: its default */
+    enum record_kind of;
 };
 
 /* ---- lists ---- */
@@ -219,6 +230,23 @@ static json_t *repeat_text(const struct change *c, json_t *current)
     return json_incref(replaced && json_string_length(c->new) ? c->new : current);
 }
 
+static bool is_unset(json_t *value)
+{
+    return !value || json_is_false(value) || (json_is_string(value) && !json_string_length(value));
+}
+
+static bool means_the_same(json_t *a, json_t *b)
+{
+    return json_equal(a, b) || (is_unset(a) && is_unset(b));
+}
+
+/* A setting whose values have no order. Any change revokes the old value. */
+static json_t *repeat_replaced(const struct change *c, json_t *current)
+{
+    bool revoked = means_the_same(current, c->old) && !means_the_same(current, c->new);
+    return json_incref(revoked ? c->new : current);
+}
+
 static int64_t effective_number(const struct field *f, json_t *value)
 {
     return json_integer_value(value) ? json_integer_value(value) : f->zero;
@@ -228,6 +256,12 @@ static json_t *repeat_limit(const struct change *c, json_t *current)
 {
     bool lower = effective_number(c->field, c->new) < effective_number(c->field, current);
     return json_incref(lower ? c->new : current);
+}
+
+static json_t *repeat_minimum(const struct change *c, json_t *current)
+{
+    bool higher = effective_number(c->field, c->new) > effective_number(c->field, current);
+    return json_incref(higher ? c->new : current);
 }
 
 /* 0 stands for the mount's default, which is unknown here. */
@@ -252,9 +286,9 @@ static json_t *repeat_choice(const struct change *c, json_t *current)
 }
 
 /* The fields of api/vault/path.def that grant or restrict. "token_policies" and the password are
- * grants (grant.c). docs/concepts/regions.md lists the fields that have no rule. */
+ * grants (grant.c). */
 static const struct field fields[] = {
-    { "token_bound_cidrs", repeat_bound, .nothing = "0.0.0.0/32" },
+    { "token_bound_cidrs", repeat_bound, .nothing = NO_ADDRESS },
     { "token_ttl", repeat_default_ttl, .zero = 0 },
     { "token_max_ttl", repeat_limit, .zero = INT64_MAX },
     { "token_explicit_max_ttl", repeat_limit, .zero = INT64_MAX },
@@ -273,7 +307,7 @@ static const struct field fields[] = {
     { "role_id", .repeat = repeat_text },
     { "as_user", repeat_choice, .strict = "false", .unset = "false" },
     { "bind_secret_id", repeat_choice, .strict = "true", .unset = "true" },
-    { "secret_id_bound_cidrs", repeat_bound, .nothing = "0.0.0.0/32" },
+    { "secret_id_bound_cidrs", repeat_bound, .nothing = NO_ADDRESS },
     { "secret_id_num_uses", repeat_limit, .zero = INT64_MAX },
     { "secret_id_ttl", repeat_limit, .zero = INT64_MAX },
     { "secret_ids", .repeat = repeat_members },
@@ -296,15 +330,59 @@ static const struct field fields[] = {
     { "issuer", .repeat = repeat_text },
     { "disable_iss_validation", repeat_choice, .strict = "false", .unset = "true" },
     { "pem_keys", repeat_bound, .nothing = "(none)" },
+
+    /* from cluster version 18 on */
+    { "token_type", .repeat = repeat_replaced },
+    { "path_suffix", .repeat = repeat_replaced },
+    { "user_claim", .repeat = repeat_replaced },
+    { "user_claim_json_pointer", .repeat = repeat_replaced },
+    { "alias_name_source", .repeat = repeat_replaced },
+    { "default_role", .repeat = repeat_replaced },
+    { "jwks_url", .repeat = repeat_replaced },
+    { "jwks_ca_pem", .repeat = repeat_replaced },
+    { "oidc_discovery_url", .repeat = repeat_replaced },
+    { "oidc_discovery_ca_pem", .repeat = repeat_replaced },
+    { "kubernetes_host", .repeat = repeat_replaced },
+    { "kubernetes_ca_cert", .repeat = repeat_replaced },
+    { "disable_local_ca_jwt", .repeat = repeat_replaced },
+    { "no_reviewer", repeat_choice, .strict = "true", .unset = "false" },
+
+    { "default_lease_ttl", repeat_limit, .zero = BEARER_TTL_DEFAULT_S, .of = MOUNT },
+    { "max_lease_ttl", repeat_limit, .zero = BEARER_TTL_DEFAULT_S, .of = MOUNT },
+
+    { "min_decryption_version", repeat_minimum, .zero = 1, .of = TRANSIT },
+    { "min_encryption_version", repeat_minimum, .zero = 1, .of = TRANSIT },
+    { "auto_rotate_period", repeat_limit, .zero = INT64_MAX, .of = TRANSIT },
+    { "deletion_allowed", repeat_choice, .strict = "false", .unset = "false", .of = TRANSIT },
 };
-enum { FIELDS = sizeof(fields) / sizeof(*fields) };
+enum { FIELDS = sizeof(fields) / sizeof(*fields), FIELDS_BELOW_18 = 38 };
+
+static const struct field *fields_end(const struct region_state *s)
+{
+    return fields + (s->failover_rules ? FIELDS : FIELDS_BELOW_18);
+}
 
 /* ---- records ---- */
 
-static bool is_login_record(const struct entry *e)
+static enum record_kind kind_of(const struct region_state *s, const struct entry *e)
 {
-    return e->space == REGION_KEY && (span_starts(e->key, keys_prefix(KEYS_APPROLE)) ||
-                                      span_starts(e->key, SPAN("confman/vault/data/")));
+    if (e->space != REGION_KEY)
+        return OTHER;
+    if (span_starts(e->key, keys_prefix(KEYS_APPROLE)) ||
+        span_starts(e->key, SPAN("confman/vault/data/")))
+        return LOGIN;
+    if (!s->failover_rules)
+        return OTHER;
+    if (span_starts(e->key, keys_prefix(KEYS_POLICY)))
+        return POLICY;
+    if (span_starts(e->key, SPAN(MOUNT_RECORDS)))
+        return MOUNT;
+    return keyring_is_transit(e->key) ? TRANSIT : OTHER;
+}
+
+bool restriction_is_possible(const struct region_state *s, struct span key)
+{
+    return kind_of(s, &(struct entry){ .key = key }) != OTHER;
 }
 
 static json_t *read_object(struct span text)
@@ -314,9 +392,38 @@ static json_t *read_object(struct span text)
     return span_starts(text, SPAN("{")) && jsonr_read(text, &object, why) == ERR_OK ? object : NULL;
 }
 
-static json_t *read_record(const struct entry *e)
+static json_t *read_settings(struct span ring, struct arena *arena)
 {
-    return e->there == THERE_VALUE && is_login_record(e) ? read_object(e->value) : NULL;
+    struct secret_keys keys;
+    if (secret_keys_read(ring, arena, &keys) != ERR_OK)
+        return NULL;
+    return keys.settings.len
+               ? read_object(keys.settings)
+               : json_pack("{sssb}", "type", "aes256-gcm96", "deletion_allowed", keys.deletable);
+}
+
+static json_t *read_record(const struct region_state *s, const struct entry *e, struct arena *arena)
+{
+    enum record_kind kind = kind_of(s, e);
+    struct bearer_role role;
+    if (kind == OTHER || e->there != THERE_VALUE)
+        return NULL;
+    if (kind == POLICY)
+        return policy_normalize(e->value);
+    if (kind == TRANSIT)
+        return read_settings(e->value, arena);
+    if (s->failover_rules && span_starts(e->key, keys_prefix(KEYS_APPROLE)) &&
+        bearer_role_read(e->value, &role) == ERR_OK)
+        return bearer_role_to_json(&role);
+    return read_object(e->value);
+}
+
+/* Returns the record that was in force before the key's first write, if there is one. */
+static json_t *default_record(const struct region_state *s, const struct entry *e)
+{
+    if (span_is(e->key, RESTRICTION_DEFAULT_POLICY))
+        return policy_normalize(span_text(policy_default));
+    return kind_of(s, e) == LOGIN ? NULL : json_object();
 }
 
 static struct span encode(json_t *object, struct arena *arena)
@@ -325,6 +432,21 @@ static struct span encode(json_t *object, struct arena *arena)
     buf_open(&b, arena->alloc);
     jsonr_write(object, &b);
     return arena_take(arena, &b);
+}
+
+static void write_restricted(const struct region_state *s, struct entry *e, json_t *record,
+                             struct arena *arena)
+{
+    struct span value = encode(record, arena);
+    struct secret_keys keys;
+    struct buf b;
+    if (kind_of(s, e) == TRANSIT && secret_keys_read(e->value, arena, &keys) == ERR_OK) {
+        keys.settings = value;
+        buf_open(&b, arena->alloc);
+        secret_keys_write(&keys, &b);
+        value = arena_take(arena, &b);
+    }
+    e->value = value;
 }
 
 static bool is_same(json_t *a, json_t *b)
@@ -346,55 +468,128 @@ static bool repeat(const struct change *c)
     return changed;
 }
 
-struct span restriction_of_write(const struct entry *before, const struct entry *after,
-                                 struct arena *arena)
+static bool policy_denies(const struct region_state *s, const char *name, struct arena *arena)
 {
-    json_t *was = read_record(before), *is = was ? read_record(after) : NULL, *found = NULL;
-    for (const struct field *f = fields; is && f < fields + FIELDS; f++) {
+    char why[POLICY_WHY_MAX], *lower = arena_text(arena, span_text(name));
+    for (char *c = lower; *c; c++)
+        *c = (char)(*c >= 'A' && *c <= 'Z' ? *c - 'A' + 'a' : *c);
+    const struct kv_version *v =
+        kv_get(s->kv, ARENA_JOIN(arena, keys_prefix(KEYS_POLICY), span_text(lower)), 0);
+    json_t *rules = v ? policy_parse_acl(kv_value(v), why) : NULL;
+    bool denies = policy_has_deny(rules);
+    json_decref(rules);
+    return denies;
+}
+
+static void find_denying_policies(const struct region_state *s, json_t *was, json_t *is,
+                                  struct arena *arena, json_t *changes)
+{
+    json_t *old = set_of(json_object_get(was, "token_policies")), *added = json_array();
+    json_t *new = json_object_get(is, "token_policies");
+    for (size_t i = 0; i < json_array_size(new); i++) {
+        json_t *name = json_array_get(new, i);
+        if (json_is_string(name) && set_add(old, name) &&
+            policy_denies(s, json_string_value(name), arena))
+            json_array_append(added, name);
+    }
+    if (json_array_size(added))
+        json_object_set(changes, DENYING, added);
+    json_decref(added);
+    json_decref(old);
+}
+
+/* Blocks all logins if the record lacks one of the policies. Adding the policy would not be safe:
+ * it may also grant access, and its text may have been discarded. */
+static bool require_policies(json_t *record, json_t *names)
+{
+    json_t *listed = set_of(json_object_get(record, "token_policies"));
+    json_t *nowhere = json_pack("[s]", NO_ADDRESS);
+    bool lacks = false;
+    for (size_t i = 0; i < json_array_size(names); i++)
+        lacks = lacks || !set_has(listed, json_array_get(names, i));
+    bool changed = lacks && !json_equal(json_object_get(record, "token_bound_cidrs"), nowhere);
+    if (changed)
+        json_object_set(record, "token_bound_cidrs", nowhere);
+    json_decref(nowhere);
+    json_decref(listed);
+    return changed;
+}
+
+static json_t *find_changes(const struct region_state *s, enum record_kind kind, json_t *was,
+                            json_t *is, struct arena *arena)
+{
+    if (kind == POLICY)
+        return policy_edit_between(was, is);
+    json_t *found = json_object();
+    for (const struct field *f = fields; was && f < fields_end(s); f++) {
         struct change c = { f, NULL, json_object_get(was, f->name), json_object_get(is, f->name) };
-        if (is_same(c.old, c.new))
+        if (f->of != kind || is_same(c.old, c.new))
             continue;
         c.record = json_copy(was);
-        if (repeat(&c)) {
-            found = found ? found : json_object();
+        if (repeat(&c))
             json_object_set_new(found, f->name, json_pack("{sO*sO*}", "old", c.old, "new", c.new));
-        }
         json_decref(c.record);
     }
-    struct span restriction = found ? encode(found, arena) : SPAN_NONE;
+    if (was && s->failover_rules)
+        find_denying_policies(s, was, is, arena, found);
+    return found;
+}
+
+static bool repeat_changes(const struct region_state *s, enum record_kind kind, json_t *record,
+                           json_t *changes)
+{
+    bool changed = false;
+    if (kind == POLICY)
+        return policy_narrow(record, changes);
+    for (const struct field *f = fields; f < fields_end(s); f++) {
+        json_t *one = json_object_get(changes, f->name);
+        struct change c = { f, record, json_object_get(one, "old"), json_object_get(one, "new") };
+        changed = (one && repeat(&c)) || changed;
+    }
+    return (s->failover_rules && require_policies(record, json_object_get(changes, DENYING))) ||
+           changed;
+}
+
+struct span restriction_of_write(const struct region_state *s, const struct entry *before,
+                                 const struct entry *after, struct arena *arena)
+{
+    json_t *is = read_record(s, after, arena);
+    if (!is)
+        return SPAN_NONE;
+    json_t *was =
+        before->there == THERE_VALUE ? read_record(s, before, arena) : default_record(s, after);
+    json_t *found = find_changes(s, kind_of(s, after), was, is, arena);
+    struct span restriction = json_object_size(found) ? encode(found, arena) : SPAN_NONE;
     json_decref(found);
     json_decref(was);
     json_decref(is);
     return restriction;
 }
 
-bool restriction_is_in_marker(const struct entry *e, struct span text)
+bool restriction_is_in_marker(const struct region_state *s, const struct entry *e, struct span text)
 {
-    return is_login_record(e) && span_starts(text, SPAN("{"));
+    return kind_of(s, e) != OTHER && span_starts(text, SPAN("{"));
 }
 
-bool restriction_apply(struct entry *e, struct span restriction, struct arena *arena)
+bool restriction_apply(const struct region_state *s, struct entry *e, struct span restriction,
+                       struct arena *arena)
 {
-    json_t *record = read_record(e), *changes = record ? read_object(restriction) : NULL;
-    bool changed = false;
-    for (const struct field *f = fields; changes && f < fields + FIELDS; f++) {
-        json_t *one = json_object_get(changes, f->name);
-        struct change c = { f, record, json_object_get(one, "old"), json_object_get(one, "new") };
-        changed = (one && repeat(&c)) || changed;
-    }
+    json_t *record = read_record(s, e, arena), *changes = record ? read_object(restriction) : NULL;
+    bool changed = changes && repeat_changes(s, kind_of(s, e), record, changes);
     if (changed)
-        e->value = encode(record, arena);
+        write_restricted(s, e, record, arena);
     json_decref(changes);
     json_decref(record);
     return changed;
 }
 
-bool restriction_is_violated(const struct entry *e, struct span restriction, struct alloc *alloc)
+bool restriction_is_violated(const struct region_state *s, const struct entry *e,
+                             struct span restriction)
 {
     struct entry copy = *e;
     struct arena arena;
-    arena_open_small(&arena, alloc);
-    bool violated = restriction_apply(&copy, restriction, &arena);
+    arena_open_small(&arena, s->alloc);
+    bool violated = restriction_apply(s, &copy, restriction, &arena);
     arena_close(&arena);
     return violated;
 }

@@ -18,21 +18,24 @@ static struct entry entry_of(const char *key, const char *members, struct arena 
     return (struct entry){ .key = span_text(key), .there = THERE_VALUE, .value = span_text(text) };
 }
 
+static struct region_state state = { .failover_rules = true };
+
 static bool merges_at(const char *key, const struct merge *m)
 {
     static struct alloc heap;
     struct arena arena;
     alloc_heap(&heap);
     jsonr_use(&heap);
+    state.alloc = &heap;
     arena_open(&arena, &heap);
     struct entry before = entry_of(key, m->before, &arena), after = entry_of(key, m->after, &arena);
     struct entry e = entry_of(key, m->other, &arena);
-    struct span restriction = restriction_of_write(&before, &after, &arena);
-    bool changed = restriction_apply(&e, restriction, &arena);
+    struct span restriction = restriction_of_write(&state, &before, &after, &arena);
+    bool changed = restriction_apply(&state, &e, restriction, &arena);
     bool good = span_equal(e.value, entry_of(key, m->wanted, &arena).value) &&
                 changed == (strcmp(m->other, m->wanted) != 0) &&
-                !restriction_is_violated(&e, restriction, &heap) &&
-                !restriction_is_violated(&after, restriction, &heap);
+                !restriction_is_violated(&state, &e, restriction) &&
+                !restriction_is_violated(&state, &after, restriction);
     arena_close(&arena);
     return good && !heap.used;
 }
@@ -131,6 +134,39 @@ TEST(region_restriction_single_values)
     EXPECT(merges("'role_id':'a'", "'role_id':'b'", "'role_id':'c'", "'role_id':'c'"));
     EXPECT(merges("'secret_ids':{'a':2}", "'secret_ids':{}", "'secret_ids':{'a':1}",
                   "'secret_ids':{}"));
+}
+
+TEST(region_restriction_replaced_settings_need_version_18)
+{
+    EXPECT(wins("'jwks_url':'a'", "'jwks_url':'b'") && wins("'default_role':'a'", ""));
+    EXPECT(merges("'jwks_url':'a'", "'jwks_url':'b'", "'jwks_url':'c'", "'jwks_url':'c'"));
+    EXPECT(loses("", "'path_suffix':''") && wins("", "'token_type':'service'"));
+    state.failover_rules = false;
+    EXPECT(loses("", "'token_type':'service'") && wins("", "'pem_keys':['a']"));
+    state.failover_rules = true;
+}
+
+#define PATHS(rules) "'path':{" rules "}"
+#define RULE(pattern, capabilities) "'" pattern "':[{'capabilities':[" capabilities "]}]"
+#define READ_A RULE("a", "'read'")
+#define WRITE_A RULE("a", "'read','update'")
+#define DENY_A RULE("a", "'deny'")
+#define READ_ALL RULE("*", "'read'")
+#define POLICY_MERGES(before, after, other, wanted)                                                \
+    merges_at("confman/policy/p",                                                                  \
+              &(struct merge){ PATHS(before), PATHS(after), PATHS(other), PATHS(wanted) })
+
+TEST(region_restriction_policies)
+{
+    EXPECT(POLICY_MERGES(WRITE_A, READ_A, WRITE_A "," READ_ALL, READ_A "," READ_ALL));
+    EXPECT(POLICY_MERGES(READ_A, WRITE_A, READ_A, READ_A));
+    EXPECT(POLICY_MERGES(READ_A, "", READ_A "," READ_ALL, DENY_A "," READ_ALL));
+    EXPECT(POLICY_MERGES(READ_A, "", READ_ALL, READ_ALL));
+    EXPECT(POLICY_MERGES(READ_ALL, READ_ALL "," DENY_A, READ_ALL, READ_ALL "," DENY_A));
+    EXPECT(POLICY_MERGES(DENY_A, READ_A, DENY_A, DENY_A));
+    EXPECT(POLICY_MERGES(READ_A, "'a':{'capabilities':['read'],'max_wrapping_ttl':9}", READ_A,
+                         DENY_A));
+    EXPECT(POLICY_MERGES(READ_A, "'/a':{'capabilities':['read'],'comment':'x'}", WRITE_A, WRITE_A));
 }
 
 TEST(region_restriction_ignores_other_keys_and_broken_records)

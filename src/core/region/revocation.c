@@ -8,9 +8,10 @@
  * If an entry has a grant whose marker its writer had not seen, the home writes the entry again
  * without the grant. That is an ordinary write, so regions converge whatever the order of
  * arrival. The marker of a deleted Vault mount or AppRole also applies to the keys below it
- * (parent.h), which the home then deletes. A marker may also hold a restriction of a Vault role
+ * (parent.h), which the home then deletes. A marker may also hold a restriction of a Vault record
  * (restriction.h), which the home applies. */
 #include "base/format.h"
+#include "core/policy/policy.h"
 #include "core/region/grant.h"
 #include "core/region/parent.h"
 #include "core/region/restriction.h"
@@ -43,6 +44,12 @@ static bool is_secret(const struct entry *e)
     return e->space == REGION_KEY && keys_find_reserved_prefix(e->key) == KEYS_SECRET;
 }
 
+static bool is_tracked(const struct region_state *s, uint8_t space, struct span key)
+{
+    return grants_are_tracked(space, key) ||
+           (space == REGION_KEY && restriction_is_possible(s, key));
+}
+
 static bool marker_read(const struct non_kv_item *x, struct marker *out)
 {
     struct take in = { .rest = span_from(span_of(x->bytes, x->key_len),
@@ -58,7 +65,7 @@ static bool marker_read(const struct non_kv_item *x, struct marker *out)
 static bool is_restriction(const struct region_state *s, const struct marker *m)
 {
     struct entry e = { .space = m->space, .key = m->key };
-    return s->vault_rules && restriction_is_in_marker(&e, m->replacement);
+    return s->vault_rules && restriction_is_in_marker(s, &e, m->replacement);
 }
 
 static void write_marker_prefix(uint8_t space, struct span key, struct buf *out)
@@ -90,7 +97,7 @@ static void find_markers(const struct region_state *s, uint8_t space, struct spa
 bool revocation_deletes(const struct region_state *s, const struct entry *e)
 {
     struct items found = { 0 };
-    if (grants_are_tracked(e->space, e->key))
+    if (is_tracked(s, e->space, e->key))
         find_markers(s, e->space, e->key, &(uint64_t){ GRANT_EXISTS }, &found);
     bool deletes = false;
     for (size_t i = 0; i < found.list.n; i++)
@@ -163,12 +170,12 @@ static void note_restrictions(struct region_state *s, const struct entry *before
     find_markers(s, after->space, after->key, NULL, &found);
     for (size_t i = 0; i < found.list.n; i++)
         if (marker_read(found.list.items[i], &m) && is_restriction(s, &m) &&
-            restriction_is_violated(after, m.replacement, s->alloc) &&
-            !restriction_is_violated(before, m.replacement, s->alloc))
+            restriction_is_violated(s, after, m.replacement) &&
+            !restriction_is_violated(s, before, m.replacement))
             add_marker(s, &(struct marker){ m.space | REGRANTED, m.key, m.grant, SPAN_NONE });
     VEC_CLOSE(&found.list, s->alloc);
     m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
-                         restriction_of_write(before, after, arena) };
+                         restriction_of_write(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
 }
@@ -187,7 +194,7 @@ void revocation_note_change(struct region_state *s, const struct entry *before,
 {
     struct arena arena;
     struct parent mount;
-    if (!regions_upgraded(s->table) || !grants_are_tracked(after->space, after->key))
+    if (!regions_upgraded(s->table) || !is_tracked(s, after->space, after->key))
         return;
     arena_open_small(&arena, s->alloc);
     grants_compare(before, after, s->cascade_rules, &arena, on_grant_changed,
@@ -373,7 +380,8 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
     next->version = counts.version;
     next->time_ms = cause->time_ms;
     next->author = cause->author;
-    if (lost->space == REGION_KEY && keys_find_reserved_prefix(lost->key) == KEYS_POLICY)
+    if (next->there == THERE_DELETED && lost->space == REGION_KEY &&
+        keys_find_reserved_prefix(lost->key) == KEYS_POLICY)
         reserve_policy_name(s, next, lost->value);
     write_stamp_next(s, AUTH_GROUP, write_next_timestamp(s), next);
     revocation_note_change(s, lost, next);
@@ -401,7 +409,7 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
     struct map revoked;
     struct marker m;
     bool restricted = false;
-    if (grants_are_tracked(e->space, e->key))
+    if (is_tracked(s, e->space, e->key))
         find_markers_for(s, e, &markers);
     if (!markers.list.n)
         return false;
@@ -414,7 +422,7 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
                          : !applies(s, e, &marker, m.grant, before)))
             continue;
         if (is_restriction(s, &m)) {
-            if (!restriction_apply(e, m.replacement, arena))
+            if (!restriction_apply(s, e, m.replacement, arena))
                 continue;
             restricted = true;
         }
@@ -452,10 +460,21 @@ bool revocation_keeps_secret_change(const struct region_state *s, const struct e
 static void enforce_on_children(struct region_state *s, struct parent p,
                                 const struct region_vector *before);
 
+static struct entry find_entry_in_force(const struct region_state *s, uint8_t space,
+                                        struct span key)
+{
+    struct entry e = entry_find(s, space, key);
+    if (s->failover_rules && !e.there && space == REGION_KEY &&
+        span_is(key, RESTRICTION_DEFAULT_POLICY))
+        return (
+            struct entry){ .key = key, .there = THERE_VALUE, .value = span_text(policy_default) };
+    return e;
+}
+
 static void enforce_on_entry(struct region_state *s, uint8_t space, struct span key,
                              const struct region_vector *before)
 {
-    struct entry e = entry_find(s, space, key), next = e, cause = { 0 };
+    struct entry e = find_entry_in_force(s, space, key), next = e, cause = { 0 };
     struct arena arena;
     if (e.there != THERE_VALUE || e.fate)
         return;
@@ -476,7 +495,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
         add_parent_marker(s, deleted);
     if (orphan || changed) {
         overwrite(s, &e, &next, &cause);
-        if (!is_secret(&e) || (orphan && grants_exist(&lost, &arena)))
+        if (e.origin && (!is_secret(&e) || (orphan && grants_exist(&lost, &arena))))
             conflict_add_revoked(s, &lost, &next, cause.origin);
     }
     if (space == REGION_KEY && next.there == THERE_DELETED)
@@ -529,7 +548,7 @@ static bool is_home(const struct region_state *s)
 
 static bool has_grant(const struct region_state *s, const struct entry *e, const struct marker *m)
 {
-    return is_restriction(s, m) ? restriction_is_violated(e, m->replacement, s->alloc)
+    return is_restriction(s, m) ? restriction_is_violated(s, e, m->replacement)
                                 : grants_include(e, m->grant, s->cascade_rules, s->alloc);
 }
 
@@ -580,7 +599,7 @@ void revocation_on_record(struct region_state *s, uint64_t origin, const struct 
         uint8_t space = op->kind == REGION_OP_USER ? REGION_USER : REGION_ROLE;
         space = is_auth ? space : REGION_KEY;
         struct span key = is_auth ? op->auth.name : op->put.key;
-        bool tracked = grants_are_tracked(space, key);
+        bool tracked = is_tracked(s, space, key);
         if (!tracked && !(home && s->cascade_rules && keys_is_reserved(key)))
             continue;
         struct entry e = entry_find(s, space, key);

@@ -322,6 +322,10 @@ void conflict_store_encoded(struct region_state *s, const struct entry *e);
 /* Keeps the encryption keys of a write that lost. Returns true if nothing else is lost, so that no
  * conflict needs to be stored. */
 bool keyring_keep_loser(struct region_state *s, const struct entry *lost, const struct entry *won);
+/* Call when another region's write replaces an entry that its writer had seen. If it destroys
+ * versions of a transit key that another home may have used, the key is kept as a conflict. */
+void keyring_keep_destroyed(struct region_state *s, const struct entry *here,
+                            const struct entry *next);
 
 /* ---- write.c ---- */
 
@@ -353,6 +357,16 @@ void era_start_after_loss(struct region_state *s, const struct region_rule *rule
                           struct span earlier_home, int64_t now_ms);
 /* Moves an entry that is replicated again after a fork into a new era, if this is its home. */
 void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms);
+/* True if a write to e's key that arrives now may be from a time with two homes. */
+bool era_had_two_homes(const struct region_state *s, const struct entry *e);
+
+/* What a prefix needs to keep its eras rising when its rule is replaced (reshare.c). */
+struct era_carry {
+    struct span prefix; /* empty if there is nothing to carry over */
+    uint64_t takeovers;
+};
+struct era_carry era_before_new_rule(const struct region_state *s, struct arena *arena);
+void era_after_new_rule(struct region_state *s, struct era_carry carry, int64_t now_ms);
 
 /* ---- revocation.c ---- */
 

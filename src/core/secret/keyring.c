@@ -8,12 +8,16 @@
 #define RESERVED SPAN("confman/")
 
 /* Vault's auth methods store credentials in the form of transit keys. They encrypt nothing. */
+bool keyring_is_transit(struct span key)
+{
+    return span_starts(key, SPAN(SECRET_TRANSIT)) &&
+           !span_starts(key, SPAN(SECRET_TRANSIT "~auth:"));
+}
+
 bool keyring_is_ring(struct span key)
 {
     return span_is(key, SECRET_SEAL) || span_starts(key, SPAN(SECRET_SEAL "/")) ||
-           span_starts(key, SPAN(SECRET_MESH)) ||
-           (span_starts(key, SPAN(SECRET_TRANSIT)) &&
-            !span_starts(key, SPAN(SECRET_TRANSIT "~auth:")));
+           span_starts(key, SPAN(SECRET_MESH)) || keyring_is_transit(key);
 }
 
 /* No ring's name has an empty part, so two slashes end it unambiguously. */
@@ -42,6 +46,19 @@ uint64_t keyring_fingerprint(const struct secret_key *k)
 {
     struct siphash_key key = { (uint64_t)k->number, (uint64_t)k->created_ms };
     return siphash(key, k->material, SPAN_NONE);
+}
+
+bool keyring_drops_versions(struct span before, struct span after, struct arena *arena)
+{
+    struct secret_keys was, is;
+    size_t found = 0;
+    if (secret_keys_read(before, arena, &was) != ERR_OK)
+        return false;
+    if (secret_keys_read(after, arena, &is) != ERR_OK)
+        return true;
+    for (size_t i = 0; i < is.n && found < was.n; i++) /* both are sorted by number */
+        found += keyring_fingerprint(&is.items[i]) == keyring_fingerprint(&was.items[found]);
+    return found < was.n;
 }
 
 /* A key that was encrypted again with another root key may not be recognized. It is then kept

@@ -19,6 +19,7 @@
 
 /* True if the store key holds a key ring. */
 bool keyring_is_ring(struct span key);
+bool keyring_is_transit(struct span key); /* the same, for a key of the transit engine */
 /* Returns the prefix of the entries of the ring `at`. `root` is KEYRING_KEPT or KEYRING_NEW. */
 struct span keyring_prefix(const char *root, struct span at, struct arena *arena);
 
@@ -31,6 +32,8 @@ struct keyring_entry keyring_entry(const char *root, struct span at, const struc
 
 /* Identifies a version of a transit key, whichever root key encrypts it. */
 uint64_t keyring_fingerprint(const struct secret_key *k);
+/* True if the transit key `before` has a version that `after`, which may be empty, lacks. */
+bool keyring_drops_versions(struct span before, struct span after, struct arena *arena);
 
 /* What is lost when one value of a ring gives way to another. */
 struct keyring_loss {

@@ -367,6 +367,7 @@ static void write_loser(struct call *call, const struct region_conflict *c)
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
     t->arena = &call->arena;
     txn_if_unchanged(t, kv, c->key);
+    conflict_keep_replaced_keys(call, c, t);
     if (c->lost.deleted)
         txn_delete(t, c->key, SPAN_NONE);
     else

@@ -1,22 +1,58 @@
 /* Resolves the conflicts of key rings without dropping an encryption key: the loser's keys are kept
- * (core/secret/keyring.h), and a ring that exists is never overwritten. */
+ * (core/secret/keyring.h), and a ring that exists is overwritten only to undo the destruction of a
+ * transit key. */
 #include "core/secret/keyring.h"
 #include "core/txn/txn.h"
 #include "node/routing/routing_int.h"
 
+static bool is_of_revoked_key(const struct region_conflict *c)
+{
+    return keyring_is_transit(c->key) &&
+           (span_is(c->why, "revoked") || (c->won.deleted && c->won.number));
+}
+
+static bool was_trimmed(struct call *call, const struct region_conflict *c, struct span current)
+{
+    struct secret_keys lost, now;
+    return keyring_is_transit(c->key) &&
+           secret_keys_read(c->value, &call->arena, &lost) == ERR_OK &&
+           secret_keys_read(current, &call->arena, &now) == ERR_OK &&
+           lost.items[0].number < now.items[0].number;
+}
+
 static struct keyring_loss loss_of(struct call *call, const struct region_conflict *c)
 {
     const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
-    if (c->space != REGION_KEY || c->lost.deleted)
+    if (c->space != REGION_KEY || c->lost.deleted || is_of_revoked_key(c))
         return (struct keyring_loss){ 0 };
     return keyring_loss(c->key, c->value, now ? kv_value(now) : SPAN_NONE, !now && c->won.number,
                         &call->arena);
 }
 
-bool conflict_is_of_live_ring(const struct call *call, const struct region_conflict *c)
+bool conflict_is_of_live_ring(struct call *call, const struct region_conflict *c)
 {
-    return c->space == REGION_KEY && keyring_is_ring(c->key) &&
-           kv_get(call->node->machine.kv, c->key, 0);
+    const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
+    if (c->space != REGION_KEY || !keyring_is_ring(c->key) || !now)
+        return false;
+    return !call->rest->regions->force || c->lost.deleted ||
+           !regions_upgraded(call->node->machine.regions) ||
+           !(is_of_revoked_key(c) || was_trimmed(call, c, kv_value(now)));
+}
+
+void conflict_keep_replaced_keys(struct call *call, const struct region_conflict *c, struct txn *t)
+{
+    const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
+    if (!now)
+        return;
+    struct keyring_entry keep =
+        keyring_loss(c->key, kv_value(now), c->value, false, &call->arena).keep;
+    if (!keep.name.len)
+        return;
+    t->ops[t->n_ops++] =
+        (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keep.name, .value = keep.value } };
+    /* The replaced versions may have been deleted and restored before. */
+    struct span deletions = keyring_prefix(KEYRING_DELETED, c->key, &call->arena);
+    txn_delete(t, deletions, kv_prefix_end(deletions, &call->arena));
 }
 
 bool conflict_ring_can_merge(struct call *call, const struct region_conflict *c)

@@ -235,7 +235,9 @@ void conflicts_handle_request(struct call *call);
 
 struct txn;
 /* True if the conflict's key holds a key ring now, which a restore must not overwrite. */
-bool conflict_is_of_live_ring(const struct call *call, const struct region_conflict *c);
+bool conflict_is_of_live_ring(struct call *call, const struct region_conflict *c);
+/* Adds to t a write that keeps the encryption keys that restoring the conflict would drop. */
+void conflict_keep_replaced_keys(struct call *call, const struct region_conflict *c, struct txn *t);
 /* True if keeping the loser's keys restores all of it. Otherwise refuses the call. */
 bool conflict_ring_can_merge(struct call *call, const struct region_conflict *c);
 /* Adds to t a write that keeps the encryption keys of a conflict, if it has any. Returns false if

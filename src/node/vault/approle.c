@@ -4,6 +4,7 @@
  * version 8, a role is stored as a struct bearer_role that embeds its secret IDs. When such a role
  * is converted to JSON, they stay in its "secret_ids" field. */
 #include "base/hash.h"
+#include "core/bearer/role_json.h"
 #include "node/vault/vault_int.h"
 
 #define NO_ACCESSOR "failed to find accessor entry for secret_id_accessor: \"%.100s\""
@@ -22,21 +23,8 @@ static json_t *from_binary(struct vault_work *w, struct span bytes)
     struct bearer_role r;
     if (!vault_check_err(w, bearer_role_read(bytes, &r)))
         return NULL;
-    json_t *ids = json_object();
-    json_t *out =
-        json_pack("{sososb}", "role_id", vault_json(r.role_id), "secret_ids", ids, "as_user", 1);
-    vault_set_number(out, "token_ttl", (r.token_ttl_ms + 999) / 1000);
-    vault_set_number(out, "token_max_ttl", (r.token_max_ttl_ms + 999) / 1000);
-    vault_set_number(out, "secret_id_ttl", (r.secret_id_ttl_ms + 999) / 1000);
-    vault_set_number(out, "secret_id_num_uses", r.secret_id_uses);
     bearer_role_prune(&r, vault_now_ms(w));
-    for (const struct bearer_secret_id *id = r.ids; id < r.ids + r.n; id++)
-        json_object_set_new(ids, vault_encode_hex(w, span_of(id->hash, BEARER_HASH)),
-                            json_pack("{sosIsIsI}", "secret_id_accessor", vault_json(id->accessor),
-                                      "created_ms", (json_int_t)id->created_ms, "expires_ms",
-                                      (json_int_t)id->expires_ms, "secret_id_num_uses",
-                                      (json_int_t)id->uses));
-    return vault_autorelease(w, out);
+    return vault_autorelease(w, bearer_role_to_json(&r));
 }
 
 /* True if the role ID embeds the role's name, in which case a login needs no index entry. */

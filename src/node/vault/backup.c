@@ -161,6 +161,8 @@ bool vault_on_key_backup(struct vault_work *w)
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR("%s is disallowed on the policy"),
                           jsonr_get_bool(k.settings, "exportable") ? "plaintext backup"
                                                                    : "exporting");
+    if (k.latest < k.oldest)
+        return VAULT_BAD(w, VAULT_KEY_RETIRED);
     json_object_set_new(k.settings, "backup_info",
                         json_pack("{sssI}", "time", vault_format_time(w, vault_now_ms(w)),
                                   "version", (json_int_t)k.latest));

@@ -67,6 +67,12 @@ static const struct secret_key *version_of(const struct vault_key *k, int64_t nu
     return NULL;
 }
 
+int64_t vault_key_min_encryption_version(const struct vault_key *k)
+{
+    int64_t min = jsonr_get_integer(k->settings, "min_encryption_version");
+    return min > k->oldest ? min : k->oldest;
+}
+
 bool vault_key_can_open(struct vault_work *w, const struct vault_key *k, int64_t version)
 {
     const struct secret_key *v = version_of(k, version);

@@ -11,6 +11,7 @@
     "type:s=aes256-gcm96 derived:b exportable:b allow_plaintext_backup:b deletion_allowed:b "      \
     "auto_rotate_period:d min_decryption_version:i min_encryption_version:i "                      \
     "min_available_version:i"
+#define VAULT_KEY_RETIRED "another region has retired all versions of this key: rotate it"
 
 enum { VAULT_HMAC_KEY = 32, VAULT_HMAC_KEY_MAX = 512 };
 
@@ -39,6 +40,9 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out)
 /* Returns the keys that other home regions have written under k's name, and that have lost to k.
  * Each has its own settings and some versions, which only decrypt and verify. */
 struct vault_kept vault_key_load_kept(struct vault_work *w, const struct vault_key *k);
+/* Returns the lowest version that may encrypt and sign. It is above the latest version if another
+ * home region rotated the key and then retired the older versions. */
+int64_t vault_key_min_encryption_version(const struct vault_key *k);
 /* True if the key has this version, and its root key is available. */
 bool vault_key_can_open(struct vault_work *w, const struct vault_key *k, int64_t version);
 /* Decrypts the key material of a version. Returns NULL on success, or an error message. */

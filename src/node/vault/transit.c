@@ -321,8 +321,9 @@ static const char *prepare(struct vault_work *w, const struct vault_key *k,
         return why;
     if (version > k->latest)
         return "requested version for encryption is higher than the latest key version";
-    if (version &&
-        (version < k->oldest || version < jsonr_get_integer(k->settings, "min_encryption_version")))
+    if (k->latest < vault_key_min_encryption_version(k))
+        return VAULT_KEY_RETIRED;
+    if (version && version < vault_key_min_encryption_version(k))
         return "requested version for encryption is less than the minimum encryption key version";
     it->writes.version = version ? version : k->latest;
     return prepare_use(w, k, in, it->by_hmac, &it->writes);

@@ -108,6 +108,31 @@ static void versions_after_forced_moves(void)
     versions_of_three_homes("h/", "h/k");
 }
 
+static void versions_after_change_of_list(void)
+{
+    const struct span pair[] = { site_name(A), site_name(B) };
+    federate(3);
+    for (int round = 0; round < 8; round++) {
+        HOLDS(!move_home(round % 2 ? A : B, "h/", round % 2 ? A : B));
+        settle();
+    }
+    store(A, "h/k", SPAN("before"));
+    HOLDS(!change(A, (struct region_change){ .kind = REGION_CHANGE_RULE,
+                                             .prefix = SPAN("h/"),
+                                             .rule_kind = REGION_HOME,
+                                             .names = pair,
+                                             .n_names = 2,
+                                             .force = true }));
+    settle();
+    UNTIL(!get(C, "h/k"));
+    settle();
+    struct numbers used = { 0 };
+    isolate(A);
+    HOLDS(!move_home(B, "h/", B));
+    write_unique(A, "h/k", &used);
+    write_unique(B, "h/k", &used);
+}
+
 /* The home's disk is rolled back, and it writes before it hears of its earlier writes. */
 static void versions_after_rollback_of_home(void)
 {
@@ -400,17 +425,14 @@ static void reverted_home_grants(void)
     change_auth(A, REQUEST_USER_PASSWORD, "joe", "changed");
     settle();
     for (int i = A; i <= C; i++) {
-        struct account account;
         struct span hash;
         bool no_password;
         check_users(i, false);
-        HOLDS(!account_read(kv_value(get(i, ACCOUNT)), &world.scratch, &account) &&
-              account.disabled);
-        HOLDS(span_is(kv_value(get(i, LOGIN)), "{\"hash\":\"second\",\"token_policies\":[\"a\"]}"));
+        check_keys(i, false);
         HOLDS(auth_user_secret(world.sites[i].machine.auth, SPAN("joe"), &hash, &no_password));
         HOLDS(span_is(hash, "changed"));
     }
-    HOLDS(count_conflicts(A, "expelled") == 7);
+    HOLDS(count_conflicts(A, "expelled") == 9);
 }
 
 /* A and B remove each other, and A is the side that will be given up. */
@@ -686,6 +708,7 @@ static void restored_backups_cause_no_conflicts(void)
 const struct directed directed_homes[] = {
     CASE(versions_without_force),
     CASE(versions_after_forced_moves),
+    CASE(versions_after_change_of_list),
     CASE(versions_after_rollback_of_home),
     CASE(versions_after_restore_of_home),
     CASE(rejoin_from_a_backup_keeps_the_alarm),

@@ -1,0 +1,19 @@
+/* edit: repeats what an edit of an ACL policy took away on another version of that policy.
+ *
+ * Any change of a rule can take access away. Even a new rule can, because it hides the less
+ * specific rules of all the token's policies. So for each pattern that the edit changed, the result
+ * allows only what both versions allow, and has a "deny" where no rule can express that.
+ *
+ * The state machine uses these functions. Changing their results, or the policies that
+ * policy_parse_acl accepts, takes a new cluster version. Pure. */
+#pragma once
+#include "core/policy/policy.h"
+
+/* Returns a new reference to the policy as {"path": {PATTERN: [RULE]}}, which is a valid policy
+ * too. Returns NULL if the text is invalid. */
+json_t *policy_normalize(struct span text);
+/* Returns a new object that maps each changed pattern to its new rules, or to null if it was
+ * removed. Both policies are normalized; `before` may be NULL. */
+json_t *policy_edit_between(json_t *before, json_t *after);
+/* Narrows a normalized policy by an edit, and returns true if that changed it. */
+bool policy_narrow(json_t *policy, json_t *edit);

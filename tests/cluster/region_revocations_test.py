@@ -1,0 +1,156 @@
+"""What one of two homes takes away in Vault's API stays away, and no ciphertext is stranded."""
+import os
+import shutil
+
+import pytest
+
+from lib.region_secrets import TEXT, Readable, decrypts, encrypt, put, reads, transit, vault
+from lib.regions import PATIENCE, Federation, eventually
+
+pytestmark = pytest.mark.check
+
+
+def write(region, path, method="POST", **body):
+    a = vault(region, path, method, **body)
+    assert a.status < 300, (region.name, path, a)
+    return a
+
+
+def read(region, path):
+    return vault(region, path, "GET").json.get("data")
+
+
+def write_policy(region, name, **rules):
+    text = "".join('path "%s" { capabilities = ["%s"] }\n' % (path, '","'.join(verbs.split()))
+                   for path, verbs in rules.items())
+    write(region, "sys/policies/acl/" + name, policy=text)
+
+
+def capabilities(region, policy, path):
+    token = write(region, "auth/token/create", policies=[policy]).json["auth"]["client_token"]
+    return write(region, "sys/capabilities", token=token, paths=[path]).json["data"][path]
+
+
+def create_key(region, name):
+    transit(region, "keys/" + name)
+    transit(region, "keys/%s/config" % name, deletion_allowed=True)
+
+
+def retire_first_version(region, name):
+    transit(region, "keys/%s/rotate" % name)
+    transit(region, "keys/%s/config" % name, min_decryption_version=2, min_encryption_version=2)
+
+
+class Revocations(Readable):
+    def setUp(self):
+        self.all = self.enterContext(Federation(eu=1, us=1))
+        self.eu, self.us = self.all.join()
+
+    def restore_key(self, name):
+        path = "conflicts?region=*&prefix=confman/transit/" + name
+        conflict = eventually(lambda: self.us.get(path)["items"], "a conflict of " + name)[-1]
+        restore = "region", "restore", conflict["id"], "--region", "*"
+        self.us.cli(*restore, status=1)
+        self.us.cli(*restore, "--force")
+
+    def prepare(self):
+        eu = self.eu
+        write_policy(eu, "ops", a="read update", b="read")
+        write_policy(eu, "never", a="deny")
+        write(eu, "auth/approle/role/ci", token_policies="ops")
+        write(eu, "sys/mounts/team", type="kv-v2")
+        for name in "used", "rotated", "late", "leaked", "trimmed":
+            create_key(eu, name)
+        self.all.settle()
+
+    def write_at_both_homes(self):
+        """Returns the ciphertexts of key versions that the other home destroyed."""
+        eu, us = self.eu, self.us
+        write_policy(eu, "ops", a="read")
+        write_policy(us, "ops", a="read update", b="read", c="read")
+        write_policy(eu, "default", d="deny")
+        write(eu, "auth/approle/role/ci", token_policies="ops,never", token_type="service")
+        write(us, "auth/approle/role/ci", token_ttl=30)
+        write(eu, "sys/mounts/team/tune", max_lease_ttl=60)
+        write(us, "sys/mounts/team/tune", description="ours")
+        retire_first_version(eu, "leaked")
+        transit(us, "keys/leaked/config", exportable=True)
+        transit(us, "keys/rotated/rotate")
+        for region, name in (eu, "used"), (eu, "rotated"), (us, "late"):
+            write(region, "transit/keys/" + name, "DELETE")
+        retire_first_version(us, "trimmed")
+        transit(us, "keys/trimmed/trim", min_available_version=2)
+        return [encrypt(us, "used"), encrypt(us, "rotated"),
+                encrypt(eu, "late"), encrypt(eu, "trimmed")]
+
+    def two_homes(self, expel):
+        eu, us = self.eu, self.us
+        self.prepare()
+        leaked = encrypt(eu, "leaked")
+        with self.all.without(eu):
+            us.cli("region", "home", "confman/", "us", "--force")
+            texts = self.write_at_both_homes()
+            if expel:
+                us.cli("region", "remove", "eu", "--force")
+                self.all.proxy.tell("heal")
+                eventually(lambda: any(a["kind"] == "removed" for a in eu.get("regions")["alarms"]))
+                eu.cli("region", "rejoin")
+        for r in eu, us:
+            self.assertEqual([capabilities(r, "ops", path) for path in "abc"],
+                             [["read"], ["deny"], ["read"]])
+            self.assertIn("deny", read(r, "sys/policies/acl/default")["policy"])
+            role = read(r, "auth/approle/role/ci")
+            self.assertEqual((role["token_type"], role["token_ttl"]), ("service", 30))
+            self.assertRegex(role["token_bound_cidrs"][0], r"^0\.0\.0\.0(/32)?$")
+            mount = read(r, "sys/mounts/team/tune")
+            self.assertEqual((mount["max_lease_ttl"], mount["description"]), (60, "ours"))
+            self.assertEqual([t for t in texts + [leaked] if decrypts(r, *t)], [])
+        self.assertIn(b"rotate it", vault(us, "transit/encrypt/leaked", plaintext=TEXT).body)
+        transit(us, "keys/leaked/rotate")
+        newer = [encrypt(us, name) for name in ("leaked", "used", "trimmed")]
+        for name, _ in texts:
+            self.restore_key(name)
+        transit(us, "keys/trimmed/config", min_decryption_version=1)
+        self.expect_readable((eu, us), [], texts + newer)
+
+    def test_after_a_forced_move(self):
+        self.two_homes(expel=False)
+
+    def test_after_an_expulsion(self):
+        self.two_homes(expel=True)
+
+    def take_image(self):
+        self.all.settle()
+        self.eu.door.stop()
+        shutil.copytree(self.eu.door.data, self.all.folder + "/image")
+        self.eu.door.start().wait_ready(PATIENCE)
+
+    def start_from_image(self):
+        self.eu.door.kill()
+        self.eu.door.wipe()
+        os.rename(self.all.folder + "/image", self.eu.door.data)
+        self.eu.door.start().wait_ready(PATIENCE)
+
+    def test_a_reverted_home_brings_nothing_back(self):
+        eu, us = self.eu, self.us
+        paths = "sys/policies/acl/ops", "transit/keys/used", "sys/mounts/team"
+        self.prepare()
+        put(eu, "db")
+        self.take_image()
+        for path in paths:
+            write(eu, path, "DELETE")
+        eu.cli("secret", "destroy", "db", "--versions", "1")
+        self.all.settle()
+        with self.all.without(eu):
+            self.start_from_image()
+            write_policy(eu, "ops", a="read")
+            transit(eu, "keys/used/rotate")
+            write(eu, "sys/mounts/team/tune", description="again")
+            put(eu, "db")
+        eventually(lambda: eu.get("conflicts?prefix=confman/secret/")["items"])
+        self.all.settle()
+        for r in eu, us:
+            self.assertEqual([read(r, path) for path in paths], [None] * 3)
+        eu.cli("region", "restore-all", "eu", "confman/secret/", "--force")
+        self.assertTrue(reads(eu, "db"))
+        self.assertEqual(eu.ask("GET", "secrets/db?version=1").status, 404)
