@@ -173,6 +173,15 @@ class GuardAuthorityTest(unittest.TestCase):
             result = self.call("root", "POST", "/v1/flags/f:evaluate?environment=" + self.prod, {})
             self.assertIs(result["value"], False, fields)
 
+    def test_every_rule_of_a_flag_is_guarded(self):
+        rules = {f"r{i}": {"==": [1, 2]} for i in range(1001)}
+        self.write("root", self.prod, None, {"$evaluators": rules}, kind="flagset")
+        targeting = {"if": [{"or": [{"$ref": name} for name in rules]}, "on", "off"]}
+        self.write("root", self.prod, "f", dict(OFF, targeting=targeting), kind="flag")
+        self.guard(approvals=1)
+        rules["r1000"] = {"==": [1, 1]}
+        self.write("root", self.prod, None, {"$evaluators": rules}, 409, "flagset")
+
     def test_two_guards_print_one_refusal(self):
         self.guard(approvals=1)
         self.call("root", "PUT", "/v1/guards/twice", {"approvals": 1, "environments": [self.prod]})

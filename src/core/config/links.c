@@ -12,7 +12,8 @@
 #include "core/flag/flag.h"
 
 enum {
-    LINKS_PER_KEY_MAX = RESOLVE_REFERENCES_MAX /* further references of a key are not indexed */
+    /* A config with more references does not resolve. Flags have no such limit. */
+    LINKS_PER_CONFIG_MAX = RESOLVE_REFERENCES_MAX
 };
 
 /* The targets of guards and environments. They start with a digit, and those of references with a
@@ -195,7 +196,7 @@ static void link_add(const struct link_scan *g, enum link_kind kind, bool exactl
                      struct span place, struct span name)
 {
     struct source *s = source_at(g->l, g->key);
-    if (s->to.n < LINKS_PER_KEY_MAX)
+    if (s->to.n < LINKS_PER_CONFIG_MAX || kind == LINK_FLAG || kind == LINK_RULE)
         link_to(g->l, s, link_name(kind, exactly, place, name, &g->l->arena));
 }
 
