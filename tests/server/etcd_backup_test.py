@@ -3,6 +3,7 @@ import os
 import subprocess
 import unittest
 
+from lib.backups import attempt, save
 from lib.node import Node, confman_bin, confman_only, free_port, wait_until
 from lib.web import curl
 
@@ -22,6 +23,17 @@ class EtcdBackup(unittest.TestCase):
         copy = Node(args=args)
         confman("snapshot", "restore", backup, "--data-dir", copy.data)
         return self.enterContext(copy)
+
+    def test_a_backup_that_lost_its_checksum_needs_skip_hash_check(self):
+        node = self.enterContext(Node())
+        confman("config", "set", "timeout", "5", "--endpoint", node.endpoint)
+        backup = save(node, "backup.db", "--etcd")
+        words = ("snapshot", "restore", backup, "--data-dir", backup + ".data")
+        for _ in range(2):
+            os.truncate(backup, os.path.getsize(backup) - 16)
+            done = attempt(*words)
+            self.assertEqual((done.returncode, "no checksum" in done.stderr), (1, True))
+        confman(*words, "--skip-hash-check")
 
     def test_the_backup_of_a_region_is_restored(self):
         peer = "127.0.0.1:%d" % free_port()

@@ -50,17 +50,26 @@ static enum err path_error(enum err e, char *why, const char *path, const char *
 static enum err check_hash(const struct database *d, struct span *file, char *why)
 {
     uint8_t hash[HASH_BYTES];
-    if (file->len % SECTOR != HASH_BYTES) {
-        if (!d->bare)
-            fprintf(stderr, "%s: has no checksum, so it is read without that check\n", d->path);
+    if (file->len % SECTOR != HASH_BYTES)
         return ERR_OK;
-    }
     file->len -= HASH_BYTES;
     CHECK(EVP_Digest(file->data, file->len, hash, NULL, EVP_sha256(), NULL) == 1);
     return d->skip_hash || memcmp(hash, file->data + file->len, HASH_BYTES) == 0
                ? ERR_OK
                : path_error(ERR_CORRUPT, why, d->path,
                             "its checksum is wrong; take another snapshot");
+}
+
+/* A copy of etcd's member/snap/db has no checksum, and is accepted. A file that ends within a
+ * sector or has confman's own keys is a backup, so it has lost its checksum. */
+static enum err check_missing_hash(const struct database *d, const struct machine *m, char *why)
+{
+    if (!d->skip_hash && (d->size_bytes % SECTOR || database_lacks_confman_data(m)))
+        return path_error(ERR_CORRUPT, why, d->path,
+                          "has no checksum, so it may be damaged; use another backup, or confman "
+                          "snapshot restore --skip-hash-check");
+    fprintf(stderr, "%s: has no checksum, so it is read without that check\n", d->path);
+    return ERR_OK;
 }
 
 static enum err load_all(struct etcdfile *f)
@@ -114,6 +123,8 @@ enum err database_load_etcd_file(struct database *d, struct machine *m, char *wh
     e = check_hash(d, &file, why);
     if (e == ERR_OK)
         e = load(d, file, m, why);
+    if (e == ERR_OK && !d->bare && file.len == whole.len)
+        e = check_missing_hash(d, m, why);
     mapped_close(whole);
     return e;
 }
@@ -126,5 +137,9 @@ bool database_lacks_confman_data(const struct machine *m)
 void database_warn_of_omissions(const char *path, const struct machine *m)
 {
     if (database_lacks_confman_data(m))
-        fprintf(stderr, "warning: %s is in etcd's format, which " DATABASE_LACKS "\n", path);
+        fprintf(stderr,
+                "warning: %s is in etcd's format, which " DATABASE_LACKS
+                ". With authentication, scheduled and other unpublished drafts must be proposed "
+                "again\n",
+                path);
 }
