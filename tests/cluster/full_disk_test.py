@@ -218,7 +218,7 @@ class FullDisks(unittest.TestCase):
         done = run(leader.endpoint, leader.folder, "member", "add", new.name, "--peer", new.peer)
         self.assertEqual(done.returncode, 0, done.stderr)
         new.start()
-        await_event(lambda: new.log().count("no room to install") > 12, "the retries fail too")
+        await_event(lambda: new.log().count("no room to install") > 1, "the retries fail too")
         self.assertNotIn("loading a checkpoint", new.log())  # its term is not yet on disk
         resize(new, ROOMY)
         new.wait_ready()

@@ -48,6 +48,10 @@ struct receiving {
     struct storage_load load;
     struct span piece;
     char why[STORAGE_WHY_MAX];
+    /* The last reply to the sender. reply_to is 0 once it has been sent. */
+    struct peer_frame reply;
+    uint64_t reply_to;
+    int64_t reply_due_ms;
 };
 
 struct transfer {

@@ -3,6 +3,8 @@
 #include "node/replica/peers.h"
 #include "node/replica/transfer_int.h"
 
+enum { DISK_FULL_PAUSE_MS = 2000 };
+
 bool transfer_is_installing_snapshot(const struct node *n)
 {
     return n->state.replica->transfer &&
@@ -21,12 +23,31 @@ bool transfer_is_loading_snapshot(const struct node *n)
            n->state.replica->transfer->receiving.phase >= RECEIVE_INSTALLING;
 }
 
+/* An offer can arrive before this member's own connection to the sender is up. The sender would
+ * wait for TRANSFER_QUIET_MS, so every tick retries a reply that was not sent. */
+static void flush_reply(struct node *n)
+{
+    struct receiving *r = &n->state.replica->transfer->receiving;
+    if (r->reply_to && loop_now_ms(n->loop) >= r->reply_due_ms && peers_connected(n, r->reply_to) &&
+        peers_send(n, r->reply_to, &r->reply))
+        r->reply_to = 0;
+}
+
+static void send_reply(struct node *n, uint64_t to, const struct peer_frame *f, int64_t delay_ms)
+{
+    struct receiving *r = &n->state.replica->transfer->receiving;
+    r->reply = *f;
+    r->reply_to = to;
+    r->reply_due_ms = loop_now_ms(n->loop) + delay_ms;
+    flush_reply(n);
+}
+
 static void send_installed(struct node *n, uint64_t to, uint64_t index, bool ok)
 {
     struct peer_frame f = { .type = PEER_INSTALLED };
     f.installed.index = index;
     f.installed.ok = ok;
-    peers_send(n, to, &f);
+    send_reply(n, to, &f, 0);
 }
 
 static void send_want(struct node *n, uint64_t offset)
@@ -35,7 +56,7 @@ static void send_want(struct node *n, uint64_t offset)
     struct peer_frame f = { .type = PEER_WANT };
     f.want.index = r->offer.index;
     f.want.offset = offset;
-    peers_send(n, r->from, &f);
+    send_reply(n, r->from, &f, 0);
 }
 
 static void abort_receive(struct node *n, const char *what, enum err e)
@@ -43,7 +64,9 @@ static void abort_receive(struct node *n, const char *what, enum err e)
     struct receiving *r = &n->state.replica->transfer->receiving;
     slog(SLOG_WARN, what, "index=%llu error=%s why=%s", (unsigned long long)r->offer.index,
          slog_quote(err_text(e)), slog_quote(r->why));
-    send_installed(n, r->from, r->offer.index, false);
+    /* The leader offers again as soon as it has the refusal. */
+    struct peer_frame refusal = { .type = PEER_INSTALLED, .installed.index = r->offer.index };
+    send_reply(n, r->from, &refusal, e == ERR_DISK_FULL ? DISK_FULL_PAUSE_MS : 0);
     r->phase = RECEIVE_NONE;
 }
 
@@ -124,6 +147,7 @@ void transfer_receive_snapshot_offer(struct node *n, uint64_t from, const struct
     }
     r->phase = RECEIVE_STAGING;
     r->from = from;
+    r->reply_to = 0;
     r->offer = (struct storage_offer){ f->index, f->term, f->size, f->file };
     r->heard_ms = loop_now_ms(n->loop);
     r->why[0] = 0;
@@ -341,6 +365,9 @@ void transfer_receiver_on_tick(struct node *n)
     struct receiving *r = &n->state.replica->transfer->receiving;
     if (r->phase == RECEIVE_STAGING && loop_now_ms(n->loop) - r->heard_ms > TRANSFER_QUIET_MS)
         r->phase = RECEIVE_NONE; /* the staged bytes stay on disk for a resume */
+    if (r->phase == RECEIVE_NONE && r->reply.type == PEER_WANT)
+        r->reply_to = 0;
+    flush_reply(n);
 }
 
 void transfer_receiver_on_peer_lost(struct node *n, uint64_t peer)
