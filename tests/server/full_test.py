@@ -149,3 +149,15 @@ class DiskTest(Full):
         again = Api(self.node.endpoint).Range(pb.RangeRequest(key=b"again"), timeout=20,
                                               wait_for_ready=True)
         self.assertEqual(again.count, 1)
+
+
+@confman_only
+class OverQuota(unittest.TestCase):
+    def test_the_metric_is_set_before_a_write_raises_the_alarm(self):
+        node = self.enterContext(Node())
+        curl(node.url + "/v1/keys/k", "-X", "PUT", body=VALUE * 16)
+        node.stop()
+        node.args += ["--quota-backend-bytes", "512KiB"]
+        node.start()
+        self.assertIn(b"\nconfman_nospace 1\n", curl(node.url + "/metrics").body)
+        self.assertEqual(curl(node.url + "/v1/keys/k", "-X", "PUT", body=b"v").status, 507)

@@ -54,7 +54,8 @@ static bool exceeds_backend_quota(const struct node *n, int64_t cost)
 
 bool space_refuses_writes(const struct node *n)
 {
-    return replica_refuses_ordinary_writes(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE);
+    return replica_refuses_ordinary_writes(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
+           exceeds_backend_quota(n, 1);
 }
 
 /* ---- the reserve ---- */
