@@ -311,7 +311,7 @@ static int restore_backup(const struct init *x)
     if (run_child(x, restore) != EXIT_DONE)
         return report_log(x, "the backup cannot be restored");
     if (verified != EXIT_DONE)
-        fprintf(stderr, "confman: init: warning: some records of the backup cannot be used:\n%.*s",
+        fprintf(stderr, "confman: init: warning: the backup failed verification:\n%.*s",
                 SPAN_ARG(unusable));
     relay_warnings(x);
     return EXIT_DONE;

@@ -2,6 +2,7 @@
 #include "cli/cmd/setup.h"
 #include <errno.h>
 #include <ftw.h>
+#include <libgen.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -23,6 +24,7 @@
 #define MARKER_FILE "unfinished"
 
 enum { DEFAULT_PORT = 2379, PASSWORD_RANDOM_BYTES = 16, CHECK_TIMEOUT_MS = 60000 };
+enum { LISTENERS_MAX = 64, UNPRIVILEGED_PORT_MIN = 1024 };
 
 const struct cli_option opt_advertise = {
     "advertise", OPTION_TEXT, "HOST",
@@ -234,11 +236,30 @@ static int check_input_file(const char *name, const char *path)
     return EXIT_DONE;
 }
 
+/* Makes the files in log-outputs absolute, and checks that they can be written. */
+static int resolve_log_outputs(const struct setup *s, const char **value)
+{
+    char *rest = arena_format(s->arena, "%s", *value);
+    *value = "";
+    for (const char *item; (item = strsep(&rest, ",")) != NULL;) {
+        if (item[0] && item[0] != '~' &&
+            !word_is_listed("stderr stdout default systemd/journal", item)) {
+            item = setup_absolute(item, s->arena);
+            const char *dir = dirname(arena_format(s->arena, "%s", item));
+            if (strcmp(dir, s->dir) != 0 && access(item, W_OK) != 0 &&
+                (errno != ENOENT || access(dir, W_OK) != 0))
+                return cli_complain(EXIT_USAGE, "--set log-outputs: %s: %s", item, strerror(errno));
+        }
+        *value = arena_format(s->arena, "%s%s%s", *value, item, rest ? "," : "");
+    }
+    return EXIT_DONE;
+}
+
 static int read_own_settings(struct setup *s)
 {
-    static const char fixed[] =
-        "name data-dir advertise-peer advertise-client managed-tls-dir join "
-        "initial-cluster config-file force-new-cluster await-region";
+    static const char fixed[] = "name data-dir advertise-peer advertise-client managed-tls-dir";
+    static const char startup[] =
+        "join auto-join initial-cluster config-file force-new-cluster await-region";
     const struct option_list *given = option_list(s->o, "set");
     for (int i = 0; i < given->n; i++) {
         const char *item = given->items[i];
@@ -250,6 +271,12 @@ static int read_own_settings(struct setup *s)
         if (word_is_listed(fixed, name))
             return cli_complain(EXIT_USAGE,
                                 "--set cannot change %s; use --name, --dir and --advertise", name);
+        if (word_is_listed(startup, name))
+            return cli_complain(EXIT_USAGE,
+                                "--set cannot change %s; %s decides how the member starts", name,
+                                s->o->of->name);
+        if (strcmp(name, "log-outputs") == 0 && resolve_log_outputs(s, &value) != EXIT_DONE)
+            return EXIT_USAGE;
         bool relative = names_path(name) && value[0] && value[0] != '~';
         if (relative)
             value = setup_absolute(value, s->arena);
@@ -263,6 +290,46 @@ static int read_own_settings(struct setup *s)
             s->own_seal = true;
     }
     return EXIT_DONE;
+}
+
+struct listeners {
+    int fds[LISTENERS_MAX];
+    size_t n;
+};
+
+static int try_listeners(const struct setup *s, const struct setting *one, struct listeners *held)
+{
+    char *rest = arena_format(s->arena, "%s", one->value), why[TCP_WHY_MAX];
+    struct tcp_address a;
+    for (char *item; held->n < LISTENERS_MAX && (item = strsep(&rest, ", ")) != NULL;) {
+        if (!item[0])
+            continue;
+        if (tcp_parse(item, &a, NULL) != ERR_OK)
+            return cli_complain(EXIT_USAGE, "%s: %s is not HOST:PORT", one->name, item);
+        /* The service may get a socket's directory or a privileged port that this command lacks. */
+        if (strtol(a.port, NULL, 10) < UNPRIVILEGED_PORT_MIN)
+            continue;
+        enum err e = tcp_listen(&a, &held->fds[held->n], why);
+        if (e == ERR_IO)
+            return cli_complain(EXIT_USAGE, "%s: %s; check the addresses in --set", one->name, why);
+        held->n += e == ERR_OK; /* the server waits for a name that does not resolve yet */
+    }
+    return EXIT_DONE;
+}
+
+/* Opens all listeners together, as the server will, to find addresses that collide. */
+static int check_listeners(const struct setup *s)
+{
+    static const char names[] =
+        "listen listen-http listen-metrics listen-peers listen-dns listen-consul vault-listen";
+    struct listeners held = { .n = 0 };
+    int status = EXIT_DONE;
+    for (size_t i = 0; i < s->n_settings && status == EXIT_DONE; i++)
+        if (word_is_listed(names, s->settings[i].name))
+            status = try_listeners(s, &s->settings[i], &held);
+    while (held.n)
+        tcp_unlisten(held.fds[--held.n]);
+    return status;
 }
 
 /* A JSON string is also a YAML scalar. */
@@ -427,6 +494,8 @@ int setup_begin(struct setup *s, const struct options *o, struct arena *arena)
         status = check_unused(s);
     for (int i = 0; i < 3 && status == EXIT_DONE; i++)
         status = check_can_listen(s, option_text_or(o, "bind", s->host), ports[i]);
+    if (status == EXIT_DONE && option_given(o, "set"))
+        status = check_listeners(s);
     if (status == EXIT_DONE)
         status = claim_directory(s);
     if (status != EXIT_DONE)
