@@ -130,8 +130,12 @@ const char *enroll_try_stored_ca(struct node *n)
     const char *why = NULL;
     buf_open(&key, &n->alloc);
     if (enroll_read_ca(n, &ca) == ERR_OK &&
-        lockbox_decrypt(n, KEY_AAD, ca.sealed_key, &key) == ERR_OK)
-        why = try_ca(&ca, buf_all(&key), "localhost", &n->turn);
+        lockbox_decrypt(n, KEY_AAD, ca.sealed_key, &key) == ERR_OK) {
+        struct x509_cert_info info;
+        bool expired = x509_parse_cert(ca.certificate, SPAN_NONE, &n->turn, &info) &&
+                       info.until_s <= loop_wall_now_ms() / 1000;
+        why = expired ? "it has expired" : try_ca(&ca, buf_all(&key), "localhost", &n->turn);
+    }
     buf_close_wiped(&key);
     return why;
 }

@@ -295,11 +295,25 @@ enum err enroll_join(struct enroll_call *c)
 
 /* ---- the first start of an admitted machine ---- */
 
+/* An admission adds one member. If it stayed, that member could return after its removal. Should
+ * this write be lost, the member's first certificate report deletes the admission. */
+static void delete_admission(struct node *n, const char *peer_url)
+{
+    struct txn t = { .arena = &n->turn };
+    struct span key = enroll_key(n, KEYS_CLUSTER_JOIN, span_text(peer_url));
+    txn_if_unchanged(&t, n->machine.kv, key);
+    txn_delete(&t, key, SPAN_NONE);
+    if (replica_propose_txn(n, &t) == ERR_OK)
+        node_request_iteration(n);
+}
+
 static void on_membership_changed(void *context, const struct reconfigured *r)
 {
     struct node *n = context;
     struct enroll *s = n->state.enroll;
     s->change = NULL;
+    if (r->err == ERR_OK && r->type == REQUEST_MEMBER_ADD)
+        delete_admission(n, s->change_peer);
     if (r->err == ERR_OK)
         slog(SLOG_INFO,
              r->type == REQUEST_MEMBER_ADD ? "added a member that joined with a token"

@@ -11,6 +11,8 @@
 #include "node/enroll/enroll_int.h"
 
 enum { CHECK_MS_MAX = 60000, CHECKS_PER_TTL = 10, LOG_INTERVAL_MS = 600000 };
+/* A joining member's first certificate has the issuer's lifetime, which is 90 days by default. */
+enum { EXCESS_LIFETIME_S_MAX = 91 * 86400 };
 
 struct renewal {
     struct node *node;
@@ -69,6 +71,19 @@ static bool expires_soon(struct renewal *r, const struct x509_cert_info *certifi
            certificate->until_s - enroll_now_s(r->node) <= r->node->params.managed_tls_ttl_s / 3 &&
            x509_parse_cert(r->ca.certificate, SPAN_NONE, &r->arena, &ca) &&
            certificate->until_s < ca.until_s;
+}
+
+/* True for a certificate that was issued while the clock was ahead. Another voter must confirm the
+ * time, because a clock that is behind would replace it with an expired one. */
+static bool lasts_too_long(struct node *n, const struct x509_cert_info *certificate)
+{
+    size_t other_voters = 0;
+    const struct cluster *cluster = replica_cluster(n);
+    for (size_t i = 0; i < cluster->n; i++)
+        other_voters += cluster->members[i].votes && cluster->members[i].id != n->header.member_id;
+    return n->state.enroll->current && other_voters && replica_clock_is_trusted(n) &&
+           certificate->until_s - enroll_now_s(n) >
+               n->params.managed_tls_ttl_s + EXCESS_LIFETIME_S_MAX;
 }
 
 static bool has_chain(struct renewal *r, struct span file)
@@ -204,7 +219,8 @@ static bool update_files(struct renewal *r)
     struct span trusted = enroll_trusted_cas(&r->ca, &r->arena);
     bool ours = x509_parse_cert(file, r->ca.certificate, &r->arena, &info) && has_chain(r, file) &&
                 !is_rejected(r, file, trusted);
-    bool due = !ours || expires_soon(r, &info) || !x509_covers_hosts(file, hosts);
+    bool due = !ours || expires_soon(r, &info) || lasts_too_long(n, &info) ||
+               !x509_covers_hosts(file, hosts);
     if (!n->state.enroll->current) {
         if (ours && due)
             renew(r, hosts, true);
