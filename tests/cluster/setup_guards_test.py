@@ -1,4 +1,5 @@
 """Mistakes around init, join and --force-new-cluster that must cost neither data nor keys."""
+import glob
 import json
 import os
 import ssl
@@ -9,9 +10,9 @@ import urllib.request
 
 import pytest
 
-from lib.backups import SECONDS, ask, confman
+from lib.backups import SECONDS, ask, attempt, confman
 from lib.machines import Site
-from lib.node import Node, confman_only, free_port
+from lib.node import Node, confman_only, free_port, wait_until
 
 pytestmark = pytest.mark.check
 
@@ -62,6 +63,56 @@ class SetupGuards(unittest.TestCase):
             open(machine.path(name), "wb").close()
         machine.run("init", *machine.options(), "--set", "force-new-cluster=true", status=2)
         self.assertTrue(machine.init())
+
+    def test_init_refuses_settings_that_the_server_would_refuse(self):
+        machine = self.enterContext(Site()).machine("first")
+        client = "127.0.0.1:%d" % machine.port
+        for name, value in (("auto-join", "true"), ("listen-metrics", "http://" + client),
+                            ("vault-listen", client), ("listen-consul", "nonsense"),
+                            ("log-outputs", "stderr,missing/log")):
+            done = machine.run("init", *machine.options(), "--set", name + "=" + value, status=2)
+            self.assertIn(name, done.stderr)
+            self.assertFalse(os.path.exists(machine.dir))
+
+    def test_a_long_certificate_is_replaced_and_a_lost_seal_key_is_reported(self):
+        a, b = map(self.enterContext(Site()).machine, "ab")
+        token = a.init("--set", "managed-tls-ttl=8760h")
+        a.start()
+        b.join(token, "--set", "managed-tls-ttl=60s")
+        b.start()
+        check = ["openssl", "x509", "-checkend", "3600", "-in", b.path("tls/member.pem")]
+        wait_until(lambda: subprocess.run(check, capture_output=True, check=False).returncode,
+                   SECONDS, "a certificate within the TTL")
+        os.remove(b.path("seal.key"))
+
+        def reports(machine):
+            text = machine.root("doctor", "--endpoint", machine.endpoint, status=None).stdout
+            self.assertNotIn("a cannot read", text)
+            return "b cannot read a seal key file" in text
+        wait_until(lambda: reports(a) and reports(b), SECONDS, "both members report it")
+
+    def test_a_join_is_used_up_before_the_member_reports_its_certificate(self):
+        a, b = map(self.enterContext(Site()).machine, "ab")
+        token = a.init()
+        a.start()
+        b.join(token)
+        self.assertIn("has not started", a.root("join-token", "list").stderr)
+        b.start("--managed-tls-dir=")    # it never reports
+        wait_until(lambda: "has not started" not in a.root("join-token", "list").stderr,
+                   SECONDS, "the pending join is gone")
+
+    def test_verify_reports_an_expired_ca(self):
+        machine = self.enterContext(Site()).machine("first")
+        machine.init()
+        machine.start().root("snapshot", "save", machine.path("backup"))
+        words = ["snapshot", "verify", machine.path("backup"),
+                 "--seal-key-file", machine.path("seal.key")]
+        confman(*words)
+        later = dict(os.environ, FAKETIME="+11y", FAKETIME_DONT_FAKE_MONOTONIC="1",
+                     ASAN_OPTIONS="verify_asan_link_order=0",
+                     LD_PRELOAD=glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0])
+        done = attempt(*words, env=later)
+        self.assertEqual((done.returncode, "it has expired" in done.stderr), (1, True), done)
 
     def test_a_server_without_managed_tls_keeps_its_seal_key(self):
         site = self.enterContext(Site())

@@ -66,8 +66,12 @@ static void send_facts(struct node *n, uint64_t to, uint64_t id)
     f.type = PEER_FACTS;
     facts_collect(n, &n->state.doctor->history, &f.facts, &fault.tls_fault);
     f.facts.id = fault.tls_fault.id = id;
-    if ((fault.tls_fault.reload || fault.tls_fault.renewal) &&
-        peers_protocol_version(n, to) >= peer_since(PEER_TLS_FAULT))
+    bool knows_faults = peers_protocol_version(n, to) >= peer_since(PEER_TLS_FAULT);
+    /* A fault without flags is about the seal key file. It goes first, because older members keep
+     * only the last fault. */
+    if (knows_faults && facts_seal_file_is_unreadable(n))
+        peers_send(n, to, &(struct peer_frame){ .type = PEER_TLS_FAULT, .tls_fault.id = id });
+    if (knows_faults && (fault.tls_fault.reload || fault.tls_fault.renewal))
         peers_send(n, to, &fault);
     peers_send(n, to, &f);
 }
@@ -117,9 +121,15 @@ static void add_facts(struct survey *s, uint64_t from, const struct peer_facts *
 
 static void add_tls_fault(struct survey *s, uint64_t from, const struct peer_tls_fault *fault)
 {
-    for (size_t i = 0; i < s->cluster.n_members; i++)
-        if (s->cluster.members[i].id == from)
-            s->cluster.members[i].tls_fault = *fault;
+    for (size_t i = 0; i < s->cluster.n_members; i++) {
+        struct doctor_member *m = &s->cluster.members[i];
+        if (m->id != from)
+            continue;
+        if (fault->reload || fault->renewal)
+            m->tls_fault = *fault;
+        else
+            m->seal_file_unreadable = true;
+    }
 }
 
 static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
@@ -297,6 +307,7 @@ static void respond(struct survey *s)
     struct doctor_report report;
     struct http_answer answer;
     facts_collect(n, &n->state.doctor->history, &self->facts, &self->tls_fault);
+    self->seal_file_unreadable = facts_seal_file_is_unreadable(n);
     self->reported = true;
     self->state = DOCTOR_UP;
     self->version = self->facts.version;

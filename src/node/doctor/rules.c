@@ -418,6 +418,11 @@ static void check_load(struct doctor_report *r, const struct doctor_member *m)
 static void check_seal(struct doctor_report *r, const struct doctor_member *m)
 {
     const char *client = m->client[0] ? m->client : "HOST:PORT"; /* not yet published */
+    if (m->seal_file_unreadable)
+        add(r, DOCTOR_SEAL, DOCTOR_ERROR, m, "%s cannot read a seal key file", m->name)->action =
+            "Do not restart it: it may have the last copy of the key. Restore the files that "
+            "--seal-key-file and --seal-key-file-previous name, with mode 600, or see "
+            "docs/runbooks/sealed.md.";
     if (m->facts.sealed)
         add(r, DOCTOR_SEAL, DOCTOR_WARNING, m, "%s is sealed", m->name)->action =
             arena_format(r->arena,
