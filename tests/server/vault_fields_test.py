@@ -52,6 +52,64 @@ class VaultFieldsTest(unittest.TestCase):
             self.assertEqual(status, 204)
             self.assert_has(path, **{**full, name: after})
 
+    def test_null_resets_a_setting(self):
+        self.root.write("sys/auth/reset", type="approle")
+        self.root.write("transit/keys/reset")
+        for path, name, before, after in (
+                ("auth/reset/role/r", "token_type", "batch", "default"),
+                ("auth/reset/role/r", "policies", "admin", "absent"),
+                ("auth/reset/role/r", "token_ttl", 5, 5),
+                ("auth/reset/role/r", "bind_secret_id", True, True),
+                ("auth/token/roles/reset", "allowed_policies", "admin", []),
+                ("auth/token/roles/reset", "orphan", True, False),
+                ("secret/metadata/reset", "max_versions", 1, 0),
+                ("secret/metadata/reset", "custom_metadata", dict(a="b"), None),
+                ("sys/auth/reset/tune", "listing_visibility", "unauth", "absent"),
+                ("transit/keys/reset/config", "deletion_allowed", True, False)):
+            self.root.write(path, **{name: before})
+            self.root.write(path, **{name: None})
+            self.assert_has(path.removesuffix("/config"), **{name: after})
+
+    def test_blank_values_lift_no_check(self):
+        self.root.write("auth/approle/role/blank", token_policies="p")
+        for blank in ([""], " ", ","):
+            self.refused(self.root, "auth/approle/role/blank/secret-id", "blank", cidr_list=blank)
+        body = dict(data=dict(k="v"), options=dict(cas=None))
+        self.root.write("secret/data/blank", **body)
+        self.refused(self.root, "secret/data/blank", "check-and-set", **body)
+        self.root.write("secret/data/blank", data=dict(k={}), cas=0)  # as Terraform sends it
+        self.assert_has("secret/subkeys/blank", subkeys=dict(k=None))
+        self.refused(self.root, "auth/token/lookup", "bad token", token=None)
+
+    def test_a_folder_is_not_the_secret_of_its_name(self):
+        self.root.write("sys/mounts/folders", type="kv")
+        paths = ("folders/app", "cubbyhole/app", "secret/data/app")
+        for path in paths:
+            self.root.write(path, data=dict(k="v"))
+            self.assertEqual(self.root.ask("DELETE", path + "/")[0], 400)
+        for folder in ("folders", "cubbyhole", "secret/delete", "secret/destroy"):
+            self.refused(self.root, folder + "/app/", "ending in '/'", versions=[1])
+        for path in paths:
+            self.assert_has(path, data=dict(k="v"))
+        self.assert_has("folders/?list=t", keys=["app"])
+
+    def test_new_bound_claims_are_literal(self):
+        self.root.write("sys/auth/claims", type="jwt")
+        role, claims = "auth/claims/role/r", dict(bound_claims=dict(ref="v*"))
+        self.root.write(role, user_claim="sub", bound_claims_type="glob", **claims)
+        for body, kind in ((dict(token_ttl=5), "glob"), (claims, "string")):
+            self.root.write(role, **body)
+            self.assert_has(role, bound_claims_type=kind)
+
+    def test_a_mount_keeps_its_settings(self):
+        mount = "sys/mounts/kept"
+        self.refused(self.root, mount, "max_versions", type="kv-v2", options=dict(max_versions=50))
+        self.root.write(mount, type="kv-v2", description="d", options=dict(type="kv-v2"),
+                        config=dict(description="", force_no_cache=True))
+        self.root.write(mount + "/tune", options=None, force_no_cache=False)
+        self.assert_has(mount + "/tune", description="d", force_no_cache=True,
+                        options=dict(type="kv-v2", version="2"))
+
     def test_tune(self):
         tune = "sys/auth/short/tune"
         self.root.write("sys/auth/short", type="approle")

@@ -102,7 +102,7 @@ bool vault_takes(struct span path)
 static enum err take_query(void *context, struct span name, struct span value)
 {
     struct vault_request *r = context;
-    bool yes = http_is_word(value, "true") || span_is(value, "1");
+    bool yes = http_is_word(value, "true") || http_is_word(value, "t") || span_is(value, "1");
     if (span_is(name, "list") && yes && r->method == VAULT_GET)
         r->method = VAULT_LIST;
     /* The command line adds its --consistency to every request, also to the native routes. */
@@ -184,7 +184,8 @@ enum err vault_request_read(const struct http_request *http, bool native, struct
     if (path.len > VAULT_PATH_MAX || strlen(out->path) != path.len || strstr(out->path, "//"))
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "a path has at most 2048 bytes, no NUL and no empty segment");
-    if (path.len && out->path[path.len - 1] == '/')
+    out->folder = path.len && out->path[path.len - 1] == '/';
+    if (out->folder)
         out->path[path.len - 1] = 0;
     if (out->method >= VAULT_POST && wants_dry_run(http, out->method, arena))
         return http_refuse(detail, ERR_BAD_REQUEST,

@@ -151,6 +151,10 @@ static json_t *read_list(struct field_parser *r, uint8_t type, json_t *value)
     for (size_t i = 0; text && !r->why && i < json_array_size(value); i++)
         if ((text = scalar_text(r, json_array_get(value, i))))
             add_item(r, type, list, span_text(text));
+    /* An unset variable in a script must not lift the restriction. */
+    if (text && type == 'c' && !json_array_size(list) &&
+        (json_array_size(value) || json_string_length(value)))
+        fail(r, NULL, "an address is blank; send an empty list to allow all addresses");
     return text && !r->why ? list : fail(r, list, "expected a list of strings");
 }
 
@@ -216,11 +220,8 @@ static void set_field(json_t *out, const struct field *f, const char *name, json
     json_t *before = json_object_getn(out, key, f->name.len);
     json_t *current = json_object_getn(parameters, key, f->name.len);
     bool is_current = span_is(f->name, name);
-    if (json_is_null(value)) {
-        if (!before && strcmp(name, "token_policies") == 0) /* Go encodes an empty list as null */
-            json_object_set_new(out, name, json_array());
+    if (json_is_null(value))
         return;
-    }
     bool wins = !before || vault_asks_nothing(before) || (is_current && !vault_asks_nothing(value));
     if (current && !json_is_null(current) && span_starts(f->name, SPAN("token_")))
         wins = is_current;
@@ -266,6 +267,31 @@ static json_t *default_of(struct field f)
            : f.type == 'm'          ? json_object()
            : strchr("idtw", f.type) ? json_integer(0)
                                     : json_array();
+}
+
+static bool updates_settings(const struct vault_route *route)
+{
+    enum vault_op op = route->op;
+    return route->access & VAULT_ROLE || op == VAULT_METADATA || op == VAULT_CONFIG ||
+           op == VAULT_TRANSIT_CONFIG || op == VAULT_MOUNT_TUNE || op == VAULT_AUTH_TUNE;
+}
+
+void vault_reset_null_settings(const struct vault_route *route, json_t *parameters, json_t *in)
+{
+    const char *name;
+    json_t *given;
+    if (!updates_settings(route))
+        return;
+    json_object_foreach(parameters, name, given)
+    {
+        struct field f;
+        if (!find_field(route->fields, span_text(name), &f))
+            continue;
+        const char *key = (const char *)f.name.data;
+        bool keeps = strchr("dtw", f.type) || span_is(f.values, "true");
+        if (!keeps && !json_object_getn(in, key, f.name.len))
+            json_object_setn_new(in, key, f.name.len, default_of(f));
+    }
 }
 
 #define OLD_NAMES "old_names"

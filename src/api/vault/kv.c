@@ -25,8 +25,8 @@ static const char *parse_options(json_t *given, struct arena *arena, struct secr
     const char *cas = jsonr_get_string(options, "cas");
     if (!options)
         return arena_format(arena, "options.%s", why);
-    a->has_check = vault_has(options, "cas");
-    if (a->has_check && !number_read(span_text(cas + (cas[0] == '-')), &a->check))
+    a->has_check = vault_has(given, "cas"); /* as in Vault, null is 0 */
+    if (vault_has(options, "cas") && !number_read(span_text(cas + (cas[0] == '-')), &a->check))
         why = "error parsing check-and-set parameter";
     a->check = cas[0] == '-' ? -a->check : a->check;
     json_decref(options);
@@ -44,7 +44,7 @@ static const char *parse_data(json_t *data, struct arena *arena, struct secret_a
     return NULL;
 }
 
-/* In a patch, null removes a key. */
+/* In a patch, null removes a key. A null instead of the object removes all keys. */
 static const char *parse_custom_metadata(json_t *custom, struct arena *arena, struct secret_ask *a)
 {
     const char *why = NULL, *name;
@@ -52,6 +52,7 @@ static const char *parse_custom_metadata(json_t *custom, struct arena *arena, st
     json_t *read = vault_fields("custom_metadata:m", given, arena, &why);
     json_t *map = json_object_get(read, "custom_metadata");
     struct buf b;
+    a->custom_merges = a->custom_merges && !json_is_null(custom);
     json_object_foreach(custom, name, value)
     {
         if (json_is_null(value) && a->custom_merges)
@@ -190,8 +191,8 @@ static json_t *keys_of(json_t *value, int64_t depth)
     if (!json_is_object(value) || !depth)
         return json_null();
     out = json_object();
-    json_object_foreach(value, name, inner)
-        json_object_set_new(out, name, keys_of(inner, depth - 1));
+    json_object_foreach(value, name, inner) json_object_set_new(
+        out, name, json_object_size(inner) ? keys_of(inner, depth - 1) : json_null());
     return out;
 }
 

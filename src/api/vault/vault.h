@@ -91,6 +91,7 @@ struct vault_request {
     enum vault_method method;
     char *path;  /* below /v1/, decoded, without a final slash */
     bool native; /* it came to the native address */
+    bool folder; /* the path had a final slash */
     bool help;
     int64_t wrap_ttl_s; /* 0: the answer is not wrapped */
     struct span reason; /* for the audit log */
@@ -138,6 +139,10 @@ void vault_drop_path_names(json_t *parameters, const struct vault_route *route, 
  *   t duration, or "" to keep it as it is: Vault's Go client sends that for each TTL it leaves out
  * Nulls are left out. An unknown field is refused unless its value asks for nothing. NULL: *why. */
 json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena, const char **why);
+/* If the route updates stored settings, adds to `in` the default of each parameter that
+ * vault_fields left out: a null, or "" for a choice. Go clients encode an empty list as null.
+ * Durations keep their values, as in Vault. So do booleans that are true by default. */
+void vault_reset_null_settings(const struct vault_route *route, json_t *parameters, json_t *in);
 /* Those fields of a record, with defaults for what it lacks. */
 json_t *vault_fields_show(const char *fields, json_t *record);
 /* As in Vault, a field that was written by its old name is shown by both names from then on. */

@@ -256,6 +256,9 @@ bool vault_on_jwt_role(struct vault_work *w)
     if (!role)
         return false;
     vault_set(role, "name", w->names.name);
+    /* As in Vault, new claims are patterns only if the same request says so. */
+    if (vault_has(w->in, "bound_claims") && !vault_has(w->in, "bound_claims_type"))
+        json_object_del(role, "bound_claims_type");
     if (vault_is(role, "user_claim", ""))
         return VAULT_BAD(w, "a user claim must be defined on the role");
     if (vault_asks_nothing(vault_autorelease(

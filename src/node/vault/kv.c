@@ -3,19 +3,6 @@
 #include "node/vault/vault_int.h"
 #include "api/rest/secret/secret.h"
 
-/* In a metadata patch, null resets a setting. As in Vault, delete_version_after is an exception. */
-static void reset_null_settings(json_t *given, struct secret_ask *a)
-{
-    if (json_is_null(json_object_get(given, "max_versions")))
-        a->versions_max = 0;
-    if (json_is_null(json_object_get(given, "cas_required")))
-        a->check_required = 0;
-    if (json_is_null(json_object_get(given, "custom_metadata"))) {
-        a->custom = SPAN("");
-        a->custom_merges = false;
-    }
-}
-
 bool vault_on_kv(struct vault_work *w)
 {
     if (w->request.method == VAULT_LIST) {
@@ -29,8 +16,6 @@ bool vault_on_kv(struct vault_work *w)
     a->reason = w->request.reason;
     if (why)
         return VAULT_BAD(w, "%s", why);
-    if (w->route->op == VAULT_METADATA && w->request.method == VAULT_PATCH)
-        reset_null_settings(w->given, a);
     if (a->data.len > SECRET_DATA_MAX)
         return VAULT_FAIL(w, 413, "the data of one version are 65536 bytes at most");
     if (w->route->op != VAULT_CONFIG && !secret_path_good(a->path))

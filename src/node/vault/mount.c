@@ -423,14 +423,17 @@ static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
 {
     const char *why;
     json_t *before = json_object_get(record, "options");
-    json_t *options =
-        vault_autorelease(w, vault_fields(vault_is(record, "type", "kv") ? "version:s=1|2" : "",
-                                          json_object_get(tuning, "options"), w->arena, &why));
+    json_t *options = vault_autorelease(
+        w, vault_fields(vault_is(record, "type", "kv") ? "version:s=1|2 type:s" : "",
+                        json_object_get(tuning, "options"), w->arena, &why));
     if (!options)
         return VAULT_BAD(w, "options: %s", why);
     if (vault_is(before, "version", "2") && vault_is(options, "version", "1"))
         return VAULT_BAD(w, "cannot downgrade mount from version 2");
     json_object_update_missing(options, before);
+    /* Vault's Go client sends false with every tune, and Vault ignores it. */
+    if (!jsonr_get_bool(tuning, "force_no_cache"))
+        json_object_del(tuning, "force_no_cache");
     json_object_update(record, tuning);
     json_object_set(record, "options", options);
     if (vault_is(record, "listing_visibility", ""))
@@ -501,9 +504,8 @@ static bool is_built_in_auth(const char *store)
 static bool enable(struct vault_work *w, const char *path)
 {
     const char *type = jsonr_get_string(w->in, "type"), *uuid = vault_make_uuid(w, NULL), *why;
-    bool versioned = !strcmp(type, "kv-v2");
-    const struct kind *k =
-        kind_of(versioned || !strcmp(type, "kv-v1") || !strcmp(type, "generic") ? "kv" : type);
+    bool names_version = !strcmp(type, "kv-v1") || !strcmp(type, "kv-v2");
+    const struct kind *k = kind_of(names_version || !strcmp(type, "generic") ? "kv" : type);
     json_t *record = vault_copy_json(w, NULL);
     json_t *tuning = vault_autorelease(
         w, vault_fields(VAULT_TUNE_FIELDS, json_object_get(w->in, "config"), w->arena, &why));
@@ -517,10 +519,13 @@ static bool enable(struct vault_work *w, const char *path)
     vault_set(record, "type", k->type);
     vault_set(record, "uuid", uuid);
     vault_set(record, "store", new_store(w, path, uuid));
-    vault_set(record, "description", jsonr_get_string(w->in, "description"));
+    if (vault_is(tuning, "description", ""))
+        vault_set(tuning, "description", jsonr_get_string(w->in, "description"));
     json_object_set(tuning, "options", json_object_get(w->in, "options"));
-    if (versioned)
-        json_object_set_new(tuning, "options", json_pack("{ss}", "version", "2"));
+    json_t *options = vault_copy_json(w, json_object_get(tuning, "options"));
+    if (names_version)
+        vault_set(options, "version", type + strlen("kv-v"));
+    json_object_set(tuning, "options", options);
     if (!apply_tuning(w, record, tuning))
         return false;
     from_record(w, path, record, &m);

@@ -283,6 +283,8 @@ static bool find_target_token(struct vault_work *w, struct vault_token_ref *h)
                VAULT_BAD(w, VAULT_ONE_ERROR("invalid accessor"));
     if (op == VAULT_TOKEN_RENEW_SELF && h->key.len) /* reload the token, since it is written back */
         return load_token(w, h->key, h->text, h) || vault_check_err(w, ERR_AUTH_TOKEN);
+    if (op == VAULT_TOKEN_LOOKUP && json_is_null(json_object_get(w->given, "token")))
+        return false;
     if (!text.len)
         return (op != VAULT_TOKEN_RENEW && op != VAULT_TOKEN_REVOKE && op != VAULT_REVOKE_ORPHAN) ||
                VAULT_BAD(w, "missing token ID");
