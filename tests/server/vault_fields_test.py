@@ -110,6 +110,21 @@ class VaultFieldsTest(unittest.TestCase):
         self.assert_has(mount + "/tune", description="d", force_no_cache=True,
                         options=dict(type="kv-v2", version="2"))
 
+    def test_the_mount_caps_the_ttl_of_a_secret_id(self):
+        self.root.write("sys/auth/capped", type="approle", config=dict(max_lease_ttl=100))
+        for ttl, granted in ((1000, 100), (50, 50), (0, 0)):
+            self.root.write("auth/capped/role/r", secret_id_ttl=ttl)
+            made = self.root.write("auth/capped/role/r/secret-id")
+            self.assertEqual(made["secret_id_ttl"], granted)
+
+    def test_an_undeleted_version_expires_again(self):
+        for name, settings in (("a", "metadata/a"), ("b", "config")):
+            self.root.write("expiring/data/" + name, data=dict(k="v"))
+            self.root.write("expiring/" + settings, delete_version_after="1h")
+            self.root.write("expiring/delete/" + name, versions=[1])
+            self.root.write("expiring/undelete/" + name, versions=[1])
+            self.assertTrue(self.root.read("expiring/data/" + name)["metadata"]["deletion_time"])
+
     def test_tune(self):
         tune = "sys/auth/short/tune"
         self.root.write("sys/auth/short", type="approle")

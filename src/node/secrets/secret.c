@@ -368,6 +368,17 @@ static bool check_references(struct call *call, const struct secret *s, const st
     return false;
 }
 
+/* In Vault's API, delete_version_after starts again for the versions that a request undeletes. */
+static void restart_deletion_timers(struct secret_work *w, const struct secret_ask *a)
+{
+    struct secret *s = &w->secret;
+    for (size_t i = 0; i < a->n_numbers; i++) {
+        struct secret_version *v = secret_find(s, a->numbers[i]);
+        if (v && !v->destroyed)
+            v->deleted_ms = secret_deleted_then(s, &w->settings, s->updated_ms);
+    }
+}
+
 static void change_secret(struct call *call, struct secret_work *w)
 {
     struct secret_ask now = *call->rest->secret, *a = &now;
@@ -388,6 +399,8 @@ static void change_secret(struct call *call, struct secret_work *w)
         seal_commit_txn(call, &t, false);
     } else {
         secret_change(&w->secret, a, loop_wall_ms(call->node->loop));
+        if (a->verb == SECRET_UNDELETE && call->secret_responder)
+            restart_deletion_timers(w, a);
         write_record(call, w);
     }
 }

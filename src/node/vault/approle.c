@@ -451,6 +451,8 @@ bool vault_on_secret_id_create(struct vault_work *w)
         !narrow_networks(w, r.record, "cidr_list", "secret_id_bound_cidrs") ||
         !narrow_networks(w, r.record, "token_bound_cidrs", "token_bound_cidrs"))
         return false;
+    if (ttl_s)
+        ttl_s = bearer_sooner(ttl_s, jsonr_get_integer(w->mount.record, "max_lease_ttl"));
     json_t *id = vault_autorelease(
         w, vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c", w->in));
     /* A custom secret ID may be weak enough to be guessed from a part of its hash. */
