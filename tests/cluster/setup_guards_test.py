@@ -69,6 +69,7 @@ class SetupGuards(unittest.TestCase):
         client = "127.0.0.1:%d" % machine.port
         for name, value in (("auto-join", "true"), ("listen-metrics", "http://" + client),
                             ("vault-listen", client), ("listen-consul", "nonsense"),
+                            ("log-level", "loud"), ("log-format", "xml"), ("tls-min-version", "9"),
                             ("log-outputs", "stderr,missing/log")):
             done = machine.run("init", *machine.options(), "--set", name + "=" + value, status=2)
             self.assertIn(name, done.stderr)

@@ -10,6 +10,7 @@
 #include "io/fetch/fetch.h"
 #include "io/file/file.h"
 #include "io/process/process.h"
+#include "io/tls/tls.h"
 #include "node/config/config.h"
 #include "node/offline/offline.h"
 #include "node/host/host.h"
@@ -272,15 +273,20 @@ void node_close(struct node *n)
     slog(SLOG_INFO, "stopped", "revision_kept=true");
 }
 
-static bool open_log(struct params *p, char *why)
+static bool set_log_level(const struct params *p, char *why)
 {
-    copy_isolate_settings(p); /* before any file is opened for writing */
     int level = slog_parse_level(p->log_level);
     if (level < 0)
         snprintf(why, PARAM_WHY_MAX, "log-level must be debug, info, warn or error");
     else
         slog_set_level((enum slog_level)level);
-    return level >= 0 && slog_open(p->log_format, p->log_outputs, why);
+    return level >= 0;
+}
+
+static bool open_log(struct params *p, char *why)
+{
+    copy_isolate_settings(p); /* before any file is opened for writing */
+    return set_log_level(p, why) && slog_open(p->log_format, p->log_outputs, why);
 }
 
 static void on_held_signal(void *context, int fd, int events)
@@ -348,11 +354,31 @@ int node_run(int argc, char **argv)
     return 2;
 }
 
+/* Checks the versions and ciphers with a client context, because no certificate exists yet. */
+static bool check_tls_settings(const struct params *p, char *why)
+{
+    char reason[TLS_WHY_MAX];
+    struct tls_context *context;
+    struct tls_options o = { .ciphers = p->cipher_suites,
+                             .version_min = p->tls_min_version,
+                             .version_max = p->tls_max_version,
+                             .client = true,
+                             .skip_verify = true };
+    if (tls_context_open(&o, &context, reason) != ERR_OK) {
+        snprintf(why, PARAM_WHY_MAX, "tls-min-version, tls-max-version or cipher-suites: %.200s",
+                 reason);
+        return false;
+    }
+    tls_context_close(context);
+    return true;
+}
+
 int node_check_settings(int argc, char **argv)
 {
     static struct params params;
     char why[PARAM_WHY_MAX];
-    if (param_read(&params, argc, argv, why) == ERR_OK)
+    if (param_read(&params, argc, argv, why) == ERR_OK && set_log_level(&params, why) &&
+        slog_open(params.log_format, "stderr", why) && check_tls_settings(&params, why))
         return 0;
     redact_urls(why);
     fprintf(stderr, "%s\n", why);
