@@ -56,7 +56,8 @@ static bool barrier_needed(const struct regional *probe)
     /* For a shared key, an outdated region table is mostly harmless: a global quorum is confirmed
      * after the request has run, using the table at that time. */
     if (probe->key.len)
-        return starting && level == CONSISTENCY_GLOBAL;
+        return (starting && level == CONSISTENCY_GLOBAL) ||
+               (probe->arriving && session_has_newer_table(call));
     /* The key looks local, but its prefix may be shared by now. */
     return level >= CONSISTENCY_HOME || session_has_newer_table(call) ||
            (starting && (!probe->reads || level == CONSISTENCY_SESSION));

@@ -6,6 +6,8 @@
 struct quorum_call {
     struct work work;
     struct region_rounds *rounds;
+    uint32_t group;
+    uint64_t cut; /* of the region table when the rounds began */
 };
 
 bool quorum_is_requested(const struct call *call)
@@ -80,8 +82,29 @@ static bool repeats_lost_write(const struct regional *x)
            region_request_may_have_lost(call->node->machine.region, x->id, &call->node->turn);
 }
 
+/* True if the call's prefix has left the group, or may have left it in other regions. A majority of
+ * that group then proves nothing. */
+static bool prefix_left_group(const struct regional *x, uint32_t group)
+{
+    const struct regions *r = x->call->node->machine.regions;
+    struct region_place place = region_place(r, x->key);
+    return x->key.len && (place.group != group ||
+                          (regions_proposed_table(r) &&
+                           span_equal(regions_current_table(r)->target.prefix, place.rule)));
+}
+
+/* A read may span prefixes, so any change of a rule voids its votes. */
+static bool votes_are_void(const struct regional *x)
+{
+    const struct region_table *t = regions_current_table(x->call->node->machine.regions);
+    return !t || prefix_left_group(x, x->quorum->group) ||
+           (x->reads && x->need.kind != REGION_NEEDS_KEY && t->cut != x->quorum->cut);
+}
+
 static void conclude(struct regional *x, enum region_quorum_step step)
 {
+    if (step == REGION_QUORUM_DONE && votes_are_void(x))
+        step = REGION_QUORUM_UNKNOWN;
     finish(x);
     if (step == REGION_QUORUM_DONE && repeats_lost_write(x))
         routing_reject_with_text(x->call, ERR_QUORUM_UNKNOWN,
@@ -143,10 +166,16 @@ void quorum_begin_request(struct regional *x)
         call_end(call, ERR_TOO_MANY_REQUESTS);
         return;
     }
+    uint32_t group = t->groups[__builtin_ctz(x->groups)].id;
+    if (prefix_left_group(x, group)) {
+        routing_reject_call(call, ERR_QUORUM_UNREACHABLE, "the prefix's regions are changing");
+        return;
+    }
     n->state.federation->n_forwarded++;
     x->quorum = ARENA_NEW(&call->arena, struct quorum_call);
-    x->quorum->rounds =
-        region_quorum_request_open(n, t->groups[__builtin_ctz(x->groups)].id, x->need,
-                                   x->has_id && !x->reads ? x->id : NULL, on_quorum_step, x);
+    x->quorum->group = group;
+    x->quorum->cut = t->cut;
+    x->quorum->rounds = region_quorum_request_open(
+        n, group, x->need, x->has_id && !x->reads ? x->id : NULL, on_quorum_step, x);
     work_push(call, &x->quorum->work, &ops);
 }

@@ -228,7 +228,7 @@ static bool wants_home(const struct call *call)
 
 /* Rejects a consistent request for a prefix that is about to be shared, and returns true if it did.
  * Other regions may already share the prefix while its keys still look local here, so the request
- * would miss their writes. */
+ * would miss their writes. The same holds for a prefix that is moving to another group. */
 static bool refuse_arriving(const struct regional *probe)
 {
     struct call *call = probe->call;
@@ -323,8 +323,8 @@ static void classify_message(struct regional *x, const struct request *r)
 {
     struct call *call = x->call;
     struct region_verdict v;
-    session_track_request_keys(x, r);
     x->reads = !request_writes(r);
+    session_track_request_keys(x, r);
     x->forwardable = wants_home(call) || (quorum_is_requested(call) && !x->reads);
     if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
         return;

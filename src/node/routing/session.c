@@ -70,6 +70,20 @@ static bool awaits_existing_keys(const struct regional *x, struct region_place p
     return place.may == REGION_JOINING;
 }
 
+/* True if the session has seen a newer table, which may have moved the prefix to another group. The
+ * token of that group says nothing about the group that the prefix has here. */
+static bool may_have_changed_group(const struct regional *x, struct region_place place)
+{
+    const struct region_table *t = table_of(x);
+    const struct region_table *next = regions_proposed_table(x->call->node->machine.regions);
+    uint64_t known = next && !span_equal(t->target.prefix, place.rule) ? next->epoch : t->epoch;
+    const struct session *s = &x->call->regional->session;
+    for (size_t i = 0; i < s->n; i++)
+        if (s->items[i].epoch > known && s->items[i].group != place.group)
+            return !keys_is_reserved(place.rule);
+    return false;
+}
+
 /* Returns true if the key is shared. */
 static bool track_one_key(struct regional *x, struct span key)
 {
@@ -80,6 +94,8 @@ static bool track_one_key(struct regional *x, struct span key)
         return false;
     }
     *(place.may == REGION_ABSENT ? &x->absent : &x->groups) |= bit_of(x, place.group);
+    if (x->reads && place.may != REGION_ABSENT && session_is_present(x->call))
+        x->arriving |= may_have_changed_group(x, place);
     x->unopened |= session_is_present(x->call) && awaits_existing_keys(x, place);
     x->incomplete |= region_awaits_copy(m->region, key);
     x->homed_elsewhere |= place.may == REGION_ELSEWHERE;
