@@ -162,7 +162,8 @@ static bool in_force(const struct region *r, const struct region_change *c)
     case REGION_CHANGE_REMOVE:
         return place < 0;
     case REGION_CHANGE_RULE:
-        return rule && rule->kind == c->rule_kind && has_regions(table, rule->group, c);
+        return rule && rule->kind == c->rule_kind && rule->type == c->rule_type &&
+               has_regions(table, rule->group, c);
     case REGION_CHANGE_UNSHARE:
         return !rule;
     case REGION_CHANGE_ACCEPT:
