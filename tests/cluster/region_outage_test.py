@@ -170,6 +170,7 @@ class WithoutFailover(ThreeRegions):
         self.assertIn("in this region only", ap.cli("flag", "enable", "plain", status=1))
         self.assertTrue(is_on(self.us, "plain"))
         self.assertEqual(ap.door.metrics()["confman_flag_overrides"], 4)
+        self.assertEqual(ap.get("regions/ap:what-if-lost")["flag_overrides"], 4)
         resumed = self.enterContext(contextlib.closing(
             Events(ap.door.port, "/v1/subscribe?flags=&revision=%d" % before)))
         self.assertEqual(self.next_change(resumed)["definition"], KILLED)

@@ -7,7 +7,7 @@ import grpc
 import pytest
 
 from lib.etcd_api import pb
-from lib.regions import PATIENCE, Federation, eventually
+from lib.regions import PATIENCE, SESSION, Federation, eventually
 
 
 def prefix(region, name):
@@ -31,6 +31,8 @@ class Table(unittest.TestCase):
             self.assertIn("complete copy of only/",
                           self.eu.cli("region", verb, "ap", "--dry-run", status=1))
         self.ap.cli("put", "only/a", "1")
+        self.assertIn("no other region has the prefix only/",
+                      self.ap.cli("region", "what-if-lost", "ap"))
         self.eu.cli("region", "drain", "ap", "--force")
         self.assertIn("only complete copy", self.eu.cli("region", "remove", "ap", status=1))
         self.ap.cli("region", "rejoin")
@@ -106,6 +108,51 @@ class Table(unittest.TestCase):
             added.result()
         self.assertEqual(us.ask("GET", "keys/whole/19").status, 421)
 
+    def test_a_session_survives_a_change_of_the_list(self):
+        eu, us = self.eu, self.us
+        eu.cli("region", "share", "moving/", "replicated")
+        eu.cli("put", "moving/k", "old")
+        us.sees("moving/k", "old")
+        self.addCleanup(self.all.proxy.tell, "heal")
+        for other in eu, self.ap:
+            self.all.proxy.tell("delay", other.door.number, us.door.number, 500)
+        with ThreadPoolExecutor() as pool:
+            changed = pool.submit(eu.cli, *"region share moving/ replicated eu us --force".split())
+            eventually(lambda: "ap" not in prefix(eu, "moving/")["regions"]
+                       and eu.ask("PUT", "keys/moving/k", "new").status == 200)
+            token = {SESSION: eu.do("GET", "keys/moving/k").headers[SESSION]}
+
+            def reads():
+                answer = us.ask("GET", "keys/moving/k", **token)
+                self.assertNotEqual(answer.body, b"old")
+                return answer.body == b"new"
+            eventually(reads)
+            changed.result()
+
+    def test_a_global_quorum_is_one_of_the_new_list(self):
+        eu, us = self.eu, self.us
+        eu.cli("region", "share", "paid/", "replicated")
+        self.addCleanup(self.all.proxy.tell, "heal")
+        self.all.proxy.tell("delay", eu.door.number, us.door.number, 300)
+        with ThreadPoolExecutor() as pool:
+            changed = pool.submit(eu.cli, *"region share paid/ replicated eu us --force".split())
+            eventually(lambda: changed.done() or not prefix(eu, "paid/")["writable"])
+            eventually(lambda: eu.ask("PUT", "keys/paid/k?consistency=GLOBAL_QUORUM", "v").status
+                       < 300)
+            self.assertEqual(us.do("GET", "keys/paid/k").body, b"v")
+            changed.result()
+
+    def test_one_of_two_concurrent_shares_fails(self):
+        self.addCleanup(self.all.proxy.tell, "heal")
+        for a, b in (self.eu, self.us), (self.us, self.eu):
+            self.all.proxy.tell("delay", a.door.number, b.door.number, 200)
+
+        def share(region, policy):
+            return region.ask("POST", "regions:share", dict(prefix="race/", policy=policy)).status
+        with ThreadPoolExecutor() as pool:
+            statuses = list(pool.map(share, (self.eu, self.us), ("counter", "set")))
+        self.assertEqual(statuses.count(200), 1, statuses)
+
     def test_full_sets_are_deleted_in_steps(self):
         self.eu.cli("region", "share", "sets/", "set", "eu")
         for i in range(12):
@@ -141,31 +188,45 @@ class Table(unittest.TestCase):
 @pytest.mark.check
 class Failures(unittest.TestCase):
     def test_local_keys_below_a_prefix_that_was_shared_meanwhile_become_conflicts(self):
-        federation = self.enterContext(Federation(eu=1, us=1))
-        eu, us = federation.join()
+        federation = self.enterContext(Federation(eu=1, us=1, ap=1))
+        eu, us, ap = federation.join()
         eu.cli("region", "share", "kept/", "counter")
         eu.cli("value", "increase", "kept/n", "3")
-        keys = {"count/mine", "count/both", "list/mine", "list/both"}
-        for key in keys:
-            us.cli("put", key, "local")
+        eu.cli("region", "share", "again/", "replicated")
+        eu.cli("put", "again/k", "copy")
+        eu.cli("region", "unshare", "again/")
+        eu.cli("del", "again/k")
+        lost = [("again/k", "us"), ("again/k", "ap")]
+        for region in us, ap:
+            for key in "count/mine", "count/both", "list/mine", "list/both", "plain/k":
+                region.do("PUT", "keys/" + key, region.name)
+                lost.append((key, region.name))
         federation.settle()
-        eu.cli("region", "remove", "us", "--force")
-        eu.cli("region", "share", "count/", "counter")
-        for name in "list/", "same-group/":
-            eu.cli("region", "share", name, "replicated", "eu")
+        for region in us, ap:
+            eu.cli("region", "remove", region.name, "--force")
+        for line in ("count/ counter", "plain/ replicated", "again/ replicated",
+                     "list/ replicated eu", "same-group/ replicated eu"):
+            eu.cli("region", "share", *line.split())
         eu.cli("value", "increase", "count/both", "5")
         eu.cli("put", "list/both", "shared")
-        eventually(lambda: "ALARM removed" in us.cli("region", "status"))
-        us.cli("region", "rejoin")
-        us.sees("count/both", "5")
+        for region in us, ap:
+            eventually(lambda: "ALARM removed" in region.cli("region", "status"))
+            region.cli("region", "rejoin")
+            region.sees("count/both", "5")
+            self.assertEqual(region.ask("GET", "keys/count/mine").status, 404)
         federation.settle()
-        us.cli("del", "count/mine")
-        self.assertEqual(us.ask("GET", "keys/count/mine").status, 404)
         eu.cli("region", "share", "list/", "replicated", "eu", "us")
         us.sees("list/both", "shared")
-        eventually(lambda: us.ask("GET", "keys/list/mine").status == 404)
+        self.assertEqual(us.ask("GET", "keys/list/mine").status, 404)
+        us.cli("region", "repair")
         us.sees("kept/n", "3")
-        self.assertEqual({c["key"] for c in us.get("conflicts")["items"]}, keys)
+        conflicts = eu.get("conflicts?region=*")["items"]
+        self.assertCountEqual([(c["key"], c["lost"]["region"]) for c in conflicts], lost)
+
+        self.assertIn("skipped: 6", eu.cli("region", "restore-all", "ap"))
+        eu.cli("region", "restore-all", "ap", "list/mine", "--reason", "local")
+        us.sees("list/mine", "ap")
+        self.assertIn("discarded: 6", eu.cli("region", "discard-all", "us", "--reason", "local"))
 
     def test_without_authentication_no_home_is_taken(self):
         f = self.enterContext(Federation(eu=1, us=1, ap=1))

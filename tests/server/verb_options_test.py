@@ -126,6 +126,7 @@ ELSEWHERE = {"run", "agent", "watch", "lock", "elect", "lease keep-alive", "serv
 NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollout status", "wait"),
               ("region restore-all", "force"), ("ca rotate", "ca-cert"), ("ca rotate", "ca-key"),
               ("apply", "plan"), ("plan", "out"), ("export", "dir"), ("export", "kinds"),
+              ("region restore-all", "reason"), ("region discard-all", "reason"),
               ("seal unseal", "share-file")}
 # One function reads these for all imports of other systems, and `import spring` shows their effect.
 LIKE_SPRING = {"replace", "partial", "change-log", "confirm", "force", "now"}

@@ -121,8 +121,16 @@ static void print_exposure(const json_t *a)
     if (jsonr_get_integer(a, "age_ms"))
         printf(", as of %lld ms ago; ask that region for the keys", jsonr_get_integer(a, "age_ms"));
     else if (!jsonr_get_bool(a, "complete"))
-        printf("; the list is incomplete, see --limit");
+        printf("; the list is incomplete: it is cut at --limit, and omits writes that the outbox "
+               "lacks");
     putchar('\n');
+    const json_t *sole = json_object_get(a, "sole_prefixes");
+    for (size_t i = 0; json_is_string(json_array_get(sole, i)); i++)
+        printf("no other region has the prefix %s\n",
+               terminal_escape(json_string_value(json_array_get(sole, i))));
+    if (jsonr_get_integer(a, "flag_overrides"))
+        printf("flags that are switched off only in %s: %lld\n", cell(a, "region"),
+               jsonr_get_integer(a, "flag_overrides"));
 }
 
 static void conflict_cells(struct table *t, const json_t *c)
@@ -404,6 +412,10 @@ static const struct cli_option opt_share_force = {
     .text = "allow changing a shared prefix's policy or removing regions from it; removed regions "
             "delete their copies"
 };
+static const struct cli_option opt_reason = {
+    "reason", OPTION_TEXT, "expelled|moved|local|revoked|repair|concurrent",
+    .text = "select the conflicts with this reason (default: expelled and moved)"
+};
 static const struct cli_option opt_region = {
     "region", OPTION_TEXT, "NAME",
     .text = "the region that recorded the conflict; * clears the conflict in all regions (default: "
@@ -454,11 +466,11 @@ static const struct cli_verb region_verbs[] = {
     { "restore-all NAME [PREFIX]", VERB_WRITES, region_restore_all,
       .text = "restore the writes that a region made after it was expelled or replaced as the "
               "home region",
-      .options = { &opt_restore_force },
+      .options = { &opt_restore_force, &opt_reason },
       .would = "restore the writes of region $1 that await review" },
     { "discard-all NAME [PREFIX]", VERB_DESTROYS, region_discard_all,
       .text = "discard the writes that restore-all would restore", .ignores = "force",
-      .would = "delete the writes of region $1 that await review" },
+      .options = { &opt_reason }, .would = "delete the writes of region $1 that await review" },
     { "repair [NAME]", VERB_WRITES, run_region,
       .text = "compare the shared keys with one region or all regions, and repair differences",
       .options = { &opt_from }, .would = "compare regions and repair differences" },

@@ -9,11 +9,37 @@
 #include "cli/options.h"
 #include "cli/output.h"
 
-static bool in_review(const json_t *c, const char *region)
+static bool was_written_in(const json_t *c, const char *region)
 {
-    return strcmp(jsonr_get_string(json_object_get(c, "lost"), "region"), region) == 0 &&
-           (strcmp(jsonr_get_string(c, "why"), "expelled") == 0 ||
-            strcmp(jsonr_get_string(c, "why"), "moved") == 0);
+    return strcmp(jsonr_get_string(json_object_get(c, "lost"), "region"), region) == 0;
+}
+
+/* Returns a new array of the conflicts that --reason selects, and warns about the others. */
+static json_t *select_by_reason(const struct options *o, const json_t *conflicts)
+{
+    json_t *selected = json_array();
+    const char *reason = option_text(o, "reason");
+    for (size_t i = 0; i < json_array_size(conflicts); i++) {
+        json_t *c = json_array_get(conflicts, i);
+        struct span why = jsonr_get_text(c, "why");
+        if (reason ? span_is(why, reason) : span_is(why, "expelled") || span_is(why, "moved"))
+            json_array_append(selected, c);
+    }
+    size_t skipped = json_array_size(conflicts) - json_array_size(selected);
+    if (skipped && !reason)
+        fprintf(stderr, "warning: conflicts with other reasons are skipped: %zu; see --reason\n",
+                skipped);
+    return selected;
+}
+
+static bool is_known_reason(const char *reason)
+{
+    static const char *const known[] = { "expelled", "moved",  "local",
+                                         "revoked",  "repair", "concurrent" };
+    for (size_t i = 0; i < sizeof(known) / sizeof(*known); i++)
+        if (strcmp(reason, known[i]) == 0)
+            return true;
+    return false;
 }
 
 static bool is_only_in(const json_t *c, const char *region)
@@ -139,9 +165,14 @@ static bool restore_write(const struct options *o, const json_t *c, json_t *outc
 
 static int review(const struct options *o, bool restore)
 {
-    json_t *found = json_array(), *outcomes = json_object();
+    if (!is_known_reason(option_text_or(o, "reason", "moved")))
+        return cli_complain(
+            EXIT_USAGE, "--reason must be expelled, moved, local, revoked, repair or concurrent");
+    json_t *written = json_array(), *outcomes = json_object();
     bool incomplete = false;
-    int status = fetch_conflicts(o, in_review, found, &incomplete);
+    int status = fetch_conflicts(o, was_written_in, written, &incomplete);
+    json_t *found = select_by_reason(o, written);
+    json_decref(written);
     size_t left = 0, all = json_array_size(found);
     if (!status && !all && !incomplete)
         cli_complain(

@@ -12,8 +12,8 @@
  * source to run a repair in the other direction. */
 #include "base/crc.h"
 #include "base/siphash.h"
+#include "core/region/reshare.h"
 #include "core/region/sync_int.h"
-#include "core/region/typed.h"
 
 enum phase {
     OPENED,
@@ -203,34 +203,36 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
         c->strays.next = arena_copy(&c->arena, key);
         return false;
     }
-    if (!v || (rule->type && region_count_crdt_parts(s, key)))
+    if (!v || (v->stamped && !rule->type))
         return true;
     struct entry here = entry_from_version(s, v), none = { .key = key, .time_ms = y->wall_ms };
-    bool is_swept = here.hlc && !rule->type; /* by reshare.c */
-    if (is_swept || !conflict_encode_entry(s, rule->group, &here, &none, sync_bytes(y)))
+    if (!reshare_is_stray(s, &here))
         return true;
-    c->entries++;
-    propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
+    if (s->failover_rules) {
+        propose(y, REGION_DO_LEFTOVER, REGION_KEY, key);
+    } else if (conflict_encode_entry(s, rule->group, &here, &none, sync_bytes(y))) {
+        c->entries++;
+        propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
+    }
     return true;
 }
 
-/* A region that missed the sharing of a prefix may have plain keys below it. This saves those that
- * no snapshot visits as conflicts. They lie below a merging type, or below a prefix of
- * other regions. A replicated write would replace them without a conflict. */
+/* A region that missed the sharing of a prefix may have plain keys below it that the other phases
+ * do not see. This turns them into conflicts. Below cluster version 18, the keys also stay. */
 static enum progress step_save_strays(struct region_sync *y, struct comparison *c)
 {
     enum { STEP_KEYS = 1024 };
     const struct region_state *s = *y->state;
     const struct region_table *t = state_table(s);
-    bool joins = !c->repair && regions_is_joining(s->table, c->group);
+    bool due = s->failover_rules || (!c->repair && regions_is_joining(s->table, c->group));
     c->strays.budget = STEP_KEYS;
-    for (; joins && c->strays.rule < t->n_rules; c->strays.rule++) {
+    for (; due && c->strays.rule < t->n_rules; c->strays.rule++) {
         const struct region_rule *rule = &t->rules[c->strays.rule];
-        bool merging = rule->group == c->group && rule->type;
+        bool compared = rule->group == c->group && !keys_is_reserved(rule->prefix);
         bool foreign = c->group == AUTH_GROUP && !state_in_group(s, rule->group);
         struct span from = c->strays.next.len ? c->strays.next : rule->prefix;
         c->strays.next = SPAN_NONE;
-        if (merging || foreign)
+        if (compared || foreign)
             kv_scan(s->kv, from, 0, visit_stray, y);
         if (c->strays.next.len)
             return CONTINUING;

@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include "base/siphash.h"
 #include "core/mount/mount.h"
+#include "core/region/reshare.h"
 #include "core/region/typed.h"
 #include "core/secret/keyring.h"
 #include "wire/json/json.h"
@@ -138,6 +139,13 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
         takes_effect(s, group, lost, won) ||
         (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won)))
         return;
+    /* Regions can have different local values for one key, and each needs its own id. */
+    if ((!why || !lost->hlc) && reshare_was_local(s, lost)) {
+        why = "local";
+        write.hlc = region_hlc(lost->time_ms);
+        write.origin = s->table->origin;
+        write.number = 0;
+    }
     arena_open_small(&arena, s->alloc);
     struct entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);
     conflict_store_encoded(s, &conflict);

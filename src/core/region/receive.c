@@ -1,6 +1,7 @@
 /* Applies the records of other regions: exactly once, in order, and after everything that the
  * writer had seen. Permissions, quotas and schemas are not checked, so applying cannot fail. */
 #include "core/region/relay.h"
+#include "core/region/reshare.h"
 #include "core/region/state_int.h"
 
 enum region_outcome region_check_record(const struct region_state *s, uint32_t group,
@@ -91,7 +92,7 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
     int order = entry_is_valid(&here) ? entry_compare(s, op, &here) : 1;
     if (order > 0) {
         entry_store(s, group, op);
-        if (entry_is_valid(&here) && !had_seen(s, group, op, r, &here))
+        if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here) : reshare_was_local(s, &here))
             conflict_add(s, group, &here, op, NULL);
         else
             keyring_keep_destroyed(s, &here, op);

@@ -8,7 +8,9 @@
  *  4. Each region deletes the stale entries that are left: all of them if it is not in the group.
  *
  * Staleness follows from the table alone, so a region may skip versions of it. */
+#include "core/region/reshare.h"
 #include "core/region/sync_int.h"
+#include "core/region/typed.h"
 
 const struct region_rule *entry_rule(const struct region_state *s, const struct entry *e)
 {
@@ -23,10 +25,22 @@ bool reshare_is_stale(const struct region_state *s, uint32_t group, const struct
     return rule && rule->since && (e->hlc <= rule->since || group != rule->group);
 }
 
+bool reshare_was_local(const struct region_state *s, const struct entry *e)
+{
+    if (!s->failover_rules || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
+        e->there != THERE_VALUE || keys_is_reserved(e->key))
+        return false;
+    /* Keys keep their stamps when a prefix is unshared. Only the founder's are shared again. */
+    const struct region_rule *rule = entry_rule(s, e);
+    return rule &&
+           (!e->hlc || rule->type ||
+            (!rule->previous_group && !span_equal(rule->founder, regions_own_name(s->table))));
+}
+
 bool reshare_was_handed_over(const struct region_state *s, const struct entry *e)
 {
     const struct region_rule *rule = e->fate == FATE_UNSTAMPED && e->hlc ? entry_rule(s, e) : NULL;
-    return rule && e->hlc <= rule->since;
+    return rule && e->hlc <= rule->since && !reshare_was_local(s, e);
 }
 
 /* ---- commands ---- */
@@ -73,17 +87,27 @@ static bool is_leftover(const struct region_state *s, const struct entry *e)
     return rule && rule->since && is_settled(s, rule);
 }
 
+bool reshare_is_stray(const struct region_state *s, const struct entry *e)
+{
+    const struct region_rule *rule = entry_rule(s, e);
+    if (!rule || e->space != REGION_KEY || e->there != THERE_VALUE || keys_is_reserved(e->key))
+        return false;
+    return rule->type ? !region_count_crdt_parts(s, e->key) : !e->hlc && is_settled(s, rule);
+}
+
 void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span key, int64_t now_ms)
 {
     struct entry here = entry_find(s, space, key);
     struct entry none = { .key = key, .space = space, .time_ms = now_ms };
-    if (!is_leftover(s, &here))
+    bool stray = s->failover_rules && reshare_is_stray(s, &here);
+    if (!stray && !is_leftover(s, &here))
         return;
     const struct region_rule *rule = entry_rule(s, &here);
-    bool handed_over = reshare_was_handed_over(s, &here) && !state_in_group(s, rule->group);
+    bool listed = state_in_group(s, rule->group);
     entry_store(s, rule->group, &none);
-    if (!handed_over)
+    if (listed || !reshare_was_handed_over(s, &here))
         conflict_add(s, rule->group, &here, &none, NULL);
+    s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }
 
 /* ---- the leader ---- */
@@ -132,35 +156,11 @@ void reshare_sweep_stop(struct region_sync *y)
     y->sweep = (struct sweep){ 0 };
 }
 
-/* A region that missed the sharing of a prefix may have local keys below it. This gives such a key
- * a stale stamp, which loses to any write. The next pass then turns it into a conflict. */
-static void mark_local_key_stale(struct region_sync *y, struct entry e)
-{
-    const struct region_state *s = *y->state;
-    const struct region_rule *rule = entry_rule(s, &e);
-    if (!rule || !rule->since || !state_in_group(s, rule->group) || !is_settled(s, rule))
-        return;
-    const struct region_vector *applied = &s->groups[rule->group].applied;
-    if (!applied->n)
-        return;
-    e.hlc = 1;
-    /* A stamp must name a stream of the group. */
-    e.origin =
-        region_vector_get(applied, s->table->origin) ? s->table->origin : applied->items[0].origin;
-    entry_encode(&e, sync_bytes(y));
-    y->sweep.found = true;
-    sync_propose(y, (struct region_command){ .kind = REGION_DO_REPAIR,
-                                             .group = rule->group,
-                                             .number = state_table(s)->epoch,
-                                             .bytes = buf_all(&y->bytes) });
-}
-
 static bool visit_leftover(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
-    if (e->fate == FATE_UNSTAMPED && !e->hlc && e->there == THERE_VALUE)
-        mark_local_key_stale(y, *e);
-    if (is_leftover(*y->state, e)) {
+    const struct region_state *s = *y->state;
+    if (is_leftover(s, e) || (s->failover_rules && reshare_is_stray(s, e))) {
         y->sweep.found = true;
         sync_propose(y, (struct region_command){
                             .kind = REGION_DO_LEFTOVER, .number = e->space, .bytes = e->key });

@@ -380,10 +380,26 @@ static void write_loser(struct call *call, const struct region_conflict *c)
     call_dispatch(call, &call->rest->request, SPAN_NONE);
 }
 
+/* Returns the other region that must write the key, or an empty span. If this region is not on the
+ * prefix's list, that is the listed region that it has heard most recently. */
+static struct span remote_writer(const struct node *n, struct span key)
+{
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    struct region_place place = region_place(n->machine.regions, key);
+    struct span best = SPAN_NONE;
+    if (place.may != REGION_ABSENT || regions_removal_reason(n->machine.regions))
+        return place.may == REGION_ELSEWHERE ? place.home : SPAN_NONE;
+    for (const struct region_info *x = t->regions; x < t->regions + t->n_regions; x++)
+        if (region_in_group(t, x->name, place.group) &&
+            (!best.len || region_silent_ms(n, x->name) < region_silent_ms(n, best)))
+            best = x->name;
+    return best;
+}
+
 static void restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;
-    struct region_place place = region_place(m->regions, c->key);
+    struct span writer = remote_writer(call->node, c->key);
     const char *refusal = mount_restore_refusal(call, c);
     const char *objection = call->rest->regions->force ? NULL
                             : is_mount_record(c)       ? mount_restore_objection(call, c)
@@ -396,9 +412,9 @@ static void restore(struct call *call, const struct region_conflict *c)
         call_refuse_http(call, ERR_PRECONDITION,
                          "restoring this write may bring back a credential, permission or key that "
                          "was revoked or destroyed; review it, and use force to restore it");
-    } else if (place.may == REGION_ELSEWHERE) {
+    } else if (writer.len) {
         session_track_key(routing_get_call_state(call), c->key, SPAN_NONE);
-        forward_call(routing_get_call_state(call), place.home, FORWARD_MS, on_restored_at_home);
+        forward_call(routing_get_call_state(call), writer, FORWARD_MS, on_restored_at_home);
     } else if (conflict_is_of_live_ring(call, c)) {
         if (conflict_ring_can_merge(call, c))
             discard(call, (struct conflict *)call->work);

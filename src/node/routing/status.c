@@ -1,6 +1,7 @@
 /* Builds the responses of GET /v1/regions and what-if-lost. */
 #include <stdio.h>
 #include "core/keys/keys.h"
+#include "core/rollout/rollout.h"
 #include "node/routing/routing_int.h"
 
 static void write_region(struct jsonw *w, const struct regions *regions,
@@ -153,6 +154,17 @@ static void write_exposed(struct jsonw *w, const struct region_exposed_write *x)
     jsonw_object_end(w);
 }
 
+/* The outbox keeps no records of a prefix that has one region, so its writes cannot be listed. */
+static void write_sole_prefixes(struct jsonw *w, const struct region_table *t, struct span region)
+{
+    jsonw_put_array(w, "sole_prefixes");
+    for (size_t i = 0; t && i < t->n_rules; i++)
+        if (region_in_group(t, region, t->rules[i].group) &&
+            __builtin_popcount(region_group_find(t, t->rules[i].group)->regions) == 1)
+            jsonw_text(w, t->rules[i].prefix);
+    jsonw_array_end(w);
+}
+
 static void on_exposure_result(void *context, const struct region_exposure *x)
 {
     struct inquiry *q = context;
@@ -166,11 +178,15 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
     struct jsonw *w = json_response_begin(q->call, &a);
     json_add_text(w, "region", q->call->rest->regions->name);
     json_add_number(w, "records", (int64_t)x->records);
-    /* Conflicts are local keys, so only the region itself can count them. */
-    if (span_equal(q->call->rest->regions->name, regions_own_name(m->regions)))
+    /* Conflicts and overrides are local keys, so only the region itself can count them. */
+    if (span_equal(q->call->rest->regions->name, regions_own_name(m->regions))) {
         json_add_number(
             w, "conflicts",
             kv_count(m->kv, keys_prefix(KEYS_CONFLICT), keys_prefix_end(KEYS_CONFLICT)));
+        struct span end = kv_prefix_end(ROLLOUT_OVERRIDES, &q->call->arena);
+        json_add_number(w, "flag_overrides", kv_count(m->kv, ROLLOUT_OVERRIDES, end));
+    }
+    write_sole_prefixes(w, regions_current_table(m->regions), q->call->rest->regions->name);
     json_add_number(w, "age_ms", x->age_ms);
     json_add_bool(w, "complete", x->complete);
     jsonw_put_array(w, "writes");

@@ -1,0 +1,8 @@
+/* reshare: finds the keys that a region still has because it missed the sharing of their prefix. */
+#pragma once
+#include "core/region/state_int.h"
+
+/* True if e was a local key of this region when its prefix was shared. Needs cluster version 18. */
+bool reshare_was_local(const struct region_state *s, const struct entry *e);
+/* True if e is a key below a shared prefix that replication would neither send nor remove. */
+bool reshare_is_stray(const struct region_state *s, const struct entry *e);
