@@ -66,12 +66,11 @@ static void send_facts(struct node *n, uint64_t to, uint64_t id)
     f.type = PEER_FACTS;
     facts_collect(n, &n->state.doctor->history, &f.facts, &fault.tls_fault);
     f.facts.id = fault.tls_fault.id = id;
-    bool knows_faults = peers_protocol_version(n, to) >= peer_since(PEER_TLS_FAULT);
-    /* A fault without flags is about the seal key file. It goes first, because older members keep
-     * only the last fault. */
-    if (knows_faults && facts_seal_file_is_unreadable(n))
-        peers_send(n, to, &(struct peer_frame){ .type = PEER_TLS_FAULT, .tls_fault.id = id });
-    if (knows_faults && (fault.tls_fault.reload || fault.tls_fault.renewal))
+    if (peers_protocol_version(n, to) >= peer_since(PEER_SEAL_FAULT) &&
+        facts_seal_file_is_unreadable(n))
+        peers_send(n, to, &(struct peer_frame){ .type = PEER_SEAL_FAULT, .seal_fault.id = id });
+    if ((fault.tls_fault.reload || fault.tls_fault.renewal) &&
+        peers_protocol_version(n, to) >= peer_since(PEER_TLS_FAULT))
         peers_send(n, to, &fault);
     peers_send(n, to, &f);
 }
@@ -119,14 +118,14 @@ static void add_facts(struct survey *s, uint64_t from, const struct peer_facts *
     }
 }
 
-static void add_tls_fault(struct survey *s, uint64_t from, const struct peer_tls_fault *fault)
+static void add_fault(struct survey *s, uint64_t from, const struct peer_frame *f)
 {
     for (size_t i = 0; i < s->cluster.n_members; i++) {
         struct doctor_member *m = &s->cluster.members[i];
         if (m->id != from)
             continue;
-        if (fault->reload || fault->renewal)
-            m->tls_fault = *fault;
+        if (f->type == PEER_TLS_FAULT)
+            m->tls_fault = f->tls_fault;
         else
             m->seal_file_unreadable = true;
     }
@@ -142,9 +141,11 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     else if (f->type == PEER_FACTS && (s = find_survey(n, f->facts.id)) != NULL)
         add_facts(s, from, &f->facts);
     else if (f->type == PEER_TLS_FAULT && (s = find_survey(n, f->tls_fault.id)) != NULL)
-        add_tls_fault(s, from, &f->tls_fault);
-    return f->type == PEER_TLS_FAULT || f->type == PEER_FACTS_ASK || f->type == PEER_REGION_ALARM ||
-           f->type == PEER_FACTS;
+        add_fault(s, from, f);
+    else if (f->type == PEER_SEAL_FAULT && (s = find_survey(n, f->seal_fault.id)) != NULL)
+        add_fault(s, from, f);
+    return f->type == PEER_SEAL_FAULT || f->type == PEER_TLS_FAULT || f->type == PEER_FACTS_ASK ||
+           f->type == PEER_REGION_ALARM || f->type == PEER_FACTS;
 }
 
 static void finish_waiting(void *context)
