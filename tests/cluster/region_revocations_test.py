@@ -1,11 +1,12 @@
 """What one of two homes takes away in Vault's API stays away, and no ciphertext is stranded."""
+import base64
 import os
 import shutil
 
 import pytest
 
 from lib.region_secrets import TEXT, Readable, decrypts, encrypt, put, reads, transit, vault
-from lib.regions import PATIENCE, Federation, eventually
+from lib.regions import PATIENCE, Federation, eventually, request
 
 pytestmark = pytest.mark.check
 
@@ -118,6 +119,33 @@ class Revocations(Readable):
 
     def test_after_an_expulsion(self):
         self.two_homes(expel=True)
+
+    def test_a_recreated_user_loses_its_tokens_in_a_region_that_missed_the_deletion(self):
+        eu, us = self.eu, self.us
+        root = "--user", "root:pw"
+        for words in ("user add root:pw", "role add root", "user grant-role root root",
+                      "user add ann:pw", "user grant-role ann root"):
+            eu.cli(*words.split())
+        self.all.settle()
+        for r in eu, us:
+            r.cli("auth", "enable")
+            r.headers["authorization"] = "Basic " + base64.b64encode(b"root:pw").decode()
+
+        def call(method, path, token, body=None):
+            return request(us.vault, method, "/v1/auth/" + path, body, {"X-Vault-Token": token})
+
+        login = call("POST", "userpass/login/ann", "", dict(password="pw")).json["auth"]
+        orphan = call("POST", "token/create-orphan", login["client_token"],
+                      dict(policies=["shop"])).json["auth"]
+        with self.all.without(us):
+            for words in ("region remove us --force", "user delete ann", "user add ann:other",
+                          "user grant-role ann root"):
+                eu.cli(*words.split(), *root)
+            self.assertEqual(call("GET", "token/lookup-self", orphan["client_token"]).status, 200)
+            self.all.proxy.tell("heal")
+            eventually(lambda: any(a["kind"] == "removed" for a in us.get("regions")["alarms"]))
+            us.cli("region", "rejoin", *root)
+        self.assertEqual(call("GET", "token/lookup-self", orphan["client_token"]).status, 403)
 
     def take_image(self):
         self.all.settle()

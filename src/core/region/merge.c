@@ -269,6 +269,8 @@ enum err merge_entry(struct region_state *s, const struct region_command *c)
         conflict_store_encoded(s, &e);
     else
         merge(s, c->group, &e, s->recovery_rules && c->number);
+    if (e.there == THERE_DELETED && !entry_is_in_vector(&e, &g->applied))
+        s->deleted_user = revocation_deleted_user(s, &e);
     return ERR_OK;
 }
 

@@ -106,6 +106,15 @@ bool revocation_deletes(const struct region_state *s, const struct entry *e)
     return deletes;
 }
 
+struct span revocation_deleted_user(const struct region_state *s, const struct entry *e)
+{
+    const struct non_kv_item *x =
+        entry_is_marker(e) ? non_kv_item_find(s, REGION_KEY, e->key) : NULL;
+    struct marker m;
+    bool deletes = x && marker_read(x, &m) && m.space == REGION_USER && m.grant == GRANT_EXISTS;
+    return deletes ? m.key : SPAN_NONE;
+}
+
 /* ---- writing markers ---- */
 
 static struct span marker_name(struct region_state *s, const struct marker *m, uint64_t origin)

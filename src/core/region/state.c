@@ -62,6 +62,7 @@ void region_command_begin(struct region_state *s)
         buf_shrink(&s->scratch, SCRATCH_KEEP);
     }
     s->written.n = s->logged_out.n = 0;
+    s->deleted_user = SPAN_NONE;
     s->plans = NULL;
     s->began = false;
     if (s->ended.n)
@@ -426,6 +427,11 @@ const struct region_written *region_get_applied_records(const struct region_stat
 {
     *n = s ? s->written.n : 0;
     return s ? s->written.items : NULL;
+}
+
+struct span region_deleted_user(const struct region_state *s)
+{
+    return s ? s->deleted_user : SPAN_NONE;
 }
 
 const struct span *region_logged_out_users(const struct region_state *s, size_t *n)

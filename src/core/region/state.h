@@ -43,6 +43,10 @@ void region_set_rewind_rules(struct region_state *s, bool enabled);
  * each command that may write shared keys. */
 void region_set_failover_rules(struct region_state *s, bool enabled);
 
+/* Returns the user whose deletion the last command learned of by a comparison, or an empty span.
+ * If the user was created again, the comparison shows no other trace of the deletion. */
+struct span region_deleted_user(const struct region_state *s);
+
 struct region_done {
     enum err err;    /* on error, nothing has changed */
     uint8_t outcome; /* enum region_outcome, if the command was a record */

@@ -136,6 +136,7 @@ struct region_state {
     struct buf scratch;
     VEC(struct region_written) written;
     VEC(struct span) logged_out;
+    struct span deleted_user; /* see region_deleted_user */
     VEC(struct span) markers; /* the revocation markers for the next record */
     uint32_t writing;         /* the group being written to */
     struct kv_stamp stamp;
@@ -370,6 +371,8 @@ void era_after_new_rule(struct region_state *s, struct era_carry carry, int64_t 
 
 /* ---- revocation.c ---- */
 
+/* Returns the user whose deletion the stored marker e records, or an empty span. */
+struct span revocation_deleted_user(const struct region_state *s, const struct entry *e);
 /* Prepares markers for the grants that a write of this region has revoked. */
 void revocation_note_change(struct region_state *s, const struct entry *before,
                             const struct entry *after);

@@ -40,8 +40,8 @@ static bool is_deletion(const struct node *n, const struct reply *reply)
 {
     struct span hash;
     bool no_password;
-    if (reply->type != REQUEST_USER_DELETE && reply->type != REQUEST_USER_PASSWORD)
-        return false;
+    if (reply->type != REQUEST_USER_PASSWORD)
+        return reply->type == REQUEST_USER_DELETE;
     return !auth_user_secret(n->machine.auth, reply->login.user, &hash, &no_password);
 }
 

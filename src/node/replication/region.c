@@ -1,6 +1,7 @@
 /* The region subsystem: it follows applied commands, runs core/region's sync, and schedules the
  * work of the other files in this folder. */
 #include "node/replication/replication_int.h"
+#include "core/region/state.h"
 #include "node/secrets/secrets.h"
 
 enum { SYNC_US = 3000 }; /* time per event loop iteration for anti-entropy and similar work */
@@ -267,6 +268,10 @@ static void follow_users(struct region *r)
     for (size_t i = 0; i < count; i++)
         subsystems_on_auth_command(
             r->n, &(struct reply){ .type = REQUEST_USER_PASSWORD, .login.user = users[i] });
+    struct span deleted = region_deleted_user(r->n->machine.region);
+    if (deleted.len)
+        subsystems_on_auth_command(
+            r->n, &(struct reply){ .type = REQUEST_USER_DELETE, .login.user = deleted });
     if (!count && r->auth_revision != auth_revision(r->n->machine.auth))
         subsystems_on_auth_command(r->n, &(struct reply){ .type = REQUEST_ROLE_ADD });
     r->auth_revision = auth_revision(r->n->machine.auth);
