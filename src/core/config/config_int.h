@@ -12,6 +12,10 @@
 size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, struct span name,
                                int64_t revision, struct arena *arena, struct span *out);
 
+/* True if the environment with this record key has no children, and the transaction puts no other
+ * record. Returns false without searching if the transaction is NULL or a large batch. */
+bool environment_stays_leaf(const struct links *links, const struct kv_txn *txn, struct span key,
+                            struct arena *arena);
 /* Checks the record that the transaction puts under this key against the limits on inheritance and
  * on the number of environments. Errors: ERR_ENVIRONMENTS, ERR_CYCLE. */
 enum err environment_check_record(const struct links *links, const struct kv *kv,

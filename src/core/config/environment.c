@@ -209,12 +209,12 @@ static struct span *names_after(const struct kv *kv, const struct kv_txn *txn, s
     return names;
 }
 
-/* True if no other record can depend on this one: the environment has no children, and the
- * transaction puts no other record. */
-static bool stays_leaf(const struct links *links, const struct kv_txn *txn, struct span key,
-                       struct arena *arena)
+bool environment_stays_leaf(const struct links *links, const struct kv_txn *txn, struct span key,
+                            struct arena *arena)
 {
     struct span records = keys_prefix(KEYS_ENV);
+    if (!txn || txn->n_success > KV_OPS_MAX)
+        return false;
     for (size_t i = 0; i < txn->n_success; i++) {
         const struct kv_op *op = &txn->success[i];
         if (op->type == KV_OP_PUT && span_starts(op->put.key, records) &&
@@ -231,8 +231,9 @@ enum err environment_check_record(const struct links *links, const struct kv *kv
     size_t n = 0;
     bool fits = kv_get(kv, key, 0) ||
                 kv_count(kv, keys_prefix(KEYS_ENV), keys_prefix_end(KEYS_ENV)) < ENVIRONMENTS_MAX;
-    const struct span *names =
-        fits && stays_leaf(links, txn, key, arena) ? NULL : names_after(kv, txn, arena, &n);
+    const struct span *names = fits && environment_stays_leaf(links, txn, key, arena)
+                                   ? NULL
+                                   : names_after(kv, txn, arena, &n);
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
     *detail = "there would be more than 200 environments";
     if (n > ENVIRONMENTS_MAX && !kv_get(kv, key, 0))
@@ -265,7 +266,7 @@ enum err environment_check_deletion(const struct config_callbacks *world, const 
 {
     size_t n, children = 0, listed = 0;
     struct buf b;
-    if (!kv_get(kv, key, 0) || stays_leaf(world->links, txn, key, arena))
+    if (!kv_get(kv, key, 0) || environment_stays_leaf(world->links, txn, key, arena))
         return ERR_OK;
     const struct span *names = names_after(kv, txn, arena, &n);
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);

@@ -108,6 +108,35 @@ TEST(links_let_a_write_skip_unrelated_environments)
     fixture_close(&f);
 }
 
+static enum err count_permission_check(void *context, struct request *r)
+{
+    (void)r;
+    ++*(int *)context;
+    return ERR_OK;
+}
+
+TEST(links_let_a_new_parent_skip_permissions_of_unrelated_environments)
+{
+    struct fixture f;
+    int checks[2] = { 0, 0 };
+    fixture_open(&f);
+    for (int i = 0; i < 2; i++) {
+        struct config_callbacks world = { .links = f.links,
+                                          .permits = count_permission_check,
+                                          .context = &checks[i] };
+        struct config_faults faults = { 0 };
+        struct kv_txn txn;
+        const char *why;
+        EXPECT(environment_build_put_txn(f.links, f.kv, SPAN("a"), SPAN("base"), &f.arena, &txn,
+                                         &why) == ERR_OK);
+        EXPECT(config_validate_txn(&world, &(struct config_write_options){ 0 }, f.kv, &txn,
+                                   &f.arena, NULL, &faults) == ERR_OK);
+        store(&f, KEYS_ENV, "sibling", "{\"parent\":\"base\"}");
+    }
+    EXPECT(checks[0] > 0 && checks[0] == checks[1]);
+    fixture_close(&f);
+}
+
 /* Tries every parent for every environment of a chain that has the greatest depth. */
 TEST(links_give_environment_checks_the_result_of_a_full_scan)
 {

@@ -27,6 +27,7 @@ struct prerequisite_check {
     struct arena *arena, scratch;
     struct level *levels; /* the environments seen so far */
     struct level *scope;  /* those in which names are looked up */
+    bool all_loaded;      /* `levels` has every declared environment */
     uint64_t scopes;
     size_t work;
     const char *denied_kind; /* NULL if the limit on work caused the refusal */
@@ -89,14 +90,18 @@ static struct level *level_of(struct prerequisite_check *c, struct span name)
     return c->levels = l;
 }
 
-/* Loads the declared environments, and the named one with its ancestors. */
+/* Loads the named environment and its ancestors, and all others if it can have descendants. */
 static struct level *load_levels(struct prerequisite_check *c, struct span name)
 {
     struct kv_range all = environment_records_range(&c->scratch);
     struct kv_range_result found = { 0 };
     all.limit = IMPACT_ENVIRONMENTS_MAX;
-    if (!c->levels)
+    if (!c->all_loaded &&
+        !environment_stays_leaf(c->world->links, c->txn, environment_key(&c->scratch, name),
+                                &c->scratch)) {
         CHECK(kv_range(c->kv, &all, &c->scratch, &found) == ERR_OK);
+        c->all_loaded = true;
+    }
     for (size_t i = 0; i < found.n; i++)
         level_of(c, span_from(kv_key(found.items[i]), all.key.len));
     struct level *own = level_of(c, name);
