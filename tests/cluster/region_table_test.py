@@ -228,6 +228,25 @@ class Failures(unittest.TestCase):
         us.sees("list/mine", "ap")
         self.assertIn("discarded: 6", eu.cli("region", "discard-all", "us", "--reason", "local"))
 
+    def test_one_revocation_of_a_removed_home_is_one_conflict(self):
+        federation = self.enterContext(Federation(eu=1, us=1))
+        eu, us = federation.join()
+        grant = "dev app/ --environment default --verbs write".split()
+        eu.cli("role", "add", "dev")
+        eu.cli("role", "grant", *grant)
+        federation.settle()
+        us.door.kill()
+        eu.cli("role", "revoke", *grant)
+        eu.door.kill()
+        us.door.start().wait_ready(PATIENCE)
+        us.cli("region", "remove", "eu", "--force")
+        eu.door.start().wait_ready(PATIENCE)
+        eventually(lambda: "ALARM removed" in eu.cli("region", "status"))
+        eu.cli("region", "rejoin")
+        eventually(lambda: "app/" not in us.cli("role", "get", "dev"))
+        federation.settle()
+        self.assertEqual([c["why"] for c in us.get("conflicts")["items"]].count("revoked"), 1)
+
     def test_without_authentication_no_home_is_taken(self):
         f = self.enterContext(Federation(eu=1, us=1, ap=1))
         eu, us, ap = f.join()

@@ -639,7 +639,8 @@ bool revocation_outlives_record(const struct region_state *s, struct span marker
     return !end || e.number > end->last;
 }
 
-/* Replicates again the markers whose records were discarded, as after an expulsion. */
+/* Replicates again the markers whose records were discarded, as after an expulsion. Adjacent
+ * markers of one write share a record, so that the home overwrites their entry once. */
 static void reissue_markers(struct region_state *s, const struct items *markers)
 {
     for (size_t i = 0; i < markers->list.n; i++) {
@@ -647,6 +648,10 @@ static void reissue_markers(struct region_state *s, const struct items *markers)
         if (!revocation_outlives_record(s, e.key))
             continue;
         VEC_PUSH(&s->markers, s->alloc, e.key);
+        struct non_kv_item *const *x = &markers->list.items[i];
+        if (s->failover_rules && i + 1 < markers->list.n && x[1]->stamp.dot == x[0]->stamp.dot &&
+            revocation_outlives_record(s, span_of(x[1]->bytes, x[1]->key_len)))
+            continue;
         revocation_write_record(s, write_next_timestamp(s), NULL, 0,
                                 &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
     }
