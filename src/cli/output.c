@@ -7,7 +7,8 @@ struct alloc cli_heap;
 
 void write_bytes_json(struct jsonw *w, const char *name, struct span bytes)
 {
-    jsonw_name(w, name);
+    if (name) /* An array element has none. */
+        jsonw_name(w, name);
     if (utf8_valid(bytes)) {
         jsonw_text(w, bytes);
         return;

@@ -274,6 +274,20 @@ class ReviewTest(ServerTest):
         self.assertIn("may not propose", told["detail"])
         self.assertEqual(self.ask("ann", "GET", "/v1/config/app/r")[0], 404)
 
+    def edited_in_its_environment(self):
+        """An edit without ?environment= needs permissions in the draft's environment only."""
+        root = ("--user", "root:root")
+        self.cli("user", "add", "tom:tom", *root)
+        self.cli("role", "grant", "qa", "app/", "-e", "qa", "--verbs", "read,propose", *root)
+        self.cli("role", "grant-permission", "qa", "write", "confman/config/qa/hidden", *root)
+        self.cli("user", "grant-role", "tom", "qa", *root)
+        body = dict(changes=[dict(key="app/q", value=1)])
+        path = "/v1/drafts/%d" % self.ask("tom", "POST", "/v1/drafts?environment=qa", body)[1]["id"]
+        self.assertEqual(self.ask("tom", "PUT", path, body)[0], 200)
+        self.assertEqual(self.ask("ann", "PUT", path, body)[0], 403)
+        hidden = dict(changes=[dict(key="hidden", value=1)])
+        self.assertEqual(self.ask("tom", "PUT", path, hidden)[0], 403)
+
     def test_review(self):
         for user in ("root", "ann", "bob", "eve"):
             self.cli("user", "add", "%s:%s" % (user, user))
@@ -307,6 +321,7 @@ class ReviewTest(ServerTest):
         self.assertEqual(self.ask("ann", "GET", "/v1/config/app/a")[1]["updated_by"], "ann")
         self.forged()
         self.replaced()
+        self.edited_in_its_environment()
         # Who lost the right meanwhile does not publish at the time either.
         status, draft = self.ask("ann", "POST", "/v1/drafts",
                                  dict(changes=[dict(key="app/b", value=1)]))

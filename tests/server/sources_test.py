@@ -105,7 +105,11 @@ class SourceTest(unittest.TestCase):
         source.client.hset("a*:hash", "field", "")
         source.client.rpush("ab:list", 1)
         self.assertIn("ab:list", self.bring("redis", source.url, status=1))
+        lookalikes = dict(a={"$bytes": "YQ=="}, b={"$json": {"$bytes": "!"}})
+        for key, value in lookalikes.items():
+            source.client.set(f"config:{key}:dev", json.dumps(dict(value=value)))
         self.bring("redis", source.url, "--format", "cache")
+        self.assertEqual(configs(self.node, "dev"), lookalikes)
         self.assertEqual(configs(self.node, "prod"), {"k:l": [1]})
         words = ("redis", source.url, "--source-prefix", "a*:", "--below", "app/")
         put(self.node, "app/ours", 1)

@@ -81,6 +81,31 @@ class WriteOptions(unittest.TestCase):
         self.assertEqual(self.draft(f"edit {number}")["environment"], "test")
         self.assertEqual(self.draft(f"edit {number} -e default")["environment"], "default")
 
+    def test_put_of_a_draft_keeps_the_environment(self):
+        path = "drafts/%d" % self.draft("propose -e test")["id"]
+        body = dict(changes=[dict(key="edited", value=2)])
+        self.rest(400, "PUT", path, body, "-H", "X-Confman-Environment: other")
+        self.rest(200, "PUT", path + "?dry_run=true", body)
+        self.assertEqual(self.rest(200, "PUT", path, body)["environment"], "test")
+        self.rest(200, "POST", path + ":publish", {})
+        self.rest(200, "GET", "config/edited?environment=test")
+        self.rest(404, "GET", "config/edited")
+
+    def test_undo_of_a_batch_in_another_environment(self):
+        self.rest(200, "POST", "import?format=json&environment=bulk",
+                  {f"k{i}": i for i in range(200)})
+        body = dict(batch=self.rest(200, "GET", "batches")["items"][0]["id"])
+        for other in "default", "bul":
+            self.rest(400, "POST", "rollback?force=true&environment=" + other, body)
+        for query in "dry_run=true", "environment=bulk":
+            self.assertEqual(self.rest(200, "POST", "rollback?" + query, body)["changed"], 200)
+
+    def test_keys_of_a_lease_as_json(self):
+        lease = json.loads(self.cli("lease grant 1h --json").stdout)["id"]
+        self.cli(f"put leased 1 --lease {lease}")
+        answer = json.loads(self.cli(f"lease timetolive {lease} --keys --json").stdout)
+        self.assertEqual((answer["id"], answer["keys"]), (lease, ["leased"]))
+
     def test_draft_revision_zero(self):
         self.cli("draft publish %d --revision 0" % self.draft("propose -e zero")["id"], 1)
 

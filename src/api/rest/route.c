@@ -248,13 +248,13 @@ static enum err check_staleness(struct rest_call *c, bool reads, const char **de
     return ERR_OK;
 }
 
-/* True if a write of configs goes to `default`, other than through a change that names it. */
+/* True if a write of configs may go to `default`, other than through a change that names it. */
 static bool writes_default(const struct rest_call *c)
 {
     if (c->route == ROUTE_CONFIG)
         return span_is(c->environment, "default");
     const struct change_set *set = c->rollout ? c->rollout->start.set : c->change;
-    if (!set || !span_is(set->environment, "default"))
+    if (!set || (set->environment.len && !span_is(set->environment, "default")))
         return false;
     if (c->route == ROUTE_IMPORT || c->route == ROUTE_ROLLBACK)
         return !set->undoes && !c->consent.restores_all;

@@ -133,7 +133,7 @@ static const struct verb {
     { "cancel", "POST", ":cancel", NULL, true },
 };
 
-/* PUT replaces the draft's environment too, so an edit that names none repeats the stored one. */
+/* An edit without an environment repeats the stored one, because older servers use `default`. */
 static int add_environment(const struct options *o, int64_t id, struct buf *path)
 {
     struct buf stored;

@@ -2,6 +2,7 @@
 #include <string.h>
 #include <time.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/dry_run.h"
@@ -110,6 +111,23 @@ static int revoke(const struct options *o, struct arena *arena)
     return status;
 }
 
+static void print_keys_json(const struct pb_lease_time_to_live_response *r, struct arena *arena)
+{
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_text(&w, "id", span_text(arena_format(arena, "%llx", (unsigned long long)r->id)));
+    jsonw_put_number(&w, "ttl", r->ttl);
+    jsonw_put_array(&w, "keys");
+    for (size_t i = 0; i < r->n_keys; i++)
+        write_bytes_json(&w, NULL, r->keys[i]);
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    print_json(&b);
+}
+
 static int time_to_live(const struct options *o, struct arena *arena)
 {
     int64_t id;
@@ -129,7 +147,10 @@ static int time_to_live(const struct options *o, struct arena *arena)
         return cli_complain(EXIT_REFUSED,
                             "lease %llx has expired or does not exist; see confman lease list",
                             (unsigned long long)id);
-    tell(c->o, r.id, "ttl", r.ttl, "still lives for");
+    if (o->json && m.keys)
+        print_keys_json(&r, arena);
+    else
+        tell(c->o, r.id, "ttl", r.ttl, "still lives for");
     for (size_t i = 0; i < r.n_keys && !c->o->json; i++)
         print_name(r.keys[i]);
     return EXIT_DONE;

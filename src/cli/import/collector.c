@@ -4,6 +4,7 @@
 #include "cli/import/import_int.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "core/config/file_value.h"
 #include "wire/protobuf/protobuf.h"
 
 const char *import_printable(struct arena *arena, struct span name)
@@ -110,7 +111,10 @@ void collector_add_jdoc(struct import_collector *h, struct span environment, str
 {
     struct buf b;
     buf_open(&b, &cli_heap);
+    bool wrapped = file_value_needs_wrapper(value);
+    buf_text(&b, wrapped ? "{\"$json\":" : "");
     write_value(value, &b);
+    buf_text(&b, wrapped ? "}" : "");
     add_value(h, "json", environment, name, &b);
 }
 

@@ -819,6 +819,23 @@ static void refuse_rolling(const struct change_set *c, const struct draft *d, st
         outcome_refuse(out, e, NULL);
 }
 
+/* Edits a draft in its stored environment. The keys were unknown when the request was parsed, so
+ * the permission to read them is checked here. */
+static void edit_in_place(struct change_set *c, const struct draft *d, const struct kv *kv,
+                          struct arena *arena, struct outcome *out)
+{
+    enum err e = draft_authorize_edit(c, kv, d, arena);
+    c->environment = d->environment;
+    change_set_parse_items(c, arena);
+    if (e == ERR_OK && !c->n_faults)
+        e = draft_authorize_read(c, SPAN_NONE, arena);
+    if (e == ERR_OK)
+        propose(c, d, kv, arena, out);
+    else
+        outcome_refuse(out, e, NULL);
+    c->environment = SPAN_NONE; /* A retry must read it again. */
+}
+
 void draft_perform_action(struct change_set *c, const struct kv *kv, struct arena *arena,
                           struct outcome *out)
 {
@@ -830,6 +847,8 @@ void draft_perform_action(struct change_set *c, const struct kv *kv, struct aren
         return;
     else if (d.state == DRAFT_ROLLING && c->draft->verb != DRAFT_COMMENT)
         refuse_rolling(c, &d, arena, out);
+    else if (c->draft->verb == DRAFT_EDIT && !c->environment.len)
+        edit_in_place(c, &d, kv, arena, out);
     else if (c->draft->verb == DRAFT_EDIT)
         propose(c, &d, kv, arena, out);
     else

@@ -197,6 +197,19 @@ static void add_conflict_error(struct gather *g, struct span key)
     change_error(g->c, ERR_CONFLICT, SPAN_NONE, arena_text(g->arena, span_text(text)));
 }
 
+static bool is_in_environment(struct span key, struct span environment)
+{
+    static const enum keys_name roots[] = { KEYS_CONFIG, KEYS_FLAG, KEYS_FLAGSET, KEYS_ENV };
+    for (size_t i = 0; i < sizeof(roots) / sizeof(*roots); i++) {
+        if (!span_starts(key, keys_prefix(roots[i])))
+            continue;
+        struct span rest = span_from(key, keys_prefix(roots[i]).len);
+        return span_starts(rest, environment) &&
+               (rest.len == environment.len || rest.data[environment.len] == '/');
+    }
+    return false;
+}
+
 static void undo_key(void *context, struct span key, bool deleted)
 {
     struct gather *g = context;
@@ -206,6 +219,13 @@ static void undo_key(void *context, struct span key, bool deleted)
         g->err = e;
     if (e != ERR_OK || equal(was, now))
         return;
+    if (g->c->environment.len && !is_in_environment(key, g->c->environment)) {
+        if (!g->c->n_faults)
+            change_error(g->c, ERR_BAD_REQUEST, SPAN_NONE,
+                         "the batch has changes outside this environment; omit environment to "
+                         "undo all of them");
+        return;
+    }
     bool own = deleted ? !now : now && now->mod_revision == g->undone_revision;
     if (!own && !g->c->consent->forced)
         add_conflict_error(g, key);

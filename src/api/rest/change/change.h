@@ -103,3 +103,7 @@ bool format_read(struct span name, enum rest_format *out);
  * as if it were proposed. */
 enum err change_dry_run_read(struct rest_call *call, struct span value,
                              const char **detail) MUST_CHECK;
+
+/* Empties c->environment unless the query names one. A stored draft or batch has its own. */
+enum err change_clear_implicit_environment(const struct http_request *http, struct change_set *c,
+                                           struct arena *arena);

@@ -193,6 +193,17 @@ struct change_set *change_begin(struct rest_call *call, struct arena *arena)
     return call->change;
 }
 
+enum err change_clear_implicit_environment(const struct http_request *http, struct change_set *c,
+                                           struct arena *arena)
+{
+    struct span value;
+    bool named = false;
+    enum err e = http_query(http->query, "environment", arena, &value, &named);
+    if (!named)
+        c->environment = SPAN_NONE;
+    return e;
+}
+
 /* Begins a change with what its query says. */
 static enum err begin(const struct http_request *http, struct arena *arena, struct rest_call *call,
                       struct draft_request *draft, const char **detail)

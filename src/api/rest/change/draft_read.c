@@ -103,7 +103,7 @@ static void ask_first(struct rest_call *call, struct arena *arena)
 {
     const struct draft_request *d = call->change->draft;
     struct kv_range *r = &call->request.range;
-    if (d->verb == DRAFT_PROPOSE || d->verb == DRAFT_EDIT) {
+    if (d->verb == DRAFT_PROPOSE || (d->verb == DRAFT_EDIT && call->change->environment.len)) {
         change_set_parse_items(call->change, arena);
         change_read_first(call, arena);
         return;
@@ -150,6 +150,8 @@ enum err draft_call(const struct http_request *http, struct arena *arena, struct
         e = read_match(http, d, detail);
     if (e == ERR_OK && d->verb != DRAFT_LIST && d->verb != DRAFT_GET && d->verb != DRAFT_DELETE)
         e = read_body(http, call->change, arena, detail);
+    if (e == ERR_OK && d->verb == DRAFT_EDIT)
+        e = change_clear_implicit_environment(http, call->change, arena);
     if (e == ERR_OK)
         ask_first(call, arena);
     return e;

@@ -148,6 +148,8 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
     if (e == ERR_OK)
         e = change_text(body, "environment", ENVIRONMENT_NAME_MAX, arena, &c->environment, detail);
     if (e == ERR_OK && jdoc_get(body, "batch"))
+        e = change_clear_implicit_environment(http, c, arena);
+    if (e == ERR_OK && jdoc_get(body, "batch"))
         return read_batch(call, body, arena, detail);
     if (e == ERR_OK)
         e = read_target(c, body, arena, detail);
