@@ -72,12 +72,18 @@ class NodesTest(DiscoveryTest):
         self.register("live", ID=id, SkipNodeUpdate=True)
         self.register("old", ID=id)
         self.assertEqual(nodes(), ["live", "old"])
+        with self.assertRaisesRegex(AssertionError, "64 KiB"):
+            self.register("new", ID=id,
+                          Service={"Service": "web", "Tags": ["%0200d" % i for i in range(400)]})
         self.assertEqual(len(self.must("GET", "catalog/service/db")), 1)
         self.register("new", ID=id.upper(), Service={"Service": "web"})
         self.assertEqual(nodes(), ["live", "new"])
         self.assertEqual(self.must("GET", "catalog/service/db"), [])
         self.assertEqual(list(self.must("GET", "catalog/node/new")["Services"]), ["web"])
         wait_until(lambda: not self.must("GET", "session/list"), SECONDS, "the session ends")
+        self.register("newer", ID=id, SkipNodeUpdate=True)
+        self.assertEqual(nodes(), ["live", "newer"])
+        self.assertEqual(self.must("GET", "catalog/node/newer")["Node"]["ID"], id)
 
     def test_a_renamed_service_keeps_its_status_and_sessions(self):
         service = {"ID": "r", "Check": {"TTL": "1h"}}

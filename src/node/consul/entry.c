@@ -16,7 +16,8 @@ struct consul_registration {
     uint32_t follower; /* Where to resume the search for instances that use their node's address. */
     int64_t revoked;   /* the lease of the last session that a deregistration has ended */
     struct span agent;
-    struct span renamed; /* the node to register once `agent`, which had its ID, is removed */
+    struct span former;  /* in a rename: the node that has the ID, until its removal starts */
+    struct span renamed; /* in a rename: the node that gets the ID */
     struct catalog_record record;
     struct catalog_check checks[CATALOG_CHECKS_MAX];
 };
@@ -77,6 +78,7 @@ static bool may_remove_node(struct call *call)
 /* ---- registering ---- */
 
 static void next_stage(struct call *call, enum err e);
+static void remove_next(struct call *call, enum err e);
 
 /* Writes an instance with n checks. A NULL record keeps the stored record. */
 static void put(struct call *call, struct span id, const struct catalog_record *record, size_t n,
@@ -103,7 +105,7 @@ static enum err keep_id(struct call *call, const struct catalog_instance *stored
     struct consul_query *q = consul_of(call);
     struct catalog_record old = { .n_more = 0 };
     (void)write;
-    if (q->call.entry->facts.n_more)
+    if (q->call.entry->facts.n_more && !q->entering->former.len)
         return ERR_OK;
     if (stored)
         read_copy(call, stored, &old);
@@ -160,7 +162,7 @@ static bool put_node(struct call *call)
         q->entering->record.address = SPAN_NONE;
     const struct catalog_record *r = &q->entering->record;
     bool says = r->address.len || r->n_meta || r->n_tagged || r->n_more || node_has_id(call);
-    bool skips = skips_node(call);
+    bool skips = !q->entering->renamed.len && skips_node(call);
     if (!n && (skips || !says))
         return false;
     put(call, SPAN_NONE, skips ? NULL : r, n, keep_id);
@@ -284,7 +286,13 @@ static void next_stage(struct call *call, enum err e)
         if (x->stage == now)
             x->stage++;
     }
-    finish(call, ERR_OK);
+    if (!x->former.len) {
+        finish(call, ERR_OK);
+        return;
+    }
+    x->agent = x->former;
+    x->former = SPAN_NONE;
+    remove_next(call, ERR_OK);
 }
 
 /* ---- deregistering; a missing entry is not an error ---- */
@@ -295,7 +303,8 @@ static void on_removed(struct call *call, enum err e)
     struct consul_registration *x = consul_of(call)->entering;
     if (x->renamed.len) {
         x->agent = x->renamed;
-        next_stage(call, none ? ERR_OK : e);
+        if ((e != ERR_OK && !none) || !put_node(call))
+            finish(call, e);
         return;
     }
     /* Every node has this check, even if it is not stored. */
@@ -404,8 +413,9 @@ static bool node_has_heartbeat(struct call *call)
     return i && catalog_get_check_status(i, at) != CATALOG_CRITICAL;
 }
 
-/* As in Consul, a rename deregisters the former node with everything on it. That comes first, so
- * that a retry completes an interrupted request. */
+/* As in Consul, a rename deregisters the former node with everything on it. The new node is
+ * registered first, so that a refused registration removes nothing. It gets the ID last, so that a
+ * retry completes an interrupted request. */
 static void begin_registration(struct call *call)
 {
     struct consul_registration *x = consul_of(call)->entering;
@@ -425,7 +435,9 @@ static void begin_registration(struct call *call)
             500, SPAN("Error while renaming Node ID: the name is reserved by a live node"), &a);
         consul_respond(call, &a);
     } else {
-        remove_next(call, ERR_OK);
+        x->former = x->agent;
+        x->agent = x->renamed;
+        next_stage(call, ERR_OK);
     }
 }
 
