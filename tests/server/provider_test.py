@@ -99,7 +99,8 @@ class Vault(Web):
         if request.headers["x-vault-token"] != "token":
             return 403, {}
         if request.path.startswith("/v1/kv/data/"):
-            return 200, dict(data=dict(data=dict(key=MARKER, n=7), metadata=dict(version=1)))
+            return 200, dict(data=dict(data=dict(key=MARKER, n=7, unset=None),
+                                       metadata=dict(version=1)))
         return 404, {}
 
 
@@ -139,7 +140,7 @@ class ReferenceTest(unittest.TestCase):
         for text, said in (("vault:none#a", "no such secret"), ("vault:kv/data/a#x", "no such mem"),
                            ("vault:kv/../sys#a", '".."'), ("env:OTHER", "--reference-env"),
                            ("vault:ns/auth/token/lookup-self#id", "may not read"),
-                           ("env:APP_NONE", "not set")):
+                           ("env:APP_NONE", "not set"), ("vault:kv/data/a#unset", "no such mem")):
             self.assertIn(said, self.read("${%s}" % text).json["detail"])
         private_file(self.vault.folder, "token", "old")
         self.assertEqual(self.read("${vault:kv/data/b#n}").status, 503)

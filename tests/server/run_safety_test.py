@@ -33,6 +33,14 @@ class RunSafetyTest(SecretsCase):
         self.assertEqual(self.once(*cache, script="exit 1")[0], 1)
         self.assertEqual(self.once(*cache, offline=True)[:2], (0, "good -"))
 
+    def test_a_null_field_is_missing(self):
+        self.rotate(None)
+        direct = self.once("--secret", self.id_ + "#password=PASSWORD")
+        self.config("password", self.reference())
+        for status, output, messages in direct, self.once():
+            self.assertEqual((status, output), (1, ""))
+            self.assertIn("no such member", messages)
+
     def test_secrets_in_the_cache(self):
         path = os.path.join(self.folder, "cache")
         cache = ("--cache-file", path)

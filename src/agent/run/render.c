@@ -316,6 +316,8 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
         name[member_len] = 0;
         v = json_object_get(json_object_get(json, "data"), name);
     }
+    if (json_is_null(v)) /* the text "null" must not become a password */
+        v = NULL;
     struct buf text;
     buf_open(&text, &cli_heap);
     if (v)
@@ -323,8 +325,8 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
     int status = EXIT_DONE;
     if (!v)
         status = cli_complain(EXIT_REFUSED,
-                              "run: the JSON object in the secret of \"%s\" has no such member; "
-                              "confman secret get shows its fields",
+                              "run: the JSON object in the secret of \"%s\" has no such member, "
+                              "or it is null; confman secret get shows its fields",
                               spec);
     else if (strchr(to, '/'))
         add_file(r, to, KIND_SECRET, buf_all(&text));

@@ -206,6 +206,9 @@ static int print_field(const struct options *o, const json_t *answer, const char
         json_object_foreach(data, name, value) buf_format(&b, "%s%s", b.len ? ", " : "", name);
         status = cli_complain(EXIT_REFUSED, "secret %s has no field \"%s\"; its fields are: %.*s",
                               o->args[1], field, SPAN_ARG(b.len ? buf_all(&b) : SPAN("(none)")));
+    } else if (json_is_null(value) && !o->json) {
+        status =
+            cli_complain(EXIT_REFUSED, "the field \"%s\" of secret %s is null", field, o->args[1]);
     } else {
         if (o->json)
             jsonr_write_exact(value, &b);

@@ -222,7 +222,7 @@ static bool extract_field(struct resolving *r, struct span data, struct span mem
     if (jdoc_read(data, scratch, &doc, &fault) != ERR_OK)
         return fail_reference(r, ERR_REFERENCE_UNKNOWN, "is not JSON", reference);
     const struct jdoc *v = member.len ? jdoc_member(doc, member) : doc;
-    if (!v)
+    if (!v || v->type == JDOC_NULL) /* the text "null" must not become a password */
         return fail_reference(r, ERR_REFERENCE_UNKNOWN, "has no such member", reference);
     buf_open(&b, r->arena->alloc);
     if (v->type == JDOC_STRING) {
