@@ -191,10 +191,10 @@ class GuardAuthorityTest(unittest.TestCase):
                               capture_output=True, text=True, check=False)
         self.assertEqual(done.stderr.count("twice: it changes what"), 1, done.stderr)
 
-    def test_a_guard_needs_known_hooks(self):
-        refusal = self.call("root", "PUT", "/v1/guards/hooked",
-                            {"rollout": {"gates": [{"hook": "typo"}]}}, 422)
-        self.assertIn("--rollout-hooks", str(refusal))
+    def test_a_guard_holds_before_its_hook_is_configured(self):
+        self.write("root", self.prod, "hooked", 1)
+        self.guard(rollout={"gates": [{"hook": "later"}]})
+        self.assertIn("rollout", str(self.write("root", self.prod, "hooked", 2, 409)))
 
     def test_shared_rules_name_admin(self):
         user = self.user("rev", {self.prod: "write"})

@@ -52,42 +52,42 @@ class VaultFieldsTest(unittest.TestCase):
             self.assertEqual(status, 204)
             self.assert_has(path, **{**full, name: after})
 
-    def test_null_resets_a_setting(self):
+    def test_null_resets_only_settings_that_grant_access(self):
         self.root.write("sys/auth/reset", type="approle")
         self.root.write("transit/keys/reset")
         for path, name, before, after in (
-                ("auth/reset/role/r", "token_type", "batch", "default"),
+                ("auth/reset/role/r", "token_bound_cidrs", "10.0.0.0/8", ["10.0.0.0/8"]),
                 ("auth/reset/role/r", "policies", "admin", "absent"),
                 ("auth/reset/role/r", "token_ttl", 5, 5),
                 ("auth/reset/role/r", "bind_secret_id", True, True),
                 ("auth/token/roles/reset", "allowed_policies", "admin", []),
                 ("auth/token/roles/reset", "orphan", True, False),
-                ("secret/metadata/reset", "max_versions", 1, 0),
-                ("secret/metadata/reset", "custom_metadata", dict(a="b"), None),
+                ("secret/metadata/reset", "max_versions", 50, 50),
+                ("secret/metadata/reset", "custom_metadata", dict(a="b"), dict(a="b")),
                 ("sys/auth/reset/tune", "listing_visibility", "unauth", "absent"),
                 ("transit/keys/reset/config", "deletion_allowed", True, False)):
             self.root.write(path, **{name: before})
             self.root.write(path, **{name: None})
             self.assert_has(path.removesuffix("/config"), **{name: after})
 
-    def test_blank_values_lift_no_check(self):
+    def test_blank_values(self):
         self.root.write("auth/approle/role/blank", token_policies="p")
         for blank in ([""], " ", ","):
             self.refused(self.root, "auth/approle/role/blank/secret-id", "blank", cidr_list=blank)
         body = dict(data=dict(k="v"), options=dict(cas=None))
         self.root.write("secret/data/blank", **body)
-        self.refused(self.root, "secret/data/blank", "check-and-set", **body)
+        self.assertEqual(self.root.write("secret/data/blank", **body)["version"], 2)
         self.root.write("secret/data/blank", data=dict(k={}), cas=0)  # as Terraform sends it
         self.assert_has("secret/subkeys/blank", subkeys=dict(k=None))
         self.refused(self.root, "auth/token/lookup", "bad token", token=None)
 
-    def test_a_folder_is_not_the_secret_of_its_name(self):
+    def test_deleting_a_folder_keeps_the_secret_of_its_name(self):
         self.root.write("sys/mounts/folders", type="kv")
         paths = ("folders/app", "cubbyhole/app", "secret/data/app")
         for path in paths:
-            self.root.write(path, data=dict(k="v"))
+            self.root.write(path + "/", data=dict(k="v"))
             self.assertEqual(self.root.ask("DELETE", path + "/")[0], 400)
-        for folder in ("folders", "cubbyhole", "secret/delete", "secret/destroy"):
+        for folder in ("secret/delete", "secret/destroy"):
             self.refused(self.root, folder + "/app/", "ending in '/'", versions=[1])
         for path in paths:
             self.assert_has(path, data=dict(k="v"))

@@ -45,6 +45,18 @@ class WriteOptions(unittest.TestCase):
         self.assertEqual(self.rest(200, "GET", "secrets/db")["data"], dict(user="u", password="p"))
         self.rest(200, "DELETE", "secrets/db?all=false&versions=1&versions=2")
 
+    def test_redundant_parameters_of_a_secret(self):
+        self.rest(200, "PUT", "secrets/plain?action=put", dict(data=dict(k="v")))
+        self.rest(200, "POST", "seal/seal")
+        self.rest(200, "POST", "seal/unseal?namespace=test")
+        self.rest(200, "DELETE", "secrets/plain?action=delete")
+        self.rest(200, "DELETE", "secrets/plain?all=true&metadata=true")
+        self.rest(404, "GET", "secrets/plain?metadata=true")
+
+    def test_a_null_field_is_not_printed_as_text(self):
+        self.rest(200, "PUT", "secrets/unset", dict(data=dict(k=None)))
+        self.assertEqual(self.cli("secret get unset --field k", 1).stdout, "")
+
     def test_repeated_parameters(self):
         self.cli("config set twice/a 1")
         self.rest(400, "POST", "import?format=json&prefix=twice/&replace=true&keep=a&keep=b", {})

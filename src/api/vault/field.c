@@ -276,7 +276,19 @@ static bool updates_settings(const struct vault_route *route)
            op == VAULT_TRANSIT_CONFIG || op == VAULT_MOUNT_TUNE || op == VAULT_AUTH_TUNE;
 }
 
-void vault_reset_null_settings(const struct vault_route *route, json_t *parameters, json_t *in)
+static bool grants_access(struct span field)
+{
+    static const char *const names[] = { "token_policies",        "allowed_policies",
+                                         "allowed_policies_glob", "orphan",
+                                         "deletion_allowed",      "listing_visibility" };
+    for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++)
+        if (span_is(field, names[i]))
+            return true;
+    return false;
+}
+
+void vault_reset_null_settings(const struct vault_route *route, enum vault_method method,
+                               json_t *parameters, json_t *in)
 {
     const char *name;
     json_t *given;
@@ -288,7 +300,8 @@ void vault_reset_null_settings(const struct vault_route *route, json_t *paramete
         if (!find_field(route->fields, span_text(name), &f))
             continue;
         const char *key = (const char *)f.name.data;
-        bool keeps = strchr("dtw", f.type) || span_is(f.values, "true");
+        bool keeps = strchr("dtw", f.type) ||
+                     (json_is_null(given) && method != VAULT_PATCH && !grants_access(f.name));
         if (!keeps && !json_object_getn(in, key, f.name.len))
             json_object_setn_new(in, key, f.name.len, default_of(f));
     }

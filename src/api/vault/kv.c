@@ -25,8 +25,8 @@ static const char *parse_options(json_t *given, struct arena *arena, struct secr
     const char *cas = jsonr_get_string(options, "cas");
     if (!options)
         return arena_format(arena, "options.%s", why);
-    a->has_check = vault_has(given, "cas"); /* as in Vault, null is 0 */
-    if (vault_has(options, "cas") && !number_read(span_text(cas + (cas[0] == '-')), &a->check))
+    a->has_check = vault_has(options, "cas"); /* released clients may send null for "no check" */
+    if (a->has_check && !number_read(span_text(cas + (cas[0] == '-')), &a->check))
         why = "error parsing check-and-set parameter";
     a->check = cas[0] == '-' ? -a->check : a->check;
     json_decref(options);

@@ -141,8 +141,10 @@ void vault_drop_path_names(json_t *parameters, const struct vault_route *route, 
 json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena, const char **why);
 /* If the route updates stored settings, adds to `in` the default of each parameter that
  * vault_fields left out: a null, or "" for a choice. Go clients encode an empty list as null.
- * Durations keep their values, as in Vault. So do booleans that are true by default. */
-void vault_reset_null_settings(const struct vault_route *route, json_t *parameters, json_t *in);
+ * Durations keep their values, as in Vault. Except in a patch, null resets only fields that grant
+ * access: existing clients send it for "unchanged", and must not lose a restriction or data. */
+void vault_reset_null_settings(const struct vault_route *route, enum vault_method method,
+                               json_t *parameters, json_t *in);
 /* Those fields of a record, with defaults for what it lacks. */
 json_t *vault_fields_show(const char *fields, json_t *record);
 /* As in Vault, a field that was written by its old name is shown by both names from then on. */

@@ -278,7 +278,6 @@ static void check_leases(struct validator *c, const struct guard *g, struct span
 static void check_guard(struct validator *c, const struct kv_put *put)
 {
     struct guard any;
-    struct config_fault f;
     struct span name = span_from(put->key, keys_prefix(KEYS_GUARD).len);
     check_count(c, KEYS_GUARD, put->key);
     if (!guard_read(put->value, c->arena, &any, on_guard_error, c))
@@ -292,8 +291,6 @@ static void check_guard(struct validator *c, const struct kv_put *put)
         on_guard_error(c, SPAN("/flags"),
                        "flag names have no slash, so this guard would cover no flag: give the "
                        "flags a guard of their own, such as \"pay\" beside \"pay/\"");
-    else if (guard_has_unknown_hook(c->world, &any, c->arena, &f))
-        add_error(c, ERR_GUARD_INVALID, &f);
     else if (any.refuse_raw)
         check_leases(c, &any, put->key);
 }

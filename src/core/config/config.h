@@ -145,8 +145,6 @@ struct config_callbacks {
     /* True if several regions may write the plain key, so that its REST version depends on its
      * value (api/rest/config/key.c). May be NULL. */
     bool (*has_many_writers)(void *context, struct span key);
-    /* True if this member has the rollout hook. If NULL, every name is accepted. */
-    bool (*has_hook)(void *context, struct span name);
     /* Returns the era in which this region writes configs (core/region/era.h). May be NULL. */
     int64_t (*era)(void *context);
     /* Callbacks for references to external sources of values (Vault, environment variables).

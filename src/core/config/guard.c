@@ -148,24 +148,6 @@ bool guard_read(struct span text, struct arena *arena, struct guard *out,
     return r.good;
 }
 
-bool guard_has_unknown_hook(const struct config_callbacks *world, const struct guard *g,
-                            struct arena *arena, struct config_fault *out)
-{
-    const struct jdoc *gates = jdoc_get_typed(g->rollout, "gates", JDOC_ARRAY);
-    for (uint32_t i = 0; world->has_hook && gates && i < gates->n; i++) {
-        struct span name = jdoc_get_text(&gates->items[i], "hook");
-        if (!name.len || world->has_hook(world->context, name))
-            continue;
-        *out = (struct config_fault){ .pointer = SPAN("/rollout/gates") };
-        out->message = arena_format_span(
-            arena,
-            "the hook %.*s is not in the server's --rollout-hooks, so no rollout could start",
-            SPAN_ARG(name));
-        return true;
-    }
-    return false;
-}
-
 /* ---- the guards of a config ---- */
 
 const struct guard guard_none = { .value_bytes_max = -1, .deleted_percent_max = -1 };

@@ -190,9 +190,6 @@ bool schema_result_reveals_value(struct impact *m, const struct impact_value *v,
 
 /* ---- guard.c ---- */
 
-/* True if the guard's plan names a hook that this member does not have. */
-bool guard_has_unknown_hook(const struct config_callbacks *world, const struct guard *g,
-                            struct arena *arena, struct config_fault *out);
 /* True if the guard requires approvals or a rollout, or refuses raw writes. */
 bool guard_restricts_changes(const struct guard *g);
 

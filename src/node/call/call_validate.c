@@ -85,12 +85,6 @@ static bool has_many_writers(void *context, struct span key)
     return machine_key_has_many_writers(&call->node->machine, key);
 }
 
-static bool has_hook(void *context, struct span name)
-{
-    const struct call *call = context;
-    return call->node->subsystems.hooks->has_rollout_hook(call->node, name);
-}
-
 static int64_t config_era(void *context)
 {
     const struct call *call = context;
@@ -115,7 +109,6 @@ void call_prepare_rest(struct call *call)
                                         .secret = read_secret,
                                         .registered = is_registered,
                                         .has_many_writers = has_many_writers,
-                                        .has_hook = has_hook,
                                         .era = config_era,
                                         .provides = has_provider,
                                         .provided = read_from_provider,

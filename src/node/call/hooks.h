@@ -88,7 +88,6 @@ struct hooks {
                                          struct buf *out);
     bool (*registered)(struct node *n, const struct mesh_name *name, struct span tag);
     void (*plan_service_changes)(struct call *call);
-    bool (*has_rollout_hook)(const struct node *n, struct span name);
 
     enum err (*stream_admit)(struct call *call);
 };

@@ -49,11 +49,6 @@ static struct span address_of(const struct node *n, const struct rollout_gate *g
     return SPAN_NONE;
 }
 
-bool rollout_has_hook(const struct node *n, struct span name)
-{
-    return address_of(n, &(struct rollout_gate){ .kind = ROLLOUT_HOOK, .text = name }).len > 0;
-}
-
 static bool is_allowed(struct node *n, struct span url)
 {
     return fetch_allows(arena_text(&n->turn, url)) ||

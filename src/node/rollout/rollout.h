@@ -5,12 +5,9 @@
  * advances that state, with one transaction per step that is conditional on the state's revision. A
  * step is therefore atomic, and a deposed leader cannot make one. */
 #pragma once
-#include "base/span.h"
 
 struct call;
-struct node;
 struct subsystem;
 
 extern const struct subsystem rollouts_subsystem;
 void rollout_handle_rest(struct call *call); /* /v1/rollouts */
-bool rollout_has_hook(const struct node *n, struct span name);

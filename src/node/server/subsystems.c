@@ -135,7 +135,6 @@ static const struct hooks hooks = {
     .secret_for_stream = secrets_read_for_stream,
     .provided_for_stream = provider_read_for_stream,
     .provides = provider_is_configured,
-    .has_rollout_hook = rollout_has_hook,
     .provided = provider_resolve_reference,
     .watch_open = watch_stream_open,
     .watch_request = watch_stream_handle_request,

@@ -144,14 +144,14 @@ enum err vault_find_route(struct vault_work *w)
     return ERR_OK;
 }
 
-/* Refuses a request for the folder "a/" that would delete or overwrite the secret "a". */
+/* Refuses a request for the folder "a/" that would delete the secret "a". */
 static bool check_final_slash(struct vault_work *w)
 {
     enum vault_op op = w->route->op;
-    bool removes = op == VAULT_KV1 || op == VAULT_CUBBYHOLE || op == VAULT_DELETE ||
-                   op == VAULT_DESTROY || (op == VAULT_DATA && w->request.method == VAULT_DEL);
-    return !w->request.folder || w->request.method < VAULT_POST || !removes ||
-           VAULT_BAD(w, "cannot write to a path ending in '/'");
+    bool removes = w->request.method == VAULT_DEL
+                       ? op == VAULT_KV1 || op == VAULT_CUBBYHOLE || op == VAULT_DATA
+                       : op == VAULT_DELETE || op == VAULT_DESTROY;
+    return !w->request.folder || !removes || VAULT_BAD(w, "cannot delete a path ending in '/'");
 }
 
 static bool dispatch_request(struct vault_work *w)
@@ -181,7 +181,7 @@ static bool dispatch_request(struct vault_work *w)
         return false;
     if (!w->in)
         return VAULT_BAD(w, "%s", why);
-    vault_reset_null_settings(w->route, given, w->in);
+    vault_reset_null_settings(w->route, w->request.method, given, w->in);
     w->judged = true;
     return w->err == ERR_OK && check_final_slash(w) && handlers[w->route->op](w);
 }

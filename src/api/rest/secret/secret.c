@@ -314,7 +314,8 @@ static enum err read_of_seal(struct reading *r)
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "what is done to the seal is init, unseal, seal, rotate, migrate, "
                            "rewrap, export or import");
-    if (r->has_prefix || !span_is(r->ask->name_space, SECRET_NAMESPACE))
+    bool opens = of_seal[i].verb == SECRET_INIT || of_seal[i].verb == SECRET_UNSEAL;
+    if (!opens && (r->has_prefix || !span_is(r->ask->name_space, SECRET_NAMESPACE)))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "the seal covers all secrets; remove namespace and prefix");
     r->ask->verb = of_seal[i].verb;
@@ -345,13 +346,14 @@ static enum err check_versions(struct reading *r)
 static enum err check_write_parameters(struct reading *r)
 {
     bool posts = span_is(r->http->method, "POST");
-    if (r->action.len && !posts)
+    const char *implied = r->call->deletes ? "delete" : r->call->writes ? "put" : "get";
+    if (r->action.len && !posts && !span_is(r->action, implied))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "action needs the method POST");
     if (!posts && !r->call->writes && !r->call->deletes)
         return ERR_OK;
     if (r->all && !r->call->deletes)
         return http_refuse(r->detail, ERR_BAD_REQUEST, "all needs the method DELETE");
-    if (r->has_prefix || (r->metadata && !span_is(r->action, "configure")))
+    if (r->has_prefix || (r->metadata && !r->all && !span_is(r->action, "configure")))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "prefix and metadata are for reads");
     return check_versions(r);
 }
