@@ -93,19 +93,28 @@ static json_t *intersect(json_t *these, json_t *those)
     return json_pack("[o]", rule);
 }
 
-bool policy_narrow(json_t *policy, json_t *edit)
+json_t *policy_narrowed_paths(json_t *policy, json_t *edit)
 {
-    json_t *paths = json_object_get(policy, "path"), *edited;
+    json_t *paths = json_object_get(policy, "path"), *narrowed = json_object(), *edited;
     const char *pattern;
-    bool changed = false;
     json_object_foreach(edit, pattern, edited)
     {
         json_t *current = json_object_get(paths, pattern);
         if (json_equal(current ? current : json_null(), edited))
             continue;
         json_t *next = intersect(current, edited);
-        changed = changed || !json_equal(current, next);
-        json_object_set_new(paths, pattern, next);
+        if (!json_equal(current, next))
+            json_object_set(narrowed, pattern, next);
+        json_decref(next);
     }
+    return narrowed;
+}
+
+bool policy_narrow(json_t *policy, json_t *edit)
+{
+    json_t *narrowed = policy_narrowed_paths(policy, edit);
+    bool changed = json_object_size(narrowed) > 0;
+    json_object_update(json_object_get(policy, "path"), narrowed);
+    json_decref(narrowed);
     return changed;
 }

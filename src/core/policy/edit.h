@@ -4,8 +4,8 @@
  * specific rules of all the token's policies. So for each pattern that the edit changed, the result
  * allows only what both versions allow, and has a "deny" where no rule can express that.
  *
- * The state machine uses these functions. Changing their results, or the policies that
- * policy_parse_acl accepts, takes a new cluster version. Pure. */
+ * The state machine uses these functions. Changing their results, policy_default, or the policies
+ * that policy_parse_acl accepts takes a new cluster version. Pure. */
 #pragma once
 #include "core/policy/policy.h"
 
@@ -15,5 +15,7 @@ json_t *policy_normalize(struct span text);
 /* Returns a new object that maps each changed pattern to its new rules, or to null if it was
  * removed. Both policies are normalized; `before` may be NULL. */
 json_t *policy_edit_between(json_t *before, json_t *after);
+/* Returns a new object with the patterns that policy_narrow would change, and their new rules. */
+json_t *policy_narrowed_paths(json_t *policy, json_t *edit);
 /* Narrows a normalized policy by an edit, and returns true if that changed it. */
 bool policy_narrow(json_t *policy, json_t *edit);

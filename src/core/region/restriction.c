@@ -583,10 +583,31 @@ bool restriction_apply(const struct region_state *s, struct entry *e, struct spa
     return changed;
 }
 
-bool restriction_is_violated(const struct region_state *s, const struct entry *e,
+static bool policy_violates(struct restriction_check *c, struct span restriction)
+{
+    if (!c->policy)
+        c->policy = policy_normalize(c->entry->value);
+    if (!c->policy)
+        return false;
+    json_t *edit = read_object(restriction), *narrowed = policy_narrowed_paths(c->policy, edit);
+    bool violates = json_object_size(narrowed) > 0;
+    json_decref(narrowed);
+    json_decref(edit);
+    return violates;
+}
+
+void restriction_check_reset(struct restriction_check *c)
+{
+    json_decref(c->policy);
+    c->policy = NULL;
+}
+
+bool restriction_is_violated(const struct region_state *s, struct restriction_check *c,
                              struct span restriction)
 {
-    struct entry copy = *e;
+    if (c->entry->there == THERE_VALUE && kind_of(s, c->entry) == POLICY)
+        return policy_violates(c, restriction);
+    struct entry copy = *c->entry;
     struct arena arena;
     arena_open_small(&arena, s->alloc);
     bool violated = restriction_apply(s, &copy, restriction, &arena);

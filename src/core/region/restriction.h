@@ -25,5 +25,13 @@ bool restriction_is_in_marker(const struct region_state *s, const struct entry *
 /* Applies the restriction to e's value, and returns true if that changed it. */
 bool restriction_apply(const struct region_state *s, struct entry *e, struct span restriction,
                        struct arena *arena);
-bool restriction_is_violated(const struct region_state *s, const struct entry *e,
+
+/* Tests one entry against many restrictions. Markers accumulate while a region is away, so a policy
+ * is parsed only once. Set `entry`, and reset the check when the entry changes and at the end. */
+struct restriction_check {
+    const struct entry *entry;
+    struct json_t *policy;
+};
+bool restriction_is_violated(const struct region_state *s, struct restriction_check *c,
                              struct span restriction);
+void restriction_check_reset(struct restriction_check *c);

@@ -20,6 +20,14 @@ static struct entry entry_of(const char *key, const char *members, struct arena 
 
 static struct region_state state = { .failover_rules = true };
 
+static bool violates(const struct entry *e, struct span restriction)
+{
+    struct restriction_check check = { .entry = e };
+    bool violated = restriction_is_violated(&state, &check, restriction);
+    restriction_check_reset(&check);
+    return violated;
+}
+
 static bool merges_at(const char *key, const struct merge *m)
 {
     static struct alloc heap;
@@ -31,11 +39,11 @@ static bool merges_at(const char *key, const struct merge *m)
     struct entry before = entry_of(key, m->before, &arena), after = entry_of(key, m->after, &arena);
     struct entry e = entry_of(key, m->other, &arena);
     struct span restriction = restriction_of_write(&state, &before, &after, &arena);
+    bool violated = violates(&e, restriction);
     bool changed = restriction_apply(&state, &e, restriction, &arena);
     bool good = span_equal(e.value, entry_of(key, m->wanted, &arena).value) &&
-                changed == (strcmp(m->other, m->wanted) != 0) &&
-                !restriction_is_violated(&state, &e, restriction) &&
-                !restriction_is_violated(&state, &after, restriction);
+                changed == (strcmp(m->other, m->wanted) != 0) && violated == changed &&
+                !violates(&e, restriction) && !violates(&after, restriction);
     arena_close(&arena);
     return good && !heap.used;
 }
@@ -167,6 +175,25 @@ TEST(region_restriction_policies)
     EXPECT(POLICY_MERGES(READ_A, "'a':{'capabilities':['read'],'max_wrapping_ttl':9}", READ_A,
                          DENY_A));
     EXPECT(POLICY_MERGES(READ_A, "'/a':{'capabilities':['read'],'comment':'x'}", WRITE_A, WRITE_A));
+}
+
+TEST(region_restriction_check_parses_a_policy_once)
+{
+    static struct alloc heap;
+    alloc_heap(&heap);
+    jsonr_use(&heap);
+    struct span removal = SPAN("{\"a\":null}");
+    struct entry e = { .key = SPAN("confman/policy/p"),
+                       .there = THERE_VALUE,
+                       .value = SPAN("path \"a\" { policy = \"read\" }") };
+    struct restriction_check check = { .entry = &e };
+    EXPECT(restriction_is_violated(&state, &check, removal));
+    e.value = SPAN("path \"b\" { policy = \"read\" }");
+    EXPECT(restriction_is_violated(&state, &check, removal));
+    restriction_check_reset(&check);
+    EXPECT(!restriction_is_violated(&state, &check, removal));
+    restriction_check_reset(&check);
+    EXPECT(!heap.used);
 }
 
 TEST(region_restriction_ignores_other_keys_and_broken_records)

@@ -176,13 +176,16 @@ static void note_restrictions(struct region_state *s, const struct entry *before
 {
     struct items found = { 0 };
     struct marker m;
+    struct restriction_check was = { .entry = before }, is = { .entry = after };
     find_markers(s, after->space, after->key, NULL, &found);
     for (size_t i = 0; i < found.list.n; i++)
         if (marker_read(found.list.items[i], &m) && is_restriction(s, &m) &&
-            restriction_is_violated(s, after, m.replacement) &&
-            !restriction_is_violated(s, before, m.replacement))
+            restriction_is_violated(s, &is, m.replacement) &&
+            !restriction_is_violated(s, &was, m.replacement))
             add_marker(s, &(struct marker){ m.space | REGRANTED, m.key, m.grant, SPAN_NONE });
     VEC_CLOSE(&found.list, s->alloc);
+    restriction_check_reset(&was);
+    restriction_check_reset(&is);
     m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
                          restriction_of_write(s, before, after, arena) };
     if (m.replacement.len)
@@ -417,6 +420,7 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
     struct items markers = { 0 };
     struct map revoked;
     struct marker m;
+    struct restriction_check check = { .entry = e };
     bool restricted = false;
     if (is_tracked(s, e->space, e->key))
         find_markers_for(s, e, &markers);
@@ -431,14 +435,16 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
                          : !applies(s, e, &marker, m.grant, before)))
             continue;
         if (is_restriction(s, &m)) {
-            if (!restriction_apply(s, e, m.replacement, arena))
+            if (!restriction_is_violated(s, &check, m.replacement))
                 continue;
-            restricted = true;
+            restricted |= restriction_apply(s, e, m.replacement, arena);
+            restriction_check_reset(&check);
         }
         replacements[i] = m.replacement;
         map_set(&revoked, m.grant, &replacements[i]);
         *cause = marker.hlc > cause->hlc ? marker : *cause;
     }
+    restriction_check_reset(&check);
     e->time_ms = revoked.n ? cause->time_ms : e->time_ms;
     bool changed = revoked.n && grants_remove(e, &revoked, s->cascade_rules, arena);
     if (is_removed_secret(s, e, &revoked, arena)) {
@@ -555,10 +561,11 @@ static bool is_home(const struct region_state *s)
     return regions_upgraded(s->table) && (may == REGION_WRITABLE || may == REGION_DRAINED);
 }
 
-static bool has_grant(const struct region_state *s, const struct entry *e, const struct marker *m)
+static bool has_grant(const struct region_state *s, struct restriction_check *c,
+                      const struct marker *m)
 {
-    return is_restriction(s, m) ? restriction_is_violated(s, e, m->replacement)
-                                : grants_include(e, m->grant, s->cascade_rules, s->alloc);
+    return is_restriction(s, m) ? restriction_is_violated(s, c, m->replacement)
+                                : grants_include(c->entry, m->grant, s->cascade_rules, s->alloc);
 }
 
 /* The writer of e may have dropped a marker that is not stable here yet, and then granted again
@@ -568,16 +575,18 @@ static void note_received_grants(struct region_state *s, const struct entry *e)
     const struct region_vector *seen = region_vector_seen_by(s, AUTH_GROUP, e->origin);
     struct items markers = { 0 };
     struct marker m;
+    struct restriction_check check = { .entry = e };
     find_markers_for(s, e, &markers);
     for (size_t i = 0; i < markers.list.n; i++) {
         struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
         if ((marker.origin != e->origin && !entry_is_in_vector(&marker, seen)) ||
-            !marker_read(markers.list.items[i], &m) || !has_grant(s, e, &m))
+            !marker_read(markers.list.items[i], &m) || !has_grant(s, &check, &m))
             continue;
         struct marker again = { e->space | REGRANTED, e->key, m.grant, SPAN_NONE };
         marker = (struct entry){ .key = marker_name(s, &again, e->origin), .time_ms = e->time_ms };
         non_kv_item_add(s, AUTH_GROUP, &marker, entry_make_stamp(s, AUTH_GROUP, e));
     }
+    restriction_check_reset(&check);
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
