@@ -12,6 +12,7 @@
 #include "node/call/pipeline.h"
 #include "node/doctor/facts.h"
 #include "node/replication/replication.h"
+#include "node/secrets/secrets.h"
 
 enum {
     DOCTOR_WAIT_MS = 2000, /* a member that has not answered by then counts as down */
@@ -66,8 +67,7 @@ static void send_facts(struct node *n, uint64_t to, uint64_t id)
     f.type = PEER_FACTS;
     facts_collect(n, &n->state.doctor->history, &f.facts, &fault.tls_fault);
     f.facts.id = fault.tls_fault.id = id;
-    if (peers_protocol_version(n, to) >= peer_since(PEER_SEAL_FAULT) &&
-        facts_seal_file_is_unreadable(n))
+    if (peers_protocol_version(n, to) >= peer_since(PEER_SEAL_FAULT) && seal_has_bad_key_file(n))
         peers_send(n, to, &(struct peer_frame){ .type = PEER_SEAL_FAULT, .seal_fault.id = id });
     if ((fault.tls_fault.reload || fault.tls_fault.renewal) &&
         peers_protocol_version(n, to) >= peer_since(PEER_TLS_FAULT))
@@ -127,7 +127,7 @@ static void add_fault(struct survey *s, uint64_t from, const struct peer_frame *
         if (f->type == PEER_TLS_FAULT)
             m->tls_fault = f->tls_fault;
         else
-            m->seal_file_unreadable = true;
+            m->bad_seal_file = true;
     }
 }
 
@@ -308,7 +308,7 @@ static void respond(struct survey *s)
     struct doctor_report report;
     struct http_answer answer;
     facts_collect(n, &n->state.doctor->history, &self->facts, &self->tls_fault);
-    self->seal_file_unreadable = facts_seal_file_is_unreadable(n);
+    self->bad_seal_file = seal_has_bad_key_file(n);
     self->reported = true;
     self->state = DOCTOR_UP;
     self->version = self->facts.version;

@@ -3,7 +3,6 @@
 #include "base/time.h"
 #include "base/version.h"
 #include "core/sink/sink.h"
-#include "io/cipher/cipher.h"
 #include "node/call/call.h"
 #include "node/params/slog.h"
 
@@ -70,18 +69,6 @@ void facts_collect(struct node *n, const struct facts_history *h, struct peer_fa
     set_certificates(&g, out);
     *fault = (struct peer_tls_fault){ .reload = g.tls_reload_failing != 0,
                                       .renewal = g.certificate_renewal_failing != 0 };
-}
-
-bool facts_seal_file_is_unreadable(const struct node *n)
-{
-    const char *files[] = { n->params.seal_key_file, n->params.seal_key_file_previous };
-    uint8_t key[CIPHER_KEY];
-    char why[CIPHER_WHY_MAX];
-    bool unreadable = false;
-    for (int i = 0; i < 2 && !unreadable && files[i][0]; i++)
-        unreadable = cipher_key_file(files[i], key, why) != ERR_OK;
-    cipher_wipe(key, sizeof(key));
-    return unreadable;
 }
 
 const struct doctor_sink *facts_list_sinks(struct node *n, struct arena *arena, size_t *count)

@@ -22,6 +22,4 @@ struct facts_history {
 void facts_tick(struct node *n, struct facts_history *h);
 void facts_collect(struct node *n, const struct facts_history *h, struct peer_facts *out,
                    struct peer_tls_fault *fault);
-/* True if a seal key file is missing or invalid, so that the next start would fail. */
-bool facts_seal_file_is_unreadable(const struct node *n);
 const struct doctor_sink *facts_list_sinks(struct node *n, struct arena *arena, size_t *count);

@@ -418,11 +418,13 @@ static void check_load(struct doctor_report *r, const struct doctor_member *m)
 static void check_seal(struct doctor_report *r, const struct doctor_member *m)
 {
     const char *client = m->client[0] ? m->client : "HOST:PORT"; /* not yet published */
-    if (m->seal_file_unreadable)
-        add(r, DOCTOR_SEAL, DOCTOR_ERROR, m, "%s cannot read a seal key file", m->name)->action =
+    if (m->bad_seal_file)
+        add(r, DOCTOR_SEAL, DOCTOR_ERROR, m, "%s has an unreadable or wrong seal key file", m->name)
+            ->action =
             "Do not restart it: it may have the last copy of the key. Restore the files that "
             "--seal-key-file and --seal-key-file-previous name, with mode 600, or see "
-            "docs/runbooks/sealed.md.";
+            "docs/runbooks/sealed.md. If you are replacing the key or the seal, update these "
+            "settings and then restart it.";
     if (m->facts.sealed)
         add(r, DOCTOR_SEAL, DOCTOR_WARNING, m, "%s is sealed", m->name)->action =
             arena_format(r->arena,

@@ -51,7 +51,7 @@ struct doctor_member {
     bool reported; /* the remaining fields are set */
     struct peer_facts facts;
     struct peer_tls_fault tls_fault;
-    bool seal_file_unreadable;
+    bool bad_seal_file;
     /* Its clock minus that of the answering member, and how far off that measurement may be. */
     int64_t clock_offset_ms, clock_error_ms;
 };

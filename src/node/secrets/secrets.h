@@ -94,6 +94,9 @@ enum err seal_unwrap_key(struct node *n, const uint8_t *by, struct span aad, str
 /* True if this node has the seal key that decrypts the root keys. Before root keys exist, any seal
  * key counts. */
 bool seal_is_unsealed(struct node *n);
+/* True if a seal key file is unreadable, or the files no longer have the key that is in use. The
+ * next start would then fail, or leave the member sealed. */
+bool seal_has_bad_key_file(struct node *n);
 /* Decrypts the root key whose id is `by`, or the newest if `by` is NULL. Returns ERR_SEALED,
  * ERR_NOT_FOUND if no root key exists yet, or ERR_CORRUPT if none has that id. */
 enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY]) MUST_CHECK;

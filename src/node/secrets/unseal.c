@@ -56,6 +56,24 @@ bool seal_load_key_file(struct node *n)
     return read_files(n) && seal_of(n)->n_keys;
 }
 
+bool seal_has_bad_key_file(struct node *n)
+{
+    const char *files[] = { n->params.seal_key_file, n->params.seal_key_file_previous };
+    uint8_t key[CIPHER_KEY];
+    char why[CIPHER_WHY_MAX];
+    struct secret_keys roots = { 0 };
+    bool readable = true;
+    bool lacks_key = files[0][0] && !seal_find_config(n) && seal_is_unsealed(n) &&
+                     seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n;
+    for (int i = 0; i < 2 && readable && files[i][0]; i++) {
+        readable = cipher_key_file(files[i], key, why) == ERR_OK;
+        if (readable && lacks_key)
+            lacks_key = !key_has_id(key, roots.items[roots.n - 1].by);
+    }
+    cipher_wipe(key, sizeof(key));
+    return !readable || lacks_key;
+}
+
 static void forget_shares(struct seal *s)
 {
     cipher_wipe(s->shares, sizeof(s->shares));
