@@ -67,13 +67,26 @@ class SetupGuards(unittest.TestCase):
     def test_init_refuses_settings_that_the_server_would_refuse(self):
         machine = self.enterContext(Site()).machine("first")
         client = "127.0.0.1:%d" % machine.port
+        other = "127.0.0.1:%d" % free_port()
         for name, value in (("auto-join", "true"), ("listen-metrics", "http://" + client),
                             ("vault-listen", client), ("listen-consul", "nonsense"),
                             ("log-level", "loud"), ("log-format", "xml"), ("tls-min-version", "9"),
-                            ("log-outputs", "stderr,missing/log")):
+                            ("listen", other), ("listen", "http://" + client),
+                            ("listen-peers", other), ("listen-http", other),
+                            ("initial-root-password-file", machine.site.password_file),
+                            ("log-outputs", machine.home), ("log-outputs", "stderr,missing/log")):
             done = machine.run("init", *machine.options(), "--set", name + "=" + value, status=2)
             self.assertIn(name, done.stderr)
             self.assertFalse(os.path.exists(machine.dir))
+
+    def test_init_applies_its_settings(self):
+        machine = self.enterContext(Site()).machine("first")
+        settings = ("hold-level=17", "log-outputs=member/log", "check-scripts=scripts",
+                    "listen=127.0.0.1:%d,127.0.0.1:%d" % (free_port(), machine.port))
+        machine.dir += "/"
+        machine.init(*("--set=" + one for one in settings))
+        self.assertIn(b'check-scripts: "/', machine.read("confman.yaml"))
+        self.assertEqual(machine.start().metric("confman_level"), 17)
 
     def test_a_long_certificate_is_replaced_and_a_lost_seal_key_is_reported(self):
         a, b = map(self.enterContext(Site()).machine, "ab")
@@ -84,12 +97,19 @@ class SetupGuards(unittest.TestCase):
         check = ["openssl", "x509", "-checkend", "3600", "-in", b.path("tls/member.pem")]
         wait_until(lambda: subprocess.run(check, capture_output=True, check=False).returncode,
                    SECONDS, "a certificate within the TTL")
-        os.remove(b.path("seal.key"))
+        key = b.read("seal.key")
 
         def reports(machine):
             text = machine.root("doctor", "--endpoint", machine.endpoint, status=None).stdout
-            self.assertNotIn("a cannot read", text)
-            return "b cannot read a seal key file" in text
+            self.assertNotIn("a has an unreadable", text)
+            return "b has an unreadable or wrong seal key file" in text
+        with open(b.path("seal.key"), "wb") as f:
+            f.write(os.urandom(32))
+        wait_until(lambda: reports(a) and reports(b), SECONDS, "both report the wrong key")
+        with open(b.path("seal.key"), "wb") as f:
+            f.write(key)
+        self.assertFalse(reports(b))
+        os.remove(b.path("seal.key"))
         wait_until(lambda: reports(a) and reports(b), SECONDS, "both members report it")
 
     def test_a_join_is_used_up_before_the_member_reports_its_certificate(self):

@@ -63,7 +63,7 @@ static int report_log(const struct init *x, const char *what)
 static bool is_for_temporary_server(const char *name)
 {
     return word_is_listed("name data-dir advertise-client advertise-peer audit-log bcrypt-cost "
-                          "store-bytes-max settings-for-copy",
+                          "store-bytes-max hold-level settings-for-copy",
                           name) ||
            strncmp(name, "seal-", 5) == 0 || strncmp(name, "managed-tls-", 12) == 0;
 }

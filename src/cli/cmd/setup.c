@@ -205,7 +205,9 @@ static bool names_path(const char *name)
 {
     const char *last = strrchr(name, '-');
     return (last && word_is_listed("-file -dir", last)) ||
-           word_is_listed("audit-log seal-command seal-key-file-previous sinks", name);
+           word_is_listed("audit-log seal-command seal-key-file-previous sinks geo-map "
+                          "geo-database check-scripts",
+                          name);
 }
 
 /* True for a file that may appear later: the server reads it at each use, or systemd provides it
@@ -246,6 +248,9 @@ static int resolve_log_outputs(const struct setup *s, const char **value)
             !word_is_listed("stderr stdout default systemd/journal", item)) {
             item = setup_absolute(item, s->arena);
             const char *dir = dirname(arena_format(s->arena, "%s", item));
+            struct stat st;
+            if (stat(item, &st) == 0 && S_ISDIR(st.st_mode))
+                return cli_complain(EXIT_USAGE, "--set log-outputs: %s is a directory", item);
             if (strcmp(dir, s->dir) != 0 && access(item, W_OK) != 0 &&
                 (errno != ENOENT || access(dir, W_OK) != 0))
                 return cli_complain(EXIT_USAGE, "--set log-outputs: %s: %s", item, strerror(errno));
@@ -255,11 +260,26 @@ static int resolve_log_outputs(const struct setup *s, const char **value)
     return EXIT_DONE;
 }
 
+static int check_settable(const char *name)
+{
+    static const struct {
+        const char *names, *advice;
+    } refused[] = {
+        { "name data-dir advertise-peer advertise-client managed-tls-dir",
+          "use --name, --dir and --advertise" },
+        { "join auto-join initial-cluster config-file force-new-cluster await-region",
+          "this command decides how the member starts" },
+        { "initial-root-password-file", "use confman init --root-password-file" },
+        { "listen-http", "contexts and join tokens need HTTP and gRPC at the same address" },
+    };
+    for (size_t i = 0; i < sizeof(refused) / sizeof(*refused); i++)
+        if (word_is_listed(refused[i].names, name))
+            return cli_complain(EXIT_USAGE, "--set cannot change %s; %s", name, refused[i].advice);
+    return EXIT_DONE;
+}
+
 static int read_own_settings(struct setup *s)
 {
-    static const char fixed[] = "name data-dir advertise-peer advertise-client managed-tls-dir";
-    static const char startup[] =
-        "join auto-join initial-cluster config-file force-new-cluster await-region";
     const struct option_list *given = option_list(s->o, "set");
     for (int i = 0; i < given->n; i++) {
         const char *item = given->items[i];
@@ -268,13 +288,8 @@ static int read_own_settings(struct setup *s)
             return cli_complain(EXIT_USAGE,
                                 "--set wants NAME=VALUE; see confman server --help-all");
         const char *name = arena_text(s->arena, span_of(item, len)), *value = item + len + 1;
-        if (word_is_listed(fixed, name))
-            return cli_complain(EXIT_USAGE,
-                                "--set cannot change %s; use --name, --dir and --advertise", name);
-        if (word_is_listed(startup, name))
-            return cli_complain(EXIT_USAGE,
-                                "--set cannot change %s; %s decides how the member starts", name,
-                                s->o->of->name);
+        if (check_settable(name) != EXIT_DONE)
+            return EXIT_USAGE;
         if (strcmp(name, "log-outputs") == 0 && resolve_log_outputs(s, &value) != EXIT_DONE)
             return EXIT_USAGE;
         bool relative = names_path(name) && value[0] && value[0] != '~';
@@ -317,16 +332,39 @@ static int try_listeners(const struct setup *s, const struct setting *one, struc
     return EXIT_DONE;
 }
 
+/* The context, join tokens and other members use the advertised port. With --bind, NAT may forward
+ * it to another port, so a mismatch is only a warning. */
+static int check_advertised_port(const struct setup *s, const struct setting *one, int64_t port)
+{
+    char *rest = arena_format(s->arena, "%s", one->value);
+    struct tcp_address a;
+    for (const char *item; (item = strsep(&rest, ", ")) != NULL;)
+        if (strncmp(item, "http://", 7) != 0 && tcp_parse(item, &a, NULL) == ERR_OK &&
+            strtol(a.port, NULL, 10) == port)
+            return EXIT_DONE;
+    bool nat = option_given(s->o, "bind");
+    return cli_complain(nat ? EXIT_DONE : EXIT_USAGE,
+                        "%s--set %s has no TLS address with the advertised port %lld; choose the "
+                        "ports with --port and --peer-port",
+                        nat ? "warning: " : "", one->name, (long long)port);
+}
+
 /* Opens all listeners together, as the server will, to find addresses that collide. */
-static int check_listeners(const struct setup *s)
+static int check_listeners(const struct setup *s, int64_t client_port)
 {
     static const char names[] =
-        "listen listen-http listen-metrics listen-peers listen-dns listen-consul vault-listen";
+        "listen listen-metrics listen-peers listen-dns listen-consul vault-listen";
     struct listeners held = { .n = 0 };
     int status = EXIT_DONE;
-    for (size_t i = 0; i < s->n_settings && status == EXIT_DONE; i++)
-        if (word_is_listed(names, s->settings[i].name))
-            status = try_listeners(s, &s->settings[i], &held);
+    for (size_t i = 0; i < s->n_settings && status == EXIT_DONE; i++) {
+        const struct setting *one = &s->settings[i];
+        if (word_is_listed(names, one->name))
+            status = try_listeners(s, one, &held);
+        if (status == EXIT_DONE && strcmp(one->name, "listen") == 0)
+            status = check_advertised_port(s, one, client_port);
+        if (status == EXIT_DONE && strcmp(one->name, "listen-peers") == 0)
+            status = check_advertised_port(s, one, s->peer_port);
+    }
     while (held.n)
         tcp_unlisten(held.fds[--held.n]);
     return status;
@@ -484,6 +522,8 @@ int setup_begin(struct setup *s, const struct options *o, struct arena *arena)
     int64_t ports[3] = { 0 };
     *s = (struct setup){ .o = o, .arena = arena };
     s->dir = setup_absolute(option_text_or(o, "dir", SETUP_DEFAULT_DIR), arena);
+    for (size_t len = strlen(s->dir); len > 1 && s->dir[len - 1] == '/'; len--)
+        s->dir = arena_text(arena, span_of(s->dir, len - 1));
     int status = read_addresses(s, ports);
     if (status != EXIT_DONE)
         return status;
@@ -495,7 +535,7 @@ int setup_begin(struct setup *s, const struct options *o, struct arena *arena)
     for (int i = 0; i < 3 && status == EXIT_DONE; i++)
         status = check_can_listen(s, option_text_or(o, "bind", s->host), ports[i]);
     if (status == EXIT_DONE && option_given(o, "set"))
-        status = check_listeners(s);
+        status = check_listeners(s, ports[0]);
     if (status == EXIT_DONE)
         status = claim_directory(s);
     if (status != EXIT_DONE)
