@@ -393,6 +393,16 @@ static bool both_connected(struct bench *b)
     return connected(0, 1) && connected(1, 0);
 }
 
+static bool both_got_frames(struct bench *b)
+{
+    return b->seen[0].frames && b->seen[1].frames;
+}
+
+static bool zero_has_no_peer(struct bench *b)
+{
+    return peers_connected_count(b->nodes[0]) == 0;
+}
+
 static bool guest_is_gone(struct bench *b)
 {
     return !b->nodes[0]->state.replica->peers || (!connected(1, 0) && bench.seen[1].frames);
@@ -405,8 +415,7 @@ TEST(peers_take_guests)
     EXPECT(start_plain(0) && start_plain(1));
     set_members(0, 3);
     EXPECT(run(both_connected) && forward(1, 0, 0, 10) && forward(0, 1, 0, 10));
-    run_ms(20);
-    EXPECT(bench.seen[0].frames && bench.seen[1].frames);
+    EXPECT(run(both_got_frames));
     set_members(1, 3); /* the connection is kept */
     EXPECT(both_connected(&bench) && bench.seen[1].losts == 0);
     EXPECT(bench.nodes[1]->metrics.peer_calls == 1);
@@ -527,8 +536,11 @@ static bool raw_closed(int fd)
 {
     uint8_t bytes[4096];
     long n;
-    while ((n = tcp_read(fd, bytes, sizeof(bytes))) > 0)
-        ;
+    int64_t deadline_us = loop_clock_us() + (int64_t)TIMEOUT_MS * 1000;
+    do {
+        run_ms(1);
+        n = tcp_read(fd, bytes, sizeof(bytes));
+    } while (n > 0 || (n == TCP_AGAIN && loop_clock_us() < deadline_us));
     tcp_close(fd);
     return n != TCP_AGAIN;
 }
@@ -549,9 +561,9 @@ static bool saw_protocol_error(struct bench *b)
 static bool is_closed_for(int fd, bool (*seen)(struct bench *b))
 {
     bool good = run(seen);
-    run_ms(2);
+    good = raw_closed(fd) && good;
     bench.nodes[0]->metrics.peer_errors = 0;
-    return raw_closed(fd) && good;
+    return good;
 }
 
 static bool one_refused_a_version(struct bench *b)
@@ -762,8 +774,7 @@ TEST(peers_guests_are_bounded)
     struct peer_frame again = hello_of(100, 1); /* a known guest may reconnect */
     int fd = raw_connect(0);
     raw_send(fd, &again);
-    run_ms(5);
-    EXPECT(bench.seen[0].hellos == PEER_GUESTS_MAX + 1 && raw_closed(fds[0]));
+    EXPECT(raw_closed(fds[0]) && bench.seen[0].hellos == PEER_GUESTS_MAX + 1);
     for (int i = 1; i <= PEER_GUESTS_MAX; i++)
         tcp_close(fds[i]);
     tcp_close(fd);
@@ -818,8 +829,7 @@ TEST(peers_addresses_that_are_none)
     run_ms(5);
     EXPECT(connected(0, 1));
     set_members(0, 5);
-    set_members(0, 7);
-    run_ms(5);
+    set_members(0, 7); /* Once the loop runs, node 1 reconnects and announces its address. */
     EXPECT(!connected(0, 1) && connected(0, 2) && peers_queued_bytes(bench.nodes[0], 2) == 0);
     peers_close(bench.nodes[2]);
     snprintf(bench.nodes[2]->params.listen_peers, 64, "%s", urls[0]);
@@ -898,10 +908,12 @@ TEST(peers_speak_tls)
     use_certificate(1, ours, ours);
     use_certificate(2, theirs, theirs);
     EXPECT(start_plain(0) && start_plain(1) && start_plain(2));
-    for (int i = 0; i < NODES; i++)
-        set_members(i, 7);
+    set_members(0, 3);
+    set_members(1, 3);
     EXPECT(run(both_connected) && forward(0, 1, 0, BIG) && forward(0, 1, 1, BIG));
     EXPECT(run(big_came) && bench.seen[1].in_order);
+    for (int i = 0; i < NODES; i++)
+        set_members(i, 7);
     EXPECT(run(saw_two_protocol_errors)); /* node 2 and the others do not trust each other */
     EXPECT(!connected(1, 2) && !connected(2, 1) && bench.seen[2].hellos == 0);
     EXPECT(bench_close());
@@ -933,7 +945,6 @@ TEST(peers_of_a_cluster_of_one)
     set_members(1, 3);
     EXPECT(run(both_connected) && forward(1, 0, 0, 1));
     peers_close(bench.nodes[1]);
-    run_ms(5);
-    EXPECT(!connected(0, 1));
+    EXPECT(run(zero_has_no_peer));
     EXPECT(bench_close());
 }
