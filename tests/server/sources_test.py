@@ -157,6 +157,11 @@ class SourceTest(unittest.TestCase):
             self.assertIn("secret put %s/G/cipher-db" % name, said)
             found = configs(self.node, name)
             self.assertEqual((len(found), found["G/c200.yaml"]), (count, name))
+        args = ("nacos", source.url + "/nacos", "--source-user", "ann:p&", "--source-namespace=n")
+        source.ids = ["cipher-a:b"]
+        self.assertIn("secret put default/G/cipher-a_b", self.bring(*args))
+        for source.ids in (["cipher-a:b", "cipher-a_b"], ["cipher-ä", "cipher-ö"]):
+            self.assertIn("would share a secret", self.bring(*args, status=1))
 
     def test_spring(self):
         folder = write_repository(self.node.folder + "/repo", REPOSITORY, encoding="utf-8-sig",

@@ -174,9 +174,20 @@ void collector_add_secret(struct import_collector *h, struct span environment, s
         return;
     char *path = arena_format(&h->scratch, "%s/%s", arena_text(&h->scratch, environment),
                               arena_text(&h->scratch, name));
+    const char *owner = arena_text(&h->scratch, span_text(path));
     for (char *at = path; *at; at++)
         if (!isalnum((unsigned char)*at) && !strchr("./-", *at))
             *at = '_';
+    const char *other = json_string_value(json_object_get(h->secrets, path));
+    if (other && strcmp(other, owner) != 0) {
+        collector_set_error(h, span_text(owner),
+                            arena_format(&h->scratch,
+                                         "it would share a secret with %s; rename one, so that "
+                                         "they differ in an ASCII letter or digit",
+                                         other));
+        return;
+    }
+    json_object_set_new(h->secrets, path, json_string_nocheck(owner));
     collector_print_note(h, name,
                          arena_format(&h->scratch,
                                       "is encrypted; give it with: confman secret put %s value=-",

@@ -17,6 +17,7 @@ struct import_collector {
     /* The collected data, grouped by the key "json/ENVIRONMENT" or "flags/ENVIRONMENT". Each group
      * (a "unit") becomes one import request, and maps names to strings that contain JSON. */
     json_t *units;
+    json_t *secrets; /* maps the path of each secret to the "ENVIRONMENT/NAME" that refers to it */
     size_t bytes;
     /* Suppresses notes on stderr, because an earlier pass over the source has printed them. */
     bool quiet;
@@ -35,7 +36,7 @@ void collector_add_jdoc(struct import_collector *h, struct span environment, str
 void collector_add_bytes(struct import_collector *h, struct span environment, struct span name,
                          struct span base64);
 /* Stands in for a value that is encrypted at the source: adds a config that refers to a confman
- * secret, which the user must write separately. */
+ * secret, which the user must write separately. Two names that give one path are an error. */
 void collector_add_secret(struct import_collector *h, struct span environment, struct span name);
 void collector_add_flag(struct import_collector *h, struct span environment, struct span name,
                         struct span json);

@@ -256,10 +256,13 @@ static int read_source(struct import_state *m)
     struct import_collector *h = &m->h;
     json_decref(h->units);
     h->units = json_object();
+    h->secrets = json_object();
     h->bytes = 0;
     h->fault.why[0] = 0;
     arena_reset(&h->arena);
     m->kind->read(h);
+    json_decref(h->secrets);
+    h->secrets = NULL;
     if (!json_object_size(h->units))
         collector_set_error(h, SPAN("the source"), "it has nothing to import; nothing was changed");
     if (h->fault.why[0])
