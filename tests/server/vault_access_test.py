@@ -386,7 +386,35 @@ class OddVault(Web):
         return (404, dict(errors=[])) if data is None else (200, dict(data=data))
 
 
+class TunedVault(Web):
+    ttl = 600
+
+    def answer(self, request, body):
+        data = {"sys/mounts": {},
+                "sys/auth": {"token/": dict(type="token", config=dict(max_lease_ttl=self.ttl))},
+                "identity/entity/id/?list=true": dict(keys=["off", "plain", "ruled"]),
+                "identity/entity/id/off": dict(disabled=True),
+                "identity/entity/id/plain": dict(policies=[]),
+                "identity/entity/id/ruled": dict(policies=["deny"]),
+                }.get(request.path[len("/v1/"):])
+        return (404, dict(errors=[])) if data is None else (200, dict(data=data))
+
+
 class ImportTest(Case):
+    def test_limits_on_logins_are_copied_or_reported(self):
+        source, target, tune = self.enterContext(TunedVault()), Confman(), "sys/auth/token/tune"
+        self.addCleanup(target.close)
+        for source.ttl, more, kept, conflicts in (
+                (600, ["--dry-run"], 768 * 3600, []), (600, [], 600, []), (0, [], 600, []),
+                (900, [], 600, [tune]), (900, ["--overwrite"], 900, [])):
+            done = subprocess.run(
+                [confman_bin(), "secret", "import", "--from-vault", source.url, "--endpoint",
+                 target.node.endpoint, "--user", "root:pw", "--output", "json", *more],
+                check=False, text=True, env=dict(VAULT_TOKEN="t"), capture_output=True)
+            self.assertEqual(target.read(tune)["max_lease_ttl"], kept, done)
+            self.assertEqual(list(json.loads(done.stdout)["left_behind"]),
+                             conflicts + ["identity/entity/id/off", "identity/entity/id/ruled"])
+
     def test_zero_bytes_are_copied_or_reported(self):
         done = subprocess.run(
             [confman_bin(), "secret", "import", "--from-vault", self.enterContext(OddVault()).url,

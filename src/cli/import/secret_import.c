@@ -418,6 +418,35 @@ static const char *kind_of(const json_t *mount)
                                                                                        : "kv-v2";
 }
 
+static bool is_untuned(const json_t *v)
+{
+    return is_unset(v) || span_is(jsonr_span(v), "default-service");
+}
+
+/* Copies what is tuned in Vault to a mount that confman has already, such as auth/token/. */
+static void sync_tuning(struct import *im, const char *path, const json_t *there,
+                        const json_t *here)
+{
+    static const char *const names[] = { "default_lease_ttl", "max_lease_ttl", "token_type" };
+    json_t *changes = json_object();
+    bool untouched = true;
+    for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++) {
+        json_t *wanted = json_object_get(json_object_get(there, "config"), names[i]);
+        const json_t *held = json_object_get(json_object_get(here, "config"), names[i]);
+        if (is_untuned(wanted) || json_equal(wanted, held))
+            continue;
+        json_object_set(changes, names[i], wanted);
+        untouched = untouched && is_untuned(held);
+    }
+    if (!json_object_size(changes))
+        count(im, "mounts", "unchanged");
+    else if (untouched || option_flag(&im->options, "overwrite"))
+        store(im, "mounts", path, json_incref(changes), false);
+    else
+        report_skipped(im, path, "it differs in confman; --overwrite replaces it");
+    json_decref(changes);
+}
+
 /* Creates a mount if needed, and returns true if its content can be copied. The built-in secret/
  * mount may be replaced by another kind of mount while it is empty. */
 static bool copy_mount(struct import *im, const char *path, const json_t *there, const json_t *here)
@@ -433,7 +462,7 @@ static bool copy_mount(struct import *im, const char *path, const json_t *there,
         return store(im, "mounts", path, body, true);
     json_decref(body);
     if (same)
-        count(im, "mounts", "unchanged");
+        sync_tuning(im, TEXT(im, "%stune", path), there, here);
     else
         report_skipped(im, im->mount,
                        TEXT(im, "confman has a mount of type %s there", kind_of(here)));
@@ -510,6 +539,32 @@ static void copy_engines(struct import *im, bool auth)
     json_decref(there);
 }
 
+/* ---- identities ---- */
+
+/* Vault creates an entity for every login name. Only those that change access are reported. */
+static void report_entity(struct import *im, const char *path)
+{
+    json_t *entity = request_vault(im, path, "");
+    if (jsonr_get_bool(entity, "disabled"))
+        report_skipped(im, path, "it is disabled in Vault, but confman does not block its logins");
+    else if (json_array_size(json_object_get(entity, "policies")))
+        report_skipped(im, path, "an entity's policies are not imported; give them to its roles");
+    json_decref(entity);
+}
+
+static void report_identities(struct import *im)
+{
+    json_t *groups = request_vault(im, "identity/group/name", "?list=true");
+    json_t *entities = request_vault(im, "identity/entity/id/", "?list=true");
+    if (groups)
+        report_skipped(im, "identity/group",
+                       "confman has no identity groups; give their policies to roles");
+    if (entities)
+        each_in(im, "identity/entity/id/", report_entity);
+    json_decref(groups);
+    json_decref(entities);
+}
+
 /* ---- the command ---- */
 
 static bool add_header(struct import *im, const char *name, const char *value)
@@ -545,7 +600,7 @@ static int confirm_overwrite(const struct options *o)
     if (!option_flag(o, "overwrite") || !dry_run_should_confirm(o))
         return EXIT_DONE;
     fputs("This will replace what differs in confman with Vault's copy: secrets with all their "
-          "versions, transit keys, policies and roles\n"
+          "versions, transit keys, mount TTLs, policies and roles\n"
           "--dry-run without --overwrite lists them\n",
           stderr);
     return dry_run_confirm(o);
@@ -570,15 +625,11 @@ int secret_import(const struct options *o, struct arena *arena)
     each_in(&im, "sys/policies/acl/", copy_policy);
     each_in(&im, "sys/policies/password/", copy_policy);
     copy_engines(&im, true);
-    json_t *groups = request_vault(&im, "identity/group/name", "?list=true");
-    if (groups)
-        report_skipped(&im, "identity/group",
-                       "confman has no identity groups; give their policies to roles");
+    report_identities(&im);
     report(&im);
     status = im.status != EXIT_DONE      ? im.status
              : json_object_size(im.left) ? EXIT_REFUSED
                                          : EXIT_DONE;
-    json_decref(groups);
     json_decref(all);
     fetch_close(&im.source);
     buf_close(&im.answer);
