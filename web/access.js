@@ -3,7 +3,7 @@ import { accountsCard, roleChooser } from "./accounts.js";
 import { canICard } from "./can_i.js";
 import { h, button, complain, dialog, field, note } from "./dom.js";
 import { createUser, giveAccess, passwordInput, rolePath, userPath } from "./grant.js";
-import { call, get, disableAuthentication, enableAuthentication, who } from "./http.js";
+import { call, find, get, disableAuthentication, enableAuthentication, who } from "./http.js";
 import {
   addButton,
   banner,
@@ -60,7 +60,7 @@ export function access(view) {
     roles = [];
   const give = (role) =>
     read()
-      .then(() => giveAccess(users, roles, role))
+      .then(() => giveAccess(users, role))
       .then(read, complain);
   view.root.append(
     head("Users and roles", "", mayAll() && addButton("Give access", give)),
@@ -101,7 +101,7 @@ export function access(view) {
             "Up to 72 bytes. Without one, the user needs a certificate or single sign-on.",
           ),
         ],
-        submit: () => createUser(name.value, password.value, users, nameField),
+        submit: () => createUser(name.value, password.value, nameField),
       },
       () => `The user ${name.value} is created.`,
     );
@@ -142,9 +142,9 @@ export function access(view) {
         title: "New role",
         action: "Create",
         body: box,
-        submit() {
+        async submit() {
           if (!name.value) box.refuse("A role needs a name.");
-          if (roles.some((r) => r.name === name.value)) box.refuse(`${name.value} exists already.`);
+          if (await find(rolePath(name.value))) box.refuse(`${name.value} exists already.`);
           return call("PUT", rolePath(name.value), { grants: [], permissions: [] });
         },
       },
@@ -180,17 +180,20 @@ export function access(view) {
     );
   }
   function rights(r) {
-    const path = rolePath(r.name),
-      restore = () => call("PUT", path, { permissions: r.permissions }).then(read);
+    const path = rolePath(r.name);
+    const without = (all, p) => all.filter((x) => JSON.stringify(x) !== JSON.stringify(p));
+    // PUT replaces all permissions, and those on the page may be out of date.
+    async function remove(revoke) {
+      const { permissions } = await get(path);
+      await revoke(permissions);
+      const restore = () => call("PUT", path, { permissions }).then(read);
+      note(`The permission is removed from ${r.name}.`, ["Undo", restore]);
+      read();
+    }
     const right = (text, revoke) =>
       chip([
         text,
-        iconButton("close", `Remove ${text} from ${r.name}`, () =>
-          revoke().then(
-            () => (note(`The permission is removed from ${r.name}.`, ["Undo", restore]), read()),
-            complain,
-          ),
-        ),
+        iconButton("close", `Remove ${text} from ${r.name}`, () => remove(revoke).catch(complain)),
       ]);
     return chips(
       [
@@ -200,8 +203,8 @@ export function access(view) {
         ...r.permissions
           .filter((p) => !r.grants.length || !OURS.test(textOf(p.prefix ?? p.key)))
           .map((p) =>
-            right(`${keysOf(p)}: ${RIGHTS[p.right]}`, () =>
-              call("PUT", path, { permissions: r.permissions.filter((x) => x !== p) }),
+            right(`${keysOf(p)}: ${RIGHTS[p.right]}`, (all) =>
+              call("PUT", path, { permissions: without(all, p) }),
             ),
           ),
       ],

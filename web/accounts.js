@@ -36,6 +36,15 @@ const GRACE = [
 const pathOf = (name, query = "") =>
   `/v1/service-accounts/${encodeURIComponent(name)}${query && `?${query}`}`;
 
+/**
+ * PUT replaces the whole account, and the list on the page may be out of date.
+ * @type {(name: string, changes: {roles?: string[], disabled?: boolean}) => Promise<any>}
+ */
+const update = async (name, changes) => {
+  const { roles, disabled } = await get(pathOf(name));
+  return call("PUT", pathOf(name), { roles, disabled, ...changes });
+};
+
 /** Checkboxes of roles; chosen() gives the names. */
 export function roleChooser(roles, has) {
   const chosen = new Set(has);
@@ -104,7 +113,7 @@ export function accountsCard(changed) {
       title: `Roles of ${a.name}`,
       action: "Save",
       body: boxes,
-      submit: () => call("PUT", pathOf(a.name), { roles: boxes.chosen(), disabled: a.disabled }),
+      submit: () => update(a.name, { roles: boxes.chosen() }),
     });
     if (done) (note(`The roles of ${a.name} are saved.`), changed());
   }
@@ -152,7 +161,7 @@ export function accountsCard(changed) {
     );
   async function turn(a) {
     try {
-      await call("PUT", pathOf(a.name), { roles: a.roles, disabled: !a.disabled });
+      await update(a.name, { disabled: !a.disabled });
       note(a.disabled ? `${a.name} is enabled.` : `${a.name} is disabled.`);
     } catch (e) {
       complain(e);

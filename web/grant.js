@@ -1,7 +1,7 @@
 // The dialog that grants a user or a role permissions on a prefix.
 import { h, dialog, field, note, refill } from "./dom.js";
 import { environments } from "./environments.js";
-import { call } from "./http.js";
+import { call, find, get } from "./http.js";
 import { checkbox, hint, input, select } from "./parts.js";
 import { chainOf } from "./store.js";
 
@@ -40,10 +40,10 @@ export const userPath = (name) => `/v1/users/${encodeURIComponent(name)}`;
 /** @type {(name: string) => string} */
 export const rolePath = (name) => `/v1/roles/${encodeURIComponent(name)}`;
 
-/** @type {(name: string, password: string, users: any[], nameField: any) => Promise<any>} */
-export const createUser = async (name, password, users, nameField) => {
+/** @type {(name: string, password: string, nameField: any) => Promise<any>} */
+export const createUser = async (name, password, nameField) => {
   if (!name) nameField.refuse("A user needs a name.");
-  if (users.some((u) => u.name === name)) nameField.refuse(`${name} exists already.`);
+  if (await find(userPath(name))) nameField.refuse(`${name} exists already.`);
   await call("PUT", userPath(name), { roles: [] });
   if (password) await call("POST", `${userPath(name)}?action=password`, { password });
   return { name, roles: [] };
@@ -53,9 +53,9 @@ export const passwordInput = () => input("", { type: "password", autocomplete: "
 /**
  * If no role is given, the dialog prompts for a user, and puts the permissions into a role for that
  * user.
- * @param {any[]} users @param {any[]} roles @param {string} [role]
+ * @param {any[]} users @param {string} [role]
  */
-export async function giveAccess(users, roles, role) {
+export async function giveAccess(users, role) {
   const known = await environments(),
     names = known.map((x) => x.name);
   const name = input(),
@@ -117,8 +117,8 @@ export async function giveAccess(users, roles, role) {
       const person =
         !role &&
         (users.find((u) => u.name === user.value) ||
-          (await createUser(name.value, password.value, users, nameField)));
-      if (!roles.some((r) => r.name === target))
+          (await createUser(name.value, password.value, nameField)));
+      if (!(await find(rolePath(target))))
         await call("PUT", rolePath(target), { grants: [], permissions: [] });
       for (const [at, right] of [
         [where, verb.value],
@@ -131,7 +131,7 @@ export async function giveAccess(users, roles, role) {
         });
       if (person)
         await call("PUT", userPath(person.name), {
-          roles: [...new Set([...person.roles, target])],
+          roles: [...new Set([...(await get(userPath(person.name))).roles, target])],
         });
       note(`${role || person.name} has access to ${prefix.value || "everything"} in ${where}.`);
     },

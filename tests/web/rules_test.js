@@ -112,6 +112,31 @@ module.exports = {
     await close(page);
   },
 
+  async an_outdated_access_page_restores_no_access() {
+    const reads = (...keys) => ({ permissions: keys.map((key) => ({ right: "read", key })) });
+    await send("PUT", "roles/aged", reads("k1", "k2"));
+    await send("PUT", "service-accounts/aged", { roles: [] });
+    const page = await open("#/access");
+    const sheet = page.getByRole("dialog");
+    const remove = page.getByRole("button", { name: /Remove .*k1.* from aged/ });
+    await remove.waitFor();
+    await send("PUT", "roles/aged", reads("k1"));
+    await remove.click();
+    await remove.waitFor({ state: "detached" });
+    assert.deepStrictEqual((await at("roles/aged")).permissions, []);
+
+    await page.getByRole("button", { name: "Roles of aged" }).click();
+    await sheet.getByRole("checkbox", { name: "aged", exact: true }).check();
+    await send("PUT", "service-accounts/aged", { roles: [], disabled: true });
+    await sheet.getByRole("button", { name: "Save" }).click();
+    await page.getByText("The roles of aged are saved").waitFor();
+    const { roles, disabled } = await at("service-accounts/aged");
+    assert.deepStrictEqual([roles, disabled], [["aged"], true]);
+    await close(page);
+    assert.ok((await send("DELETE", "service-accounts/aged")).ok);
+    assert.ok((await send("DELETE", "roles/aged")).ok);
+  },
+
   async a_service_account_gets_a_key_once() {
     await send("PUT", "roles/deploys", { grants: [], permissions: [] });
     const page = await open("#/access");
