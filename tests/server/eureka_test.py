@@ -59,6 +59,11 @@ class EurekaTest(unittest.TestCase):
         for path, count in (("vips/same", 1), ("svips/same", 1), ("vips/SAM", 0)):
             self.assertEqual(len(self.ask("GET", path).json["applications"]["application"]), count)
 
+    def test_a_disabled_port_0_stays_disabled(self):
+        port = {"$": 0, "@enabled": "false"}
+        place = self.register("tls", "h1", port=port, securePort={"$": 443, "@enabled": "true"})
+        self.assertEqual(self.told(place)["port"], port)
+
     def test_every_door_tells_it(self):
         self.register("shop", "h1")
         self.assertEqual(addresses(ask(self.dns, "shop.service.consul")), ["10.0.0.5"])

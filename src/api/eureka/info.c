@@ -110,7 +110,7 @@ static void save_more(const struct eureka_info *info, struct span id, struct spa
             save(&s, eureka_text_names[i], info->texts[i]);
     if (!span_equal(told, id))
         save(&s, eureka_text_names[EUREKA_ID], told);
-    save_number(&s, "port", info->port_on ? 0 : info->port, 0);
+    save_number(&s, "port", info->port_on ? -1 : info->port, -1);
     save_number(&s, "securePort", info->secure_port, 0);
     save(&s, "secure", info->secure_on ? SPAN("true") : SPAN_NONE);
     save_number(&s, "countryId", info->country, 1);
