@@ -391,6 +391,15 @@ class FlagImportTest(ServerTest):
             self.assertIs(self.side("no", user), False)
             self.assertEqual(self.side("some", user), murmur3("some:" + user) % 100 + 1 <= 35)
 
+    def test_no_flag_is_dropped_silently(self):
+        flags = [{"key": "f", "state": "ENABLED", "variants": {"a": 1, "b": 2}, "defaultVariant": v}
+                 for v in "abb"]
+        self.assertIn("different flags of this name", self.bring("flagd", {"flags": flags}, 3))
+        self.bring("flagd", {"flags": flags[1:]})
+        for kind, features in (("unleash", {"f": {}}), ("growthbook", [{"id": "f"}])):
+            self.assertIn("check --format", self.flag(
+                "import", "-", "--format", kind, text=json.dumps({"features": features}), status=2))
+
     def test_a_zero_byte_does_not_cut_a_name(self):
         self.assertIn("its key goes on after a zero byte", self.bring("flagd", {"flags": [
             {"key": "f\0x", "state": "ENABLED", "variants": {"a": 1}, "defaultVariant": "a"}]}, 1))

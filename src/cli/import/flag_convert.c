@@ -67,6 +67,13 @@ void convert_done(struct convert *c, json_t *definition)
         json_object_set(definition, "bucketing", c->bucketing);
     json_decref(c->bucketing);
     c->bucketing = NULL;
+    const json_t *earlier = json_object_get(c->flags, c->name);
+    if (!c->refused &&
+        (earlier ? !json_equal(earlier, definition) : json_object_get(c->gone, c->name) != NULL)) {
+        convert_refuse(c, "the file has different flags of this name");
+        c->left_out += earlier != NULL;
+        json_object_del(c->flags, c->name);
+    }
     c->left_out += c->refused;
     json_object_set(c->refused ? c->gone : c->flags, c->name, definition);
     json_decref(definition);
@@ -278,6 +285,15 @@ int flag_convert(const char *format, const json_t *file, const json_t *known_rul
     f->convert(&c);
     leave_out_heirs(&c);
     json_decref(c.gone);
+    if (f->member && !says_nothing(json_object_get(file, f->member)) && !json_object_size(flags) &&
+        !c.left_out) {
+        json_decref(c.shared);
+        cli_complain(
+            EXIT_USAGE,
+            "flag import: \"%s\" does not have the form of an export of %s; check --format",
+            f->member, f->name);
+        return -1;
+    }
     if (json_object_size(c.shared))
         *shared = json_pack("{s:O}", "$evaluators", c.shared);
     json_decref(c.shared);
