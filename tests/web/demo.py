@@ -80,7 +80,11 @@ class User:
             with urllib.request.urlopen(request, timeout=60) as answer:
                 return json.loads(answer.read() or "null")
         except urllib.error.HTTPError as e:
-            raise OSError("%s %s: %s" % (method, path, e.read().decode())) from None
+            text = e.read().decode()
+        # A role has changed meanwhile, and nothing was written. etcd's clients send again too.
+        if "revision of auth store is old" in text:
+            return self.ask(method, path, **body)
+        raise OSError("%s %s: %s" % (method, path, text))
 
     def publish(self, environment, values, why, kind="config"):
         changes = [{"kind": kind, "environment": environment, "key": key, "value": value}
