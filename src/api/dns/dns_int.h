@@ -25,7 +25,7 @@ struct zone {
     char datacenter_text[DNS_LABEL_MAX + 1];
     uint16_t seen[SEEN_SLOTS]; /* hash set: offsets of the addresses already in the response */
     struct {
-        const struct catalog_instance *instance;
+        const struct catalog_address *address;
         size_t target; /* offset of the target name in the response */
     } srv[SRV_MAX];
     /* The state of the current response. */

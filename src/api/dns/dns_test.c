@@ -192,16 +192,43 @@ TEST(zone_answers_for_host_names)
         { DNS_AAAA, "inner.service.consul",
           "0 aa; an inner.service.consul CNAME six.service.consul; "
           "an six.service.consul AAAA fd00::1" },
-        { DNS_A, "loop.service.consul",
-          "0 aa; an loop.service.consul CNAME loop.service.consul; "
-          "an loop.service.consul CNAME loop.service.consul; "
-          "an loop.service.consul CNAME loop.service.consul; "
-          "an loop.service.consul CNAME loop.service.consul" },
         { DNS_A, "odd.service.consul", NONE },
         { DNS_SRV, "odd.service.consul", NONE },
     };
     struct fixture w;
     setup(&w);
+    EXPECT_ROWS(&w, rows);
+    EXPECT(teardown(&w));
+}
+
+TEST(zone_uses_the_node_for_an_address_that_is_the_queried_name)
+{
+    static const struct row rows[] = {
+        { DNS_A, "loop.service.consul", "0 aa; an loop.service.consul A 10.0.0.5" },
+        { DNS_AAAA, "loop.service.consul", NONE },
+        { DNS_SRV, "loop.service.consul",
+          "0 aa; ad 0a000005.addr.dc1.consul A 10.0.0.5; "
+          "an loop.service.consul SRV 1 1 7 0a000005.addr.dc1.consul" },
+        { DNS_A, "on.v.svc", "0 aa; an on.v.svc A 10.0.0.5; an on.v.svc A 10.7.0.1" },
+        { DNS_AAAA, "on.v.svc", "0 aa; an on.v.svc AAAA fd00::7" },
+        { DNS_AAAA, "v.svc", "0 aa; an on.v.svc AAAA fd00::7; an v.svc CNAME on.v.svc" },
+        { DNS_A, "far.svc", "0 aa; an far.svc CNAME host.example.org" },
+        { DNS_A, "long.svc", "0 aa; an long.svc CNAME long.svc.example.org" },
+        /* A loop that the node's address does not end stops at ZONE_CNAMES_MAX. */
+        { DNS_A, "o.svc",
+          "0 aa; an o.svc CNAME o.svc; an o.svc CNAME o.svc; "
+          "an o.svc CNAME o.svc; an o.svc CNAME o.svc" },
+    };
+    struct fixture w;
+    setup(&w);
+    put(&w, S "/db/", "{\"address\":\"10.7.0.1\"," TAGGED("lan_ipv6", "fd00::7") "}");
+    put(&w, S "v/db/v", "{\"name\":\"v\",\"tags\":[\"on\"],\"address\":\"On.V.svc.\"}");
+    put(&w, S "v/10.0.0.5/v", "{\"name\":\"v\",\"tags\":[\"on\"],\"address\":\"on.v.svc\"}");
+    put(&w, S "/ext/", "{\"address\":\"host.example.org\"}");
+    put(&w, S "far/ext/f", "{\"name\":\"far\",\"address\":\"far.svc\"}");
+    put(&w, S "long/db/l", "{\"name\":\"long\",\"address\":\"long.svc.example.org\"}");
+    put(&w, S "/ring/", "{\"address\":\"o.svc\"}");
+    put(&w, S "o/ring/o", "{\"name\":\"o\",\"address\":\"o.svc\"}");
     EXPECT_ROWS(&w, rows);
     EXPECT(teardown(&w));
 }
@@ -314,8 +341,6 @@ TEST(zone_answers_with_what_nodes_have_registered)
         { DNS_SRV, "inner.service.consul",
           "0 aa; ad six.service.consul AAAA fd00::1; "
           "an inner.service.consul SRV 1 1 7 six.service.consul" },
-        { DNS_SRV, "loop.service.consul",
-          "0 aa; an loop.service.consul SRV 1 1 7 loop.service.consul" },
     };
     struct fixture w;
     setup(&w);

@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/prepared/prepared.h"
+#include <strings.h>
 
 enum { ADDRESS_RECORD = 12 }; /* size of an additional record without its address */
 
@@ -85,6 +86,53 @@ static uint16_t *find_free_slot(struct lookup *l, uint32_t slots, struct span ad
 
 /* ---- records ---- */
 
+static bool starts_ignoring_case(struct span s, struct span prefix)
+{
+    return s.len >= prefix.len &&
+           strncasecmp((const char *)s.data, (const char *)prefix.data, prefix.len) == 0;
+}
+
+static bool has_string_with_prefix(struct span json, struct span prefix)
+{
+    for (size_t k = 0; k < json.len; k++)
+        if (json.data[k] == '"' && starts_ignoring_case(span_from(json, k + 1), prefix))
+            return true;
+    return false;
+}
+
+/* True if the instance's address is the name that is being looked up. */
+static bool points_to_itself(const struct lookup *l, const struct catalog_instance *i)
+{
+    char room[DNS_NAME_MAX];
+    struct catalog_record r;
+    if (i->address.host != CATALOG_HOST_NAME || !i->record || l->zone->parsed == ZONE_TAGGED_MAX)
+        return false;
+    struct span name = zone_join_labels(l, l->n + l->domain->labels, room);
+    if (!has_string_with_prefix(kv_value(i->record), name)) /* avoids parsing most records */
+        return false;
+    l->zone->parsed++;
+    catalog_read_instance(i, l->view->arena, &r);
+    if (r.address.len && r.address.data[r.address.len - 1] == '.')
+        r.address.len--;
+    bool same = r.address.len == name.len && starts_ignoring_case(r.address, name);
+    arena_reset(l->view->arena);
+    return same;
+}
+
+/* The address that a response gives for an instance. */
+struct target {
+    const struct catalog_address *address;
+    const struct catalog_instance *named; /* has the host name, if the address is one */
+};
+
+/* A CNAME to the queried name would be a loop. As in Consul, the node's address replaces it. */
+static struct target find_target(const struct lookup *l, const struct catalog_instance *i)
+{
+    if (!points_to_itself(l, i))
+        return (struct target){ &i->address, i };
+    return (struct target){ &i->agent->address, i->agent->itself ? i->agent->itself : i };
+}
+
 static bool wants_address(const struct lookup *l, const struct catalog_address *a)
 {
     return (a->host == CATALOG_IPV4 && zone_query_wants_type(l, DNS_A)) ||
@@ -105,11 +153,11 @@ static bool put_new_address(struct lookup *l, uint32_t slots, const struct catal
 
 /* An instance at its node's address also has the node's tagged addresses. */
 static bool find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
-                                struct catalog_address *out)
+                                const struct catalog_address *primary, struct catalog_address *out)
 {
-    return zone_find_tagged_address(l, i, &i->address, out) ||
-           (i->agent->itself && zone_same_address(&i->address, &i->agent->address) &&
-            zone_find_tagged_address(l, i->agent->itself, &i->address, out));
+    return zone_find_tagged_address(l, i, primary, out) ||
+           (i->agent->itself && zone_same_address(primary, &i->agent->address) &&
+            zone_find_tagged_address(l, i->agent->itself, primary, out));
 }
 
 /* Writes A and AAAA records. If no instance has an IP address, sets *other to an instance with a
@@ -125,13 +173,14 @@ static void put_addresses(struct lookup *l, struct walk *w, const struct catalog
     size_t len = a->len;
     bool any = false, fits = true;
     while (fits && *count < end && (i = walk_next(w)) != NULL) {
-        if (i->address.host == CATALOG_HOST_NAME) {
-            *other = i;
+        struct target t = find_target(l, i);
+        if (t.address->host == CATALOG_HOST_NAME) {
+            *other = t.named;
             continue;
         }
         any = true;
-        fits = put_new_address(l, slots, &i->address);
-        if (fits && *count < end && find_tagged_address(l, i, &tagged))
+        fits = put_new_address(l, slots, t.address);
+        if (fits && *count < end && find_tagged_address(l, i, t.address, &tagged))
             fits = put_new_address(l, slots, &tagged);
     }
     if (!fits && a->section == DNS_ADDITIONALS) /* all or nothing (RFC 2181 9) */
@@ -141,12 +190,13 @@ static void put_addresses(struct lookup *l, struct walk *w, const struct catalog
 }
 
 /* Writes an SRV record only if the address record of its target will also fit. */
-static size_t put_srv(struct lookup *l, const struct catalog_instance *i, size_t reserved)
+static size_t put_srv(struct lookup *l, const struct catalog_instance *i, struct target t,
+                      size_t reserved)
 {
     uint8_t bytes[TARGET_BYTES];
-    struct span target = i->address.host == CATALOG_HOST_NAME
-                             ? zone_read_host_name(l, i, bytes)
-                             : zone_build_address_name(l, &i->address, bytes);
+    struct span target = t.address->host == CATALOG_HOST_NAME
+                             ? zone_read_host_name(l, t.named, bytes)
+                             : zone_build_address_name(l, t.address, bytes);
     struct dns_srv srv = { 1, catalog_instance_weight(i), i->port };
     struct dns_answer *a = l->answer;
     if (!target.len)
@@ -188,13 +238,14 @@ static void put_srv_records(struct lookup *l, struct walk *w)
     while (n < SRV_MAX && !a->cut && (i = walk_next(w)) != NULL) {
         if (i->address.host == CATALOG_HOST_NAME && hosts++ >= ZONE_HOSTS_MAX)
             continue;
-        size_t len = address_bytes(&i->address), more = len ? ADDRESS_RECORD + len : 0;
-        size_t place = put_srv(l, i, reserved + more);
+        struct target t = find_target(l, i);
+        size_t len = address_bytes(t.address), more = len ? ADDRESS_RECORD + len : 0;
+        size_t place = put_srv(l, i, t, reserved + more);
         if (place && !len)
             targets[n_targets++] = place + DNS_SRV_TARGET;
         if (!place || !len)
             continue;
-        l->zone->srv[n].instance = i;
+        l->zone->srv[n].address = t.address;
         l->zone->srv[n++].target = place + DNS_SRV_TARGET;
         reserved += more;
     }
@@ -203,7 +254,7 @@ static void put_srv_records(struct lookup *l, struct walk *w)
     uint32_t slots = clear_seen(l->zone, (uint32_t)n);
     dns_section(a, DNS_ADDITIONALS);
     for (size_t k = 0; k < n; k++) {
-        const struct catalog_address *address = &l->zone->srv[k].instance->address;
+        const struct catalog_address *address = l->zone->srv[k].address;
         struct span data = span_of(address->bytes, address_bytes(address));
         uint16_t *place = find_free_slot(l, slots, data);
         struct span target = zone_build_address_name(l, address, bytes);
