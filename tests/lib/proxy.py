@@ -28,6 +28,7 @@ CHUNK = 64 << 10
 QUEUE_CHUNKS = 64       # of one direction of one connection; then its sender has to wait
 OWNER_TRIES = 40
 OWNER_WAIT_S = 0.025
+TCP_ESTABLISHED = b"\x01"   # the first byte of struct tcp_info
 
 
 def owner(port, other_port, pids):
@@ -50,6 +51,11 @@ def owner(port, other_port, pids):
         except OSError:
             pass            # the process is gone
     return 0
+
+
+def is_established(writer):
+    return not writer.is_closing() and writer.get_extra_info("socket").getsockopt(
+        socket.IPPROTO_TCP, socket.TCP_INFO, 1) == TCP_ESTABLISHED
 
 
 def break_off(writer):
@@ -137,6 +143,11 @@ class World:
         port, target = self.routes[member]
         dialler = 0
         for _ in range(OWNER_TRIES):
+            # A closed socket has no owner. Searching for it blocks the other connections, whose
+            # members then time out and close theirs too.
+            if not is_established(writer):
+                break_off(writer)
+                return
             dialler = owner(writer.get_extra_info("peername")[1], port, self.pids)
             if dialler:
                 break
