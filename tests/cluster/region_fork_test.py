@@ -45,6 +45,6 @@ class Fork(unittest.TestCase):
         start(us)
         eventually(lambda: shared(us.door) == dict.fromkeys(keys, "new"), "us has caught up")
         eventually(lambda: "without verifying" in str(us.get("regions")["alarms"]))
-        conflict, = us.get("conflicts")["items"]
+        conflict, = eventually(lambda: us.get("conflicts")["items"], "the conflict")
         us.cli("region", "restore", conflict["id"])
         eu.sees("r/k", "lost")

@@ -111,7 +111,7 @@ class WrongClock(unittest.TestCase):
         self.assertGreater(self.token_ends_in(self.token), 0)
         self.assertEqual(self.ok("GET", "/v1/mesh/trust")["version"], self.mesh)
         self.assertEqual(self.ask("GET", "/v1/history/limit").body.count(b'"value"'), 3)
-        due = self.schedule("soon", 2)
+        due = self.schedule("soon", 5)
         await_event(lambda: self.ok("GET", due)["state"] == "published", "a due draft is published")
 
     def check_uses_the_right_time(self):

@@ -327,7 +327,7 @@ class ReviewTest(ServerTest):
                                  dict(changes=[dict(key="app/b", value=1)]))
         path = "/v1/drafts/%d" % draft["id"]
         self.ask("bob", "POST", path + ":approve")
-        self.assertEqual(self.ask("ann", "POST", path + ":schedule", dict(at=soon(4000)))[0], 200)
+        self.assertEqual(self.ask("ann", "POST", path + ":schedule", dict(at=soon(8000)))[0], 200)
         self.cli("user", "revoke-role", "ann", "dev", "--user", "root:root")
         failed = wait_until(lambda: self.ask("bob", "GET", path)[1]["state"] == "failed" and
                             self.ask("bob", "GET", path)[1], 15, "it is not published")
@@ -352,7 +352,7 @@ class LeaderTest(unittest.TestCase):
                     return json.loads(answer.read())
             draft = ask("POST", "/v1/drafts", dict(changes=[dict(key="k", value=1)]))
             path = "/v1/drafts/%d" % draft["id"]
-            ask("POST", path + ":schedule", dict(at=soon(2500)))
+            ask("POST", path + ":schedule", dict(at=soon(5000)))
             first.kill()
 
             def published():

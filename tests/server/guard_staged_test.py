@@ -204,7 +204,7 @@ class GuardStagedTest(unittest.TestCase):
         change = {"key": "zone", "value": "${env:SHOP_ZONE}"}
         draft = "drafts/%d" % self.call("POST", "drafts?environment=" + self.other,
                                         {"changes": [change]})["id"]
-        at = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=3)
+        at = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=6)
         self.call("POST", draft + ":schedule", {"at": at.strftime("%Y-%m-%dT%H:%M:%SZ")})
         rollout = self.roll_out(self.base, **change)
         self.call("POST", rollout + ":next", {})

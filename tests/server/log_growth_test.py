@@ -57,8 +57,11 @@ class LogGrowth(unittest.TestCase):
                 self.assertEqual(node.ask("GET", "/v1/keys/k%d" % i).body, bytes(MIB))
 
     def test_the_checkpoint_after_a_crash_covers_the_replayed_log(self):
-        def sizes():
-            return [os.path.getsize(path) for path in glob.glob(node.data + "/checkpoint-*")]
+        def is_large(path):
+            try:
+                return os.path.getsize(path) > MIB
+            except FileNotFoundError:   # The server has just deleted an old checkpoint.
+                return False
 
         with NewNode() as node:
             self.assertEqual(node.put("before", 1), 201)
@@ -67,7 +70,8 @@ class LogGrowth(unittest.TestCase):
             node.kill()
             node.args += ["--checkpoint-log-bytes", str(MIB)]
             node.start()
-            wait_until(lambda: max(sizes()) > MIB, SECONDS, "a checkpoint has the large value")
+            wait_until(lambda: any(map(is_large, glob.glob(node.data + "/checkpoint-*"))), SECONDS,
+                       "a checkpoint has the large value")
 
     def test_a_batch_that_is_larger_than_the_spare(self):
         with NewNode(args=["--request-bytes-max", str(12 * MIB)]) as node:

@@ -106,7 +106,7 @@ class WithUsers(ServerTest):
 
 @confman_only
 class TokenExpiry(WithUsers):
-    args = CHEAP + ("--auth-token-ttl", "2")
+    args = CHEAP + ("--auth-token-ttl", "4")
 
     def revoked(self):
         metrics = curl(self.node.url + "/metrics").body.decode()
@@ -117,7 +117,7 @@ class TokenExpiry(WithUsers):
         curl(self.node.url + "/v1/logout", "-X", "POST", "-H", "authorization: Bearer " + early)
         self.assertEqual(refusal(self.door.get, b"a", early), BAD_TOKEN)
         self.assertEqual(self.revoked(), 1)
-        until = time.monotonic() + 3
+        until = time.monotonic() + 5
         while time.monotonic() < until:     # past its time, but used
             self.door.get(b"a", token)
             time.sleep(0.2)
@@ -125,7 +125,7 @@ class TokenExpiry(WithUsers):
         wait_until(lambda: not self.revoked(), 20, "what has ended is forgotten")
 
     def ended(self, token):
-        time.sleep(2.5)     # asking would make it last
+        time.sleep(4.5)     # asking would make it last
         return refusal(self.door.get, b"a", token) == BAD_TOKEN
 
 

@@ -604,7 +604,7 @@ class BoundsTest(Pushing):
                 except websockets.exceptions.InvalidStatusCode as e:
                     self.assertEqual(e.status_code, 503)
                     waits.append(int(e.headers["retry-after"]))
-            await asyncio.gather(*(connect() for _ in range(40)))
+            await asyncio.gather(*(connect() for _ in range(150)))
             self.assertGreaterEqual(len(sockets), 10)
             self.assertGreater(len(waits), 5)
             self.assertGreater(len(set(waits)), 1)
