@@ -263,6 +263,9 @@ class HelmTest(Deployment):
         self.wait_ready(*(self.start(name) for name in names[3:]))
         self.assertEqual(sorted(self.members(first)), names)
         self.assertIn("confman member remove", self.helm("replicas=3").stderr)
+        self.assertEqual(self.helm("replicas=5", "membersRemoved=true").returncode, 0)
+        self.assertIn("earlier upgrade", self.helm("replicas=3", "membersRemoved=true").stderr)
+        self.assertEqual(self.helm("replicas=5").returncode, 0)
         for name in names[3:]:
             self.confman(first, "member", "remove", name)
         self.assertEqual(self.helm("replicas=3", "membersRemoved=true").returncode, 0)

@@ -1,9 +1,11 @@
 {{- $name := include "confman.name" . }}
 {{- $domain := include "confman.domain" . }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- if and $running (not .Values.membersRemoved) }}
-{{- if lt (int .Values.replicas) (int $running.spec.replicas) }}
+{{- if lt (int .Values.replicas) (int (dig "spec" "replicas" 0 $running)) }}
+{{- if not .Values.membersRemoved }}
 {{- fail "fewer pods would leave dead members that count towards the quorum: remove them with `confman member remove`, and then set membersRemoved=true" }}
+{{- else if eq (dig "metadata" "annotations" "confman/members-removed" "" $running) "true" }}
+{{- fail "membersRemoved is still set from an earlier upgrade: first upgrade with membersRemoved=false and the current replicas" }}
 {{- end }}
 {{- end }}
 apiVersion: apps/v1
@@ -11,6 +13,8 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "confman.labels" . | nindent 4 }}
+  annotations:
+    confman/members-removed: {{ .Values.membersRemoved | default false | quote }}
 spec:
   serviceName: {{ $name }}-members
   replicas: {{ .Values.replicas }}
