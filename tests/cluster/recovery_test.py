@@ -60,6 +60,19 @@ class Recovery(unittest.TestCase):
         a.start().wait_ready()
         self.assertEqual(ask(a, "config", "get", "saved"), "new\n")
 
+    def test_a_sole_member_has_its_advertised_address(self):
+        listen, first, second = ("127.0.0.1:%d" % free_port() for _ in range(3))
+        node = self.enterContext(Node(args=["--listen-peers", listen, "--advertise-peer", first]))
+        self.assertIn(first, ask(node, "member", "list"))
+        ask(node, "config", "set", "saved", "yes")
+        node.stop()
+        node.args = []
+        self.assert_refused(node, "too long", "--advertise-peer", "a" * 900 + ":1")
+        node.args = [FORCE, "--advertise-peer", second]
+        node.start()
+        self.assertIn(second, ask(node, "member", "list"))
+        self.assertEqual(ask(node, "config", "get", "saved"), "yes\n")
+
     def test_a_forced_region_takes_its_place_again(self):
         peers = ["127.0.0.1:%d" % free_port() for _ in range(3)]
         eu, us = (self.enterContext(Node(args=["--listen-peers", p])) for p in peers[:2])

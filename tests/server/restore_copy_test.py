@@ -100,6 +100,13 @@ class Copy(unittest.TestCase):
         confman(*restore, copy.data, "--initial-cluster=", "--advertise-peer", peer)
         self.assertIn(peer, ask(self.enterContext(copy), "member", "list"))
 
+        peer = "127.0.0.1:%d" % free_port()
+        copy = Node(args=["--listen-peers", peer])
+        attempt(*restore[:4], "--data-dir", copy.data,
+                env=dict(os.environ, CONFMAN_LISTEN_PEERS="127.0.0.1:1")).check_returncode()
+        self.enterContext(copy)
+        wait_until(lambda: peer in ask(copy, "member", "list"), SECONDS, "its own peer address")
+
     def test_a_member_that_joins_a_copy_avoids_productions_settings(self):
         live = self.enterContext(Node())
         first, second = ("127.0.0.1:%d" % free_port() for _ in range(2))

@@ -41,6 +41,18 @@ uint64_t new_cluster_id_after_force(uint64_t cluster)
     return id;
 }
 
+static bool encode_member(const struct peer_info *info, struct buf *infos, char *why)
+{
+    if (info->name.len > PEER_NAME_MAX || info->peer_url.len > PEER_URL_MAX) {
+        snprintf(why, PARAM_WHY_MAX,
+                 "a member's name or peer address is too long; the limits are %d and %d bytes",
+                 PEER_NAME_MAX, PEER_URL_MAX);
+        return false;
+    }
+    peer_info_encode(info, infos);
+    return true;
+}
+
 static enum err parse_member(const struct params *p, char *text, struct raft_member *out,
                              struct buf *infos, uint64_t *self, char *why)
 {
@@ -55,7 +67,8 @@ static enum err parse_member(const struct params *p, char *text, struct raft_mem
     out->id = id_of(span_text(p->initial_cluster_token), info.peer_url);
     out->votes = RAFT_VOTER;
     size_t start = infos->len;
-    peer_info_encode(&info, infos);
+    if (!encode_member(&info, infos, why))
+        return ERR_BAD_REQUEST;
     out->info = span_of(NULL, infos->len - start); /* the pointer is set once infos stops growing */
     if (span_is(info.name, p->name))
         *self = out->id;
@@ -91,9 +104,10 @@ enum err new_cluster_compute_members(const struct params *p, struct raft_member 
                                      char *why)
 {
     if (!p->initial_cluster[0]) { /* a cluster of one */
-        struct peer_info info = { .name = span_text(p->name),
-                                  .peer_url = span_text(p->listen_peers) };
-        peer_info_encode(&info, infos);
+        const char *url = p->advertise_peer[0] ? p->advertise_peer : p->listen_peers;
+        struct peer_info info = { .name = span_text(p->name), .peer_url = span_text(url) };
+        if (!encode_member(&info, infos, why))
+            return ERR_BAD_REQUEST;
         *self = loop_random() >> 1 | 1;
         *cluster = new_cluster_id_from_sole_member(*self);
         out[0] = (struct raft_member){ *self, RAFT_VOTER, buf_all(infos) };

@@ -326,6 +326,8 @@ static bool drop_production_peers(struct params *p, int argc, char **argv)
         p->join[0] = 0;
     if (!is_given(argc, argv, "--advertise-peer"))
         p->advertise_peer[0] = 0;
+    if (!is_given(argc, argv, "--listen-peers"))
+        p->listen_peers[0] = 0;
     return !p->initial_cluster[0] || is_given(argc, argv, "--initial-cluster");
 }
 

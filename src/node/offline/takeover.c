@@ -136,11 +136,13 @@ static enum err force_loaded(struct takeover *t, uint64_t cluster, uint64_t self
         raft_members_decode(machine_members_now(&t->m), members, &count) != ERR_OK)
         return refuse(t, "this member has received no data from its cluster; use "
                          "--force-new-cluster on another member, or restore a backup");
-    if (count == 1 && members[0].id == self && members[0].votes == RAFT_VOTER)
-        return ERR_OK;
     for (size_t i = 0; i < count; i++)
         if (members[i].id == self && peer_info_decode(members[i].info, &stored) == ERR_OK)
             info = stored;
+    const char *url = t->params.advertise_peer;
+    bool moves = url[0] && info.peer_url.len && !span_is(info.peer_url, url);
+    if (count == 1 && members[0].id == self && members[0].votes == RAFT_VOTER && !moves)
+        return ERR_OK;
     slog(SLOG_WARN,
          "forcing a new cluster of one member; writes that only the other members have are lost",
          "members_before=%zu revision=%lld", count, (long long)kv_revision(t->m.kv));
