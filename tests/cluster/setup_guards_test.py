@@ -1,4 +1,5 @@
 """Mistakes around init, join and --force-new-cluster that must cost neither data nor keys."""
+import fcntl
 import glob
 import json
 import os
@@ -12,7 +13,7 @@ import pytest
 
 from lib.backups import SECONDS, ask, attempt, confman
 from lib.machines import Site
-from lib.node import Node, confman_only, free_port, wait_until
+from lib.node import ROOT, Node, confman_bin, confman_only, free_port, wait_until
 
 pytestmark = pytest.mark.check
 
@@ -74,14 +75,40 @@ class SetupGuards(unittest.TestCase):
                             ("listen", other), ("listen", "http://" + client),
                             ("listen-peers", other), ("listen-http", other),
                             ("initial-root-password-file", machine.site.password_file),
+                            ("audit-log", machine.home), ("audit-log", "missing/audit.log"),
+                            ("managed-tls-hosts", "a.test,b.test:1"), ("managed-tls-hosts", "a b"),
                             ("log-outputs", machine.home), ("log-outputs", "stderr,missing/log")):
             done = machine.run("init", *machine.options(), "--set", name + "=" + value, status=2)
             self.assertIn(name, done.stderr)
             self.assertFalse(os.path.exists(machine.dir))
 
+    def test_init_waits_for_the_server_of_a_killed_init(self):
+        machine = self.enterContext(Site()).machine("first")
+        os.makedirs(machine.path("data"))
+        for name in ("unfinished", "confman.yaml.new"):
+            open(machine.path(name), "wb").close()
+        words = map(str, machine.options("--set", "bcrypt-cost=4"))
+        with open(machine.path("data/LOCK"), "wb") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            init = self.enterContext(subprocess.Popen(
+                [confman_bin(), "init", *words], env=machine.env(), text=True,
+                stdout=subprocess.DEVNULL, stderr=subprocess.PIPE))
+            self.assertIn("earlier attempt", init.stderr.readline())
+            open(machine.path("data/late"), "wb").close()
+        self.assertEqual(init.wait(120), 0)
+        self.assertFalse(os.path.exists(machine.path("data/late")))
+
+    def test_make_secrets_accepts_ip_addresses(self):
+        folder = os.path.join(self.enterContext(Site()).folder, "secrets")
+        subprocess.run([os.path.join(ROOT, "contrib/make-secrets"), folder, "n1", "10.0.0.1",
+                        "fd00::1"], check=True, capture_output=True)
+        text = subprocess.check_output(["openssl", "x509", "-text", "-in", "tls.crt"], cwd=folder)
+        self.assertIn(b"DNS:n1, IP Address:10.0.0.1, IP Address:FD00:", text)
+
     def test_init_applies_its_settings(self):
         machine = self.enterContext(Site()).machine("first")
         settings = ("hold-level=17", "log-outputs=member/log", "check-scripts=scripts",
+                    "audit-log=audit.log", "managed-tls-hosts=*.a.test,::2",
                     "listen=127.0.0.1:%d,127.0.0.1:%d" % (free_port(), machine.port))
         machine.dir += "/"
         machine.init(*("--set=" + one for one in settings))

@@ -5,6 +5,7 @@
 #include <libgen.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+#include <time.h>
 #include <unistd.h>
 #include "base/check.h"
 #include "base/format.h"
@@ -24,7 +25,7 @@
 #define MARKER_FILE "unfinished"
 
 enum { DEFAULT_PORT = 2379, PASSWORD_RANDOM_BYTES = 16, CHECK_TIMEOUT_MS = 60000 };
-enum { LISTENERS_MAX = 64, UNPRIVILEGED_PORT_MIN = 1024 };
+enum { LISTENERS_MAX = 64, UNPRIVILEGED_PORT_MIN = 1024, LOCK_POLL_MS = 100 };
 
 const struct cli_option opt_advertise = {
     "advertise", OPTION_TEXT, "HOST",
@@ -238,6 +239,18 @@ static int check_input_file(const char *name, const char *path)
     return EXIT_DONE;
 }
 
+static int check_output_file(const struct setup *s, const char *name, const char *path)
+{
+    const char *dir = dirname(arena_format(s->arena, "%s", path));
+    struct stat st;
+    if (stat(path, &st) == 0 && S_ISDIR(st.st_mode))
+        return cli_complain(EXIT_USAGE, "--set %s: %s is a directory", name, path);
+    if (strcmp(dir, s->dir) != 0 && access(path, W_OK) != 0 &&
+        (errno != ENOENT || access(dir, W_OK) != 0))
+        return cli_complain(EXIT_USAGE, "--set %s: %s: %s", name, path, strerror(errno));
+    return EXIT_DONE;
+}
+
 /* Makes the files in log-outputs absolute, and checks that they can be written. */
 static int resolve_log_outputs(const struct setup *s, const char **value)
 {
@@ -247,17 +260,36 @@ static int resolve_log_outputs(const struct setup *s, const char **value)
         if (item[0] && item[0] != '~' &&
             !word_is_listed("stderr stdout default systemd/journal", item)) {
             item = setup_absolute(item, s->arena);
-            const char *dir = dirname(arena_format(s->arena, "%s", item));
-            struct stat st;
-            if (stat(item, &st) == 0 && S_ISDIR(st.st_mode))
-                return cli_complain(EXIT_USAGE, "--set log-outputs: %s is a directory", item);
-            if (strcmp(dir, s->dir) != 0 && access(item, W_OK) != 0 &&
-                (errno != ENOENT || access(dir, W_OK) != 0))
-                return cli_complain(EXIT_USAGE, "--set log-outputs: %s: %s", item, strerror(errno));
+            if (check_output_file(s, "log-outputs", item) != EXIT_DONE)
+                return EXIT_USAGE;
         }
         *value = arena_format(s->arena, "%s%s%s", *value, item, rest ? "," : "");
     }
     return EXIT_DONE;
+}
+
+static int check_certificate_hosts(const struct setup *s, const char *hosts)
+{
+    char *rest = arena_format(s->arena, "%s", hosts);
+    for (const char *host; (host = strsep(&rest, ",")) != NULL;)
+        if (host[0] && !enroll_is_host(span_text(host + (strncmp(host, "*.", 2) == 0 ? 2 : 0))))
+            return cli_complain(EXIT_USAGE,
+                                "--set managed-tls-hosts: \"%s\" is not a host name or IP address",
+                                host);
+    return EXIT_DONE;
+}
+
+/* Refuses values that the server would reject only after it has joined the cluster. */
+static int check_value(const struct setup *s, const char *name, const char *value)
+{
+    if (strcmp(name, "managed-tls-hosts") == 0)
+        return check_certificate_hosts(s, value);
+    /* Files in the member's directory are yet to be created. */
+    if (span_starts(span_text(value), span_text(setup_path(s, ""))))
+        return EXIT_DONE;
+    if (strcmp(name, "audit-log") == 0 && value[0] == '/')
+        return check_output_file(s, name, value);
+    return check_input_file(name, value);
 }
 
 static int check_settable(const char *name)
@@ -295,9 +327,7 @@ static int read_own_settings(struct setup *s)
         bool relative = names_path(name) && value[0] && value[0] != '~';
         if (relative)
             value = setup_absolute(value, s->arena);
-        /* Files in the member's directory are yet to be created. */
-        if (!span_starts(span_text(value), span_text(setup_path(s, ""))) &&
-            check_input_file(name, value) != EXIT_DONE)
+        if (check_value(s, name, value) != EXIT_DONE)
             return EXIT_USAGE;
         setup_set(s, name, value);
         /* A previous key is no seal by itself: it goes with the member's current key. */
@@ -506,8 +536,26 @@ static int claim_directory(struct setup *s)
     return status;
 }
 
+/* The server of a killed init writes a checkpoint as it stops. That file must not end up in the
+ * new data directory. */
+static void await_earlier_server(const struct setup *s)
+{
+    for (int waited_ms = 0; waited_ms < CHECK_TIMEOUT_MS; waited_ms += LOCK_POLL_MS) {
+        struct file *lock;
+        enum err e = file_open(setup_path(s, "data/LOCK"), FILE_LOCK, &lock);
+        if (e == ERR_OK)
+            file_close(lock);
+        if (e != ERR_LOCKED)
+            return;
+        if (!waited_ms)
+            cli_complain(EXIT_DONE, "waiting for the server of an earlier attempt to stop");
+        nanosleep(&(struct timespec){ .tv_nsec = LOCK_POLL_MS * 1000000L }, NULL);
+    }
+}
+
 static int prepare_directory(struct setup *s)
 {
+    await_earlier_server(s);
     if (!remove_own_files(s))
         return cli_complain(EXIT_REFUSED, "the files of an earlier attempt in %s cannot be removed",
                             s->dir);
