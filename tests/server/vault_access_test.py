@@ -400,7 +400,37 @@ class TunedVault(Web):
         return (404, dict(errors=[])) if data is None else (200, dict(data=data))
 
 
+class GuardedVault(Web):
+    def answer(self, request, body):
+        data = {"sys/mounts": {}, "sys/auth": {},
+                "sys/policies/acl/?list=true": dict(keys=["kept"]),
+                "sys/policies/acl/kept": dict(policy="# there"),
+                "sys/policies/password/?list=true": dict(keys=[]),
+                "identity/entity/id/?list=true": dict(keys=["hidden"]),
+                }.get(request.path[len("/v1/"):])
+        return (403, dict(errors=["permission denied"])) if data is None else (200, dict(data=data))
+
+
 class ImportTest(Case):
+    def test_a_failed_read_is_not_taken_for_absence(self):
+        target, path = Confman(), "sys/policies/acl/kept"
+        self.addCleanup(target.close)
+        target.write(path, policy="# here")
+        target.write("sys/policy/blind", policy="""
+            path "sys/*" { capabilities = ["read"] }
+            path "sys/policies/*" { capabilities = ["create", "update", "sudo"] }""")
+        token = target.login("token/create", policies=["blind"]).token
+        done = subprocess.run(
+            [confman_bin(), "secret", "import", "--from-vault",
+             self.enterContext(GuardedVault()).url, "--endpoint", target.node.endpoint,
+             "--output", "json"], check=False, text=True, capture_output=True,
+            env=dict(VAULT_TOKEN="t", CONFMAN_TOKEN=token))
+        self.assertEqual(target.read(path)["policy"], "# here")
+        left = json.loads(done.stdout)["left_behind"]
+        self.assertEqual(list(left), [path, "identity/group/name", "identity/entity/id/hidden"],
+                         done)
+        self.assertIn("cannot read it in confman", left[path])
+
     def test_limits_on_logins_are_copied_or_reported(self):
         source, target, tune = self.enterContext(TunedVault()), Confman(), "sys/auth/token/tune"
         self.addCleanup(target.close)

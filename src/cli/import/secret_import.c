@@ -180,6 +180,17 @@ static bool store(struct import *im, const char *kind, const char *path, json_t 
     return done;
 }
 
+/* Sets *here to confman's copy of an item, or to NULL if there is none. Returns false if the read
+ * failed; the failure is added to the report. */
+static bool read_target(struct import *im, const char *path, json_t **here)
+{
+    *here = request_confman(im, path, NULL);
+    if (*here || (im->status == EXIT_DONE && client_http_status(im->client) == 404))
+        return true;
+    report_skipped(im, path, TEXT(im, "cannot read it in confman: %s", im->why));
+    return false;
+}
+
 static bool is_unset(const json_t *v)
 {
     const char *s = json_string_value(v);
@@ -192,7 +203,11 @@ static bool is_unset(const json_t *v)
  * Settings that differ in confman are kept, unless --overwrite is given. */
 static void sync_settings(struct import *im, const char *kind, const char *path, json_t *there)
 {
-    json_t *here = request_confman(im, path, NULL), *value;
+    json_t *here, *value;
+    if (!read_target(im, path, &here)) {
+        json_decref(there);
+        return;
+    }
     bool is_new = !here, differs = false, untouched = true;
     const char *name;
     json_object_foreach(here, name, value)
@@ -218,6 +233,15 @@ static json_t *read_or_skip(struct import *im, const char *path)
 {
     json_t *data = request_vault(im, path, "");
     if (!data)
+        report_skipped(im, path, im->why);
+    return data;
+}
+
+/* Reads something that Vault need not have. Any other failure is added to the report. */
+static json_t *read_optional(struct import *im, const char *path, const char *query)
+{
+    json_t *data = request_vault(im, path, query);
+    if (!data && im->source.status != 404)
         report_skipped(im, path, im->why);
     return data;
 }
@@ -279,7 +303,7 @@ static void copy_role(struct import *im, const char *path)
 static void copy_approle(struct import *im, const char *path)
 {
     json_t *there = read_or_skip(im, path), *id = read_or_skip(im, TEXT(im, "%s/role-id", path));
-    json_t *secret_ids = request_vault(im, TEXT(im, "%s/secret-id", path), "?list=true");
+    json_t *secret_ids = read_optional(im, TEXT(im, "%s/secret-id", path), "?list=true");
     if (json_object_update(there, id) == 0)
         sync_settings(im, "roles", path, json_incref(there));
     if (secret_ids)
@@ -299,7 +323,7 @@ static void skip_user(struct import *im, const char *path)
 static void copy_key(struct import *im, const char *path)
 {
     const char *name = strrchr(path, '/') + 1;
-    json_t *there = read_or_skip(im, path), *here = request_confman(im, path, NULL);
+    json_t *here, *there = read_target(im, path, &here) ? read_or_skip(im, path) : NULL;
     if (there && here && !option_flag(&im->options, "overwrite")) {
         report_skipped(im, path, "confman has a key of this name; --overwrite replaces it");
     } else if (jsonr_get_bool(there, "exportable") &&
@@ -544,7 +568,7 @@ static void copy_engines(struct import *im, bool auth)
 /* Vault creates an entity for every login name. Only those that change access are reported. */
 static void report_entity(struct import *im, const char *path)
 {
-    json_t *entity = request_vault(im, path, "");
+    json_t *entity = read_optional(im, path, "");
     if (jsonr_get_bool(entity, "disabled"))
         report_skipped(im, path, "it is disabled in Vault, but confman does not block its logins");
     else if (json_array_size(json_object_get(entity, "policies")))
@@ -554,8 +578,8 @@ static void report_entity(struct import *im, const char *path)
 
 static void report_identities(struct import *im)
 {
-    json_t *groups = request_vault(im, "identity/group/name", "?list=true");
-    json_t *entities = request_vault(im, "identity/entity/id/", "?list=true");
+    json_t *groups = read_optional(im, "identity/group/name", "?list=true");
+    json_t *entities = read_optional(im, "identity/entity/id/", "?list=true");
     if (groups)
         report_skipped(im, "identity/group",
                        "confman has no identity groups; give their policies to roles");
