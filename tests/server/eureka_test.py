@@ -127,6 +127,12 @@ class EurekaTest(unittest.TestCase):
         self.assertEqual(self.told(place)["metadata"],
                          {"management.port": "8081", "zone": "b", "new": "1"})
 
+    def test_a_metadata_update_changes_the_zone(self):
+        place = self.register("zoned", "h1")
+        for query in ("zone=b", "other=1"):
+            self.ask("PUT", place + "/metadata?" + query)
+            self.assertEqual(curl(self.node.url + "/v1/services/zoned").json[0]["zone"], "b")
+
     def statuses(self, place):
         one = self.told(place)
         return one["status"], one["overriddenStatus"]

@@ -422,6 +422,8 @@ const char *eureka_merge_metadata(const struct catalog_instance *i, const struct
             at++;
         all[at] = c->pairs[k];
         n += at == n;
+        if (span_is(c->pairs[k].name, "zone"))
+            out->zone = c->pairs[k].value;
     }
     out->meta = all;
     out->n_meta = n;
