@@ -54,8 +54,8 @@ class NodesTest(DiscoveryTest):
                     if n["Address"] == "192.0.2.1"]
 
         id = str(uuid.uuid4())
-        self.register("live", NodeMeta={"peer": id},
-                      Check={"Name": "serfHealth", "Status": "passing"})
+        alive = {"Name": "serfHealth", "Status": "passing"}
+        self.register("live", NodeMeta={"peer": id}, Check=alive)
         self.register("old", ID=id, Service={"Service": "db"})
         self.session("old")
         self.enable_auth()
@@ -73,10 +73,11 @@ class NodesTest(DiscoveryTest):
         self.register("old", ID=id)
         self.assertEqual(nodes(), ["live", "old"])
         with self.assertRaisesRegex(AssertionError, "64 KiB"):
-            self.register("new", ID=id,
+            self.register("new", ID=id, Check=alive,
                           Service={"Service": "web", "Tags": ["%0200d" % i for i in range(400)]})
         self.assertEqual(len(self.must("GET", "catalog/service/db")), 1)
-        self.register("new", ID=id.upper(), Service={"Service": "web"})
+        self.register("new", ID=id.upper(), Check=alive, Service={"Service": "web"})
+        self.assertEqual([c["Name"] for c in self.must("GET", "health/node/new")], ["serfHealth"])
         self.assertEqual(nodes(), ["live", "new"])
         self.assertEqual(self.must("GET", "catalog/service/db"), [])
         self.assertEqual(list(self.must("GET", "catalog/node/new")["Services"]), ["web"])
@@ -118,6 +119,17 @@ class NodesTest(DiscoveryTest):
                    SECONDS, "the node's sessions end")
         self.assertNotIn("Session", self.must("GET", "kv/leader")[0])
         self.assertIs(self.must("PUT", "kv/leader?release=" + ends[0]), False)
+
+    def test_sessions_end_with_a_deregistered_heartbeat(self):
+        self.register("db", Check={"Name": "serfHealth", "Status": "passing"})
+        self.must("PUT", "session/create", {"Node": "db"})
+        stays = self.session("db")
+        self.must("PUT", "catalog/deregister", {"Node": "db", "CheckID": "serfHealth"})
+        wait_until(lambda: [s["ID"] for s in self.must("GET", "session/list")] == [stays],
+                   SECONDS, "the session ends")
+        later = self.must("PUT", "session/create", {"Node": "db"})["ID"]
+        self.register("db", NodeMeta={"rack": "r1"})
+        self.must("PUT", "session/renew/" + later)
 
     def test_a_service_cannot_take_a_check_that_sessions_depend_on(self):
         self.enable_auth()

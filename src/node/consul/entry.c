@@ -123,12 +123,20 @@ static bool node_has_id(struct call *call)
     return r.n_more > 0;
 }
 
+/* A live heartbeat reserves the node's name. A rename writes it last, or a retry would fail. */
+static bool is_deferred(const struct consul_query *q, const struct consul_external_check *c)
+{
+    return q->entering->former.len && !c->service_id.len &&
+           span_is(c->check.id, CONSUL_HOST_CHECK) && c->check.status != CATALOG_CRITICAL;
+}
+
 /* Collects the request's checks for one instance, or for the node itself if id is empty. */
 static size_t checks_of(struct consul_query *q, struct span id)
 {
     size_t n = 0;
     for (size_t i = 0; i < q->call.entry->n_checks; i++)
-        if (span_equal(q->call.entry->checks[i].service_id, id))
+        if (span_equal(q->call.entry->checks[i].service_id, id) &&
+            !is_deferred(q, &q->call.entry->checks[i]))
             q->entering->checks[n++] = q->call.entry->checks[i].check;
     return n;
 }

@@ -15,6 +15,7 @@ struct session_check {
     struct map leases;     /* Maps the hash of each session's ID to its lease ID. */
     /* Whether the check is queued in `due` or `failed`. */
     enum { CHECK_IDLE, CHECK_DUE, CHECK_FAILED } state;
+    bool was_stored; /* A replaced record of the node itself had this check. */
 };
 
 static struct consul_session_checks *index_of(struct node *n)
@@ -138,13 +139,19 @@ static void rebuild_step(struct node *n)
 
 /* ---- changes ---- */
 
-static void set_checks_due(struct node *n, struct span agent, const struct kv_version *record)
+static void set_checks_due(struct node *n, struct span agent, const struct kv_version *record,
+                           bool is_replaced_node)
 {
     struct catalog_record r;
     if (!record || !catalog_record_read(kv_value(record), &index_of(n)->scratch, &r))
         return;
-    for (size_t i = 0; i < r.n_checks; i++)
-        set_due(n, key_of(agent, r.checks[i].id));
+    for (size_t i = 0; i < r.n_checks; i++) {
+        uint64_t key = key_of(agent, r.checks[i].id);
+        struct session_check *c = map_get(&index_of(n)->checks, key);
+        if (c && is_replaced_node)
+            c->was_stored = true;
+        set_due(n, key);
+    }
 }
 
 /* When an instance's registration or health changes, schedules its current and previous checks for
@@ -159,10 +166,10 @@ static void instance_changed(struct node *n, const struct kv_change *change)
         return;
     arena_reset(scratch);
     key = catalog_build_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, scratch);
-    set_checks_due(n, p.agent, kv_get(n->machine.kv, key, 0));
+    set_checks_due(n, p.agent, kv_get(n->machine.kv, key, 0), false);
     if (!record)
         return;
-    set_checks_due(n, p.agent, change->replaced);
+    set_checks_due(n, p.agent, change->replaced, !p.id.len);
     set_due(n, key_of(p.agent, SPAN_NONE));
 }
 
@@ -204,8 +211,8 @@ static bool has_failed(struct node *n, const struct session_check *c)
     arena_reset(&index_of(n)->scratch);
     const struct catalog_instance *i =
         consul_find_session_check(n, a, c->id, &at, &index_of(n)->scratch);
-    if (!i) /* Only a host with an agent has a heartbeat. */
-        return !span_is(c->id, CONSUL_HOST_CHECK);
+    if (!i) /* A node need not have a heartbeat, but losing one ends its sessions. */
+        return c->was_stored || !span_is(c->id, CONSUL_HOST_CHECK);
     return catalog_get_check_status(i, at) == CATALOG_CRITICAL;
 }
 
