@@ -60,6 +60,26 @@ class GuardStagedTest(unittest.TestCase):
         rollout = self.roll_out(self.base, key="limit", value=2)
         self.assert_waits_for(rollout, "DELETE", "config/limit?environment=" + self.staging)
 
+    def test_an_equal_value_that_hides_a_rollout(self):
+        for environment in (self.base, self.other):
+            self.put(environment, "limit", 1)
+        self.put(self.prod, "url", "${limit}")
+        self.call("PUT", "guards/url", {"rollout": True, "environments": [self.prod]})
+        self.addCleanup(self.call, "DELETE", "guards/url")
+        rollout = self.roll_out(self.base, self.prod, key="limit", value=2)
+        self.call("PUT", "environments/" + self.staging, {"parent": self.other}, "rollout_overlaps")
+        self.call("POST", "rollouts?environment=" + self.staging,
+                  {"changes": [{"key": "limit", "value": 1}]}, "rollout_overlaps")
+        self.assert_waits_for(rollout, "PUT", "config/limit?environment=" + self.staging,
+                              {"value": 1})
+
+    def test_an_equal_flag_that_hides_a_rollout(self):
+        self.call("PUT", "flags/beta?environment=" + self.base, OFF)
+        self.guard(rollout=True)
+        rollout = self.roll_out(self.base, kind="flag", key="beta",
+                                value=dict(OFF, defaultVariant="on"))
+        self.assert_waits_for(rollout, "PUT", "flags/beta?environment=" + self.staging, OFF)
+
     def test_a_deleted_override_of_a_flag(self):
         for environment in (self.base, self.staging):
             self.call("PUT", "flags/beta?environment=" + environment, OFF)

@@ -625,8 +625,13 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
     impact_compute(&all, from, to);
     for (const struct impact_value *v = all.values; v && !all.over; v = v->next) {
         struct guard_walk w = { .impact = &all, .value = v, .arena = c->scratch };
-        const struct rollout *r =
-            find_review_guard(&w) ? impact_adds_rollout(&all, v, c->scratch) : NULL;
+        bool guarded = find_review_guard(&w);
+        const struct rollout *r = guarded ? impact_adds_rollout(&all, v, c->scratch) : NULL;
+        const struct rollout *hidden = NULL;
+        if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
+            hidden = impact_hides_rollout(&c->impact, &all, v, c->scratch);
+        if (hidden)
+            add_staged_error(c, ERR_ROLLOUT_OVERLAPS, hidden, "a guarded value would revert");
         if (r)
             add_guard_error(c, &w, ERR_ROLLOUT_OVERLAPS,
                             arena_format(c->scratch,

@@ -307,6 +307,11 @@ bool impact_adds_lease(struct impact *m, const struct impact_value *v, struct ar
 /* The same for a key that one of m->rollouts changes. Returns that rollout, or NULL. */
 const struct rollout *impact_adds_rollout(struct impact *m, const struct impact_value *v,
                                           struct arena *arena);
+/* Returns a rollout whose new value the write hides behind an override or parent with the old
+ * value, or NULL. Switching a flag off does not count. `v` belongs to `all`, the write's impact
+ * with ignore_values and rollouts. */
+const struct rollout *impact_hides_rollout(struct impact *write, struct impact *all,
+                                           const struct impact_value *v, struct arena *arena);
 
 /* ---- guard_plan.c ---- */
 

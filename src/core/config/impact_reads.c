@@ -121,3 +121,51 @@ const struct rollout *impact_adds_rollout(struct impact *m, const struct impact_
     }
     return NULL;
 }
+
+/* Returns a rollout on whose key the value stops depending, or NULL. */
+static const struct rollout *find_dropped_rollout(struct impact *m, const struct impact_value *v,
+                                                  struct arena *arena)
+{
+    struct read_set before = keys_of(m, v, IMPACT_BEFORE, arena), after = { .arena = NULL };
+    for (size_t i = 0; i < before.n; i++) {
+        struct span key = before.items[i].key;
+        const struct rollout *r = rollout_find_by_changed_key(m->rollouts, key);
+        struct found value;
+        bool written;
+        if (!r)
+            continue;
+        if (!after.arena)
+            after = keys_of(m, v, IMPACT_AFTER, arena);
+        (void)config_lookup_after_txn(m->kv, m->txn, NULL, key, 0, &written, &value);
+        if (!written && !has_key(after, key))
+            return r;
+    }
+    return NULL;
+}
+
+/* True if the guards have checked the value, because the write changes it for all clients. `v`
+ * belongs to another impact of the same write. */
+static bool changes_stored_value(struct impact *write, const struct impact_value *v)
+{
+    impact_charge(write, write->n);
+    for (const struct impact_value *x = write->values; x && !write->over; x = x->next)
+        if (x->kind == v->kind && span_equal(x->name, v->name) &&
+            span_equal(x->environment->name, v->environment->name) &&
+            (x->change || (x->direct && x->kind == LINK_CONFIG)))
+            return true;
+    return false;
+}
+
+const struct rollout *impact_hides_rollout(struct impact *write, struct impact *all,
+                                           const struct impact_value *v, struct arena *arena)
+{
+    const struct rollout *r = find_dropped_rollout(all, v, arena);
+    struct found flag;
+    bool written;
+    if (!r || changes_stored_value(write, v))
+        return NULL;
+    bool kills = span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
+                 config_lookup_after_txn(all->kv, all->txn, NULL, v->cause, 0, &written, &flag) &&
+                 flagset_kills(flag.value, arena);
+    return kills ? NULL : r;
+}
