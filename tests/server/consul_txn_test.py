@@ -39,5 +39,16 @@ class TransactionTest(DiscoveryTest):
         found = self.txn(dict(Verb="set", Key=keys[0]), dict(Verb="get-tree", Key="t/"))
         self.assertEqual([entry["Key"] for entry in found[1:]], keys)
 
+    def test_repeated_results_are_limited(self):
+        for i in range(2):
+            self.must("PUT", "kv/large/%d" % i, bytes(512 * 1024))
+        write, read = dict(Verb="set", Key="written"), dict(Verb="get-tree", Key="large/")
+        gets = [dict(Verb="get", Key="large/%d" % i) for i in range(2)]
+        for first in ([write], [write] + gets):
+            ops = [{"KV": op} for op in first + [read] * 60]
+            self.assertEqual(self.call("PUT", "txn", ops)[0], 413)
+        self.assertEqual(self.call("GET", "kv/written")[0], 404)
+        self.assertEqual(len(self.txn(read, write, read)), 5)
+
     def test_random_transactions_match_the_model(self):
         compare(self, self.node.consul_port, seed=1, rounds=400)

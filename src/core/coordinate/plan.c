@@ -18,6 +18,9 @@ enum {
     /* These two limits on compares leave enough of KV_OPS_MAX for nested operations. */
     BLIND_SLOTS_MAX = 8,
     SESSION_GUARDS_MAX = 16,
+    /* Limits the results that repeat keys of an earlier get-tree. Otherwise a small request could
+     * block the event loop while it encodes the same tree 64 times. */
+    REPEATED_BYTES_MAX = 64 << 20,
 };
 
 /* The working copy of a key, after the operations so far. */
@@ -44,6 +47,8 @@ struct plan {
     struct slot *slots[COORDINATE_OPS_MAX + 1];
     size_t n_slots, n_trees, n_session_guards;
     struct span trees[COORDINATE_OPS_MAX];
+    struct span listed[COORDINATE_OPS_MAX]; /* prefixes of the finished get-tree operations */
+    size_t n_listed, repeated_bytes;
     struct coordinate_error *faults;
     size_t ops_max; /* capacity of the array out->ops */
     size_t room;    /* capacity of the result array out->told */
@@ -68,8 +73,20 @@ size_t coordinate_estimate_entry_bytes(struct span key, size_t value_bytes)
     return bytes;
 }
 
-static enum err charge(struct plan *p, size_t bytes)
+static bool has_any_prefix(struct span key, const struct span *prefixes, size_t n)
 {
+    for (size_t i = 0; i < n; i++)
+        if (span_starts(key, prefixes[i]))
+            return true;
+    return false;
+}
+
+static enum err charge(struct plan *p, struct span key, size_t bytes)
+{
+    if (has_any_prefix(key, p->listed, p->n_listed))
+        p->repeated_bytes += bytes;
+    if (p->repeated_bytes > REPEATED_BYTES_MAX)
+        return ERR_ANSWER_TOO_LARGE;
     p->out->result_bytes += bytes;
     return p->budget ? p->budget->charge(p->budget->context, p->out->result_bytes) : ERR_OK;
 }
@@ -77,7 +94,8 @@ static enum err charge(struct plan *p, size_t bytes)
 static enum err add_result(struct plan *p, const struct coordinate_result *t)
 {
     enum err e = charge(
-        p, coordinate_estimate_entry_bytes(t->entry.key, t->with_value ? t->entry.value.len : 0));
+        p, t->entry.key,
+        coordinate_estimate_entry_bytes(t->entry.key, t->with_value ? t->entry.value.len : 0));
     if (e != ERR_OK)
         return e;
     struct coordinate_plan *out = p->out;
@@ -97,10 +115,7 @@ static enum err add_result(struct plan *p, const struct coordinate_result *t)
 
 static bool is_in_deleted_tree(const struct plan *p, struct span key)
 {
-    for (size_t i = 0; i < p->n_trees; i++)
-        if (span_starts(key, p->trees[i]))
-            return true;
-    return false;
+    return has_any_prefix(key, p->trees, p->n_trees);
 }
 
 static void remove_slot(struct slot *s)
@@ -377,7 +392,7 @@ static enum err add_stored(struct plan *p, struct overlay *o, const struct kv_ve
     }
     /* Skipped keys are charged to the budget too, because scanning them takes time. */
     if (is_in_deleted_tree(p, key))
-        return charge(p, ENTRY_BYTES);
+        return charge(p, key, ENTRY_BYTES);
     coordinate_read_entry(p->kv, v, p->arena, &t.entry);
     t.unguarded = true;
     return add_result(p, &t);
@@ -412,6 +427,7 @@ static enum err get_tree(struct plan *p, struct span prefix)
     }
     while (e == ERR_OK && o.next < o.n)
         e = add_next_slot(p, &o);
+    p->listed[p->n_listed++] = prefix;
     return e;
 }
 
