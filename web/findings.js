@@ -64,16 +64,26 @@ function ofClients({ failed = 0, behind = 0 }) {
  * @param {Report | null} report
  * @param {any} clients the answer of /v1/deliveries, or null
  * @param {boolean} reachable
+ * @param {boolean} signedOut
  * @returns {Problem[]}
  */
-export function findings(report, clients, reachable) {
+export function findings(report, clients, reachable, signedOut) {
   if (report) return [...report.findings.map(toProblem), ...ofClients(clients?.counts || {})];
+  if (signedOut)
+    return [
+      {
+        tone: "warn",
+        title: "You are signed out",
+        more: "Sign in to see the state of the cluster.",
+        signIn: true,
+      },
+    ];
   return [
     reachable
       ? {
           tone: "warn",
           title: "The state of the cluster is unknown",
-          more: "This member did not report it. You may have to sign in again.",
+          more: "This member did not report it. Run confman doctor to see why.",
         }
       : {
           tone: "bad",

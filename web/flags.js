@@ -19,12 +19,14 @@ import { aboutFields, aboutOf } from "./flag_about.js";
 import {
   audienceOf,
   blockerIn,
+  defaultOf,
   isFlag,
   isOn,
   planOf,
   splitOf,
   switched,
   toneOf,
+  variantsOf,
 } from "./flag_model.js";
 import { manageSegments } from "./flag_segments.js";
 import { find, peek, queryOf } from "./http.js";
@@ -238,11 +240,13 @@ export async function flags(view) {
     if (!isFlag(d)) return item ? chip("invalid", "bad") : hint("–");
     const blocker = blockerIn(d, store, environment),
       split = isOn(d) && !blocker && splitOf(planOf(d).rest),
+      fallback = defaultOf(d),
+      blocked = blocker && (fallback === null || variantsOf(d)[fallback] === false),
       words = audienceOf(d);
     return [
       h(
         "span",
-        { class: blocker || words === "Nobody" ? "with dormant" : "with" },
+        { class: (blocker ? blocked : words === "Nobody") ? "with dormant" : "with" },
         toggle(
           `${name} in ${environment}`,
           isOn(d),
@@ -263,7 +267,7 @@ export async function flags(view) {
         ? h(
             "span",
             { class: "wrap warn toned", title: `Nobody meets the prerequisite ${blocker}` },
-            `Blocked by ${blocker}`,
+            blocked ? `Blocked by ${blocker}` : `Everyone gets ${fallback}`,
           )
         : cut(words, /^(Off|Everyone|Nobody)$/.test(words) ? "hint" : ""),
       item.local_override ? chip("this region only", "bad") : null,

@@ -1,6 +1,6 @@
 // Polls the server for problems, which appear in the overview and as badges in the side bar.
 import { findings, gaps } from "./findings.js";
-import { peek, queryOf, who } from "./http.js";
+import { isSignedOut, peek, queryOf, who } from "./http.js";
 import { sample } from "./metrics.js";
 import { mayAll } from "./rights.js";
 
@@ -14,6 +14,7 @@ const EVERY_MS = 4000;
  * @property {string} [about] the name of the check that found it
  * @property {string} [href]
  * @property {string} [action] the text of the link
+ * @property {boolean} [signIn] whether signing in solves the problem
  * @property {string} [since] when the problem began
  * @property {any} [cause] the timeline event just before the problem began
  * @property {number} [count] how many problems this entry stands for; 1 by default
@@ -73,10 +74,12 @@ async function check(views) {
     askClients(),
     sample(),
   ]);
-  const signedOut = !report && Boolean(await peek("/v1/login"));
+  const [reachable, signedOut] = report
+    ? [true, false]
+    : await Promise.all([peek("/v1/login").then(Boolean), isSignedOut()]);
   /** @type {(more: Problem[]) => void} */
   const announce = (more) => {
-    const all = [...findings(report, clients, signedOut), ...more];
+    const all = [...findings(report, clients, reachable, signedOut), ...more];
     const problems = ["bad", "warn", "hold"].flatMap((tone) => all.filter((p) => p.tone === tone));
     const notes = [...all.filter((p) => p.tone === "idle"), ...gaps(report)];
     Object.assign(health, { known: true, cluster, clients, report, problems, notes });

@@ -118,6 +118,16 @@ export async function peek(path) {
   }
 }
 
+/**
+ * Checks whether the user must sign in, without opening the sign-in dialog.
+ * @returns {Promise<boolean>}
+ */
+export const isSignedOut = () =>
+  once("GET", "/v1/me", undefined, {}, AbortSignal.timeout(PEEK_MS)).then(
+    () => false,
+    (e) => e.status === 401,
+  );
+
 // As it is: files, metrics.
 export async function textFrom(path, signal) {
   const answer = await send("GET", path, undefined, {}, signal);

@@ -3,7 +3,7 @@ import { chart } from "./chart.js";
 import { h, button, bytes, clock, complain, count, plural, rate, seconds, since } from "./dom.js";
 import { firstSteps } from "./first_steps.js";
 import { countProblems, health, onHealth, recheck } from "./health.js";
-import { peek } from "./http.js";
+import { login, peek } from "./http.js";
 import { showJoining } from "./joining.js";
 import * as m from "./metrics.js";
 import { card, cut, facts, group, hint, link, rowButton, state, update } from "./parts.js";
@@ -42,6 +42,7 @@ const problemRow = (p) =>
       "div",
       { class: "line" },
       p.href && link(p.action || "Show", p.href, "button"),
+      p.signIn && button("Sign in again", () => login("").catch(complain)),
       p.cause?.undo &&
         button("Roll back…", () => undo(p.cause).catch(complain), {
           "data-revision": p.cause.revision,

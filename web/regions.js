@@ -354,12 +354,17 @@ async function showExposure(view) {
       w.author,
       clock(w.time, true),
     ]);
+    const sole = x.sole_prefixes || [];
     update(
       body,
       banner(
-        x.records || x.age_ms || x.conflicts ? "warn" : "good",
-        `${plural(x.records, "acknowledged write")} would be lost.`,
+        x.records || x.age_ms || x.conflicts || x.flag_overrides || sole.length ? "warn" : "good",
+        `${plural(x.records, "acknowledged write")} would be lost` +
+          (sole.length ? `, plus all keys below ${sole.join(", ")}, which only ${name} has.` : "."),
       ),
+      x.flag_overrides
+        ? hint(`${plural(x.flag_overrides, "flag is", "flags are")} switched off only in ${name}.`)
+        : null,
       x.conflicts
         ? hint(`${name} also holds ${plural(x.conflicts, "conflict")}, perhaps as the only copy.`)
         : null,
@@ -382,7 +387,8 @@ const regionTable = (view, all, exposures) =>
     "Regions",
     ["Region", "State", ">Not here yet", ">Lost if it failed now"],
     all.map((r) => {
-      const x = exposures.get(r.name);
+      const x = exposures.get(r.name),
+        sole = x?.sole_prefixes?.length;
       return [
         stated(toneOf(r), r.name),
         (r.state === "up" && r.reason ? `${r.health}: ${r.reason}` : r.state) +
@@ -391,6 +397,8 @@ const regionTable = (view, all, exposures) =>
         x
           ? rowButton(
               `${x.age_ms ? "at least " : ""}${plural(x.records, "write")}` +
+                (sole ? `, ${plural(sole, "prefix", "prefixes")}` : "") +
+                (x.flag_overrides ? `, ${plural(x.flag_overrides, "flag override")}` : "") +
                 (x.conflicts ? `, up to ${plural(x.conflicts, "conflict")}` : ""),
               () => view.go({ lost: r.name }),
             )

@@ -1,6 +1,6 @@
 // What an operator is told first: what is not well, and what to do about it.
 const assert = require("node:assert");
-const { accessible, close, inspectEveryLook, open, put, until } = require("./browser.js");
+const { accessible, close, inspectEveryLook, open, openShop, put, until } = require("./browser.js");
 
 module.exports = {
   async first_visit() {
@@ -66,6 +66,16 @@ module.exports = {
     await page.unrouteAll({ behavior: "ignoreErrors" });
     await page.goto(`${page.url().split("#")[0]}#/configs`);
     await old.waitFor({ state: "hidden" });
+    await close(page);
+  },
+
+  async views_offer_a_sign_in_when_the_session_ends() {
+    const page = await openShop("root", "#/overview");
+    await page.see("Reads and writes work");
+    await page.context().clearCookies();
+    await page.hit("Sign in again");
+    await page.signIn("root", "demo");
+    await page.see("Reads and writes work");
     await close(page);
   },
 

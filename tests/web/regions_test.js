@@ -35,6 +35,21 @@ module.exports = {
     await close(page);
   },
 
+  async regions_list_what_only_one_region_has() {
+    const page = await open("#/overview", {}, BASE);
+    await page.route("**/v1/regions/us:what-if-lost*", async (route) => {
+      const response = await route.fetch();
+      const json = { ...(await response.json()), flag_overrides: 2, sole_prefixes: ["tax/"] };
+      await route.fulfill({ response, json });
+    });
+    await page.visit("#/regions");
+    await page.hit(/1 prefix, 2 flag overrides/);
+    await page.see("plus all keys below tax/, which only us has.");
+    await page.see("2 flags are switched off only in us.");
+    await page.unrouteAll({ behavior: "ignoreErrors" });
+    await close(page);
+  },
+
   async regions_values_that_merge() {
     for (const [policy, action, text, result] of [
       ["bounded-counter", "Add", "12", "Share of us"],

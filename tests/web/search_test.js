@@ -68,6 +68,9 @@ module.exports = {
     assert.deepStrictEqual(metadata, { n: 1, owner: "growth", tags: "web, q3" });
     await page.visit("#/flags?show=default&find=tagged-");
     await row(page, "tagged-top").getByText("Blocked by tagged-middle").waitFor();
+    const { prerequisites } = needing("tagged-base");
+    await api("PUT", "flags/tagged-on", { ...OFF, defaultVariant: "on", prerequisites });
+    await row(page, "tagged-on").getByText("Everyone gets on").waitFor();
     await page.choose("Tag", "q3");
     await becomes(() => names(page), ["tagged-top"]);
     await api("PUT", "flags/tagged-base", { enabled: true });
