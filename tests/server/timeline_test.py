@@ -9,6 +9,7 @@ import unittest
 import urllib.parse
 
 from lib.node import Node, ServerTest, confman_bin, confman_only, wait_until
+from lib.seal import make_key
 from lib.web import curl
 
 
@@ -19,6 +20,12 @@ def kinds(events):
 
 @confman_only
 class TimelineTest(ServerTest):
+    @classmethod
+    def setUpClass(cls):
+        folder = cls.enterClassContext(tempfile.TemporaryDirectory())
+        cls.args = ("--seal-key-file", make_key(folder))
+        super().setUpClass()
+
     def ask(self, **query):
         answer = curl(self.node.url + "/v1/timeline?" + urllib.parse.urlencode(query))
         self.assertEqual(answer.status, 200, answer.body)
@@ -29,6 +36,18 @@ class TimelineTest(ServerTest):
                               capture_output=True, text=True, timeout=30)
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         return done.stdout
+
+    def test_versions_of_a_secret(self):
+        path = self.name("db")
+        for value in "abc":
+            self.run_cli("secret", "put", path, "password=" + value)
+        for verb, versions in (("delete", "1,2"), ("undelete", "1"), ("destroy", "2")):
+            self.run_cli("secret", verb, path, "--versions", versions)
+        self.run_cli("secret", "configure", path, "max_versions=5")
+        changes = [e["changes"][0] for e in self.ask(prefix=path)["items"]]
+        self.assertEqual([(c.get("about"), c.get("version")) for c in changes], [
+            ("settings", None), ("version 2 destroyed", None), ("version 1 undeleted", None),
+            ("version 1 deleted, version 2 deleted", None), (None, 3), (None, 2), (None, 1)])
 
     def test_events_and_undo(self):
         for value, why in (("1", "begin"), ("2", "more")):

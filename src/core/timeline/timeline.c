@@ -222,7 +222,7 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
     c.action = v->tombstone        ? TIMELINE_DELETED
                : kv_is_creation(v) ? TIMELINE_CREATED
                                    : TIMELINE_CHANGED;
-    if (!c.version && !v->tombstone)
+    if (!c.version && !c.more.len && !v->tombstone)
         c.version = kv_number(v);
     if (!in_time_range(t->ask, c.place) || (t->ask->has_by && !span_equal(c.by, t->ask->by)) ||
         !sight->may(sight->context, kv_key(v)))
@@ -248,16 +248,55 @@ static void add_older_versions(struct timeline *t, const struct secret *s, int64
     }
 }
 
-/* Adds all stored writes of one secret, which are given newest first. */
+/* Returns what a write at at_ms did to one version of a secret, or NULL if it did nothing. */
+static const char *version_action(const struct secret_version *before,
+                                  const struct secret_version *after, int64_t at_ms)
+{
+    if (!after || after->destroyed)
+        return before->destroyed ? NULL : "destroyed";
+    if (secret_deleted(before, at_ms) == secret_deleted(after, at_ms))
+        return NULL;
+    return secret_deleted(after, at_ms) ? "deleted" : "undeleted";
+}
+
+/* Describes a write that added no version, such as "version 2 destroyed". */
+static struct span describe_secret_edit(const struct secret *before, struct secret *after,
+                                        int64_t at_ms, struct arena *arena)
+{
+    enum { VERSIONS_LISTED = 10 };
+    struct span text = secret_has_same_settings(before, after) ? SPAN("") : SPAN("settings");
+    size_t changed = 0;
+    for (size_t i = 0; i < before->n; i++) {
+        const struct secret_version *v = &before->versions[i];
+        const char *action = version_action(v, secret_find(after, v->number), at_ms);
+        if (action && changed++ < VERSIONS_LISTED)
+            text = arena_format_span(arena, "%s%sversion %lld %s", text.data, text.len ? ", " : "",
+                                     (long long)v->number, action);
+    }
+    if (changed > VERSIONS_LISTED)
+        return arena_format_span(arena, "%s and %zu more", text.data, changed - VERSIONS_LISTED);
+    return text;
+}
+
+static bool read_secret(const struct kv_version *v, struct secret *out)
+{
+    return !v->tombstone && secret_read(kv_value(v), out) == ERR_OK;
+}
+
+/* Adds all stored writes of one secret, which are given newest first. The records s and before are
+ * scratch space. */
 static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_write *w, size_t n,
                        const struct timeline_change *about, const struct timeline_callbacks *sight,
-                       struct secret *s)
+                       struct secret *s, struct secret *before, struct arena *arena)
 {
     for (size_t i = 0; i < n; i++) {
         struct timeline_change c = *about;
         const struct kv_version *v = w[i].version;
-        bool read = !v->tombstone && secret_read(kv_value(v), s) == ERR_OK;
-        c.version = read ? s->current : 0;
+        bool read = read_secret(v, s);
+        if (read && i + 1 < n && read_secret(w[i + 1].version, before) &&
+            before->current == s->current)
+            c.more = describe_secret_edit(before, s, kv_updated_ms(v), arena);
+        c.version = read && !c.more.len ? s->current : 0;
         add_write(t, kv, &w[i], c, sight);
         if (read && i + 1 == n)
             add_older_versions(t, s, s->current, *about, kv_key(v), sight);
@@ -359,6 +398,7 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
     struct span end, from = range_of(t, s, arena, &end);
     bool secrets = s->row == KEYS_SECRET;
     struct secret *record = secrets ? ARENA_NEW(arena, struct secret) : NULL;
+    struct secret *before = secrets ? ARENA_NEW(arena, struct secret) : NULL;
     kv_written(kv, from, end, secrets ? INT64_MIN : ask->since_ms,
                secrets ? INT64_MAX : ask->until_ms, arena, &page);
     for (size_t i = 0, n; i < page.n; i += n) {
@@ -369,7 +409,7 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
         if (!split_and_match(ask, s, kv_key(v), &c))
             continue;
         if (secrets)
-            add_secret(t, kv, page.items + i, n, &c, sight, record);
+            add_secret(t, kv, page.items + i, n, &c, sight, record, before, arena);
         for (size_t k = 0; !secrets && k < n; k++)
             add_write(t, kv, &page.items[i + k], c, sight);
     }
