@@ -9,18 +9,114 @@
 #include "node/params/param.h"
 #include "node/rest/rest.h"
 
+/* Explanations of the errors whose message is unclear without its request. */
+static const char *const error_meanings[ERR_COUNT] = {
+    [ERR_KEY_NOT_FOUND] =
+        "A put asked to keep the current value or lease of a key that does not exist.",
+    [ERR_UNHEALTHY] = ("The member is still starting or cannot serve requests now, or too few "
+                       "members are reachable for a membership change. See `confman status`."),
+    [ERR_AUTH_MGMT] = ("A permission has an empty key range, or the request would remove the root "
+                       "user or root role. Removing root requires authentication to be disabled."),
+    [ERR_LEADER_KEY_MISSING] =
+        "The election request lacks the `leader` field. Send the value that `Campaign` returned.",
+    [ERR_REVOKED_FULL] = ("The list of revoked tokens is full, so the token was not revoked. The "
+                          "token stays valid until it expires."),
+    [ERR_END] = "The server reached the end of a file. This code is internal.",
+    [ERR_TORN] = "The log ends with a partly written entry, for example after a power failure.",
+    [ERR_FORMAT] = "A newer release of confman wrote this data. Use that release or a later one.",
+    [ERR_CYCLE] = ("An environment would inherit from itself, or a reference would lead back to "
+                   "itself. Remove a parent or a reference."),
+    [ERR_REFERRED] = ("Other objects refer to the object that you are changing. The `errors` field "
+                      "lists them. Change those objects first, or add `force=true`."),
+    [ERR_GUARD_APPROVALS] = ("A guard requires approvals for this change. Submit the change with "
+                             "`confman draft propose`."),
+    [ERR_GUARD_RAW] = ("A guard forbids writing this key through a key-value API. Use the config "
+                       "or flag API, or get the `override` permission."),
+    [ERR_DRAFT_STATE] =
+        "The action is not allowed in the draft's current state. See `confman draft show ID`.",
+    [ERR_ROLLOUT_INVALID] =
+        "The rollout's plan or changes are invalid. The response gives the reason.",
+    [ERR_ROLLOUT_STATE] = ("The action is not allowed in the rollout's current state. See `confman "
+                           "rollout status ID`."),
+    [ERR_ROLLOUT_UNDER_WAY] =
+        ("A rollout is changing this key. Wait for the rollout, or abort it. A write with "
+         "`now=true` ends the rollout and applies to all clients."),
+    [ERR_SECRET_FULL] = ("The total size of the secret's versions exceeds the limit. Destroy old "
+                         "versions, or lower `max_versions`."),
+    [ERR_SEAL_NONE] = ("No seal with key shares exists. Create one with `confman seal init`. A "
+                       "server that uses a key file needs no shares."),
+    [ERR_REGION_ELSEWHERE] =
+        "Only the key's home region accepts this write. Send the write to that region.",
+    [ERR_REGION_ABSENT] = ("These keys are not replicated to this region. Send the request to a "
+                           "region that has them."),
+    [ERR_REGION_REPEATED] = ("An earlier request with the same idempotency key was applied. The "
+                             "retry was not applied again."),
+    [ERR_REGION_TYPE] = ("The key has a type, such as counter or set, that does not support this "
+                         "write. See `confman value --help`."),
+    [ERR_REGION_BOUND] = ("The amount exceeds the region's share of the bounded counter. Each "
+                          "region can spend only its own share."),
+    [ERR_REGION_RECLAIM] =
+        ("A share of a bounded counter can be reclaimed only from a removed region. Reclaim it in "
+         "the first region that `confman region status` lists for the prefix."),
+    [ERR_REGION_SIBLING] = ("A key can have only one sibling value per region. Read the key, and "
+                            "put the ID of this region's sibling in `replaces`."),
+    [ERR_REGION_TAKEN] =
+        "The key already has a value, and the policy of its prefix keeps the first write.",
+    [ERR_CONSISTENCY] =
+        ("The consistency level is invalid. Use `linearizable`, `serializable`, `session`, `home`, "
+         "`GLOBAL_QUORUM` or `bounded`. `bounded` also needs `max_staleness_ms`."),
+    [ERR_QUORUM_KEYS] =
+        "All keys of a `GLOBAL_QUORUM` request must be shared by the same group of regions.",
+    [ERR_SESSION_LOST] = ("The session token refers to writes that were lost when their region was "
+                          "removed. The response has a new token."),
+    [ERR_REGION_DELETIONS] = ("The request would delete many shared keys. To proceed, repeat it "
+                              "with the `confirm_deletions` value from the response."),
+    [ERR_HOME_OPEN] = ("The request was forwarded to a region that has authentication disabled. "
+                       "Enable authentication in that region."),
+    [ERR_REGION_DISTRUST] =
+        ("This region accepts only root, because its users and roles may be out of date. Either "
+         "its copy is older than `--region-trust`, or the region was removed."),
+    [ERR_REGION_SELF] = ("This region cannot leave yet. Drain it, and wait until the other regions "
+                         "have received all its writes."),
+    [ERR_REGION_KEYS] = ("The region has local keys below a prefix that would become shared. "
+                         "Delete those keys in that region first."),
+    [ERR_REGION_STANDBY] = ("This cluster was restored or replaced, and is not its region's active "
+                            "cluster. To activate it, run `confman region rejoin --force`."),
+    [ERR_REGION_STAMPS_APPLIED] =
+        ("The future timestamps cannot be corrected, because other regions have already applied "
+         "them. Run `confman region accept-clock`."),
+    [ERR_MESH_PROOF] = ("The caller may not get a certificate for this service. Either the "
+                        "credential was rejected, or the service is not admitted to the mesh."),
+    [ERR_BATCH_STOPPED] = ("The batch is partly applied, because one change was refused. Resume "
+                           "the batch or undo it."),
+    [ERR_FLAG_OVERRIDE] = ("The home region is unavailable. Until it returns, this region can only "
+                           "switch existing flags off, with `confman flag disable`."),
+    [ERR_JOIN_CONFLICT] = ("The new member or region does not fit the cluster, for example because "
+                           "its name or address is in use. The response gives the reason."),
+};
+
 static void print_errors(void)
 {
-    printf("# Errors\n\n"
-           "Generated from `src/base/err.def` by `make docs`. `code` is the stable name in a REST "
-           "error response. gRPC clients get the status code in the gRPC column. "
-           "The APIs of etcd, Consul, Vault and Eureka "
-           "return the compatible text if there is one.\n\n"
-           "| code | HTTP | gRPC | text | compatible text |\n"
-           "|---|---|---|---|---|\n");
-    for (enum err e = ERR_OK + 1; e < ERR_COUNT; e++)
-        printf("| `%s` | %d | %d | %s | %s |\n", err_code(e), err_http(e), err_grpc(e),
-               err_native_text(e), err_text(e) == err_native_text(e) ? "" : err_text(e));
+    printf(
+        "# Errors\n\n"
+        "A REST error response has a stable `code` and an HTTP status. Some responses list details "
+        "in the `errors` field. gRPC clients get the status code in the gRPC column.\n\n"
+        "Each row explains an error, and then quotes any message that is worded differently:\n\n"
+        "- **Message** is the text from the REST API and the command line.\n"
+        "- **Compatible APIs** is the text from the APIs of etcd, Consul, Vault and Eureka. This "
+        "text never changes, because clients compare it.\n\n"
+        "`make docs` generates this page from `src/base/err.def` and `src/node/server/docs.c`.\n\n"
+        "| code | HTTP | gRPC | meaning | exact text, if different |\n"
+        "|---|---|---|---|---|\n");
+    for (enum err e = ERR_OK + 1; e < ERR_COUNT; e++) {
+        printf("| `%s` | %d | %d | %s |", err_code(e), err_http(e), err_grpc(e),
+               error_meanings[e] ? error_meanings[e] : err_native_text(e));
+        if (error_meanings[e])
+            printf(" Message: `%s`.", err_native_text(e));
+        if (err_text(e) != err_native_text(e))
+            printf(" Compatible APIs: `%s`.", err_text(e));
+        printf(" |\n");
+    }
 }
 
 static void print_peer_frames(void)
