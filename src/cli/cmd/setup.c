@@ -537,8 +537,8 @@ static int claim_directory(struct setup *s)
 }
 
 /* The server of a killed init writes a checkpoint as it stops. That file must not end up in the
- * new data directory. */
-static void await_earlier_server(const struct setup *s)
+ * new data directory. Returns false if the server keeps running. */
+static bool await_earlier_server(const struct setup *s)
 {
     for (int waited_ms = 0; waited_ms < CHECK_TIMEOUT_MS; waited_ms += LOCK_POLL_MS) {
         struct file *lock;
@@ -546,16 +546,16 @@ static void await_earlier_server(const struct setup *s)
         if (e == ERR_OK)
             file_close(lock);
         if (e != ERR_LOCKED)
-            return;
+            return true;
         if (!waited_ms)
             cli_complain(EXIT_DONE, "waiting for the server of an earlier attempt to stop");
         nanosleep(&(struct timespec){ .tv_nsec = LOCK_POLL_MS * 1000000L }, NULL);
     }
+    return false;
 }
 
 static int prepare_directory(struct setup *s)
 {
-    await_earlier_server(s);
     if (!remove_own_files(s))
         return cli_complain(EXIT_REFUSED, "the files of an earlier attempt in %s cannot be removed",
                             s->dir);
@@ -588,6 +588,11 @@ int setup_begin(struct setup *s, const struct options *o, struct arena *arena)
         status = claim_directory(s);
     if (status != EXIT_DONE)
         return status;
+    if (!await_earlier_server(s)) {
+        file_close(s->marker);
+        return cli_complain(EXIT_REFUSED, "%s is in use by a server; stop it and try again",
+                            s->dir);
+    }
     uint64_t size = 0;
     status = prepare_directory(s);
     if (status != EXIT_DONE)
