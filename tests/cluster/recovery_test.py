@@ -65,13 +65,31 @@ class Recovery(unittest.TestCase):
         node = self.enterContext(Node(args=["--listen-peers", listen, "--advertise-peer", first]))
         self.assertIn(first, ask(node, "member", "list"))
         ask(node, "config", "set", "saved", "yes")
+        cluster_id = members(node)["header"]["cluster_id"]
+        for args in ([FORCE, "--advertise-peer", "http://" + first], []):
+            node.stop()
+            node.args = args
+            node.start()
+            self.assertEqual(members(node)["header"]["cluster_id"], cluster_id)
         node.stop()
-        node.args = []
-        self.assert_refused(node, "too long", "--advertise-peer", "a" * 900 + ":1")
+        self.assert_refused(node, "too long", "--name", "a" * 900)
+        self.assert_refused(node, "not host:port", FORCE, "--advertise-peer", "127.0.0.1")
         node.args = [FORCE, "--advertise-peer", second]
         node.start()
         self.assertIn(second, ask(node, "member", "list"))
         self.assertEqual(ask(node, "config", "get", "saved"), "yes\n")
+
+    def test_a_sole_member_stores_no_invalid_address(self):
+        listen = "127.0.0.1:%d" % free_port()
+        node = self.enterContext(Node(args=["--listen-peers", listen, "--advertise-peer", "host"]))
+        self.assertIn(listen, ask(node, "member", "list"))
+
+    def test_each_restore_of_a_sole_member_gets_new_ids(self):
+        backup = save(self.enterContext(Node()), "backup.snap")
+        words = ("snapshot", "restore", backup, "--advertise-peer", "127.0.0.1:1", "--data-dir")
+        first, second = (attempt(*words, backup + name).stdout.split(": cluster ")[1].split(",")[0]
+                         for name in "ab")
+        self.assertNotEqual(first, second)
 
     def test_a_forced_region_takes_its_place_again(self):
         peers = ["127.0.0.1:%d" % free_port() for _ in range(3)]

@@ -7,6 +7,7 @@
 #include "io/loop/loop.h"
 #include "io/tcp/tcp.h"
 #include "link/peer/peer.h"
+#include "node/params/slog.h"
 
 /* Derives an id from parameters that all members share, so it is the same on each. It is not a
  * secret. */
@@ -99,13 +100,28 @@ static enum err parse_members(const struct params *p, struct raft_member *out, s
     return ERR_OK;
 }
 
+/* Returns the first address in advertise-peer, or else listen-peers. An invalid address is only a
+ * warning, because a sole member works without one. */
+static struct span sole_member_address(const struct params *p)
+{
+    char first[PARAM_TEXT_MAX];
+    struct tcp_address a;
+    struct span url = span_of(p->advertise_peer, strcspn(p->advertise_peer, ","));
+    snprintf(first, sizeof(first), "%.*s", SPAN_ARG(url));
+    if (url.len && tcp_parse(first, &a, NULL) == ERR_OK)
+        return url;
+    if (p->advertise_peer[0])
+        slog(SLOG_WARN, "advertise-peer is not host:port; correct it before you add members",
+             "value=%s", slog_quote(p->advertise_peer));
+    return span_text(p->listen_peers);
+}
+
 enum err new_cluster_compute_members(const struct params *p, struct raft_member *out, size_t *count,
                                      uint64_t *cluster, uint64_t *self, struct buf *infos,
                                      char *why)
 {
     if (!p->initial_cluster[0]) { /* a cluster of one */
-        const char *url = p->advertise_peer[0] ? p->advertise_peer : p->listen_peers;
-        struct peer_info info = { .name = span_text(p->name), .peer_url = span_text(url) };
+        struct peer_info info = { .name = span_text(p->name), .peer_url = sole_member_address(p) };
         if (!encode_member(&info, infos, why))
             return ERR_BAD_REQUEST;
         *self = loop_random() >> 1 | 1;

@@ -286,8 +286,6 @@ enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint6
     buf_open(&infos, m->alloc);
     buf_open(&encoded, m->alloc);
     enum err e = words->advertise ? apply_advertised_url(p, words->advertise, why) : ERR_OK;
-    if (!p->initial_cluster[0] && p->advertise_peer[0])
-        e = apply_advertised_url(p, p->advertise_peer, why);
     if (e == ERR_OK)
         e = new_cluster_compute_members(p, members, &count, &o.cluster, &o.member, &infos, why);
     if (e == ERR_OK)

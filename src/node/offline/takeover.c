@@ -12,6 +12,7 @@
 #include "core/raft/raft.h"
 #include "io/file/file.h"
 #include "io/loop/loop.h"
+#include "io/tcp/tcp.h"
 #include "link/peer/peer.h"
 #include "node/host/new_cluster.h"
 #include "node/offline/etcd_dir.h"
@@ -53,6 +54,9 @@ static enum err write_sole_member(struct takeover *t, uint64_t cluster, uint64_t
     struct peer_info self = { .name = span_text(p->name),
                               .peer_url = peer_url,
                               .incarnation = o.incarnation };
+    struct tcp_address address;
+    if (p->advertise_peer[0] && tcp_parse(p->advertise_peer, &address, NULL) != ERR_OK)
+        return refuse(t, "--advertise-peer is not host:port");
     if (p->advertise_peer[0])
         self.peer_url = span_text(p->advertise_peer);
     if (self.name.len > PEER_NAME_MAX || self.peer_url.len > PEER_URL_MAX)
@@ -127,6 +131,12 @@ static enum err apply_log(struct takeover *t)
     return e == ERR_OK ? e : refuse(t, "its log has an entry that this release cannot apply");
 }
 
+static struct span without_http(struct span url)
+{
+    size_t len = strlen("http://");
+    return span_starts(url, SPAN("http://")) ? span_of(url.data + len, url.len - len) : url;
+}
+
 static enum err force_loaded(struct takeover *t, uint64_t cluster, uint64_t self)
 {
     struct raft_member members[RAFT_MEMBERS_MAX];
@@ -139,8 +149,8 @@ static enum err force_loaded(struct takeover *t, uint64_t cluster, uint64_t self
     for (size_t i = 0; i < count; i++)
         if (members[i].id == self && peer_info_decode(members[i].info, &stored) == ERR_OK)
             info = stored;
-    const char *url = t->params.advertise_peer;
-    bool moves = url[0] && info.peer_url.len && !span_is(info.peer_url, url);
+    struct span url = without_http(span_text(t->params.advertise_peer));
+    bool moves = url.len && info.peer_url.len && !span_equal(without_http(info.peer_url), url);
     if (count == 1 && members[0].id == self && members[0].votes == RAFT_VOTER && !moves)
         return ERR_OK;
     slog(SLOG_WARN,
@@ -306,6 +316,7 @@ bool takeover_prepare_data_dir(const struct params *p)
     alloc_heap(&heap);
     struct takeover *t = mem_zero(&heap, sizeof(*t));
     t->params = *p;
+    t->params.advertise_peer[strcspn(p->advertise_peer, ",")] = 0; /* a member has one address */
     alloc_heap(&t->heap);
     arena_open(&t->arena, &t->heap);
     machine_open(&t->m, &t->heap);
