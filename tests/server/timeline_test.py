@@ -46,8 +46,8 @@ class TimelineTest(ServerTest):
         self.run_cli("secret", "configure", path, "max_versions=5")
         changes = [e["changes"][0] for e in self.ask(prefix=path)["items"]]
         self.assertEqual([(c.get("about"), c.get("version")) for c in changes], [
-            ("settings", None), ("version 2 destroyed", None), ("version 1 undeleted", None),
-            ("version 1 deleted, version 2 deleted", None), (None, 3), (None, 2), (None, 1)])
+            ("settings", 3), ("version 2 destroyed", 3), ("version 1 undeleted", 3),
+            ("version 1 deleted, version 2 deleted", 3), (None, 3), (None, 2), (None, 1)])
 
     def test_events_and_undo(self):
         for value, why in (("1", "begin"), ("2", "more")):

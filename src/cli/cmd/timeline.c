@@ -51,7 +51,9 @@ static void append_change(const json_t *c, struct buf *out)
     if (about[0])
         buf_format(out, ": %s", about);
     if (version)
-        buf_format(out, ", version %lld", (long long)json_integer_value(version));
+        buf_format(out, ", %sversion %lld",
+                   about[0] && strcmp(jsonr_get_string(c, "kind"), "secret") == 0 ? "newest " : "",
+                   (long long)json_integer_value(version));
 }
 
 /* Appends a shell argument, in single quotes if a shell would otherwise interpret it. */

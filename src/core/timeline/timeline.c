@@ -222,7 +222,7 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
     c.action = v->tombstone        ? TIMELINE_DELETED
                : kv_is_creation(v) ? TIMELINE_CREATED
                                    : TIMELINE_CHANGED;
-    if (!c.version && !c.more.len && !v->tombstone)
+    if (!c.version && !v->tombstone)
         c.version = kv_number(v);
     if (!in_time_range(t->ask, c.place) || (t->ask->has_by && !span_equal(c.by, t->ask->by)) ||
         !sight->may(sight->context, kv_key(v)))
@@ -296,7 +296,7 @@ static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_
         if (read && i + 1 < n && read_secret(w[i + 1].version, before) &&
             before->current == s->current)
             c.more = describe_secret_edit(before, s, kv_updated_ms(v), arena);
-        c.version = read && !c.more.len ? s->current : 0;
+        c.version = read ? s->current : 0;
         add_write(t, kv, &w[i], c, sight);
         if (read && i + 1 == n)
             add_older_versions(t, s, s->current, *about, kv_key(v), sight);
