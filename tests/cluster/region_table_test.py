@@ -228,6 +228,40 @@ class Failures(unittest.TestCase):
         us.sees("list/mine", "ap")
         self.assertIn("discarded: 6", eu.cli("region", "discard-all", "us", "--reason", "local"))
 
+    def test_a_removed_region_is_taken_off_a_list(self):
+        federation = self.enterContext(Federation(eu=1, us=1, ap=1))
+        eu, us, ap = federation.join()
+        eu.cli("region", "share", "list/", "replicated", "eu", "ap")
+        eu.cli("region", "share", "count/", "counter", "eu", "ap")
+        federation.settle()
+        ap.cli("put", "list/k", "1")
+        ap.cli("value", "increase", "count/n", "100")
+        eu.sees("count/n", "100")
+        eu.door.kill()
+        ap.cli("del", "list/k")
+        ap.cli("value", "increase", "count/n", "1")
+        ap.door.kill()
+        eu.door.start().wait_ready(PATIENCE)
+        eventually(lambda: any(r["name"] == "us" and r["connected"] and r["state"] != "away"
+                               for r in eu.get("regions")["regions"]))
+        eu.cli("region", "remove", "ap", "--force")
+        for rule in ("list/", "replicated"), ("count/", "counter"):
+            share = ("region", "share", *rule, "eu", "us")
+            self.assertIn("removed region ap", eu.cli(*share, "--dry-run", status=1))
+            self.assertIn("removed region ap", eu.cli(*share, status=1))
+            eu.cli(*share, "--force")
+        ap.door.start().wait_ready(PATIENCE)
+        eventually(lambda: "ALARM removed" in ap.cli("region", "status"))
+        ap.cli("region", "rejoin")
+        eventually(lambda: {c["key"] for c in eu.get("conflicts?region=*")["items"]}
+                   == {"list/k", "count/n"})
+        self.assertEqual(prefix(eu, "list/")["regions"], ["eu", "us"])
+        self.assertIn("total_of_lost_branch", eu.cli("region", "conflicts", "count/"))
+        eu.cli("region", "restore-all", "ap", "count/", status=1)
+        eu.sees("count/n", "100")
+        eu.cli("region", "restore-all", "ap", "list/", "--force")
+        eventually(lambda: eu.ask("GET", "keys/list/k").status == 404)
+
     def test_one_revocation_of_a_removed_home_is_one_conflict(self):
         federation = self.enterContext(Federation(eu=1, us=1))
         eu, us = federation.join()

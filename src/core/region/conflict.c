@@ -53,11 +53,14 @@ static bool nothing_lost(const struct entry *lost, const struct entry *won)
 }
 
 /* True if the source of a comparison lacks records that this region has. One of them may hold the
- * value that a discarded deletion removed, and bring it back later. */
+ * value that a discarded deletion removed, and bring it back later. Also true if this region has
+ * left the group, and so cannot tell whether the key still exists there. */
 static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
                                    const struct entry *lost)
 {
     const struct group *g = &s->groups[group];
+    if (s->failover_rules && lost->fate == FATE_REVIEW && !state_in_group(s, group))
+        return true;
     return s->rewind_rules && lost->fate && g->comparison &&
            !region_vector_covers(&g->theirs, &g->applied);
 }

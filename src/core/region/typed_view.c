@@ -229,9 +229,12 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
 static bool continues_winner(const struct region_state *s, const struct entry *lost,
                              const struct entry *won)
 {
+    uint32_t group = entry_group(s, lost);
+    /* A region that has left the group does not learn which amount the group kept. */
+    if (s->failover_rules && lost->fate == FATE_REVIEW && !state_in_group(s, group))
+        return false;
     if (!s->recovery_rules || lost->fate != FATE_REVIEW || !won->there)
         return lost->fate != FATE_VALID;
-    uint32_t group = entry_group(s, lost);
     for (const struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate && row->group == group && row->origin == won->origin &&
             won->number > row->cut)

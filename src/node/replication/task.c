@@ -380,6 +380,8 @@ static bool refuse_change(struct region *r, struct region_task_run *t)
     } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
         task_explain_rule(r, t->task.change.prefix, ERR_LEVEL, t->detail);
         end_task(t, ERR_LEVEL);
+    } else if (task_explain_omitted_region(r, c, t->detail)) {
+        end_task(t, ERR_REGION_INSIDE);
     }
     return !t->step || (removes && refuse_last_copy(r, t, c->name));
 }

@@ -74,6 +74,24 @@ bool task_explain_last_copy(struct region *r, struct span name, char *detail)
     return true;
 }
 
+bool task_explain_omitted_region(struct region *r, const struct region_change *c, char *detail)
+{
+    const struct region_table *table = region_active_table(r);
+    if (!table || !table->upgraded || c->kind != REGION_CHANGE_RULE || c->force || !c->n_names)
+        return false;
+    const struct region_rule *rule = region_find_rule(table, c->prefix);
+    for (size_t i = 0; rule && rule->group > 1 && i < table->n_ended; i++) {
+        struct span name = table->ended[i].name;
+        if (table->ended[i].group == rule->group && region_find(table, name) < 0) {
+            EXPLAIN("the removed region %.*s is still on the list of %.*s. Let it rejoin first, or "
+                    "take it off the list with --force",
+                    SPAN_ARG(name), SPAN_ARG(rule->prefix));
+            return true;
+        }
+    }
+    return false;
+}
+
 /* ---- dry runs ---- */
 
 static enum err check_reachable(struct region *r, struct span name, char *detail)
@@ -110,6 +128,8 @@ static enum err check_removal(struct region *r, struct span name, char *detail)
 
 static enum err check_rule(struct region *r, const struct region_change *c, bool here, char *detail)
 {
+    if (task_explain_omitted_region(r, c, detail))
+        return ERR_REGION_INSIDE;
     enum err e = here ? check_all_reachable(r, detail) : ERR_OK;
     if (e != ERR_OK)
         return e;

@@ -101,6 +101,13 @@ static bool is_restored(const json_t *item)
            json_equal(json_object_get(now, "type"), json_object_get(item, "type"));
 }
 
+/* False if the region is not on the list of the key's prefix, and so cannot know its value. */
+static bool stores_key(const struct node *n, struct span region, const json_t *item)
+{
+    uint32_t group = region_place(n->machine.regions, jsonr_get_text(item, "key")).group;
+    return !group || region_in_group(regions_current_table(n->machine.regions), region, group);
+}
+
 static void respond_with_list(struct call *call, struct survey *s)
 {
     struct cursor cursors[REGIONS_MAX + 1];
@@ -122,7 +129,7 @@ static void respond_with_list(struct call *call, struct survey *s)
         for (size_t i = 0; i < s->n; i++)
             if ((listed[i] = span_equal(cursors[i].id, id)))
                 cursor_seek(&cursors[i], cursors[i].at + 1, &call->arena);
-        if (is_restored(item))
+        if (is_restored(item) && stores_key(call->node, s->names[next - cursors], item))
             continue;
         jsonw_object(w);
         copy_fields(call, w, item);
