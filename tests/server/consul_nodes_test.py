@@ -131,6 +131,16 @@ class NodesTest(DiscoveryTest):
         self.register("db", NodeMeta={"rack": "r1"})
         self.must("PUT", "session/renew/" + later)
 
+    def test_a_session_record_remembers_its_heartbeat(self):
+        """As after loading a checkpoint, the member sees the session but not the deregistration."""
+        self.register("db", Check={"Name": "serfHealth", "Status": "passing"})
+        session = self.must("PUT", "session/create", {"Node": "db"})["ID"]
+        record = self.must("POST", "/v3/kv/deleterange", {
+            "key": b64("confman/session/" + session), "prev_kv": True})["prev_kvs"][0]
+        self.must("PUT", "catalog/deregister", {"Node": "db", "CheckID": "serfHealth"})
+        self.must("POST", "/v3/kv/put", {name: record[name] for name in ("key", "value", "lease")})
+        wait_until(lambda: not self.must("GET", "session/list"), SECONDS, "the session ends")
+
     def test_a_service_cannot_take_a_check_that_sessions_depend_on(self):
         self.enable_auth()
         token = self.add_reader("web")

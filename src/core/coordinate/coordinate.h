@@ -44,6 +44,7 @@ struct coordinate_session {
      * host and to services on that host. */
     const struct span *node_checks, *service_checks;
     size_t n_node_checks, n_service_checks;
+    bool has_heartbeat;        /* depends on a "serfHealth" check that was stored at its creation */
     int64_t created, modified; /* revisions */
 };
 

@@ -107,6 +107,7 @@ bool coordinate_session_read(const struct kv_version *v, struct arena *arena,
         .deletes = span_is(jdoc_get_text(doc, "behavior"), "delete"),
         .lock_delay_ms = time_of(doc, "lock_delay_ms"),
         .ttl = jdoc_get_text(doc, "ttl"),
+        .has_heartbeat = jdoc_get_bool(doc, "heartbeat"),
         /* Use the key's actual lease, because a client could write any lease ID into the JSON. */
         .lease = kv_lease(v),
         .created = kv_create_revision(v),
@@ -217,6 +218,8 @@ void coordinate_session_write(const struct coordinate_session *s, struct buf *ou
     jdoc_write_text(s->ttl, out);
     buf_format(out, ",\"behavior\":\"%s\",\"lock_delay_ms\":%lld,\"lease\":%lld",
                s->deletes ? "delete" : "release", (long long)s->lock_delay_ms, (long long)s->lease);
+    if (s->has_heartbeat)
+        buf_text(out, ",\"heartbeat\":true");
     write_texts("node_checks", s->node_checks, s->n_node_checks, out);
     write_texts("service_checks", s->service_checks, s->n_service_checks, out);
     buf_u8(out, '}');

@@ -321,7 +321,7 @@ static void lease_granted(struct consul_query *q, const struct reply *reply)
     consul_propose(q, &r, session_written);
 }
 
-enum check_state_kind { CHECK_GOOD, CHECK_MISSING, CHECK_CRITICAL };
+enum check_state_kind { CHECK_GOOD, CHECK_IMPLIED, CHECK_MISSING, CHECK_CRITICAL };
 
 static enum check_state_kind check_state(struct consul_query *q, struct span id)
 {
@@ -333,23 +333,25 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
     /* An agent's session must not outlive its host, so it needs the heartbeat. */
     if (!i && span_is(id, CONSUL_HOST_CHECK) &&
         !(q->agent_node.len && span_equal(q->session.agent, q->agent)))
-        return CHECK_GOOD;
+        return CHECK_IMPLIED;
     return !i                                                    ? CHECK_MISSING
            : catalog_get_check_status(i, at) == CATALOG_CRITICAL ? CHECK_CRITICAL
                                                                  : CHECK_GOOD;
 }
 
 /* A session requires all its checks to exist and not be critical. Responds with an error and
- * returns false otherwise. */
+ * returns false otherwise. Also sets the session's has_heartbeat. */
 static bool validate_session_checks(struct consul_query *q)
 {
     struct http_answer a;
-    const struct coordinate_session *s = &q->session;
+    struct coordinate_session *s = &q->session;
     for (size_t i = 0; i < s->n_node_checks + s->n_service_checks; i++) {
         struct span id =
             i < s->n_node_checks ? s->node_checks[i] : s->service_checks[i - s->n_node_checks];
         enum check_state_kind found = check_state(q, id);
-        if (found == CHECK_GOOD)
+        if (found == CHECK_GOOD && span_is(id, CONSUL_HOST_CHECK))
+            s->has_heartbeat = true;
+        if (found == CHECK_GOOD || found == CHECK_IMPLIED)
             continue;
         consul_format_response(&q->owner->arena, 500, &a,
                                found == CHECK_MISSING ? "Missing check '%.*s' registration"

@@ -15,7 +15,7 @@ struct session_check {
     struct map leases;     /* Maps the hash of each session's ID to its lease ID. */
     /* Whether the check is queued in `due` or `failed`. */
     enum { CHECK_IDLE, CHECK_DUE, CHECK_FAILED } state;
-    bool was_stored; /* A replaced record of the node itself had this check. */
+    bool was_stored; /* For a heartbeat: a session or a replaced node record shows it existed. */
 };
 
 static struct consul_session_checks *index_of(struct node *n)
@@ -68,6 +68,7 @@ static void link_session(struct node *n, const struct coordinate_session *s, str
         c = check_new(n, s->agent, id);
         map_set(checks, key, c);
     }
+    c->was_stored = c->was_stored || s->has_heartbeat;
     map_set(&c->leases, hash_bytes(s->id, 0), (void *)(uintptr_t)s->lease);
     set_due(n, key); /* The check may have failed while the session was being created. */
 }
