@@ -75,6 +75,8 @@ class NodesTest(DiscoveryTest):
         with self.assertRaisesRegex(AssertionError, "64 KiB"):
             self.register("new", ID=id, Check=alive,
                           Service={"Service": "web", "Tags": ["%0200d" % i for i in range(400)]})
+        with self.assertRaisesRegex(AssertionError, "64 KiB"):
+            self.register("new", ID=id, Check={**alive, "Notes": "x" * 70000})
         self.assertEqual(len(self.must("GET", "catalog/service/db")), 1)
         self.register("new", ID=id.upper(), Check=alive, Service={"Service": "web"})
         self.assertEqual([c["Name"] for c in self.must("GET", "health/node/new")], ["serfHealth"])
@@ -95,6 +97,15 @@ class NodesTest(DiscoveryTest):
             self.must("PUT", "agent/service/register" + query, {"Name": name, **service})
             self.assertEqual(self.must("GET", "health/checks/" + name)[0]["Status"], "passing")
             self.must("PUT", "session/renew/" + session)
+
+    def test_a_service_renamed_in_the_catalog_stays_in_maintenance(self):
+        self.must("PUT", "agent/service/register", {"ID": "m", "Name": "a"})
+        self.must("PUT", "agent/service/maintenance/m?enable=true&reason=disk")
+        at = self.must("GET", "catalog/service/a")[0]
+        for name in ("b", "b", "a"):
+            self.register(at["Node"], Address=at["Address"], Service={"ID": "m", "Service": name})
+            checks = self.must("GET", "health/checks/" + name)
+            self.assertEqual([(c["Status"], c["Notes"]) for c in checks], [("critical", "disk")])
 
     def test_an_oversized_registration_is_told_the_limit(self):
         tags = ["%0200d" % i for i in range(400)]

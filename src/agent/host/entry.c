@@ -78,7 +78,7 @@ struct agent_entry *entry_put(struct agent *a, const struct consul_definition *d
         buf_span(&e->output, buf_all(&old->output));
     }
     e->status_unsent = old && d->kind == CONSUL_IS_CHECK;
-    /* Under another name it is a new instance to the members, without checks or maintenance.
+    /* Members of earlier releases drop the checks and maintenance of a renamed instance.
      * After a reload, the next comparison finds out whether there is maintenance to send. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
     for (size_t i = 0; renamed && i < a->entries.n; i++)

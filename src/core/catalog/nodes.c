@@ -72,5 +72,11 @@ enum err catalog_register_external(const struct catalog_scope *x, struct span id
         memcpy(now.checks, old.checks, old.n_checks * sizeof(*now.checks));
     for (size_t k = 0; k < n; k++)
         put_check(x, &now, &checks[k]);
-    return catalog_register_overwrite(x, id, &now, out);
+    enum err e = catalog_register_overwrite(x, id, &now, out);
+    /* An instance that changes its service name stays in maintenance. */
+    struct span reason;
+    if (e == ERR_OK && i && !span_equal(old.name, now.name) &&
+        catalog_in_maintenance(i, x->arena, &reason))
+        e = catalog_add_maintenance(x, now.name, id, reason, out);
+    return e;
 }

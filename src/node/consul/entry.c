@@ -421,6 +421,22 @@ static bool node_has_heartbeat(struct call *call)
     return i && catalog_get_check_status(i, at) != CATALOG_CRITICAL;
 }
 
+/* Plans a rename's last write without committing it, to find a record that exceeds a limit. */
+static enum err validate_node(struct call *call)
+{
+    struct consul_query *q = consul_of(call);
+    struct node *n = call->node;
+    struct catalog_scope scope = { .catalog = registry_catalog(n),
+                                   .kv = n->machine.kv,
+                                   .ns = catalog_escape_name(q->call.name_space, &n->turn),
+                                   .agent = q->entering->agent,
+                                   .now_ms = loop_wall_ms(n->loop),
+                                   .arena = &n->turn };
+    struct txn unused;
+    return catalog_register_external(&scope, SPAN_NONE, &q->call.entry->facts, q->entering->checks,
+                                     checks_of(q, SPAN_NONE), &unused);
+}
+
 /* As in Consul, a rename deregisters the former node with everything on it. The new node is
  * registered first, so that a refused registration removes nothing. It gets the ID last, so that a
  * retry completes an interrupted request. */
@@ -434,6 +450,7 @@ static void begin_registration(struct call *call)
         return;
     }
     bool allowed = may_write_node(call), reserved = node_has_heartbeat(call);
+    enum err e = validate_node(call);
     x->renamed = x->agent;
     x->agent = arena_copy(&call->arena, former->text);
     if (!allowed || !may_remove_node(call)) {
@@ -445,7 +462,7 @@ static void begin_registration(struct call *call)
     } else {
         x->former = x->agent;
         x->agent = x->renamed;
-        next_stage(call, ERR_OK);
+        next_stage(call, e);
     }
 }
 
