@@ -345,3 +345,19 @@ TEST(coordinate_get_tree_omits_a_key_deleted_before_the_commit)
     EXPECT(plan.n_told == 1 && span_is(plan.told[0].entry.key, "other"));
     EXPECT(teardown());
 }
+
+TEST(coordinate_deletes_overlapping_trees_once)
+{
+    setup();
+    const char *const prefixes[] = { "a/b/", "c/", "a/", "a/", "a/d/" };
+    struct coordinate_op ops[5];
+    struct coordinate_plan plan;
+    for (size_t i = 0; i < 5; i++)
+        ops[i] =
+            (struct coordinate_op){ .verb = COORDINATE_DELETE_TREE, .key = span_text(prefixes[i]) };
+    EXPECT(coordinate_plan(w.kv, w.now_ms, ops, 5, NULL, &w.arena, &plan) == ERR_OK);
+    EXPECT(plan.n_ops == 4); /* the keys and the metadata of two trees */
+    EXPECT(span_equal(plan.ops[0].del.key, coordinate_build_store_key(SPAN("c/"), &w.arena)));
+    EXPECT(span_equal(plan.ops[2].del.key, coordinate_build_store_key(SPAN("a/"), &w.arena)));
+    EXPECT(teardown());
+}

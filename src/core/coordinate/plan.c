@@ -431,9 +431,22 @@ static enum err get_tree(struct plan *p, struct span prefix)
     return e;
 }
 
+/* Keeps the deleted trees disjoint, because quotas and guards scan each of them. */
+static void add_deleted_tree(struct plan *p, struct span prefix)
+{
+    size_t kept = 0;
+    if (is_in_deleted_tree(p, prefix))
+        return;
+    for (size_t i = 0; i < p->n_trees; i++)
+        if (!span_starts(p->trees[i], prefix))
+            p->trees[kept++] = p->trees[i];
+    p->trees[kept] = prefix;
+    p->n_trees = kept + 1;
+}
+
 static void delete_tree(struct plan *p, struct span prefix)
 {
-    p->trees[p->n_trees++] = prefix;
+    add_deleted_tree(p, prefix);
     for (size_t i = 0; i < p->n_slots; i++)
         if (span_starts(p->slots[i]->entry.key, prefix)) {
             remove_slot(p->slots[i]);
