@@ -98,6 +98,10 @@ class SourcesTest(SpringCase):
         self.assertIn("url: ${log.org}/${none:${list[0].a}}/${none}", lines)
         self.assertEqual(self.get("nobody-files.yml"), "{}")
 
+    def test_a_final_backslash_does_not_join_lines(self):
+        self.put("default", {"slash/a": "C:\\", "slash/b": "D:\\\\"})
+        self.assertEqual(self.get("slash-default.properties"), "a: C:\\\\\nb: D:\\\\")
+
     @pytest.mark.check
     def test_merged_files_are_limited(self):
         doubling = {"k%d" % i: "$${k%d}" % (i + 1) * 2 for i in range(50)}

@@ -421,15 +421,20 @@ static void write_yaml(struct merging *m, json_t *v, int indent)
     }
 }
 
-/* Spring's server escapes nothing. Line breaks are escaped here, or they would start a property. */
+/* Spring's server escapes nothing. Line breaks are escaped here, or they would start a property.
+ * So is an unpaired backslash at the end, which would join the next line. */
 static void write_line_part(struct buf *out, struct span text)
 {
+    bool unpaired = false;
     for (size_t i = 0; i < text.len; i++) {
+        unpaired = text.data[i] == '\\' && !unpaired;
         if (text.data[i] == '\n' || text.data[i] == '\r')
             buf_text(out, text.data[i] == '\n' ? "\\n" : "\\r");
         else
             buf_u8(out, text.data[i]);
     }
+    if (unpaired)
+        buf_u8(out, '\\');
 }
 
 static void write_lines(struct buf *out, json_t *merged)
