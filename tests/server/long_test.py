@@ -165,6 +165,7 @@ class BoundTest(ServerTest):
             with self.assertRaises(grpc.RpcError) as refused:
                 api.Put(pb.PutRequest(key=b"large", value=b"small", prev_kv=True))
             self.assertEqual(refused.exception.code(), grpc.StatusCode.RESOURCE_EXHAUSTED)
+            self.assertIn("the write was applied", refused.exception.details())
             self.assertEqual(api.Range(pb.RangeRequest(key=b"large")).kvs[0].value, b"small")
 
 

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "node/call/long_range.h"
 #include "node/call/call_int.h"
+#include "node/call/txn_size.h"
 
 /* ---- rate limits ---- */
 
@@ -64,6 +65,8 @@ enum { TXN_VISITS_MAX = 1000000 };
 struct visits {
     const struct kv *kv;
     size_t ranges, compared, read;
+    size_t reads, value_sorts; /* range operations, and those of them that sort by value */
+    bool with_deletions;       /* quotas and guards scan each deleted range, also a repeated one */
 };
 
 static size_t visits_of(struct visits *v, struct kv_range r)
@@ -91,26 +94,47 @@ static void count_visits(struct visits *v, const struct kv_txn *t)
     }
     for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
         const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
-        if (op->type == KV_OP_RANGE)
+        if (op->type == KV_OP_RANGE) {
             v->read += visits_of(v, op->range);
-        else if (op->type == KV_OP_TXN)
+            v->reads++;
+            v->value_sorts += op->range.target == KV_BY_VALUE;
+        } else if (op->type == KV_OP_DELETE && v->with_deletions) {
+            const struct kv_range deleted = { .key = op->del.key, .range_end = op->del.range_end };
+            v->read += visits_of(v, deleted);
+        } else if (op->type == KV_OP_TXN) {
             count_visits(v, op->txn);
+        }
     }
 }
 
-static bool visits_too_many(const struct call *call, const struct request *r)
+static bool visits_too_many(const struct call *call, const struct request *r,
+                            const struct visits *v)
 {
     struct kv_stats stats;
-    struct visits v = { .kv = call->node->machine.kv };
-    count_visits(&v, &r->txn);
-    if (v.ranges <= 2)
+    if (v->ranges <= 2)
         return false;
-    kv_stats(v.kv, &stats);
+    kv_stats(v->kv, &stats);
     size_t max = TXN_VISITS_MAX + 2 * (size_t)stats.versions;
-    if (v.compared + v.read <= max)
+    if (v->compared + v->read <= max)
         return false;
-    /* Large read-only transactions are allowed, because long_range.c runs them in steps. */
-    return v.compared > max || !long_range_is_large(call, r);
+    /* Large read-only transactions are allowed if long_range.c runs and answers them in steps. */
+    return v->compared > max || request_writes(r) || v->value_sorts > 2 || call_gateway(call) ||
+           !long_range_is_large(call, r);
+}
+
+static enum err check_txn_cost(const struct call *call, const struct request *r)
+{
+    struct node *n = call->node;
+    struct visits v = { .kv = n->machine.kv, .with_deletions = r->plain };
+    count_visits(&v, &r->txn);
+    if (visits_too_many(call, r, &v))
+        return ERR_TOO_MANY_OPS;
+    /* For a write or a costly sort, the check in admit_response comes too late. The prediction
+     * reveals the result of the compares, so it needs the caller's permission. */
+    bool predict = r->plain && v.reads > 2 && (v.value_sorts > 2 || request_writes(r)) &&
+                   machine_permits(&n->machine, r) == ERR_OK;
+    return predict && txn_size_would_exceed(v.kv, &r->txn, &n->alloc) ? ERR_ANSWER_TOO_LARGE
+                                                                      : ERR_OK;
 }
 
 static enum err refuse_if_waiting(struct call *call, int64_t wait_ms)
@@ -149,8 +173,11 @@ enum err admit_request(struct call *call, const struct request *r)
     struct span keys[2 * KV_OPS_MAX];
     if (!is_rate_limited(r))
         return ERR_OK;
-    if (r->type == REQUEST_TXN && visits_too_many(call, r))
-        return ERR_TOO_MANY_OPS;
+    enum err e = r->type == REQUEST_TXN ? check_txn_cost(call, r) : ERR_OK;
+    if (e == ERR_ANSWER_TOO_LARGE)
+        admit_count_refusal(call);
+    if (e != ERR_OK)
+        return e;
     size_t n_keys = limit_rates(call->node->machine.limit) ? keys_of(r, keys) : 0;
     return admit_key_access(call, r->author, keys, n_keys);
 }
@@ -223,6 +250,11 @@ size_t admit_estimate_reply_size(const struct reply *reply)
 enum err admit_response(struct call *call, const struct reply *reply)
 {
     size_t size = reply->err == ERR_OK ? admit_estimate_reply_size(reply) : 0;
+    if (size > TXN_REPEATED_BYTES_MAX && reply->type == REQUEST_TXN &&
+        txn_size_exceeded(call->node->machine.kv, &reply->txn, &call->node->alloc)) {
+        admit_count_refusal(call);
+        return ERR_ANSWER_TOO_LARGE;
+    }
     return size <= ANSWER_SMALL_BYTES ? ERR_OK : admit_reserve_memory(call, size);
 }
 

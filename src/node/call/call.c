@@ -475,13 +475,34 @@ void call_send_grpc_reply(struct call *call, const struct reply *reply)
         call_end(call, ERR_OK);
 }
 
+static bool txn_wrote(const struct kv_txn_result *t)
+{
+    for (size_t i = 0; i < t->n_ops; i++)
+        if (t->ops[i].type == KV_OP_TXN ? txn_wrote(t->ops[i].txn) : t->ops[i].type != KV_OP_RANGE)
+            return true;
+    return false;
+}
+
+/* Ends a call whose response does not fit. After a write, the error must not suggest a retry. */
+static void refuse_response(struct call *call, const struct reply *reply, enum err e)
+{
+    static const char applied[] = "the write was applied, but its response is too large to send";
+    bool wrote = reply->type == REQUEST_TXN ? txn_wrote(&reply->txn) : reply->type != REQUEST_RANGE;
+    if (!wrote || call->waiter.dry_run || !call->conn || call->ended)
+        call_end(call, e);
+    else if (call->method)
+        call_finish(call, err_grpc(ERR_ANSWER_TOO_LARGE), applied);
+    else
+        call_refuse_http(call, ERR_ANSWER_TOO_LARGE, applied);
+}
+
 void call_answer(struct call *call, const struct reply *reply)
 {
     enum err e = admit_response(call, reply);
     if (e == ERR_OK)
         call->handler.ops->replied(call, reply);
     else
-        call_end(call, e);
+        refuse_response(call, reply, e);
 }
 
 static void deliver_reply(struct call *call, const struct reply *reply)

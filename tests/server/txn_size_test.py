@@ -1,0 +1,71 @@
+"""A small etcd transaction cannot multiply stored data by repeating its operations."""
+import json
+
+import grpc
+
+from lib.etcd_api import Api, pb
+from lib.node import ServerTest, confman_only
+from lib.web import curl
+
+VALUE = bytes(1 << 20)
+
+
+def get(key, **options):
+    return pb.RequestOp(request_range=pb.RangeRequest(key=key, **options))
+
+
+def put(key, value=b""):
+    return pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))
+
+
+def nested(ops):
+    return pb.RequestOp(request_txn=pb.TxnRequest(success=ops))
+
+
+@confman_only
+class RepetitionTest(ServerTest):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.api = Api(cls.node.endpoint)
+        cls.api.Put(pb.PutRequest(key=b"big", value=VALUE))
+
+    def error(self, ops, **fields):
+        with self.assertRaises(grpc.RpcError) as caught:
+            self.api.Txn(pb.TxnRequest(success=ops, **fields))
+        return caught.exception.details()
+
+    def exists(self, key):
+        return self.api.Range(pb.RangeRequest(key=key, count_only=True)).count == 1
+
+    def test_repeated_reads_are_refused_before_any_write(self):
+        sort = get(b"b", range_end=b"c", keys_only=True, sort_target=4)
+        for reads in ([get(b"big")] * 100, [nested([get(b"big")] * 10)] * 10, [sort] * 100):
+            self.assertIn("in pages", self.error(reads))
+            self.assertIn("in pages", self.error([put(b"written")] + reads))
+        self.assertFalse(self.exists(b"written"))
+
+    def test_json_gateway(self):
+        body = json.dumps({"success": [{"request_range": {"key": "Ymln"}}] * 128})
+        self.assertEqual(curl(self.node.url + "/v3/kv/txn", body=body.encode()).json["code"], 8)
+
+    def test_only_returned_data_counts(self):
+        ops = [put(b"allowed")] + [get(b"big")] * 3 + [get(b"big", keys_only=True)] * 100
+        result = self.api.Txn(pb.TxnRequest(success=ops, failure=[get(b"big")] * 100))
+        self.assertEqual(len(result.responses), len(ops))
+
+    def test_an_applied_write_is_reported(self):
+        error = self.error([put(b"own", VALUE)] + [get(b"own")] * 100)
+        self.assertIn("the write was applied", error)
+        self.assertTrue(self.exists(b"own"))
+
+    def test_repeated_scans_in_a_write(self):
+        for i in range(3):
+            self.api.Txn(pb.TxnRequest(success=[
+                nested([put(b"k%d/%d/%d" % (i, j, k)) for k in range(60)]) for j in range(60)]))
+        delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        self.assertIn("too many operations", self.error([delete] * 128))
+        scans = [get(b"k", range_end=b"l", max_mod_revision=1)] * 128
+        self.assertIn("too many operations", self.error(scans, failure=[put(b"unused")]))
+        self.api.Txn(pb.TxnRequest(success=[delete] * 3))
+        self.assertFalse(self.exists(b"k0/0/0"))
