@@ -29,6 +29,18 @@ class TransactionTest(DiscoveryTest):
             self.must("PUT", "session/destroy/" + session)
             self.assertEqual(self.must("GET", "kv/%s?raw" % verb), "new")
 
+    def test_a_session_id_in_upper_case(self):
+        session = self.must("PUT", "session/create", {"TTL": "1h"})["ID"]
+        upper = session.upper()
+        for method, route in ("GET", "session/info/"), ("PUT", "session/renew/"):
+            self.assertEqual([s["ID"] for s in self.must(method, route + upper)], [session])
+        for verb in "acquire", "release":
+            self.assertIs(self.must("PUT", f"kv/upper?{verb}={upper}", b"1"), True)
+        for verb in "lock", "check-session", "unlock":
+            self.txn(dict(Verb=verb, Key="upper", Session=upper))
+        self.must("PUT", "session/destroy/" + upper)
+        self.assertEqual(self.must("GET", "session/info/" + session), [])
+
     def test_a_missing_key_has_no_index(self):
         entry, = self.txn(dict(Verb="get-or-empty", Key="none"))
         self.assertEqual((entry["CreateIndex"], entry["ModifyIndex"]), (0, 0))

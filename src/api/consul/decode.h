@@ -53,4 +53,6 @@ bool consul_type_error(struct reading *r, const struct jdoc *v, const char *name
 /* True for null, false, 0, "" and "default", and for arrays and objects that hold only such
  * values. */
 bool is_empty(const struct jdoc *v);
+/* Session IDs are stored in lower case, and accepted in either case. */
+struct span consul_fold_session_id(struct span id, struct arena *arena);
 bool read_body(struct reading *r, const struct jdoc **out) MUST_CHECK;

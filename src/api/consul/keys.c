@@ -32,7 +32,7 @@ static bool read_put(struct reading *r, struct coordinate_op *op)
     }
     if (r->has_acquire || r->has_release) {
         op->verb = r->has_acquire ? COORDINATE_LOCK : COORDINATE_UNLOCK;
-        op->session = r->has_acquire ? r->acquire : r->release;
+        op->session = consul_fold_session_id(r->has_acquire ? r->acquire : r->release, r->arena);
         return coordinate_is_uuid(op->session) ||
                refuse(r, 500, "failed session lookup: index error: UUID must be 36 characters");
     }
@@ -118,7 +118,7 @@ static bool read_op(struct reading *r, const struct jdoc *v, size_t place,
         return refuse(r, 400, "Operation %zu is not of KV: others are not offered here", place);
     *out = (struct coordinate_op){ .verb = coordinate_verb_read(g.verb),
                                    .key = g.key,
-                                   .session = g.session,
+                                   .session = consul_fold_session_id(g.session, r->arena),
                                    .flags = g.flags,
                                    .index = g.index };
     if (out->verb == COORDINATE_VERBS) {

@@ -136,8 +136,19 @@ bool read_session(struct reading *r)
     return read_service_checks(r, g.service_checks, &r->call->session);
 }
 
+struct span consul_fold_session_id(struct span id, struct arena *arena)
+{
+    if (!coordinate_is_uuid(id))
+        return id;
+    uint8_t *lower = ARENA_ARRAY(arena, uint8_t, id.len);
+    for (size_t i = 0; i < id.len; i++)
+        lower[i] = http_lower(id.data[i]);
+    return span_of(lower, id.len);
+}
+
 bool read_session_id(struct reading *r)
 {
+    r->call->name = consul_fold_session_id(r->call->name, r->arena);
     if (!r->call->name.len)
         return refuse(r, 400, "Missing session");
     return coordinate_is_uuid(r->call->name) ||
