@@ -286,6 +286,8 @@ class CanI(unittest.TestCase):
                                        ("secret/data/db/a", "secret/data/other"))]
         self.compare([(user, *r) for user in (*users, "approle:app") for r in requests], attempt,
                      kind="vault")
+        escaped = self.ask("policy:wide,closed", "read", "secret/data/db%2Fa", kind="vault")
+        self.assertEqual((escaped["allowed"], escaped["names"]), (False, ["closed"]))
         for user, decider in (("policy:wide,closed", ("policy", ["closed"])),
                               ("approle:app", ("policy", ["narrow"])),
                               ("u-secret-reveal", ("role", ["secret-reveal"]))):
@@ -337,6 +339,7 @@ class CanI(unittest.TestCase):
                               ("root read a --environment prod --services x", "once"),
                               ("root read a --environment a/b", "environment's name"),
                               ("root read nowhere/a --kind vault", "cannot read"),
+                              ("root read secret/data/a?version=1 --kind vault", "no query"),
                               ("policy:typo read secret/data/a --kind vault", "does not exist"),
                               ("approle:typo read secret/data/a --kind vault", "does not exist"),
                               ("accessor:%s read sys/mounts --kind vault" % ("0" * 32), "no valid"),

@@ -67,6 +67,9 @@ static bool find_route(struct vault_work *w, const struct can_i_query *q)
         [VAULT_POST] = "write", [VAULT_PATCH] = "patch", [VAULT_DEL] = "delete"
     };
     struct span path = span_from(q->resource, q->resource.data[0] == '/');
+    if (memchr(path.data, '?', path.len) || http_decode(path, false, w->arena, &path) != ERR_OK ||
+        (path.len && memchr(path.data, 0, path.len)))
+        return VAULT_BAD(w, "give the path as in a URL, with valid percent escapes and no query");
     path.len -= path.len && path.data[path.len - 1] == '/';
     w->request = (struct vault_request){ .path = arena_text(w->arena, path) };
     while (w->request.method < VAULT_OTHER && !span_is(q->verb, verbs[w->request.method]))
