@@ -2,6 +2,7 @@
 import json
 import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from lib.fleet import QUICK, SECONDS, Program, ask
 from lib.node import Node, confman_bin, confman_only, wait_until
@@ -115,6 +116,28 @@ class GuardAuthorityTest(unittest.TestCase):
                 self.assertIn("read in environment " + self.prod, str(refusal))
         self.write(user, self.other, "mine", OFF, kind="flag")
         self.call(user, "PUT", "/v1/environments/" + self.other, {"parent": self.prod})
+
+    def test_a_flag_races_a_new_parent(self):
+        self.define_in_prod()
+        user = self.owner(self.other)
+        parent = ("PUT", "/v1/environments/" + self.other, {"parent": self.prod})
+        native = ("PUT", "/v1/flags/mine?environment=" + self.other, NEEDS_FLAG)
+        raw = ("POST", "/v3/kv/put", {"key": b64(f"confman/flag/{self.other}/mine"),
+                                      "value": b64(json.dumps(NEEDS_FLAG))})
+        staged = ("POST", "/v1/rollouts?environment=" + self.other, {
+            "changes": [{"kind": "flag", "key": "mine", "value": NEEDS_RULE}],
+            "gates": [{"person": 1}]})
+
+        def send(request):
+            return ask(self.node.endpoint, *request, user=user)[0]
+
+        with ThreadPoolExecutor(2) as pool:
+            for write in [native, raw, staged] * 5:
+                for pair in (parent, write), (write, parent):
+                    self.write("root", self.other, "mine", OFF, kind="flag")
+                    self.call("root", "PUT", parent[1], {"parent": self.name})
+                    self.assertIn(sorted(pool.map(send, pair)), ([200, 403], [201, 403]), pair)
+                    self.call("root", "DELETE", native[1] + "&now=true")
 
     def test_a_staged_flag_counts_as_stored(self):
         self.define_in_prod()

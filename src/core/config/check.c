@@ -711,10 +711,18 @@ static void report_reach(struct validator *c)
 
 static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_txn *guards)
 {
-    size_t n = txn->n_compares, more = 0;
+    size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
     bool fenced = c->world->guards_11 && (c->guards || c->schemas);
-    /* The fence also detects changes of environments. */
-    size_t fixed = CONFIG_RULE_COMPARES + (size_t)(c->changes_environments && !fenced);
+    bool links = prerequisite_check_needs_fence(c->prerequisites);
+    struct kv_compare ranges[CONFIG_RULE_COMPARES + 2];
+    ranges[0] = config_prefix_unchanged(c->kv, KEYS_SCHEMA);
+    ranges[1] = config_prefix_unchanged(c->kv, KEYS_GUARD);
+    if (c->changes_environments && !fenced) /* otherwise the fence detects them */
+        ranges[fixed++] = config_prefix_unchanged(c->kv, KEYS_ENV);
+    fixed += (links || !fenced) && prerequisite_check_compare(c->prerequisites, &ranges[fixed]);
+    c->impact.structural |= links;
+    c->impact.seen = &c->seen;
+    fenced |= links;
     if (n + fixed + (fenced ? FENCE_COMPARES_MIN : 0) > KV_OPS_MAX ||
         (fenced && c->impact.structural && txn->n_success >= KV_OPS_MAX))
         return ERR_TOO_MANY_OPS;
@@ -724,10 +732,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     struct kv_compare *all = ARENA_ARRAY(c->arena, struct kv_compare, n + fixed + room);
     if (n)
         memcpy(all, txn->compares, n * sizeof(*all));
-    all[n] = config_prefix_unchanged(c->kv, KEYS_SCHEMA);
-    all[n + 1] = config_prefix_unchanged(c->kv, KEYS_GUARD);
-    if (fixed > CONFIG_RULE_COMPARES)
-        all[n + 2] = config_prefix_unchanged(c->kv, KEYS_ENV);
+    memcpy(all + n, ranges, fixed * sizeof(*all));
     if (fenced) {
         more = fence_protect(&c->impact, txn, all + n + fixed, room, c->arena);
     } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + fixed, room, &more)) {

@@ -492,7 +492,7 @@ static void add_approvals_error(struct change_set *c, const struct draft *d, siz
                         "nobody who proposed or edited it counts";
     for (size_t i = 0; i < d->n_events; i++)
         if (d->events[i].outdated)
-            note = "; since it was approved, it has come to reach another guarded value, or a "
+            note = "; since it was approved, it has come to reach other guarded values, or a "
                    "value that it refers to or inherits has changed: have it approved again";
     add_error(c, ERR_DRAFT_STATE,
               arena_format(arena, "it has %zu of %lld approvals%s", given, (long long)g->approvals,
@@ -522,7 +522,7 @@ static void require_approvals_unchanged(struct change_set *c, const struct draft
                                         size_t n, struct arena *arena)
 {
     size_t others = c->n + c->n_guards + 2 /* the record and state */ + CONFIG_RULE_COMPARES +
-                    FENCE_COMPARES_MIN;
+                    FENCE_COMPARES_MIN + 1 /* the flags, for a new parent */;
     if (others + n <= KV_OPS_MAX) {
         for (size_t i = 0; i < n; i++)
             add_compare(c, arena_copy(arena, kv_key(approvals[i]->stands)), approvals[i]->stands);

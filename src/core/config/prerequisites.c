@@ -30,6 +30,7 @@ struct prerequisite_check {
     bool all_loaded;      /* `levels` has every declared environment */
     uint64_t scopes;
     size_t work;
+    bool links_unreadable;   /* a new parent connects an environment with unreadable flags */
     const char *denied_kind; /* NULL if the limit on work caused the refusal */
     struct span denied_name, denied_in;
 };
@@ -367,9 +368,13 @@ static bool link_is_denied(struct prerequisite_check *c, const struct level *own
 {
     if (!set_scope(c, to, own))
         return false;
-    for (const struct level *l = c->levels; l; l = l->next)
-        if (from(l, own) && level_is_denied(c, l))
+    for (const struct level *l = c->levels; l; l = l->next) {
+        if (!from(l, own))
+            continue;
+        c->links_unreadable = true;
+        if (level_is_denied(c, l))
             return true;
+    }
     return false;
 }
 
@@ -423,6 +428,27 @@ bool prerequisite_check_denies(struct prerequisite_check *c, const struct kv_put
     return denied;
 }
 
+bool prerequisite_check_needs_fence(const struct prerequisite_check *c)
+{
+    return c && c->links_unreadable && c->world->guards_11;
+}
+
+bool prerequisite_check_compare(const struct prerequisite_check *c, struct kv_compare *out)
+{
+    if (!c || !c->levels || !c->world->guards_11 ||
+        may_read(c, keys_prefix(KEYS_FLAG), keys_prefix_end(KEYS_FLAG)))
+        return false;
+    *out = (struct kv_compare){ .key = keys_prefix(KEYS_FENCE),
+                                .target = KV_IF_MOD,
+                                .result = KV_IF_LESS,
+                                .number = kv_revision(c->kv) + 1 };
+    if (c->links_unreadable) {
+        out->key = keys_prefix(KEYS_FLAG);
+        out->range_end = keys_prefix_end(KEYS_FLAGSET);
+    }
+    return true;
+}
+
 /* Parents are not checked here, because only administrators can write their records raw. */
 static bool raw_put_is_denied(struct prerequisite_check *c, const struct kv_put *put)
 {
@@ -441,14 +467,31 @@ static bool raw_txn_is_denied(struct prerequisite_check *c, const struct kv_txn 
     return false;
 }
 
+static bool raw_write_is_denied(struct prerequisite_check *c, const struct request *r)
+{
+    return (r->type == REQUEST_PUT && raw_put_is_denied(c, &r->put)) ||
+           (r->type == REQUEST_TXN && raw_txn_is_denied(c, &r->txn));
+}
+
+void prerequisites_fence_raw(const struct config_callbacks *world, const struct kv *kv,
+                             const struct request *r, struct request_fence *fence,
+                             struct arena *arena)
+{
+    struct prerequisite_check c = { .world = world, .kv = kv, .arena = arena };
+    struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);
+    /* A guard's fence already detects a new parent. */
+    if (!fence->condition.n_compares && !raw_write_is_denied(&c, r) &&
+        prerequisite_check_compare(&c, compare))
+        fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };
+}
+
 enum err prerequisites_authorize_raw(const struct config_callbacks *world, const struct kv *kv,
                                      const struct request *r, struct alloc *alloc)
 {
     struct arena arena;
     struct prerequisite_check c = { .world = world, .kv = kv, .arena = &arena };
     arena_open(&arena, alloc);
-    bool denied = (r->type == REQUEST_PUT && raw_put_is_denied(&c, &r->put)) ||
-                  (r->type == REQUEST_TXN && raw_txn_is_denied(&c, &r->txn));
+    bool denied = raw_write_is_denied(&c, r);
     arena_close(&arena);
     return denied ? ERR_PERMISSION_DENIED : ERR_OK;
 }

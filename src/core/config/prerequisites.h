@@ -10,3 +10,13 @@ struct prerequisite_check *prerequisite_check_open(const struct config_callbacks
  * error is allocated in `arena`. */
 bool prerequisite_check_denies(struct prerequisite_check *c, const struct kv_put *put,
                                struct arena *arena, struct config_fault *out);
+/* True if the write gives flags a new ancestor or descendant that the caller cannot read. It must
+ * then put the fence key. `c` may be NULL. */
+bool prerequisite_check_needs_fence(const struct prerequisite_check *c);
+/* Sets a compare that orders a new parent with concurrent writes of flags. Returns false if the
+ * write needs none. `c` may be NULL. */
+bool prerequisite_check_compare(const struct prerequisite_check *c, struct kv_compare *out);
+/* The same for a raw write. */
+void prerequisites_fence_raw(const struct config_callbacks *world, const struct kv *kv,
+                             const struct request *r, struct request_fence *fence,
+                             struct arena *arena);

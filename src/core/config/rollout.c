@@ -413,17 +413,23 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
     for (const struct change *x = c->items; x < c->items + c->n; x++)
         if (!x->deletes)
             ops[n++] = put_op(staged_key(r->id, false, x->key, arena), x->value, x->type);
+    bool links = false;
+    for (size_t i = 0; i < r->plan.n_changes; i++)
+        links |= r->plan.changes[i].flag && link_flag_may_refer(c->items[i].value);
     /* A concurrent write that leads a value to these keys is then validated again. */
-    if (c->world->guards_11 &&
-        (config_rule_count(kv, KEYS_GUARD, arena) || config_rule_count(kv, KEYS_SCHEMA, arena)))
+    if (c->world->guards_11 && (links || config_rule_count(kv, KEYS_GUARD, arena) ||
+                                config_rule_count(kv, KEYS_SCHEMA, arena)))
         ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
-    CHECK(n <= KV_OPS_MAX && c->n_guards < CHANGE_GUARDS_MAX);
-    c->guards[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
-                                                  .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
-                                                  .target = KV_IF_CREATE,
-                                                  .result = KV_IF_LESS,
-                                                  .number = kv_revision(kv) + 1 };
-    *out = (struct kv_txn){ c->guards, ops, NULL, c->n_guards + 1, n, 0 };
+    CHECK(n <= KV_OPS_MAX);
+    struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, c->n_guards + 2);
+    memcpy(compares, c->guards, c->n_guards * sizeof(*compares));
+    compares[c->n_guards + 1] = config_prefix_unchanged(kv, KEYS_ENV);
+    compares[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
+                                                 .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
+                                                 .target = KV_IF_CREATE,
+                                                 .result = KV_IF_LESS,
+                                                 .number = kv_revision(kv) + 1 };
+    *out = (struct kv_txn){ compares, ops, NULL, c->n_guards + 2, n, 0 };
     return check_mixes(s, kv, arena);
 }
 
@@ -523,7 +529,7 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
                       demands.approvals))
         return check_reached_plans(r, c, kv, arena);
     if (found && draft_mark_outdated_approvals(c, kv, &d, arena))
-        return "its draft now reaches another guarded value, or a value that it refers to or "
+        return "its draft now reaches other guarded values, or a value that it refers to or "
                "inherits has changed since it was approved: abort it, and have the draft approved "
                "again";
     if (found && !demands.indirect && demands.approvals <= r->plan.approvals)

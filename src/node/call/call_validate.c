@@ -1,6 +1,7 @@
 /* Validates REST writes before they are proposed, and retries a write if the rules that it was
  * validated against changed before it was applied. */
 #include "base/check.h"
+#include "core/config/prerequisites.h"
 #include "core/region/era.h"
 #include "core/txn/txn.h"
 #include "node/call/admit.h"
@@ -199,11 +200,11 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
                                       .provides = has_provider,
                                       .context = call };
     config_fill_callbacks(n, &world);
-    if (!guard_raw_write_needs_check(world.links, n->machine.kv, r))
-        return ERR_OK;
     arena_open(&scratch, &n->alloc);
-    enum guard_raw_verdict verdict =
-        guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
+    enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
+    if (guard_raw_write_needs_check(world.links, n->machine.kv, r))
+        verdict = guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
+    prerequisites_fence_raw(&world, n->machine.kv, r, &fence, &scratch);
     if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)
         *out = copy_fence(fence, &n->turn);
     arena_close(&scratch);
