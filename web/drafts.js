@@ -100,7 +100,7 @@ function discounted(d, r) {
   if (r.edit !== d.edit) return "the draft was edited afterwards";
   if (r.outdated)
     return (
-      "it now reaches another guarded value, " +
+      "it now reaches other guarded values, " +
       "or a value that it refers to or inherits has changed since"
     );
   if (d.approvals.given.includes(r.by)) return "";

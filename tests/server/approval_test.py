@@ -76,6 +76,16 @@ class ApprovalTest(unittest.TestCase):
         self.call("POST", path + ":approve", {}, user="rev")
         self.assertEqual(self.call("POST", path + ":publish", {})["approvals"]["given"], ["rev"])
 
+    def test_an_override_hides_half_of_a_draft(self):
+        top, keys = self.prod + "-top", ("pay/host", "pay/port")
+        self.call("PUT", "environments/" + self.base, {"parent": top})
+        for key in keys:
+            self.put(key, "old", top)
+        self.guard()
+        path = self.approved(*({"environment": top, "key": key, "value": "new"} for key in keys))
+        self.put("pay/host", "old")
+        self.assert_needs_new_approval(path)
+
     def test_a_running_rollout_loses_approvals(self):
         def held(why):
             wait_until(lambda: why in self.call("GET", path).get("why", ""), SECONDS, why)

@@ -73,6 +73,34 @@ class GuardStagedTest(unittest.TestCase):
         self.assert_waits_for(rollout, "PUT", "config/limit?environment=" + self.staging,
                               {"value": 1})
 
+    def test_other_ways_to_hide_a_rollout(self):
+        where = "?environment=" + self.staging
+        self.put(self.base, "limit", "1")
+        self.put(self.base, "url", "1")
+        self.put(self.staging, "url", "${limit}")
+        revision = self.call("PUT", "config/limit" + where, {"value": "1"})["revision"]
+        self.call("DELETE", "config/limit" + where)
+        rollout = self.roll_out(self.base, self.prod, key="limit", value="2")
+        self.addCleanup(self.call, "POST", rollout + ":abort", {})
+        many = {f"k{i}": "1" for i in range(200)}
+        writes = (("DELETE", "config/url" + where, None),
+                  ("POST", "rollback", {"environment": self.staging, "prefix": "limit",
+                                        "revision": revision}),
+                  ("POST", f"import{where}&format=json", {"limit": "1"}),
+                  ("POST", f"import{where}&format=json", dict(many, limit="1")))
+        self.call("PUT", "guards/url",
+                  {"rollout": True, "refuse_raw": True, "environments": [self.prod]})
+        try:
+            self.call(*writes[0], "guard_rollout")
+            for write in writes[1:]:
+                self.call(*write, "rollout_overlaps")
+            raw = {"key": b64(f"confman/config/{self.staging}/limit"), "value": b64("1")}
+            self.assertIn("guard", str(ask(self.node.endpoint, "POST", "/v3/kv/put", raw)[1]))
+        finally:
+            self.call("DELETE", "guards/url")
+        for write in writes:
+            self.call(*write)
+
     def test_an_equal_flag_that_hides_a_rollout(self):
         self.call("PUT", "flags/beta?environment=" + self.base, OFF)
         self.guard(rollout=True)

@@ -42,7 +42,7 @@ static const char *why_not_counted(const json_t *d, const json_t *review)
     if (jsonr_get_integer(review, "edit") != jsonr_get_integer(d, "edit"))
         return "the draft was edited afterwards";
     if (jsonr_get_bool(review, "outdated"))
-        return "the draft now reaches another guarded value, or a value that it refers to or "
+        return "the draft now reaches other guarded values, or a value that it refers to or "
                "inherits has changed since";
     bool is_author = json_equal(by, json_object_get(d, "author"));
     json_array_foreach(json_object_get(d, "earlier_authors"), i, name)

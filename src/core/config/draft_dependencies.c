@@ -10,7 +10,8 @@
  * Each guarded value has its own dependencies, because another value may have weaker guards.
  *
  * A pending change can also come to reach a guarded value, for example when an override that
- * hid it is deleted. So an approval also stores the values that the change reached. */
+ * hid it is deleted. So an approval also stores the values that the change reached. A new override
+ * can likewise hide a part of the change, which leaves a combination that nobody has reviewed. */
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
@@ -260,6 +261,7 @@ enum { REACHED_LISTED_MAX = 1000 };
 struct reached {
     struct span *names; /* of the environments */
     uint64_t *values;   /* see value_id */
+    uint64_t *places;   /* for each value, the digest of its environment's name */
     size_t n, n_values;
     uint64_t digest; /* of the values, in any order */
     bool over;
@@ -303,14 +305,16 @@ static struct reached find_reached(const struct change_set *c, const struct kv *
         index_guarded(m, &guarded);
     struct reached out = { .names = ARENA_ARRAY(arena, struct span, m->n + 1),
                            .values = ARENA_ARRAY(arena, uint64_t, m->n + 1),
+                           .places = ARENA_ARRAY(arena, uint64_t, m->n + 1),
                            .over = m->over };
     for (const struct impact_value *v = m->values; v; v = v->next) {
         uint64_t id = value_id(v->kind, v->environment->name, v->name);
         if (!(v->change || v->direct) || (guarded_only && !map_get(&guarded, id)))
             continue;
-        out.values[out.n_values++] = id;
+        out.values[out.n_values] = id;
         out.digest += id;
         id = digest_add(0, 0, v->environment->name);
+        out.places[out.n_values++] = id;
         if (!map_get(&found, id))
             out.names[out.n++] = arena_copy(arena, v->environment->name);
         map_set(&found, id, v->environment);
@@ -321,21 +325,38 @@ static struct reached find_reached(const struct change_set *c, const struct kv *
     return out;
 }
 
+/* Writes one array of values for each environment. */
+static void write_groups(struct jsonw *w, const struct reached *guarded, struct arena *arena)
+{
+    jsonw_put_array(w, "groups");
+    for (size_t i = 0; i < guarded->n; i++) {
+        uint64_t place = digest_add(0, 0, guarded->names[i]);
+        jsonw_array(w);
+        for (size_t k = 0; k < guarded->n_values; k++)
+            if (guarded->places[k] == place)
+                jsonw_text(w, format_id(guarded->values[k], arena));
+        jsonw_array_end(w);
+    }
+    jsonw_array_end(w);
+}
+
 void draft_write_reached(struct jsonw *w, const struct change_set *c, const struct kv *kv,
                          struct arena *arena)
 {
     struct reached all = find_reached(c, kv, false, arena);
+    struct reached guarded = find_reached(c, kv, true, arena);
     jsonw_array(w);
     for (size_t i = 0; i < all.n; i++)
         jsonw_text(w, all.names[i]);
     jsonw_object(w); /* older members skip an item that is not a string */
     if (all.n_values > REACHED_LISTED_MAX) {
-        jsonw_put_text(w, "digest", format_id(find_reached(c, kv, true, arena).digest, arena));
+        jsonw_put_text(w, "digest", format_id(guarded.digest, arena));
     } else {
         jsonw_put_array(w, "values");
         for (size_t i = 0; i < all.n_values; i++)
             jsonw_text(w, format_id(all.values[i], arena));
         jsonw_array_end(w);
+        write_groups(w, &guarded, arena);
     }
     jsonw_object_end(w);
     jsonw_array_end(w);
@@ -379,11 +400,37 @@ static bool approval_covers(const struct jdoc *reached, const struct reached *gu
     return covers;
 }
 
+/* True if an environment would get some, but not all, of the guarded values that were approved. */
+static bool approval_is_split(const struct jdoc *reached, const struct reached *all,
+                              struct arena *arena)
+{
+    const struct jdoc *last =
+        jdoc_is(reached, JDOC_ARRAY) && reached->n ? &reached->items[reached->n - 1] : NULL;
+    const struct jdoc *groups =
+        jdoc_is(last, JDOC_OBJECT) ? jdoc_get_typed(last, "groups", JDOC_ARRAY) : NULL;
+    struct map ids;
+    bool split = false;
+    if (!groups || !groups->n)
+        return false;
+    map_open(&ids, arena->alloc);
+    for (size_t i = 0; i < all->n_values; i++)
+        map_set(&ids, digest_add(0, 0, format_id(all->values[i], arena)), &ids);
+    for (uint32_t i = 0; i < groups->n && !split; i++) {
+        const struct jdoc *group = &groups->items[i];
+        uint32_t kept = 0;
+        for (uint32_t k = 0; group->type == JDOC_ARRAY && k < group->n; k++)
+            kept += map_get(&ids, digest_add(0, 0, group->items[k].text)) != NULL;
+        split = kept && kept < group->n;
+    }
+    map_close(&ids);
+    return split;
+}
+
 bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *kv,
                                    const struct draft *d, struct arena *arena)
 {
     struct span digest = SPAN_NONE;
-    struct reached guarded = { 0 };
+    struct reached guarded = { 0 }, all = { 0 };
     bool computed = false, any = false;
     for (size_t i = 0; i < d->n_events; i++) {
         struct draft_event *v = &d->events[i];
@@ -393,9 +440,12 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
             digest = draft_dependencies_digest(c, kv, arena);
         if (!computed && config_rule_count(kv, KEYS_GUARD, arena))
             guarded = find_reached(c, kv, true, arena);
+        if (!computed && guarded.n_values)
+            all = find_reached(c, kv, false, arena);
         computed = true;
         v->outdated = !span_equal(v->dependencies, digest) ||
-                      (v->reached && !approval_covers(v->reached, &guarded, arena));
+                      (v->reached && !approval_covers(v->reached, &guarded, arena)) ||
+                      approval_is_split(v->reached, &all, arena);
         any = any || v->outdated;
     }
     return any;
