@@ -133,15 +133,6 @@ class ImportTest(DiscoveryTest):
         self.assertEqual([self.call("PUT", "session/create", {}, token)[0]
                           for token in (blind, seeing)], [403, 200])
 
-    def test_an_import_does_not_rename_a_node(self):
-        self.source.instance("old", "192.0.2.1", "db")
-        node = self.source.paths["health/service/db"][0]["Node"]
-        node["ID"] = str(uuid.uuid4())
-        self.bring()
-        node["Node"] = "new"
-        self.assertIn("ID belongs to another node", self.bring())
-        self.assertEqual([i["Node"] for i in self.must("GET", "catalog/service/db")], ["old"])
-
     def test_a_node_identity_writes_only_its_node(self):
         token = self.source.token("t", NodeIdentities=[dict(NodeName="n1", Datacenter="dc1")])
         far = self.source.token("far", NodeIdentities=[dict(NodeName="n1", Datacenter="dc2")])

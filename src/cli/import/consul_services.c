@@ -49,16 +49,6 @@ static bool is_registered(const struct instance *i, const struct jdoc *existing)
     return false;
 }
 
-/* True if a node here has the ID of the instance's node. The registration would remove it. */
-static bool renames_node(struct move *m, const struct instance *i)
-{
-    struct span id = jdoc_get_text(i->node, "ID");
-    if (i->has_agent || !coordinate_is_uuid(id))
-        return false;
-    const char *filter = move_escape(m, ARENA_JOIN(m->arena, SPAN("ID==`"), id, SPAN("`")));
-    return move_read_target(m, MOVE_CONSUL, "/v1/catalog/nodes?filter=%s", filter)->n > 0;
-}
-
 /* Returns why the instance cannot be imported, or NULL. */
 static const char *find_obstacle(struct move *m, const struct instance *i)
 {
@@ -80,7 +70,7 @@ static const char *find_obstacle(struct move *m, const struct instance *i)
     struct span address = jdoc_get_text(jdoc_get(here, "Node"), "Address");
     if (address.len && !span_equal(address, i->address))
         return "its node has another address here";
-    return !address.len && renames_node(m, i) ? "its node's ID belongs to another node here" : NULL;
+    return NULL;
 }
 
 static const char *endpoint_of(struct move *m, const struct instance *i)

@@ -1,5 +1,4 @@
 /* Implements catalog/register and catalog/deregister as a sequence of registry writes. */
-#include <strings.h>
 #include "base/check.h"
 #include "node/consul/consul_int.h"
 
@@ -16,8 +15,6 @@ struct consul_registration {
     uint32_t follower; /* Where to resume the search for instances that use their node's address. */
     int64_t revoked;   /* the lease of the last session that a deregistration has ended */
     struct span agent;
-    struct span former;  /* in a rename: the node that has the ID, until its removal starts */
-    struct span renamed; /* in a rename: the node that gets the ID */
     struct catalog_record record;
     struct catalog_check checks[CATALOG_CHECKS_MAX];
 };
@@ -78,7 +75,6 @@ static bool may_remove_node(struct call *call)
 /* ---- registering ---- */
 
 static void next_stage(struct call *call, enum err e);
-static void remove_next(struct call *call, enum err e);
 
 /* Writes an instance with n checks. A NULL record keeps the stored record. */
 static void put(struct call *call, struct span id, const struct catalog_record *record, size_t n,
@@ -105,7 +101,7 @@ static enum err keep_id(struct call *call, const struct catalog_instance *stored
     struct consul_query *q = consul_of(call);
     struct catalog_record old = { .n_more = 0 };
     (void)write;
-    if (q->call.entry->facts.n_more && !q->entering->former.len)
+    if (q->call.entry->facts.n_more)
         return ERR_OK;
     if (stored)
         read_copy(call, stored, &old);
@@ -123,20 +119,12 @@ static bool node_has_id(struct call *call)
     return r.n_more > 0;
 }
 
-/* A live heartbeat reserves the node's name. A rename writes it last, or a retry would fail. */
-static bool is_deferred(const struct consul_query *q, const struct consul_external_check *c)
-{
-    return q->entering->former.len && !c->service_id.len &&
-           span_is(c->check.id, CONSUL_HOST_CHECK) && c->check.status != CATALOG_CRITICAL;
-}
-
 /* Collects the request's checks for one instance, or for the node itself if id is empty. */
 static size_t checks_of(struct consul_query *q, struct span id)
 {
     size_t n = 0;
     for (size_t i = 0; i < q->call.entry->n_checks; i++)
-        if (span_equal(q->call.entry->checks[i].service_id, id) &&
-            !is_deferred(q, &q->call.entry->checks[i]))
+        if (span_equal(q->call.entry->checks[i].service_id, id))
             q->entering->checks[n++] = q->call.entry->checks[i].check;
     return n;
 }
@@ -170,7 +158,7 @@ static bool put_node(struct call *call)
         q->entering->record.address = SPAN_NONE;
     const struct catalog_record *r = &q->entering->record;
     bool says = r->address.len || r->n_meta || r->n_tagged || r->n_more || node_has_id(call);
-    bool skips = !q->entering->renamed.len && skips_node(call);
+    bool skips = skips_node(call);
     if (!n && (skips || !says))
         return false;
     put(call, SPAN_NONE, skips ? NULL : r, n, keep_id);
@@ -294,13 +282,7 @@ static void next_stage(struct call *call, enum err e)
         if (x->stage == now)
             x->stage++;
     }
-    if (!x->former.len) {
-        finish(call, ERR_OK);
-        return;
-    }
-    x->agent = x->former;
-    x->former = SPAN_NONE;
-    remove_next(call, ERR_OK);
+    finish(call, ERR_OK);
 }
 
 /* ---- deregistering; a missing entry is not an error ---- */
@@ -308,13 +290,6 @@ static void next_stage(struct call *call, enum err e)
 static void on_removed(struct call *call, enum err e)
 {
     bool none = e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND;
-    struct consul_registration *x = consul_of(call)->entering;
-    if (x->renamed.len) {
-        x->agent = x->renamed;
-        if ((e != ERR_OK && !none) || !put_node(call))
-            finish(call, e);
-        return;
-    }
     /* Every node has this check, even if it is not stored. */
     if (none && span_is(consul_of(call)->call.entry->check_id, CONSUL_HOST_CHECK) &&
         !may_write_node(call))
@@ -375,95 +350,6 @@ static void deregister(struct call *call)
         end_next_session(consul_of(call), NULL);
     else
         call_refuse(&consul_of(call)->request, ERR_PERMISSION_DENIED);
-}
-
-/* ---- renaming a node ---- */
-
-/* A quick test on the encoded record, which spares parsing the record of every node. */
-static bool mentions_uuid(struct span text, struct span uuid)
-{
-    for (size_t i = 0; i + uuid.len <= text.len; i++)
-        if (text.data[i + 8] == '-' &&
-            strncasecmp((const char *)text.data + i, (const char *)uuid.data, uuid.len) == 0)
-            return true;
-    return false;
-}
-
-static bool has_uuid(struct call *call, const struct catalog_agent *a, struct span uuid)
-{
-    struct catalog_record r;
-    if (!a || !a->itself || !a->itself->record || !mentions_uuid(kv_value(a->itself->record), uuid))
-        return false;
-    catalog_read_instance(a->itself, &call->node->turn, &r);
-    return r.n_more && r.more[0].value.len == uuid.len && mentions_uuid(r.more[0].value, uuid);
-}
-
-/* Returns the named node whose ID the request gives to another node, or NULL. */
-static const struct catalog_agent *find_former_node(struct call *call)
-{
-    const struct consul_call *c = &consul_of(call)->call;
-    struct span id = c->entry->facts.n_more ? c->entry->facts.more[0].value : SPAN_NONE;
-    struct catalog_walk walk;
-    if (!coordinate_is_uuid(id) || skips_node(call) || has_uuid(call, agent_of(call), id))
-        return NULL;
-    catalog_iterate_agents(registry_catalog(call->node), c->name_space, &walk);
-    for (const struct catalog_agent *a; (a = catalog_next_agent(&walk));)
-        if (a->named && has_uuid(call, a, id))
-            return a;
-    return NULL;
-}
-
-static bool node_has_heartbeat(struct call *call)
-{
-    size_t at;
-    const struct catalog_instance *i = consul_find_session_check(
-        call->node, agent_of(call), SPAN(CONSUL_HOST_CHECK), &at, &call->node->turn);
-    return i && catalog_get_check_status(i, at) != CATALOG_CRITICAL;
-}
-
-/* Plans a rename's last write without committing it, to find a record that exceeds a limit. */
-static enum err validate_node(struct call *call)
-{
-    struct consul_query *q = consul_of(call);
-    struct node *n = call->node;
-    struct catalog_scope scope = { .catalog = registry_catalog(n),
-                                   .kv = n->machine.kv,
-                                   .ns = catalog_escape_name(q->call.name_space, &n->turn),
-                                   .agent = q->entering->agent,
-                                   .now_ms = loop_wall_ms(n->loop),
-                                   .arena = &n->turn };
-    struct txn unused;
-    return catalog_register_external(&scope, SPAN_NONE, &q->call.entry->facts, q->entering->checks,
-                                     checks_of(q, SPAN_NONE), &unused);
-}
-
-/* As in Consul, a rename deregisters the former node with everything on it. The new node is
- * registered first, so that a refused registration removes nothing. It gets the ID last, so that a
- * retry completes an interrupted request. */
-static void begin_registration(struct call *call)
-{
-    struct consul_registration *x = consul_of(call)->entering;
-    const struct catalog_agent *former = find_former_node(call);
-    struct http_answer a;
-    if (!former) {
-        next_stage(call, ERR_OK);
-        return;
-    }
-    bool allowed = may_write_node(call), reserved = node_has_heartbeat(call);
-    enum err e = validate_node(call);
-    x->renamed = x->agent;
-    x->agent = arena_copy(&call->arena, former->text);
-    if (!allowed || !may_remove_node(call)) {
-        consul_refuse(call, ERR_PERMISSION_DENIED);
-    } else if (reserved) {
-        consul_text_response(
-            500, SPAN("Error while renaming Node ID: the name is reserved by a live node"), &a);
-        consul_respond(call, &a);
-    } else {
-        x->former = x->agent;
-        x->agent = x->renamed;
-        next_stage(call, e);
-    }
 }
 
 /* ---- entry point ---- */
@@ -584,6 +470,6 @@ void consul_handle_catalog_write(struct call *call)
         consul_text_response(500, SPAN("Missing service registration"), &a);
         consul_respond(call, &a);
     } else {
-        begin_registration(call);
+        next_stage(call, ERR_OK);
     }
 }
