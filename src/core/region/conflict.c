@@ -138,9 +138,10 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
     /* Revoked versions must not decrypt, so only the conflict keeps them. */
     bool revoked_key =
         s->failover_rules && why && !strcmp(why, "revoked") && keyring_is_transit(lost->key);
+    bool may_exist = s->failover_rules && !won->there && deletion_may_be_undone(s, group, lost);
     if (nothing_lost(lost, won) || (!revoked_key && keyring_keep_loser(s, lost, won)) ||
         takes_effect(s, group, lost, won) ||
-        (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won)))
+        (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won, may_exist)))
         return;
     /* Regions can have different local values for one key, and each needs its own id. */
     if ((!why || !lost->hlc) && reshare_was_local(s, lost)) {

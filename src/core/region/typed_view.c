@@ -242,7 +242,8 @@ static bool continues_winner(const struct region_state *s, const struct entry *l
     return won->origin == lost->origin;
 }
 
-bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won)
+bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won,
+                           bool may_exist)
 {
     struct crdt_part p, kept;
     struct span key;
@@ -250,7 +251,7 @@ bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const str
     if (!crdt_part_from_entry(won, &key, &kept) || !crdt_part_from_entry(lost, &key, &p) ||
         (p.tag == TAG_TRANSFER && !s->recovery_rules) || (p.tag == TAG_EXISTS && !p.gone))
         return false;
-    if (p.gone && (kept.gone || was_replaced(s, key, &p, lost)))
+    if (p.gone && ((kept.gone && !may_exist) || was_replaced(s, key, &p, lost)))
         return false;
     uint8_t type = table_key_crdt_type(s->table, key);
     bool exact = continues_winner(s, lost, won);
