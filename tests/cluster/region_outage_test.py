@@ -239,6 +239,12 @@ class WithoutFailover(ThreeRegions):
         eventually(lambda: "through us" in alarms(ap).get("away", ""))
         self.assertNotIn("--force", alarms(ap)["away"])
         self.assertIn("home of accounts/", alarms(ap)["home_away"])   # and not of confman/
+        for options in (), ("--dry-run",):
+            refusal = ap.cli("region", "share", "new/", "replicated", *options, status=1)
+            self.assertIn("eu is reachable only through us", refusal)
+            self.assertNotIn("--force", refusal)
+        self.assertIn("eu was not compared", ap.cli("region", "repair", status=1))
+        ap.cli("region", "repair", "us")
         relayed = us.door.metrics()["confman_region_requests_relayed_total"]
         ap.do("PUT", "config/relayed", dict(value=1))
         self.assertEqual(eu.get("config/relayed")["value"], 1)
@@ -326,6 +332,11 @@ class WithUsers(ThreeRegions):
         eventually(lambda: ap.door.metrics()["confman_flag_overrides_refused_total"])
         self.assertEqual((is_on(eu, "g"), is_on(ap, "g")), (True, False))
         self.assertIn("flag_override", alarms(ap))
+        eu.do("DELETE", "guards/g")
+        self.all.settle()
+        write = ("flag", "set", "g", json.dumps(ON), *ROOT_USER)
+        self.assertIn("a local override keeps it off", ap.cli(*write))
+        self.assertNotIn("override", eu.cli(*write))
         eu.do("PUT", "flags/g", KILLED)
         eventually(lambda: "flag_override" not in alarms(ap))
 

@@ -290,6 +290,36 @@ static void warn_of_missing_rule(const struct options *o, struct span definition
     buf_close(&path);
 }
 
+static bool switches_off(struct span text)
+{
+    json_t *definition = json_loadb((const char *)text.data, text.len, 0, NULL);
+    bool off = jsonr_get_bool(definition, "kill") ||
+               json_is_false(json_object_get(definition, "enabled")) ||
+               span_is(jsonr_get_text(definition, "state"), "DISABLED");
+    json_decref(definition);
+    return off;
+}
+
+/* The home region answers the write, and does not know of this region's overrides. */
+static void warn_of_local_override(const struct options *o, struct span definition)
+{
+    struct buf path;
+    if (dry_run_is_active() || switches_off(definition))
+        return;
+    buf_open(&path, &cli_heap);
+    path_of(&path, o, o->args[1], "");
+    json_t *flag = door_try(o, "GET", &path, SPAN_NONE);
+    if (jsonr_get_bool(flag, "local_override"))
+        cli_complain(
+            EXIT_DONE,
+            "warning: flag %s was written, but a local override keeps it off in this region. "
+            "To end the override, run confman flag disable in the home region, then set the flag "
+            "again",
+            o->args[1]);
+    json_decref(flag);
+    buf_close(&path);
+}
+
 static int run_set(const struct options *o, struct arena *arena)
 {
     struct buf path, body;
@@ -310,8 +340,10 @@ static int run_set(const struct options *o, struct arena *arena)
         status = environment_check(o);
     if (status == EXIT_DONE)
         status = put_definition(o, &path, buf_all(&body), &f);
-    if (status == EXIT_DONE)
+    if (status == EXIT_DONE) {
         warn_of_missing_rule(o, buf_all(&body));
+        warn_of_local_override(o, buf_all(&body));
+    }
     if (status == EXIT_DONE && f) {
         if (!report_local_override(f))
             printf("version %lld\n", jsonr_get_integer(f, "version"));

@@ -235,10 +235,11 @@ static void report_stuck_proposal(struct region *r, struct region_task_run *t)
                                                    regions_proposed_table(regions));
     if (!x || region_now_ms(r) - t->step_ms < RETRY_MS)
         return;
-    EXPLAIN(t,
-            "the change waits for %s, which is away. It completes when %s is back. "
-            "To take it back, run: confman region withdraw",
-            x->channel.name, x->channel.name);
+    EXPLAIN(t, "the change waits for %s, which is away. It completes when %s is back%s",
+            x->channel.name, x->channel.name,
+            t->task.change.kind == REGION_CHANGE_WITHDRAW
+                ? ""
+                : ". To take it back, run: confman region withdraw");
     end_task(t, ERR_REGION_WAITING);
 }
 
@@ -397,10 +398,8 @@ static bool awaits_absent_region(struct region *r, struct region_task_run *t)
         c->kind == REGION_CHANGE_REJOIN || c->kind == REGION_CHANGE_URLS ||
         regions_removal_reason(r->n->machine.regions))
         return false;
-    EXPLAIN(t,
-            "nothing was changed: every region must confirm this, and %s is away. Bring it back, "
-            "or remove it with: confman region remove %s --force",
-            x->channel.name, x->channel.name);
+    task_explain_silent_region(r, "nothing was changed: every region must confirm this, and ",
+                               x->name, t->detail);
     if (waited_ms >= RETRY_MS || waited_ms >= t->task.timeout_ms)
         end_task(t, ERR_REGION_UNREACHABLE);
     return true;
@@ -745,6 +744,34 @@ static const struct remote *find_differing_region(const struct region *r, struct
     return NULL;
 }
 
+/* Succeeds only if every requested region could be compared. A region with another version of the
+ * table is compared once the versions agree, so the task waits for it. */
+static void repair_finish(struct region *r, struct region_task_run *t)
+{
+    const struct region_table *table = region_active_table(r);
+    for (size_t i = 0; table && i < table->n_regions; i++) {
+        const struct remote *x = remote_find(r, table->regions[i].name);
+        if (!x || (t->task.region.len && !span_equal(t->task.region, x->name)))
+            continue;
+        if (!remote_is_alive(r, x)) {
+            EXPLAIN(t,
+                    "%s was not compared, because this region cannot reach it directly "
+                    "(comparisons: %llu, entries repaired: %llu)",
+                    x->channel.name, (unsigned long long)t->result.compared,
+                    (unsigned long long)t->result.mended);
+            end_task(t, ERR_REGION_UNREACHABLE);
+            return;
+        }
+        if (x->epoch != table->epoch) {
+            EXPLAIN(t, "%s was not compared, because it has another version of the region table",
+                    x->channel.name);
+            return;
+        }
+    }
+    t->detail[0] = 0;
+    end_task(t, t->result.compared || !r->remotes.n ? ERR_OK : ERR_REGION_UNREACHABLE);
+}
+
 static void repair_wait(struct region *r, struct region_task_run *t)
 {
     struct region_sync_status s = region_sync_status(r->sync);
@@ -760,7 +787,7 @@ static void repair_wait(struct region *r, struct region_task_run *t)
     else if (!s.repairing && x)
         end_task(t, ERR_REGION_WAITING);
     else if (!s.repairing)
-        end_task(t, t->result.compared || !r->remotes.n ? ERR_OK : ERR_REGION_UNREACHABLE);
+        repair_finish(r, t);
 }
 
 static void repair_begin(struct region *r, struct region_task_run *t)

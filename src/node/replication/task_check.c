@@ -92,14 +92,25 @@ bool task_explain_omitted_region(struct region *r, const struct region_change *c
     return false;
 }
 
+void task_explain_silent_region(struct region *r, const char *lead, struct span name, char *detail)
+{
+    const struct remote *via = forwarded_find_relay(r, name, 0);
+    if (via)
+        EXPLAIN("%s%.*s is reachable only through %s. Repair the direct link", lead, SPAN_ARG(name),
+                via->channel.name);
+    else
+        EXPLAIN("%s%.*s is away. Bring it back. If it is lost for good, run: "
+                "confman region remove %.*s --force",
+                lead, SPAN_ARG(name), SPAN_ARG(name));
+}
+
 /* ---- dry runs ---- */
 
 static enum err check_reachable(struct region *r, struct span name, char *detail)
 {
     if (region_silent_ms(r->n, name) <= REGION_AWAY_MS)
         return ERR_OK;
-    EXPLAIN("%.*s is away. Bring it back, or remove it with: confman region remove %.*s --force",
-            SPAN_ARG(name), SPAN_ARG(name));
+    task_explain_silent_region(r, "", name, detail);
     return ERR_REGION_UNREACHABLE;
 }
 
