@@ -231,21 +231,40 @@ class Failures(unittest.TestCase):
     def test_a_removed_region_is_taken_off_a_list(self):
         federation = self.enterContext(Federation(eu=1, us=1, ap=1))
         eu, us, ap = federation.join()
-        eu.cli("region", "share", "list/", "replicated", "eu", "ap")
-        eu.cli("region", "share", "count/", "counter", "eu", "ap")
+        merged = {"set": '{"add":["a","b","c","d","e"]}', "siblings": '{"value":1}',
+                  "first-writer": "1", "max": "1", "min": "1"}
+        rules = [("list/", "replicated"), ("count/", "counter"), ("stock/", "bounded-counter"),
+                 *(("m/%s/" % kind, kind) for kind in merged)]
+        deleted = {"m/%s/gone" % kind: value for kind, value in merged.items()}
+        deleted["count/gone"] = '{"add":1}'
+        for rule in rules:
+            eu.cli("region", "share", *rule, "eu", "ap")
         federation.settle()
+        for key, value in deleted.items():
+            ap.cli("put", key, value)
+        ap.cli("value", "add", "m/set/k", "removed", "kept", "again")
+        ap.cli("put", "m/max/k", "1")
+        ap.cli("value", "increase", "stock/n", "5")
         ap.cli("put", "list/k", "1")
         ap.cli("value", "increase", "count/n", "100")
         eu.sees("count/n", "100")
+        federation.settle()
         eu.door.kill()
-        ap.cli("del", "list/k")
+        for key in "list/k", *deleted:
+            ap.cli("del", key)
+        ap.cli("value", "remove", "m/set/k", "removed")
+        ap.cli("value", "add", "m/set/k", "again")
+        for value in "23":
+            ap.cli("put", "m/max/k", value)
+        ap.cli("value", "decrease", "stock/n", "1")
         ap.cli("value", "increase", "count/n", "1")
         ap.door.kill()
         eu.door.start().wait_ready(PATIENCE)
         eventually(lambda: any(r["name"] == "us" and r["connected"] and r["state"] != "away"
                                for r in eu.get("regions")["regions"]))
         eu.cli("region", "remove", "ap", "--force")
-        for rule in ("list/", "replicated"), ("count/", "counter"):
+        eu.cli("region", "share", "later/", "replicated", "eu")
+        for rule in rules:
             share = ("region", "share", *rule, "eu", "us")
             self.assertIn("removed region ap", eu.cli(*share, "--dry-run", status=1))
             self.assertIn("removed region ap", eu.cli(*share, status=1))
@@ -253,8 +272,17 @@ class Failures(unittest.TestCase):
         ap.door.start().wait_ready(PATIENCE)
         eventually(lambda: "ALARM removed" in ap.cli("region", "status"))
         ap.cli("region", "rejoin")
-        eventually(lambda: {c["key"] for c in eu.get("conflicts?region=*")["items"]}
-                   == {"list/k", "count/n"})
+        # Replacing a value or adding an element again is not reported as a removal.
+        expected = ["list/k", "count/n", "stock/n", "m/max/k", *deleted]
+        expected += ["m/set/k"] * 2 + ["m/set/gone"] * 5
+        eventually(lambda: sorted(c["key"] for c in eu.get("conflicts?region=*")["items"])
+                   == sorted(expected))
+        self.assertEqual(prefix(eu, "later/")["regions"], ["eu"])
+        eu.cli("region", "restore-all", "ap", "m/", "--force")
+        eu.sees("m/set/k", '["again","kept"]')
+        eu.sees("m/max/k", "3")
+        for kind in merged:
+            eventually(lambda: eu.ask("GET", "keys/m/%s/gone" % kind).status == 404)
         self.assertEqual(prefix(eu, "list/")["regions"], ["eu", "us"])
         self.assertIn("total_of_lost_branch", eu.cli("region", "conflicts", "count/"))
         eu.cli("region", "restore-all", "ap", "count/", status=1)

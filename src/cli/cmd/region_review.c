@@ -163,6 +163,32 @@ static bool restore_write(const struct options *o, const json_t *c, json_t *outc
     return done;
 }
 
+/* The conflicts of one write have IDs that differ only after the last hyphen. */
+static bool is_same_write(const json_t *a, const json_t *b)
+{
+    const char *id = jsonr_get_string(a, "id"), *end = strrchr(id, '-');
+    return end && strncmp(id, jsonr_get_string(b, "id"), (size_t)(end - id) + 1) == 0;
+}
+
+/* Moves the deletions of each write behind its other conflicts. Deleting a set also removes its
+ * elements, and restoring such a removal later would create the set again. */
+static void order_deletions_last(json_t *conflicts)
+{
+    json_t *ordered = json_array(), *deletions = json_array();
+    for (size_t i = 0; i < json_array_size(conflicts); i++) {
+        json_t *c = json_array_get(conflicts, i);
+        json_array_append(jsonr_get_bool(c, "deleted") ? deletions : ordered, c);
+        if (!is_same_write(c, json_array_get(conflicts, i + 1))) {
+            json_array_extend(ordered, deletions);
+            json_array_clear(deletions);
+        }
+    }
+    json_array_clear(conflicts);
+    json_array_extend(conflicts, ordered);
+    json_decref(ordered);
+    json_decref(deletions);
+}
+
 static int review(const struct options *o, bool restore)
 {
     if (!is_known_reason(option_text_or(o, "reason", "moved")))
@@ -173,6 +199,7 @@ static int review(const struct options *o, bool restore)
     int status = fetch_conflicts(o, was_written_in, written, &incomplete);
     json_t *found = select_by_reason(o, written);
     json_decref(written);
+    order_deletions_last(found);
     size_t left = 0, all = json_array_size(found);
     if (!status && !all && !incomplete)
         cli_complain(

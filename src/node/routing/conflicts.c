@@ -211,7 +211,8 @@ static void discard(struct call *call, struct conflict *c)
 static void refuse_superseded(struct call *call)
 {
     call_refuse_http(call, ERR_PRECONDITION,
-                     "the key has changed since the conflict; use force to overwrite it");
+                     "the key has changed since the conflict, or its value at that time is "
+                     "unknown; use force to overwrite it");
 }
 
 static void on_restored(struct call *call, const struct reply *reply)
