@@ -80,7 +80,8 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *t, str
  */
 void crdt_recompute_previous_key(struct region_state *s, struct span next);
 /* Converts a losing part into the client write that would repeat it, for the conflict list. Returns
- * false if there is nothing to keep. `may_exist` means that the group may have a part that `won` lacks. */
+ * false if there is nothing to keep. `may_exist` means that the group may have a
+ * part that `won` lacks. */
 bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won,
                            bool may_exist);
 

@@ -388,6 +388,10 @@ enum err region_propose_home_move(struct region *r, const struct region_move *m,
 void task_explain_rule(struct region *r, struct span prefix, enum err e, char *detail);
 /* True, with an explanation, if the region has the only complete copy of a shared prefix. */
 bool task_explain_last_copy(struct region *r, struct span name, char *detail);
+/* Succeeds only if the repair could compare every requested region. Returns ERR_REGION_WAITING
+ * for a region that will be compared once it has the same version of the table. */
+enum err task_check_repair(struct region *r, struct span only, const struct region_result *result,
+                           char *detail);
 /* Explains that a region is silent, and what to do. The text begins with `lead`. */
 void task_explain_silent_region(struct region *r, const char *lead, struct span name, char *detail);
 /* True if the change needs force because its list omits a removed region that had the prefix. */

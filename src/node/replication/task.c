@@ -744,34 +744,6 @@ static const struct remote *find_differing_region(const struct region *r, struct
     return NULL;
 }
 
-/* Succeeds only if every requested region could be compared. A region with another version of the
- * table is compared once the versions agree, so the task waits for it. */
-static void repair_finish(struct region *r, struct region_task_run *t)
-{
-    const struct region_table *table = region_active_table(r);
-    for (size_t i = 0; table && i < table->n_regions; i++) {
-        const struct remote *x = remote_find(r, table->regions[i].name);
-        if (!x || (t->task.region.len && !span_equal(t->task.region, x->name)))
-            continue;
-        if (!remote_is_alive(r, x)) {
-            EXPLAIN(t,
-                    "%s was not compared, because this region cannot reach it directly "
-                    "(comparisons: %llu, entries repaired: %llu)",
-                    x->channel.name, (unsigned long long)t->result.compared,
-                    (unsigned long long)t->result.mended);
-            end_task(t, ERR_REGION_UNREACHABLE);
-            return;
-        }
-        if (x->epoch != table->epoch) {
-            EXPLAIN(t, "%s was not compared, because it has another version of the region table",
-                    x->channel.name);
-            return;
-        }
-    }
-    t->detail[0] = 0;
-    end_task(t, t->result.compared || !r->remotes.n ? ERR_OK : ERR_REGION_UNREACHABLE);
-}
-
 static void repair_wait(struct region *r, struct region_task_run *t)
 {
     struct region_sync_status s = region_sync_status(r->sync);
@@ -786,8 +758,11 @@ static void repair_wait(struct region *r, struct region_task_run *t)
         end_task(t, ERR_LEADER_CHANGED);
     else if (!s.repairing && x)
         end_task(t, ERR_REGION_WAITING);
-    else if (!s.repairing)
-        repair_finish(r, t);
+    else if (!s.repairing) {
+        enum err e = task_check_repair(r, t->task.region, &t->result, t->detail);
+        if (e != ERR_REGION_WAITING)
+            end_task(t, e);
+    }
 }
 
 static void repair_begin(struct region *r, struct region_task_run *t)

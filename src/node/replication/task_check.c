@@ -104,6 +104,31 @@ void task_explain_silent_region(struct region *r, const char *lead, struct span 
                 lead, SPAN_ARG(name), SPAN_ARG(name));
 }
 
+enum err task_check_repair(struct region *r, struct span only, const struct region_result *result,
+                           char *detail)
+{
+    const struct region_table *table = region_active_table(r);
+    for (size_t i = 0; table && i < table->n_regions; i++) {
+        const struct remote *x = remote_find(r, table->regions[i].name);
+        if (!x || (only.len && !span_equal(only, x->name)))
+            continue;
+        if (!remote_is_alive(r, x)) {
+            EXPLAIN("%s was not compared, because this region cannot reach it directly "
+                    "(comparisons: %llu, entries repaired: %llu)",
+                    x->channel.name, (unsigned long long)result->compared,
+                    (unsigned long long)result->mended);
+            return ERR_REGION_UNREACHABLE;
+        }
+        if (x->epoch != table->epoch) {
+            EXPLAIN("%s was not compared, because it has another version of the region table",
+                    x->channel.name);
+            return ERR_REGION_WAITING;
+        }
+    }
+    detail[0] = 0;
+    return result->compared || !r->remotes.n ? ERR_OK : ERR_REGION_UNREACHABLE;
+}
+
 /* ---- dry runs ---- */
 
 static enum err check_reachable(struct region *r, struct span name, char *detail)
