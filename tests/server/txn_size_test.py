@@ -4,7 +4,7 @@ import json
 import grpc
 
 from lib.etcd_api import Api, pb
-from lib.node import ServerTest, confman_only
+from lib.node import Node, ServerTest, confman_only
 from lib.web import curl
 
 VALUE = bytes(1 << 20)
@@ -58,6 +58,15 @@ class RepetitionTest(ServerTest):
         error = self.error([put(b"own", VALUE)] + [get(b"own")] * 100)
         self.assertIn("the write was applied", error)
         self.assertTrue(self.exists(b"own"))
+
+    def test_an_applied_rest_write_is_reported(self):
+        body = json.dumps(dict(value='"' * 150000)).encode()  # Escaping doubles the size.
+        with Node(args=("--answer-bytes-max", "200000")) as node:
+            url = node.url + "/v1/config/quotes"
+            written, read = curl(url, "-X", "PUT", body=body), curl(url)
+        self.assertEqual((written.status, read.status), (413, 413))
+        self.assertIn("was executed", written.json["detail"])
+        self.assertIn("in pages", read.json["detail"])
 
     def test_repeated_scans_in_a_write(self):
         for i in range(3):

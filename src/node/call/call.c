@@ -7,6 +7,7 @@
 #include <stddef.h>
 #include <stdio.h>
 #include "api/http/request_id.h"
+#include "api/rest/admin/region.h"
 #include "base/check.h"
 
 static const struct waiter_ops waiter_ops;
@@ -288,10 +289,22 @@ static void encode_problem(struct call *call, enum err e, const char *detail,
                                                                         &call->node->turn, out);
 }
 
+/* True if a successful HTTP call can have changed state, here or in another region. */
+static bool may_have_changed_state(const struct call *call)
+{
+    const struct rest_call *rest = call->rest;
+    if (call->waiter.dry_run || (!call->proposed && !call->regional))
+        return false;
+    if (!rest || rest->route < 0)
+        return !span_is(call->http.method, "GET");
+    bool preview = rest->change && rest->change->dry_run && !rest->consent.as_draft;
+    return rest_request_modifies_state(rest, &call->http) && !rest->dry_run && !preview;
+}
+
 /* Reserves memory if encoding made the response larger than the reply that was charged. Returns
  * NULL on success, or the error response to send instead. */
 static const struct http_answer *reserve_or_refuse(struct call *call, const struct http_answer *a,
-                                                   struct http_answer *refusal)
+                                                   bool succeeded, struct http_answer *refusal)
 {
     size_t bytes = a->deferred ? a->deferred->bytes : a->body.len;
     if (call_gateway(call) || bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
@@ -299,7 +312,12 @@ static const struct http_answer *reserve_or_refuse(struct call *call, const stru
     enum err e = admit_reserve_memory(call, bytes - call->answer_bytes);
     if (e == ERR_OK)
         return NULL;
-    encode_problem(call, e, NULL, refusal);
+    /* Clients retry after ERR_ANSWERS_FULL, which would repeat the write. */
+    if (succeeded && may_have_changed_state(call))
+        encode_problem(call, ERR_ANSWER_TOO_LARGE,
+                       "the request was executed, but its response is too large to send", refusal);
+    else
+        encode_problem(call, e, NULL, refusal);
     return refusal;
 }
 
@@ -333,11 +351,12 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     }
     if (call->rest)
         a = rest_translate_list(call->rest, a, &call->arena);
-    if (a->status >= 400)
+    bool succeeded = a->status < 400;
+    if (!succeeded)
         call_audit_refusal(call, error_of(a));
     if (call_mcp(call))
         a = assistant_wrap_response(call, a);
-    a = reserve_or_refuse(call, a, &refusal) ? &refusal : a;
+    a = reserve_or_refuse(call, a, succeeded, &refusal) ? &refusal : a;
     release_if_small(call, a);
     if (call_is_native_grpc(call)) {
         call_native_respond(call, a);

@@ -279,6 +279,18 @@ struct incoming {
     struct incoming *next, **link;
 };
 
+/* Replaces a response that does not fit in a frame. After a write, it must not suggest a retry. */
+static struct feed_answer size_refusal(const struct call *call, int status)
+{
+    const enum err e = ERR_ANSWER_TOO_LARGE;
+    bool executed = call->proposed && (call->method ? status == RELAY_GRPC_OK : status < 400);
+    return (struct feed_answer){
+        .status = (uint64_t)(call->method ? RELAY_GRPC_OK + err_grpc(e) : err_http(e)),
+        .body = executed ? SPAN("the request was executed, but its response is too large to send")
+                         : span_text(err_text(e))
+    };
+}
+
 static void send_response(struct relay *relay, const struct http_answer *a)
 {
     struct incoming *in = (struct incoming *)relay;
@@ -294,11 +306,7 @@ static void send_response(struct relay *relay, const struct http_answer *a)
                                   .headers = buf_all(&headers),
                                   .body = a->body };
     if (a->body.len > FEED_BODY_MAX)
-        answer = (struct feed_answer){
-            .status = (uint64_t)(in->call->method ? RELAY_GRPC_OK + err_grpc(ERR_ANSWER_TOO_LARGE)
-                                                  : err_http(ERR_ANSWER_TOO_LARGE)),
-            .body = span_text(err_text(ERR_ANSWER_TOO_LARGE))
-        };
+        answer = size_refusal(in->call, a->status);
     region_send_response(n, in->caller, &answer);
     buf_close(&headers);
     *in->link = in->next;
