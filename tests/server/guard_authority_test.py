@@ -139,6 +139,24 @@ class GuardAuthorityTest(unittest.TestCase):
                     self.assertIn(sorted(pool.map(send, pair)), ([200, 403], [201, 403]), pair)
                     self.call("root", "DELETE", native[1] + "&now=true")
 
+    def test_an_import_races_a_new_parent(self):
+        def ended():
+            return self.call(user, "GET", path)["state"] in ("done", "stopped")
+
+        self.define_in_prod()
+        user = self.owner(self.other)
+        flags = dict({f"f{i}": OFF for i in range(2000)}, last=NEEDS_FLAG)
+        path = "/v1/batches/%d" % self.call(
+            user, "POST", "/v1/import?format=flags&wait=false&environment=" + self.other,
+            {"flags": flags})["id"]
+        status = ask(self.node.endpoint, "PUT", "/v1/environments/" + self.other,
+                     {"parent": self.prod}, user=user)[0]
+        wait_until(ended, SECONDS, "the batch ends")
+        batch = self.call(user, "GET", path)
+        self.assertIn((status, batch["state"]), ((200, "stopped"), (403, "done")))
+        if status == 200:
+            self.assertIn("read in environment " + self.prod, batch["why"])
+
     def test_a_staged_flag_counts_as_stored(self):
         self.define_in_prod()
         user = self.owner(self.other)

@@ -803,8 +803,8 @@ static void check_environment(struct validator *c, struct span key, bool deletes
 static void check_prerequisites(struct validator *c, const struct kv_put *put)
 {
     struct config_fault f;
-    /* Batches and rollouts are checked when they start. */
-    if (c->consent->judged || (c->consent->rollout && c->consent->accepted) ||
+    /* A rollout is checked when it starts. A later change of parent checks its staged flags. */
+    if ((c->consent->rollout && c->consent->accepted) ||
         span_starts(put->key, keys_prefix(KEYS_CONFIG)))
         return;
     if (!c->prerequisites)
