@@ -192,6 +192,8 @@ static void weigh(struct confman *c, struct rpc *call)
             return;
         }
     }
+    /* The server can apply a write and then fail to send its response. */
+    call->doubt |= strcmp(call->error.reason, "answer_too_large") == 0;
     if (code != CONFMAN_OK && code != CONFMAN_UNKNOWN && call->doubt && call->writes &&
         code != CONFMAN_CONFLICT && code != CONFMAN_NOT_FOUND)
         call->error.code = CONFMAN_UNKNOWN;

@@ -868,7 +868,7 @@ int main(void)
 {
     struct confman_options o = CONFMAN_OPTIONS;
     struct confman_error e;
-    char line[4096];
+    static char line[1 << 18];
     o.endpoints = getenv("CONFMAN_ENDPOINT");
     o.user = getenv("DRIVER_USER");
     o.password = getenv("DRIVER_PASSWORD");

@@ -4,6 +4,7 @@ import json
 import grpc
 
 from lib.etcd_api import Api, pb
+from lib.libconfman import Driver
 from lib.node import Node, ServerTest, confman_only
 from lib.web import curl
 
@@ -64,6 +65,10 @@ class RepetitionTest(ServerTest):
         with Node(args=("--answer-bytes-max", "200000")) as node:
             url = node.url + "/v1/config/quotes"
             written, read = curl(url, "-X", "PUT", body=body), curl(url)
+            driver = Driver(node.endpoint)
+            self.addCleanup(driver.close)
+            self.assertRegex(driver.ask("put", "default", "quotes", 0, -1, '"' * 150000),
+                             "^CONFMAN_UNKNOWN ")
         self.assertEqual((written.status, read.status), (413, 413))
         self.assertIn("was executed", written.json["detail"])
         self.assertIn("in pages", read.json["detail"])
