@@ -1,7 +1,9 @@
 """Permissions on one environment give no authority over another one that is guarded."""
 import json
+import re
 import subprocess
 import unittest
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 from lib.fleet import QUICK, SECONDS, Program, ask
@@ -138,6 +140,33 @@ class GuardAuthorityTest(unittest.TestCase):
                     self.call("root", "PUT", parent[1], {"parent": self.name})
                     self.assertIn(sorted(pool.map(send, pair)), ([200, 403], [201, 403]), pair)
                     self.call("root", "DELETE", native[1] + "&now=true")
+
+    def test_shared_rules_race_a_new_parent(self):
+        self.define_in_prod()
+        user = self.owner(self.other)
+        parent = ("PUT", "/v1/environments/" + self.other, {"parent": self.prod})
+        rules = ("POST", "/v1/txn", {"changes": [{
+            "kind": "flagset", "environment": self.other,
+            "value": {"$evaluators": dict(RULES["$evaluators"], alias={"$ref": "vip"})}}]})
+        with ThreadPoolExecutor(2) as pool:
+            for pair in [(parent, rules), (rules, parent)] * 5:
+                self.write("root", self.other, None, RULES, kind="flagset")
+                self.call("root", "PUT", parent[1], {"parent": self.name})
+                statuses = pool.map(lambda r: ask(self.node.endpoint, *r, user=user)[0], pair)
+                self.assertEqual(sorted(statuses), [200, 403], pair)
+
+    def test_unrelated_flags_cause_no_retry(self):
+        def retries():
+            with urllib.request.urlopen(self.node.url + "/metrics", timeout=SECONDS) as answer:
+                return re.search(rb"^confman_checks_again_total (.+)", answer.read(), re.M)[1]
+
+        user, before = self.owner(self.other), retries()
+        with ThreadPoolExecutor(1) as pool:
+            for i in range(40):
+                write = pool.submit(self.write, "root", self.name, f"f{i}", OFF, kind="flag")
+                self.call(user, "PUT", "/v1/environments/" + self.other, {"parent": f"parent{i}"})
+                write.result()
+        self.assertEqual(retries(), before)
 
     def test_an_import_races_a_new_parent(self):
         def ended():

@@ -714,12 +714,13 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
     bool fenced = c->world->guards_11 && (c->guards || c->schemas);
     bool links = prerequisite_check_needs_fence(c->prerequisites);
-    struct kv_compare ranges[CONFIG_RULE_COMPARES + 2];
+    struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_prefix_unchanged(c->kv, KEYS_SCHEMA);
     ranges[1] = config_prefix_unchanged(c->kv, KEYS_GUARD);
     if (c->changes_environments && !fenced) /* otherwise the fence detects them */
         ranges[fixed++] = config_prefix_unchanged(c->kv, KEYS_ENV);
-    fixed += (links || !fenced) && prerequisite_check_compare(c->prerequisites, &ranges[fixed]);
+    if (links || !fenced)
+        fixed += prerequisite_compares(c->prerequisites, &ranges[fixed], n + fixed, c->arena);
     c->impact.structural |= links;
     c->impact.seen = &c->seen;
     fenced |= links;
@@ -736,10 +737,9 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     if (fenced) {
         more = fence_protect(&c->impact, txn, all + n + fixed, room, c->arena);
     } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + fixed, room, &more)) {
-        struct config_fault f = { .message =
-                                      SPAN("what it refers to is too much to be watched while "
-                                           "it is written: write fewer configs at once") };
-        add_error(c, ERR_REFERENCE_LIMIT, &f);
+        struct span text = SPAN("what it refers to is too much to be watched while "
+                                "it is written: write fewer configs at once");
+        add_error(c, ERR_REFERENCE_LIMIT, &(struct config_fault){ .message = text });
         return c->err;
     }
     *guards = (struct kv_txn){ .compares = &all[n], .n_compares = fixed + more };

@@ -14,6 +14,7 @@ struct level {
     struct span chain[2][ENVIRONMENT_LEVELS_MAX]; /* indexed by enum impact_side */
     size_t n_chain[2];
     bool flags_readable, rules_readable;
+    bool linked; /* a new parent connects it to an environment with unreadable flags */
     struct fval rules;
     const struct shared_rules *index; /* NULL until the rules are parsed */
     uint64_t *seen_in;                /* for each rule, the last scope that followed it */
@@ -368,10 +369,10 @@ static bool link_is_denied(struct prerequisite_check *c, const struct level *own
 {
     if (!set_scope(c, to, own))
         return false;
-    for (const struct level *l = c->levels; l; l = l->next) {
+    for (struct level *l = c->levels; l; l = l->next) {
         if (!from(l, own))
             continue;
-        c->links_unreadable = true;
+        c->links_unreadable = l->linked = true;
         if (level_is_denied(c, l))
             return true;
     }
@@ -433,20 +434,39 @@ bool prerequisite_check_needs_fence(const struct prerequisite_check *c)
     return c && c->links_unreadable && c->world->guards_11;
 }
 
-bool prerequisite_check_compare(const struct prerequisite_check *c, struct kv_compare *out)
+static struct kv_compare unchanged(const struct kv *kv, struct span key, struct span end)
 {
-    if (!c || !c->levels || !c->world->guards_11 ||
-        may_read(c, keys_prefix(KEYS_FLAG), keys_prefix_end(KEYS_FLAG)))
-        return false;
-    *out = (struct kv_compare){ .key = keys_prefix(KEYS_FENCE),
+    return (struct kv_compare){ .key = key,
+                                .range_end = end,
                                 .target = KV_IF_MOD,
                                 .result = KV_IF_LESS,
-                                .number = kv_revision(c->kv) + 1 };
-    if (c->links_unreadable) {
-        out->key = keys_prefix(KEYS_FLAG);
-        out->range_end = keys_prefix_end(KEYS_FLAGSET);
+                                .number = kv_revision(kv) + 1 };
+}
+
+size_t prerequisite_compares(const struct prerequisite_check *c, struct kv_compare *out,
+                             size_t used, struct arena *arena)
+{
+    struct span flags = keys_prefix(KEYS_FLAG);
+    size_t n = 1;
+    if (!c || !c->levels || !c->world->guards_11 || may_read(c, flags, keys_prefix_end(KEYS_FLAG)))
+        return 0;
+    if (!c->links_unreadable) {
+        out[0] = unchanged(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
+        return 1;
     }
-    return true;
+    out[0] = unchanged(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
+    for (const struct level *l = c->levels; l; l = l->next) {
+        if (!l->linked)
+            continue;
+        if (n == PARENT_COMPARES_MAX || used + n + FENCE_COMPARES_MIN >= KV_OPS_MAX)
+            return 1; /* all flags and shared rules */
+        struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
+        out[n++] = unchanged(c->kv, prefix, kv_prefix_end(prefix, arena));
+    }
+    /* Only the shared rules remain. The range must start within the prefix of flags, or it would
+     * need read permission (see is_fence_compare). */
+    out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
+    return n;
 }
 
 /* Parents are not checked here, because only administrators can write their records raw. */
@@ -481,7 +501,7 @@ void prerequisites_fence_raw(const struct config_callbacks *world, const struct 
     struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);
     /* A guard's fence already detects a new parent. */
     if (!fence->condition.n_compares && !raw_write_is_denied(&c, r) &&
-        prerequisite_check_compare(&c, compare))
+        prerequisite_compares(&c, compare, KV_OPS_MAX - 1, arena))
         fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };
 }
 

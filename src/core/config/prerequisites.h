@@ -13,9 +13,12 @@ bool prerequisite_check_denies(struct prerequisite_check *c, const struct kv_put
 /* True if the write gives flags a new ancestor or descendant that the caller cannot read. It must
  * then put the fence key. `c` may be NULL. */
 bool prerequisite_check_needs_fence(const struct prerequisite_check *c);
-/* Sets a compare that orders a new parent with concurrent writes of flags. Returns false if the
- * write needs none. `c` may be NULL. */
-bool prerequisite_check_compare(const struct prerequisite_check *c, struct kv_compare *out);
+enum { PARENT_COMPARES_MAX = 32 };
+/* Sets the compares that order a new parent with concurrent writes of flags, and returns their
+ * number. `used` counts the write's other compares. If they leave too little room, one wide compare
+ * is set. `c` may be NULL. */
+size_t prerequisite_compares(const struct prerequisite_check *c, struct kv_compare *out,
+                             size_t used, struct arena *arena);
 /* The same for a raw write. */
 void prerequisites_fence_raw(const struct config_callbacks *world, const struct kv *kv,
                              const struct request *r, struct request_fence *fence,
