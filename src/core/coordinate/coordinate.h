@@ -75,8 +75,8 @@ bool coordinate_get_entry(const struct kv *kv, struct span key, struct arena *ar
 void coordinate_read_entry(const struct kv *kv, const struct kv_version *v, struct arena *arena,
                            struct coordinate_entry *out);
 
-/* True if the key was deleted through etcd's API or by a lease, which left its flags or lock
- * behind. Plans ignore such metadata, and coordinate_plan_lock_release deletes it. */
+/* True if the key was deleted and left behind its flags, its lock, or a lock delay without a lease.
+ * Plans keep only the delay, and coordinate_plan_lock_release cleans up. */
 bool coordinate_meta_is_orphaned(const struct kv *kv, struct span key, struct arena *arena);
 
 /* ---- transactions ---- */

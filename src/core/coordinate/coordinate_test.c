@@ -241,6 +241,46 @@ TEST(coordinate_lock_delay_outlives_a_deleted_key)
     EXPECT(teardown());
 }
 
+TEST(coordinate_lock_delay_survives_a_delete)
+{
+    for (int released = 0; released < 2; released++) {
+        setup();
+        begin_session(A, false, 5000);
+        begin_session(B, false, 0);
+        EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
+        end_session(A);
+        if (released) {
+            EXPECT(release_k(9) == 0);
+            write_ops(w.plan.ops, w.plan.n_ops);
+        }
+        EXPECT_ERROR(run_one(released ? COORDINATE_DELETE_CAS : COORDINATE_DELETE, "", "",
+                             (uint64_t)entry("k").modified),
+                     "");
+        EXPECT(!kv_get(w.kv, SPAN("confman/kv/k"), 0));
+        EXPECT(coordinate_meta_is_orphaned(w.kv, SPAN("k"), &w.arena));
+        EXPECT(release_k(9) == w.now_ms + 5000);
+        write_ops(w.plan.ops, w.plan.n_ops);
+        EXPECT(!coordinate_meta_is_orphaned(w.kv, SPAN("k"), &w.arena));
+        w.now_ms += 4999;
+        EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
+                     "failed to lock key \"k\", lock is already held");
+        w.now_ms++;
+        EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "");
+        EXPECT(teardown());
+    }
+}
+
+TEST(coordinate_lock_delay_is_at_most_a_minute)
+{
+    setup();
+    begin_session(A, false, 999000);
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
+    end_session(A);
+    EXPECT_ERROR(run_one(COORDINATE_DELETE, "", "", 0), "");
+    EXPECT(release_k(9) == w.now_ms + 60000);
+    EXPECT(teardown());
+}
+
 TEST(coordinate_lock_delay_survives_a_rewrite_of_the_key)
 {
     static const enum coordinate_verb rewrites[] = { COORDINATE_SET, COORDINATE_LOCK };

@@ -6,6 +6,8 @@
 
 /* Lock delays below this need not be kept: they end before another client could lock the key. */
 enum { DELAY_MS_MIN = 100 };
+/* As in Consul, a session may ask for a longer lock delay, but gets this one. */
+enum { DELAY_MS_MAX = 60 * 1000 };
 
 enum {
     ENTRY_BYTES = 256, /* estimated bytes of JSON around the key and value of an entry */
@@ -176,7 +178,7 @@ static void release_stale_lock(struct plan *p, struct slot *s)
     if (!a->session.len || s->entry.session.len)
         return;
     if (a->delay_ms > 0)
-        a->free_ms = p->now_ms + a->delay_ms;
+        a->free_ms = p->now_ms + (a->delay_ms < DELAY_MS_MAX ? a->delay_ms : DELAY_MS_MAX);
     if (!s->there) /* The key was deleted with its session, so only the delay remains. */
         a->flags = a->lock_index = 0;
     a->session = SPAN_NONE;
@@ -302,10 +304,15 @@ static bool check_none(struct plan *p, struct slot *s, const struct coordinate_o
     return !s->there || fail(p, "key \"%.*s\" exists", SPAN_ARG(op->key));
 }
 
+/* Deletes the key but keeps a running lock delay: clients delete a lock that they have lost. */
 static bool remove_key(struct plan *p, struct slot *s, const struct coordinate_op *op)
 {
-    (void)p, (void)op;
+    (void)op;
+    release_stale_lock(p, s);
+    int64_t free_ms = s->about.free_ms;
     remove_slot(s);
+    if (free_ms > p->now_ms)
+        s->about.free_ms = free_ms;
     return true;
 }
 
@@ -313,8 +320,7 @@ static bool remove_if(struct plan *p, struct slot *s, const struct coordinate_op
 {
     if (s->there && !has_index(s, op->index))
         return fail(p, "failed to delete key \"%.*s\", index is stale", SPAN_ARG(op->key));
-    remove_slot(s);
-    return true;
+    return remove_key(p, s, op);
 }
 
 enum result_kind { RESULT_NONE, RESULT_ENTRY, RESULT_VALUE };

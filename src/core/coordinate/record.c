@@ -160,7 +160,9 @@ bool coordinate_meta_is_orphaned(const struct kv *kv, struct span key, struct ar
     /* A key that was deleted with its session leaves its metadata for the lock delay. */
     if (about.session.len)
         return kv_get(kv, coordinate_session_key(about.session, arena), 0) != NULL;
-    return about.flags || about.lock_index;
+    /* A remaining lock delay needs a lease, or it would be stored for ever. */
+    struct span place = coordinate_concat(COORDINATE_ABOUT, key, SPAN_NONE, arena);
+    return about.flags || about.lock_index || !kv_lease(kv_get(kv, place, 0));
 }
 
 bool coordinate_parse_lock_key(struct span lock, struct span *session, struct span *key)
