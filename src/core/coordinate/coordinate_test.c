@@ -270,14 +270,15 @@ TEST(coordinate_lock_delay_survives_a_delete)
     }
 }
 
-TEST(coordinate_lock_delay_is_at_most_a_minute)
+/* Consul limits the delay to 60 s, but clients of earlier releases rely on the full delay. */
+TEST(coordinate_lock_delay_can_exceed_a_minute)
 {
     setup();
     begin_session(A, false, 999000);
     EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
     end_session(A);
     EXPECT_ERROR(run_one(COORDINATE_DELETE, "", "", 0), "");
-    EXPECT(release_k(9) == w.now_ms + 60000);
+    EXPECT(release_k(9) == w.now_ms + 999000);
     EXPECT(teardown());
 }
 

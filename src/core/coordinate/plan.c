@@ -6,8 +6,6 @@
 
 /* Lock delays below this need not be kept: they end before another client could lock the key. */
 enum { DELAY_MS_MIN = 100 };
-/* As in Consul, a session may ask for a longer lock delay, but gets this one. */
-enum { DELAY_MS_MAX = 60 * 1000 };
 
 enum {
     ENTRY_BYTES = 256, /* estimated bytes of JSON around the key and value of an entry */
@@ -178,7 +176,7 @@ static void release_stale_lock(struct plan *p, struct slot *s)
     if (!a->session.len || s->entry.session.len)
         return;
     if (a->delay_ms > 0)
-        a->free_ms = p->now_ms + (a->delay_ms < DELAY_MS_MAX ? a->delay_ms : DELAY_MS_MAX);
+        a->free_ms = p->now_ms + a->delay_ms;
     if (!s->there) /* The key was deleted with its session, so only the delay remains. */
         a->flags = a->lock_index = 0;
     a->session = SPAN_NONE;
