@@ -274,12 +274,15 @@ class OneMember(unittest.TestCase):
             f.write(pathlib.Path(folder, "corp.pem").read_text())
         self.assertIn("for a.test", init_error("--ca-cert", certificate, "--ca-key", key))
 
-        token = a.init("--uses", 1, "--set", "managed-tls-hosts=a.test",
+        # The quorum needs both members, so a stall of either must not start an election.
+        patient = ("--set", "election-timeout-ms=30000")
+        a.timeout = b.timeout = "60s"
+        token = a.init("--uses", 1, "--set", "managed-tls-hosts=a.test", *patient,
                        *permitting("localhost", "a.test", "b.test"))
         a.start()
         refused = b.join(token, "--advertise", "c.test", "--bind", "127.0.0.1", status=1)
         self.assertIn("for c.test", refused.stderr)
-        b.join(token, "--set", "managed-tls-hosts=b.test")
+        b.join(token, "--set", "managed-tls-hosts=b.test", *patient)
         b.start()
         wait_until(lambda: signers(a) == ["current"] * 2, 30, "both have reported")
         self.assertIn("for a.test",
@@ -292,13 +295,31 @@ class OneMember(unittest.TestCase):
         self.assertRegex(other.stderr, "same subject and key")
         a.root("ca", "rotate", *permitting("localhost", "test", more="-key corp.key"))
         wait_until(lambda: signers(a) == ["current"] * 2, 30, "b renews too")
-        # This one drops b's name. It expires earlier, so b has no other reason to renew.
-        a.root("ca", "rotate", *permitting("localhost", "a.test", more="-key corp.key -days 29"))
-        wait_until(lambda: b.metric("confman_certificate_renewal_failing"), 30, "b is excluded")
-        self.assertIn("previous", signers(a))
-        a.root("ca", "rotate", *permitting("localhost", "test", more="-key corp.key"))
+        without_b = permitting("localhost", "a.test", more="-key corp.key")
+        self.assertIn("narrower", a.root("ca", "rotate", *without_b, status=1).stderr)
+        b.stop()
+        b.start()   # needs new peer handshakes
         wait_until(lambda: not a.root("ca", "finish", status=None).returncode, 60, "finish")
         b.root("put", "k", "v")
+
+    def test_a_reissued_ca_cannot_narrow_its_name_constraints(self):
+        a = self.site.machine("reissued")
+        a.timeout = "60s"
+
+        def ca(limits, key="-key wide.key"):
+            files = make_certificate(self.site.folder, "wide",
+                                     key + " -addext nameConstraints=" + limits)
+            return "--ca-cert", files[0], "--ca-key", files[1]
+        limits = ("permitted;DNS:localhost,permitted;DNS:corp.test,"
+                  "excluded;IP:10.1.0.0/255.255.0.0")
+        a.init(*ca(limits, key=""))
+        a.start()
+        for change in (("corp", "a.corp"), ("corp", "orp"), ("corp", ".corp"), ("10.1", "10.2"),
+                       ("255.255", "255.0"), ("excluded", "permitted;email:test,excluded")):
+            refused = a.root("ca", "rotate", *ca(limits.replace(*change)), status=1)
+            self.assertIn("narrower", refused.stderr, change)
+        a.root("ca", "rotate", *ca(limits.replace("corp.test", ".TEST").replace("5.0", "5.255")))
+        a.root("ca", "rotate", *ca("excluded;IP:10.1.0.0/255.255.255.0"))
 
     def test_keys_stay_private(self):
         first, token = self.first, self.first.token()

@@ -19,6 +19,7 @@ class Machine:
         self.dir = os.path.join(self.home, "member")
         self.port, self.peer_port, self.metrics_port = free_port(), free_port(), free_port()
         self.endpoint = "https://127.0.0.1:%d" % self.port
+        self.timeout = None     # of commands, such as "60s"
 
     def path(self, name):
         return os.path.join(self.dir, name)
@@ -29,6 +30,8 @@ class Machine:
 
     def env(self):
         env = {k: v for k, v in os.environ.items() if not k.startswith(("XDG_", "CONFMAN_"))}
+        if self.timeout:
+            env["CONFMAN_TIMEOUT"] = self.timeout
         return dict(env, HOME=self.home)
 
     def run(self, *words, status=0, text=""):

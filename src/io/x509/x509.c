@@ -4,6 +4,7 @@
 #include <openssl/pem.h>
 #include <openssl/rand.h>
 #include <openssl/x509v3.h>
+#include <strings.h>
 #include <time.h>
 #include "base/check.h"
 #include "base/text.h"
@@ -446,6 +447,91 @@ const char *x509_verify_member_to_root(struct span certificate, struct span ca)
     if (error == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT)
         return x509_verify_member(certificate, ca, ca);
     return error ? X509_verify_cert_error_string(error) : NULL;
+}
+
+/* ---- name constraints (RFC 5280, section 4.2.1.10) ---- */
+
+static bool domain_contains(const ASN1_STRING *outer, const ASN1_STRING *inner)
+{
+    int extra = inner->length - outer->length;
+    if (extra < 0 || !outer->length)
+        return extra >= 0;
+    const char *suffix = (const char *)inner->data + extra;
+    return strncasecmp(suffix, (const char *)outer->data, (size_t)outer->length) == 0 &&
+           (!extra || suffix[0] == '.' || suffix[-1] == '.');
+}
+
+/* A network is an address followed by a mask. */
+static bool network_contains(const ASN1_STRING *outer, const ASN1_STRING *inner)
+{
+    int n = outer->length / 2;
+    if (outer->length != inner->length)
+        return false;
+    for (int i = 0; i < n; i++)
+        if (outer->data[n + i] & (~inner->data[n + i] | (outer->data[i] ^ inner->data[i])))
+            return false;
+    return true;
+}
+
+static bool subtrees_contain(const STACK_OF(GENERAL_SUBTREE) * list, GENERAL_NAME *inner)
+{
+    for (int i = 0; i < sk_GENERAL_SUBTREE_num(list); i++) {
+        GENERAL_NAME *outer = sk_GENERAL_SUBTREE_value(list, i)->base;
+        if (outer->type != inner->type)
+            continue;
+        if (GENERAL_NAME_cmp(outer, inner) == 0 ||
+            (outer->type == GEN_DNS && domain_contains(outer->d.dNSName, inner->d.dNSName)) ||
+            (outer->type == GEN_IPADD && network_contains(outer->d.ip, inner->d.ip)))
+            return true;
+    }
+    return false;
+}
+
+static bool subtrees_have_type(const STACK_OF(GENERAL_SUBTREE) * list, int type)
+{
+    for (int i = 0; i < sk_GENERAL_SUBTREE_num(list); i++)
+        if (sk_GENERAL_SUBTREE_value(list, i)->base->type == type)
+            return true;
+    return false;
+}
+
+/* All names of a type are permitted if no permitted subtree has that type. */
+static bool is_narrower(const NAME_CONSTRAINTS *before, const NAME_CONSTRAINTS *after)
+{
+    const STACK_OF(GENERAL_SUBTREE) *was = before->permittedSubtrees;
+    const STACK_OF(GENERAL_SUBTREE) *now = after->permittedSubtrees;
+    for (int i = 0; i < sk_GENERAL_SUBTREE_num(now); i++)
+        if (!subtrees_have_type(was, sk_GENERAL_SUBTREE_value(now, i)->base->type))
+            return true;
+    for (int i = 0; i < sk_GENERAL_SUBTREE_num(was); i++) {
+        GENERAL_NAME *name = sk_GENERAL_SUBTREE_value(was, i)->base;
+        if (subtrees_have_type(now, name->type) && !subtrees_contain(now, name))
+            return true;
+    }
+    for (int i = 0; i < sk_GENERAL_SUBTREE_num(after->excludedSubtrees); i++)
+        if (!subtrees_contain(before->excludedSubtrees,
+                              sk_GENERAL_SUBTREE_value(after->excludedSubtrees, i)->base))
+            return true;
+    return false;
+}
+
+bool x509_narrows_constraints(struct span ca, struct span reissued)
+{
+    static const NAME_CONSTRAINTS none;
+    X509 *a = read_certificate(ca), *b = read_certificate(reissued);
+    bool narrows = false;
+    if (a && b && X509_subject_name_cmp(a, b) == 0 &&
+        EVP_PKEY_eq(X509_get0_pubkey(a), X509_get0_pubkey(b)) == 1) {
+        NAME_CONSTRAINTS *before = X509_get_ext_d2i(a, NID_name_constraints, NULL, NULL);
+        NAME_CONSTRAINTS *after = X509_get_ext_d2i(b, NID_name_constraints, NULL, NULL);
+        narrows = after && is_narrower(before ? before : &none, after);
+        NAME_CONSTRAINTS_free(before);
+        NAME_CONSTRAINTS_free(after);
+    }
+    X509_free(a);
+    X509_free(b);
+    ERR_clear_error();
+    return narrows;
 }
 
 /* ---- revocation lists ---- */

@@ -67,6 +67,9 @@ const char *x509_verify_member(struct span certificate, struct span chain, struc
 /* The same for one who trusts `ca`. If that text includes its root, the constraints and validity
  * of all issuers count too, as they do for clients that accept only a complete chain. */
 const char *x509_verify_member_to_root(struct span certificate, struct span ca);
+/* True if `reissued` has the subject and key of `ca`, and its name constraints may reject a name
+ * that those of `ca` accept. Only the first certificate of each text counts. */
+bool x509_narrows_constraints(struct span ca, struct span reissued);
 
 /* Creates a CRL that is valid as long as the issuer. Each serial has X509_SERIAL_DIGITS digits. */
 struct span x509_create_crl(struct span issuer, struct span key, const struct span *serials,

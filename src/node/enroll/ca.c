@@ -514,6 +514,14 @@ enum err enroll_rotate_ca(struct enroll_call *c)
         e = prepare_ca(c, &fresh);
     if (c->waits || e != ERR_OK)
         return e;
+    /* A reissued CA also applies to the certificates in use, whose names are not all known here.
+     * Rejecting one of them could cost the quorum that is needed to undo the change. */
+    if (x509_narrows_constraints(former.certificate, fresh.record.certificate))
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                             "this certificate has the current CA's key but narrower name "
+                             "constraints, which could disconnect members; keep every name that "
+                             "is permitted now. To remove names, finish any rotation in progress, "
+                             "then rotate to a CA with a new key");
     if (former.previous.len)
         return correct_new_ca(c, &former, &fresh);
     if (span_equal(fresh.record.certificate, former.certificate))
