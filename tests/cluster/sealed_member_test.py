@@ -1,11 +1,12 @@
-"""A rotated secret reaches applications whose member is sealed."""
+"""A rotated secret reaches applications whose member is sealed. A new key file seals no member."""
 import subprocess
 import tempfile
+import unittest
 
 import pytest
 
 from lib.cluster import Cluster
-from lib.node import confman_bin, confman_only
+from lib.node import confman_bin, confman_only, wait_until
 from lib.seal import make_key
 from lib.secret_kit import SecretsCase
 
@@ -46,3 +47,30 @@ class SealedMemberTest(SecretsCase):
     def seal(self, verb):
         subprocess.run([confman_bin(), "seal", verb, "--endpoint", self.sealed.endpoint],
                        check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+
+
+@confman_only
+@pytest.mark.check
+class NewKeyFileTest(unittest.TestCase):
+    def secret(self, member, *args):
+        """Retries, because an election may follow a restart."""
+        command = [confman_bin(), "secret", *args, "--endpoint", member.endpoint]
+        wait_until(lambda: subprocess.run(command, stdin=subprocess.DEVNULL).returncode == 0,
+                   30, "secret %s succeeds" % args[0])
+
+    def restart(self, member, *args):
+        member.stop()
+        member.args = [*member.args, *args]
+        member.start().wait_ready()
+
+    def test_only_a_rotation_switches_to_the_new_key(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        old, new = make_key(folder), make_key(folder, "new.key")
+        a, b = self.enterContext(Cluster(2, args=["--seal-key-file", old])).members.values()
+        self.secret(a, "put", "before", "k=v")
+        self.restart(a, "--seal-key-file", new, "--seal-key-file-previous", old)
+        self.secret(a, "put", "during", "k=v")
+        self.secret(b, "get", "during")
+        self.secret(a, "rotate")
+        self.restart(b, "--seal-key-file", new)
+        self.secret(b, "get", "before")
