@@ -58,19 +58,23 @@ class NewKeyFileTest(unittest.TestCase):
         wait_until(lambda: subprocess.run(command, stdin=subprocess.DEVNULL).returncode == 0,
                    30, "secret %s succeeds" % args[0])
 
-    def restart(self, member, *args):
+    def restart(self, member, key, previous=None):
         member.stop()
-        member.args = [*member.args, *args]
+        member.args = [*member.args, "--seal-key-file", key,
+                       "--seal-key-file-previous", previous or ""]
         member.start().wait_ready()
 
-    def test_only_a_rotation_switches_to_the_new_key(self):
+    def test_the_documented_steps_seal_no_member(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         old, new = make_key(folder), make_key(folder, "new.key")
         a, b = self.enterContext(Cluster(2, args=["--seal-key-file", old])).members.values()
         self.secret(a, "put", "before", "k=v")
-        self.restart(a, "--seal-key-file", new, "--seal-key-file-previous", old)
-        self.secret(a, "put", "during", "k=v")
-        self.secret(b, "get", "during")
-        self.secret(a, "rotate")
-        self.restart(b, "--seal-key-file", new)
+        for keys in ((old, new), (new, old), (new,)):
+            if keys == (new,):
+                self.secret(a, "rotate")
+            for member in (a, b):
+                self.restart(member, *keys)
+                for writer, reader in ((a, b), (b, a)):
+                    self.secret(writer, "put", "during", "k=v")
+                    self.secret(reader, "get", "during")
         self.secret(b, "get", "before")

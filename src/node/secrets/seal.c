@@ -274,15 +274,13 @@ void seal_commit_change(struct call *call, const struct txn *t)
     seal_commit_txn(call, t, keyring_is_enabled(call->node));
 }
 
-/* Except on a single server, a new key file takes effect only with a rotation. Another write could
- * come before the other members and regions have the file, and would seal them. */
+/* With regions, a new key file takes effect only with a rotation. Another write could come before
+ * the other regions have the file, and would seal them. */
 static bool may_follow_key_file(const struct call *call)
 {
     const struct secret_ask *a = call->rest ? call->rest->secret : NULL;
-    bool rotates = a && a->verb == SECRET_ROTATE;
-    if (keyring_has_regions(call->node))
-        return rotates && replica_in_home_region(call->node);
-    return rotates || replica_cluster(call->node)->alone;
+    return !keyring_has_regions(call->node) ||
+           (replica_in_home_region(call->node) && a && a->verb == SECRET_ROTATE);
 }
 
 /* A seal that is configured in the store changes only on request (seal_init). A file seal follows
