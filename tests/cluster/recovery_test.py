@@ -84,6 +84,16 @@ class Recovery(unittest.TestCase):
         node = self.enterContext(Node(args=["--listen-peers", listen, "--advertise-peer", "host"]))
         self.assertIn(listen, ask(node, "member", "list"))
 
+    def test_a_member_without_an_address_stores_the_first_valid_one(self):
+        node = self.enterContext(Node())
+        listen = "127.0.0.1:%d" % free_port()
+        for advertised in ("host", listen + ",127.0.0.1:1"):
+            node.stop()
+            node.args = ["--listen-peers", listen, "--advertise-peer", advertised]
+            node.start()
+            ask(node, "config", "set", "started", "yes")
+        wait_until(lambda: listen + " " in ask(node, "member", "list"), 30, "the address is stored")
+
     def test_each_restore_of_a_sole_member_gets_new_ids(self):
         backup = save(self.enterContext(Node()), "backup.snap")
         words = ("snapshot", "restore", backup, "--advertise-peer", "127.0.0.1:1", "--data-dir")

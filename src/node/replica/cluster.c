@@ -165,14 +165,20 @@ static struct told *report_of(struct node *n, uint64_t id)
     return free;
 }
 
-/* Without --advertise-peer, --listen-peers gives the address if it names one host and port. */
-static bool knows_own_address(const struct node *n)
+/* Returns the first address in --advertise-peer, or else --listen-peers if that names one host and
+ * port. The result is empty if there is no valid address. */
+static struct span own_address(const struct node *n)
 {
     struct tcp_address a;
+    char text[PEER_URL_MAX + 1];
     const char *url = n->state.replica->peer_url;
-    return n->params.advertise_peer[0] ||
-           (!strchr(url, ',') && tcp_parse(url, &a, NULL) == ERR_OK && strcmp(a.port, "0") != 0 &&
-            a.host[0] && strcmp(a.host, "0.0.0.0") != 0 && strcmp(a.host, "::") != 0);
+    struct span first = span_of(url, strcspn(url, ","));
+    snprintf(text, sizeof(text), "%.*s", SPAN_ARG(first));
+    if (tcp_parse(text, &a, NULL) != ERR_OK)
+        return SPAN_NONE;
+    bool specific = !url[first.len] && strcmp(a.port, "0") != 0 && a.host[0] &&
+                    strcmp(a.host, "0.0.0.0") != 0 && strcmp(a.host, "::") != 0;
+    return n->params.advertise_peer[0] || specific ? first : SPAN_NONE;
 }
 
 /* Updates m with the details that the member has reported. Returns true if anything changed. */
@@ -185,8 +191,8 @@ static bool merge_report(struct node *n, struct member *m)
         news = true;
     }
     /* A sole member has no address if it was restored or first started without one. */
-    if (n->state.replica->cluster.alone && !m->info.peer_url.len && knows_own_address(n)) {
-        m->info.peer_url = span_text(n->state.replica->peer_url);
+    if (n->state.replica->cluster.alone && !m->info.peer_url.len && own_address(n).len) {
+        m->info.peer_url = own_address(n);
         news = true;
     }
     /* A member's incarnation (the random id of its data directory) is recorded only once. A peer
