@@ -129,4 +129,6 @@ class Merging(unittest.TestCase):
         for prefix, place in ("used/", "the key used/k"), ("set/a/", "set/ has the policy set"):
             self.assertIn(place, self.eu.cli("region", "share", prefix, "counter", status=1))
         self.assertIn("policy local", self.eu.cli("value", "increase", "used/k", status=1))
+        self.assertIn("policy local", self.eu.cli("value", "increase", "used/k", "--consistency",
+                                                  "GLOBAL_QUORUM", status=1))
         self.assertEqual(self.eu.get("keys/used/k"), 1)

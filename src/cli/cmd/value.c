@@ -71,8 +71,10 @@ static int check_policy(const struct options *o, const struct verb *v, struct bu
 {
     char policy[32] = " local ";
     json_t *a;
+    struct options local = *o;
+    local.consistency = NULL; /* The region table is not a shared key. */
     buf_text(path, "/v1/regions");
-    int status = door_read(o, "GET", path, SPAN_NONE, &a);
+    int status = door_read(&local, "GET", path, SPAN_NONE, &a);
     const json_t *prefixes = json_object_get(a, "prefixes");
     for (size_t i = 0; i < json_array_size(prefixes); i++) {
         const char *prefix, *name;
