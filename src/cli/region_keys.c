@@ -24,6 +24,8 @@ static bool is_other_file; /* --session names a file that holds more than one wo
 
 const char *region_session(const struct options *o)
 {
+    if (o->is_source) /* The session belongs to the target cluster. */
+        return "";
     FILE *f = o->session && !session[0] ? fopen(o->session, "r") : NULL;
     if (f) {
         session[fread(session, 1, SESSION_BYTES_MAX, f)] = 0;
@@ -45,8 +47,8 @@ void region_session_hear(const struct options *o, const struct http_header *head
 {
     struct http_request answer = { .headers = headers, .header_count = n };
     struct span token;
-    if (!http_header_find(&answer, "x-confman-session", &token) || token.len > SESSION_BYTES_MAX ||
-        span_is(token, session))
+    if (o->is_source || !http_header_find(&answer, "x-confman-session", &token) ||
+        token.len > SESSION_BYTES_MAX || span_is(token, session))
         return;
     snprintf(session, sizeof(session), "%.*s", SPAN_ARG(token));
     if (o->session && !is_other_file && !dry_run_is_active() &&

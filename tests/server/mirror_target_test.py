@@ -3,8 +3,8 @@ import signal
 import socket
 import subprocess
 
-from lib.command import CommandTest
-from lib.node import Node, confman_bin
+from lib.command import CommandTest, run
+from lib.node import Node, confman_bin, free_port, wait_until
 from lib.web import curl
 
 
@@ -78,6 +78,31 @@ class MirrorTarget(CommandTest):
         self.delete_and_compact()
         self.mirror()
         self.assertEqual(self.keys(), ["m/1"])
+
+    def test_a_source_that_lost_data_does_not_empty_the_target(self):
+        self.mirror()
+        cluster, _, scope = self.cli("get", "confman/mirror", "--print-value-only").split()
+        self.cli("put", "confman/mirror", f"{cluster} 1000 {scope}")
+        self.cli("del", "a/2", node=self.source)
+        for words in (), ("--overwrite",):
+            self.assertIn("went back from revision 1000", self.mirror(*words, status=1).stderr)
+        self.assertEqual(self.keys(), ["m/1", "m/2"])
+        self.cli("del", "confman/mirror")
+        self.mirror("--overwrite")
+        self.assertEqual(self.keys(), ["m/1"])
+
+    def test_the_session_of_a_region_is_not_sent_to_the_other_cluster(self):
+        peer = "127.0.0.1:%d" % free_port()
+        self.node = eu = self.enterContext(Node(args=["--listen-peers", peer]))
+        self.cli("region", "add", "eu", "--peer", peer)
+        for words in ("region", "share", "m/", "home"), ("put", "m/1", "old"):
+            wait_until(lambda: run(eu.endpoint, eu.folder, *words).returncode == 0, 60,
+                       "the region accepts the write")
+        self.mirror("--overwrite")
+        self.assertEqual(self.keys(), ["m/1", "m/2"])
+        self.cli("mirror", eu.endpoint, "--until-caught-up", "--source-prefix", "m/",
+                 node=self.source)
+        self.assertEqual(self.cli("get", "m/2", node=self.source), "m/2\nsource\n")
 
     def test_overwrite_repairs_edits(self):
         self.mirror()

@@ -74,7 +74,11 @@ class Mirror(WithOwnKeys):
         self.assert_own_keys_kept()
 
     def test_named_keys_are_mirrored(self):
-        self.mirror("--source-prefix", "confman/config/", "--overwrite")
+        done = self.mirror("--source-prefix", "confman/secret/other/", "--mark", "secrets")
+        self.assertIn("unreadable without the source's encryption keys", done.stderr)
+        done = self.mirror("--source-prefix", "confman/config/", "--overwrite")
+        self.assertIn("configs become strings", done.stderr)
+        self.assertIn("the types of configs were not copied", done.stdout)
         self.assertEqual(self.cli("config", "get", "timeout"), "99\n")
 
     def test_a_mark_vouches_only_for_its_own_range(self):

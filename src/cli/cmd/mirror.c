@@ -74,6 +74,7 @@ struct mirror {
     bool spares_own; /* the target's range has confman/, and does not name it */
     bool warned;     /* that keys of the source are left out */
     bool hides_key;  /* a key of the source is left out because the mark has its name */
+    bool drops_types, copies_ciphertext;
 };
 
 /* Every transaction there is whole, with its mark. */
@@ -572,6 +573,13 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
                             "the mark %.*s belongs to a mirror of other prefixes; give this one "
                             "its own with --mark",
                             SPAN_ARG(m->mark));
+    /* An etcd that starts again with an empty or older disk has the same cluster ID. */
+    if (m->done > m->goal)
+        return cli_complain(EXIT_REFUSED,
+                            "the source went back from revision %" PRId64 " to %" PRId64
+                            ", so it has lost data or was restored; the target keeps its keys. "
+                            "To replace them, delete the mark %.*s and use --overwrite",
+                            m->done, m->goal, SPAN_ARG(m->mark));
     m->marked = m->done;
     return EXIT_DONE;
 }
@@ -621,6 +629,26 @@ static int connect_all(struct mirror *m)
 
 /* ---- the command ---- */
 
+/* Whether both ranges include some of the server's own keys with this prefix. */
+static bool copies_own(const struct mirror *m, struct span prefix)
+{
+    return !m->spares_own && overlap(m->prefix, prefix) && overlap(m->target_prefix, prefix);
+}
+
+/* etcd's API carries neither the type of a config nor the plaintext of a secret. */
+static void warn_of_losses(struct mirror *m)
+{
+    m->drops_types = copies_own(m, SPAN("confman/config/"));
+    m->copies_ciphertext =
+        copies_own(m, SPAN("confman/secret/")) || copies_own(m, SPAN("confman/transit/"));
+    if (m->drops_types)
+        cli_complain(EXIT_DONE, "warning: copied configs become strings; to keep their types, "
+                                "use confman export and confman import");
+    if (m->copies_ciphertext)
+        cli_complain(EXIT_DONE, "warning: copied secrets and transit keys are unreadable without "
+                                "the source's encryption keys; use confman secret import");
+}
+
 /* Nobody writes to the source any more, or should not: what differs now would stay so. But etcd 3.4
  * says that it has told all before it has, so it is given time. */
 static int end_well(struct mirror *m)
@@ -630,9 +658,12 @@ static int end_well(struct mirror *m)
         int64_t revision = 0;
         status = compare(m, &revision);
         if (status == EXIT_DONE && !m->differs.n) {
-            printf("caught up at the source's revision %" PRId64 ": every key is the same%s%s\n",
+            printf("caught up at the source's revision %" PRId64
+                   ": every key is the same%s%s%s%s\n",
                    revision, m->hides_key ? ", except the one that --mark names" : "",
-                   m->warned ? ", except that confman/ was not copied" : "");
+                   m->warned ? ", except that confman/ was not copied" : "",
+                   m->drops_types ? "; the types of configs were not copied" : "",
+                   m->copies_ciphertext ? "; secrets need the source's encryption keys" : "");
             return EXIT_DONE;
         }
         nanosleep(&(struct timespec){ .tv_nsec = TRY_AGAIN_MS * 1000000L }, NULL);
@@ -690,6 +721,7 @@ static void name_all(struct mirror *m)
     m->mark = span_text(option_text_or(o, "mark", "confman/mirror"));
     m->source_options = *o;
     m->source_options.endpoint = o->args[0];
+    m->source_options.consistency = NULL; /* --consistency applies to the target. */
     m->source_options.cacert = option_text(o, "source-cacert");
     m->source_options.cert = option_text(o, "source-cert");
     m->source_options.key = option_text(o, "source-key");
@@ -712,6 +744,8 @@ static int run_mirror(const struct options *o, struct arena *arena)
     int status = connection_resolve_source(&m->source_options, arena);
     if (status == EXIT_DONE && option_flag(o, "overwrite") && !m->spares_own)
         status = own_keys_check_overwrite(o, m->target_prefix, m->target_end, arena);
+    if (status == EXIT_DONE)
+        warn_of_losses(m);
     if (!option_flag(o, "until-caught-up")) { /* an interrupted cut-over must not exit with 0 */
         signal(SIGINT, on_interrupt);
         signal(SIGTERM, on_interrupt);
