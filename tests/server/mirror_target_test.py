@@ -5,6 +5,7 @@ import subprocess
 
 from lib.command import CommandTest, run
 from lib.node import Node, confman_bin, free_port, wait_until
+from lib.regions import Federation, eventually
 from lib.web import curl
 
 
@@ -70,7 +71,7 @@ class MirrorTarget(CommandTest):
 
     def test_keys_that_an_older_release_copied_are_its_own(self):
         self.mirror("--mark", "probe")
-        cluster, revision, _ = self.cli("get", "probe", "--print-value-only").split()
+        cluster, revision, *_ = self.cli("get", "probe", "--print-value-only").split()
         self.cli("del", "m/", "--prefix")
         for pair in (("confman/mirror", cluster + " 0"), ("m/1", "source"), ("m/2", "source"),
                      ("confman/mirror", cluster + " " + revision)):
@@ -81,7 +82,7 @@ class MirrorTarget(CommandTest):
 
     def test_a_source_that_lost_data_does_not_empty_the_target(self):
         self.mirror()
-        cluster, _, scope = self.cli("get", "confman/mirror", "--print-value-only").split()
+        cluster, _, scope, _ = self.cli("get", "confman/mirror", "--print-value-only").split()
         self.cli("put", "confman/mirror", f"{cluster} 1000 {scope}")
         self.cli("del", "a/2", node=self.source)
         for words in (), ("--overwrite",):
@@ -103,6 +104,19 @@ class MirrorTarget(CommandTest):
         self.cli("mirror", eu.endpoint, "--until-caught-up", "--source-prefix", "m/",
                  node=self.source)
         self.assertEqual(self.cli("get", "m/2", node=self.source), "m/2\nsource\n")
+
+    def test_the_mark_of_another_region_is_verified(self):
+        eu, us = self.enterContext(Federation(eu=1, us=1)).join()
+        mirror = ("mirror", self.source.endpoint, "--until-caught-up", "--source-prefix", "a/")
+        read_mark = ("get", "confman/mirror", "--print-value-only")
+        eu.cli(*mirror)
+        mark = eu.cli(*read_mark)
+        eventually(lambda: us.cli(*read_mark) == mark)
+        self.assertIn("written in another region", us.cli(*mirror, status=1))
+        us.cli(*mirror, "--mark", "mark")
+        us.sees("a/2", "source")
+        us.cli(*mirror)  # The keys now match the mark.
+        self.assertEqual(eu.cli(*read_mark), mark)
 
     def test_overwrite_repairs_edits(self):
         self.mirror()

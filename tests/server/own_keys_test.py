@@ -90,7 +90,7 @@ class Mirror(WithOwnKeys):
 
     def test_a_mark_without_a_range_is_resumed(self):
         self.mirror()
-        cluster, revision, _ = self.cli("get", "confman/mirror", "--print-value-only").split()
+        cluster, revision, *_ = self.cli("get", "confman/mirror", "--print-value-only").split()
         self.cli("put", "confman/mirror", cluster + " " + revision)
         self.cli("put", "a", "newer", node=self.source)
         self.mirror()

@@ -61,6 +61,7 @@ struct mirror {
     int64_t own;        /* the target's revision that was last found to be the mirror's */
     int64_t goal;       /* of the source, when it was last asked */
     int64_t begins;     /* the revision that its watch was asked from */
+    uint64_t target_cluster;
     time_t told;
     struct arena arena, page; /* of the source's page or message; of the target's page */
     struct pb_request_op ops[OPS_MAX + 1];
@@ -153,13 +154,14 @@ static int range(struct client *c, const struct pb_range_request *q, struct aren
 
 /* ---- what is to be changed there ---- */
 
-/* The source's cluster, its revision, and a checksum of the two prefixes: a mark vouches only for
- * the range that it was written for. */
+/* The source's cluster, its revision, a checksum of the two prefixes, and the target's cluster:
+ * a mark vouches only for the range that it was written for. */
 static void mark_text(const struct mirror *m, int64_t revision, char text[MARK_TEXT])
 {
     uint32_t scope = crc32c(crc32c(0, m->prefix.data, m->prefix.len), "", 1);
     scope = crc32c(scope, m->target_prefix.data, m->target_prefix.len);
-    snprintf(text, MARK_TEXT, "%016" PRIx64 " %" PRId64 " %08" PRIx32, m->cluster, revision, scope);
+    snprintf(text, MARK_TEXT, "%016" PRIx64 " %" PRId64 " %08" PRIx32 " %016" PRIx64, m->cluster,
+             revision, scope, m->target_cluster);
 }
 
 /* Sends the pending changes with the mark. mark: the revision they complete, or -1 for none. */
@@ -549,6 +551,22 @@ static int refuse_to_overwrite(struct mirror *m, uint64_t others)
                         m->spares_own ? ". Keys below confman/ are left alone" : "");
 }
 
+/* Another cluster wrote the mark, and replication or a restore brought it here. Regions share
+ * confman/, so the mark can arrive without the keys that it describes. */
+static int verify_foreign_mark(struct mirror *m)
+{
+    int64_t revision = m->done;
+    int status = compare(m, &revision);
+    if (status == EXIT_UNREACHABLE || (status == EXIT_DONE && !m->differs.n))
+        return status;
+    return cli_complain(EXIT_REFUSED,
+                        "the mark %.*s was written in another region or cluster, and %s; give "
+                        "this mirror its own --mark outside confman/, or use --overwrite",
+                        SPAN_ARG(m->mark),
+                        status == EXIT_DONE ? "the keys here do not match it"
+                                            : "cannot be verified");
+}
+
 /* From where on: what the mark there says, if it is of this source. */
 static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64_t others)
 {
@@ -562,13 +580,15 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
         return flush(m, 0);
     struct span value = r->kvs[0].value;
     snprintf(text, sizeof(text), "%.*s", SPAN_ARG(value));
-    char *scope = text + 17, *revision = strsep(&scope, " "); /* older marks have no scope */
+    /* Older marks have no scope or target. */
+    char *target = text + 17, *revision = strsep(&target, " "), *scope = strsep(&target, " ");
+    char *own_target = strchr(expected + 17, ' ') + 1, *own_scope = strsep(&own_target, " ");
     if (strncmp(text, expected, 17) != 0 || !options_number(revision, &m->done))
         return cli_complain(EXIT_REFUSED,
                             "the mark %.*s belongs to another source, or is not a mark; give "
                             "another --mark, or delete an old mark to start again",
                             SPAN_ARG(m->mark));
-    if (scope && strcmp(scope, strrchr(expected, ' ') + 1) != 0)
+    if (scope && strcmp(scope, own_scope) != 0)
         return cli_complain(EXIT_REFUSED,
                             "the mark %.*s belongs to a mirror of other prefixes; give this one "
                             "its own with --mark",
@@ -581,7 +601,8 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
                             "To replace them, delete the mark %.*s and use --overwrite",
                             m->done, m->goal, SPAN_ARG(m->mark));
     m->marked = m->done;
-    return EXIT_DONE;
+    bool foreign = target && strcmp(target, own_target) != 0;
+    return foreign && !option_flag(m->o, "overwrite") ? verify_foreign_mark(m) : EXIT_DONE;
 }
 
 static bool overlap(struct span a, struct span b)
@@ -612,6 +633,7 @@ static int connect_all(struct mirror *m)
         status = range(m->target, &at_target, &m->arena, &r);
     if (status != EXIT_DONE)
         return status;
+    m->target_cluster = r.header->cluster_id;
     if (r.header->cluster_id == m->cluster && overlap(m->prefix, m->target_prefix))
         return cli_complain(
             EXIT_REFUSED,
