@@ -228,6 +228,19 @@ class Failures(unittest.TestCase):
         us.sees("list/mine", "ap")
         self.assertIn("discarded: 6", eu.cli("region", "discard-all", "us", "--reason", "local"))
 
+    def test_a_region_that_left_is_on_no_list(self):
+        federation = self.enterContext(Federation(eu=1, us=1, ap=1))
+        eu, us, ap = federation.join()
+        eu.cli("region", "share", "list/", "replicated", "eu", "ap")
+        eu.cli("put", "list/k", "1")
+        ap.sees("list/k", "1")
+        eu.cli("region", "remove", "ap")
+        federation.regions.remove(ap)
+        eventually(lambda: prefix(eu, "list/")["regions"] == ["eu"])
+        federation.settle()
+        eu.cli("region", "share", "list/", "replicated", "eu", "us")
+        us.sees("list/k", "1")
+
     def test_a_removed_region_is_taken_off_a_list(self):
         federation = self.enterContext(Federation(eu=1, us=1, ap=1))
         eu, us, ap = federation.join()

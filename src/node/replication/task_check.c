@@ -74,6 +74,15 @@ bool task_explain_last_copy(struct region *r, struct span name, char *detail)
     return true;
 }
 
+/* A region that left in an orderly way has given up its prefixes, and does not get them again. */
+static bool has_left(const struct region_table *table, struct span name)
+{
+    for (size_t i = table->n_ended; i-- > 0;)
+        if (span_equal(table->ended[i].name, name))
+            return table->ended[i].why == REGION_END_LEFT;
+    return false;
+}
+
 bool task_explain_omitted_region(struct region *r, const struct region_change *c, char *detail)
 {
     const struct region_table *table = region_active_table(r);
@@ -82,7 +91,8 @@ bool task_explain_omitted_region(struct region *r, const struct region_change *c
     const struct region_rule *rule = region_find_rule(table, c->prefix);
     for (size_t i = 0; rule && rule->group > 1 && i < table->n_ended; i++) {
         struct span name = table->ended[i].name;
-        if (table->ended[i].group == rule->group && region_find(table, name) < 0) {
+        if (table->ended[i].group == rule->group && region_find(table, name) < 0 &&
+            !has_left(table, name)) {
             EXPLAIN("the removed region %.*s is still on the list of %.*s. Let it rejoin first, or "
                     "take it off the list with --force",
                     SPAN_ARG(name), SPAN_ARG(rule->prefix));
