@@ -128,7 +128,7 @@ class GuardAuthorityTest(unittest.TestCase):
                                       "value": b64(json.dumps(NEEDS_FLAG))})
         staged = ("POST", "/v1/rollouts?environment=" + self.other, {
             "changes": [{"kind": "flag", "key": "mine", "value": NEEDS_RULE}],
-            "gates": [{"person": 1}]})
+            "waves": [{}], "gates": [{"person": 1}]})
 
         def send(request):
             return ask(self.node.endpoint, *request, user=user)[0]
@@ -192,7 +192,7 @@ class GuardAuthorityTest(unittest.TestCase):
         self.write(user, self.other, "mine", OFF, kind="flag")
         self.call(user, "POST", "/v1/rollouts?environment=" + self.other, {
             "changes": [{"kind": "flag", "key": "mine", "value": NEEDS_RULE}],
-            "gates": [{"person": 1}]})
+            "waves": [{}], "gates": [{"person": 1}]})
         for who, status in (user, 403), ("root", None):
             self.call(who, "PUT", "/v1/environments/" + self.other, {"parent": self.prod}, status)
         self.write(user, self.other, "mine", dict(NEEDS_RULE, state="DISABLED"), kind="flag")

@@ -442,6 +442,26 @@ class DoorsTest(Base):
             return json.load(link.getresponse()).get("value")
         return set(filter(is_on, range(100)))
 
+    def test_a_flag_must_keep_working_outside_the_waves(self):
+        def share(environment, rule):
+            self.call("POST", "/v1/txn", dict(changes=[dict(
+                kind="flagset", environment=environment, value={"$evaluators": {"staff": rule}})]))
+
+        old = dict(OFF, targeting={"if": [{"$ref": "staff"}, "on", None]})
+        changes = [dict(kind="flag", key="f", value=dict(old, defaultVariant="on"))]
+        self.call("PUT", "/v1/flags/f?$E", OFF)
+        self.start(changes=changes, code="rollout_invalid")
+        share(self.env, {"==": [1, 2]})
+        self.call("PUT", "/v1/flags/f?$E", old)
+        # The child's rule fits into a definition once, but not twice.
+        child = "large-rule"
+        self.cli("environment", "set", child, "--parent", self.env)
+        share(child, {"or": [{"==": [{"var": "a"}, i]} for i in range(9000)]})
+        self.start(changes=changes, code="rollout_invalid")
+        self.call("PUT", "/v1/flags/f?environment=" + child, OFF)
+        self.start(changes=changes, gates=PERSON)
+        self.wave(1)
+
     def test_flags_go_by_users(self):
         self.call("PUT", "/v1/flags/f?$E", OFF)
         pb = load(os.path.join(ROOT, "proto", "flagd.proto"))

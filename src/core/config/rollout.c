@@ -4,6 +4,7 @@
 #include "base/format.h"
 #include "core/config/impact.h"
 #include "core/config/share.h"
+#include "core/flagset/flagset.h"
 
 _Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
 enum { PRUNE_MAX = 32, REFERRERS_SCAN_MAX = 10000 };
@@ -371,6 +372,82 @@ static const char *check_prerequisites(const struct rollout_start *s, const stru
     return NULL;
 }
 
+/* True if the environment defines the flag, or inherits it and has shared rules of its own. Any
+ * other environment that inherits the flag compiles it as its parent does. */
+static bool compiles_flag(const struct kv *kv, struct span environment, struct span key,
+                          struct arena *arena)
+{
+    struct span owner, name, chain[ENVIRONMENT_LEVELS_MAX];
+    rollout_split_key(key, &owner, &name);
+    if (!kv_get(kv, flagset_shared_key(arena, environment), 0))
+        return span_equal(environment, owner);
+    size_t n = environment_load_current_chain(kv, environment, arena, chain);
+    for (size_t i = 0; i < n; i++)
+        if (kv_get(kv, flagset_key(arena, chain[i], name), 0))
+            return span_equal(chain[i], owner);
+    return false;
+}
+
+static const char *check_mixes_in(const struct rollout_plan *p, const struct span *mixes,
+                                  struct span environment, const struct kv *kv, struct arena *arena)
+{
+    uint64_t unused = 0;
+    struct flagset_counts counts = { &unused, &unused, &unused };
+    struct flagsets *sets =
+        flagsets_open(arena->alloc, SIZE_MAX, counts, environment_load_current_chain);
+    const char *error = NULL;
+    struct arena scratch;
+    arena_open(&scratch, arena->alloc);
+    for (size_t i = 0; i < p->n_changes && !error; i++) {
+        struct span key = p->changes[i].key;
+        const struct flag *flag;
+        char why[FLAG_WHY_MAX] = "";
+        arena_reset(&scratch);
+        if (!link_flag_may_refer(mixes[i]) || !compiles_flag(kv, environment, key, &scratch))
+            continue;
+        struct shared_rules *rules =
+            shared_rules_open(flagset_shared(flagsets_get(sets, kv, environment)), &scratch);
+        struct span old = kv_value(kv_get(kv, key, 0));
+        if (flag_compile(SPAN("flag"), old, rules, &scratch, &flag, why) != ERR_OK ||
+            flag_compile(SPAN("flag"), mixes[i], rules, &scratch, &flag, why) == ERR_OK)
+            continue;
+        error = arena_format(
+            arena,
+            "its combined old and new rules would fail for all users in environment %.*s: %s",
+            SPAN_ARG(environment), *why ? why : "they are too large");
+        error = key_error_message(key, error, arena);
+    }
+    arena_close(&scratch);
+    flagsets_close(sets);
+    return error;
+}
+
+/* Users outside the waves get the merged definitions too. So each must compile with the shared
+ * rules of every environment in which the old definition does. `mixes` has one item per change. */
+static const char *check_shared_rules(const struct rollout_plan *p, const struct span *mixes,
+                                      const struct kv *kv, struct arena *arena)
+{
+    struct kv_range range = environment_records_range(arena);
+    struct kv_range_result declared;
+    const char *why = NULL;
+    CHECK(kv_range(kv, &range, arena, &declared) == ERR_OK);
+    struct span *names = ARENA_ARRAY(arena, struct span, p->n_changes + declared.n), unused;
+    size_t n = 0;
+    for (size_t i = 0; i < p->n_changes; i++)
+        if (link_flag_may_refer(mixes[i]))
+            rollout_split_key(p->changes[i].key, &names[n++], &unused);
+    for (size_t i = 0; n && i < declared.n; i++)
+        names[n++] = span_from(kv_key(declared.items[i]), range.key.len);
+    for (size_t i = 0; i < n && !why; i++) {
+        size_t first = 0;
+        while (!span_equal(names[first], names[i]))
+            first++;
+        if (first == i)
+            why = check_mixes_in(p, mixes, names[i], kv, arena);
+    }
+    return why;
+}
+
 /* Checks that each flag's old and new definitions can be merged into one. It tries the second to
  * last wave, where the merged definition is largest. Returns an error message, or NULL. */
 static const char *check_mixes(const struct rollout_start *s, const struct kv *kv,
@@ -378,6 +455,7 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
 {
     const struct rollout_plan *p = &s->rollout.plan;
     struct rollout_state largest = { .n_waves = p->n_waves - 1 };
+    struct span *mixes = arena_zero(arena, p->n_changes * sizeof(*mixes));
     size_t bytes = 0;
     for (size_t i = 0; i < p->n_changes && rollout_flag_waves_started(p, &largest); i++) {
         const struct change *x = &s->set->items[i];
@@ -388,11 +466,13 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
             rollout_merge_flag_versions(p, &largest, kv_value(x->before), x->value, arena, &mix);
         if (why)
             return key_error_message(x->key, why, arena);
+        mixes[i] = mix;
         bytes += mix.len;
         if (bytes > ROLLOUT_MIX_BYTES_MAX)
             return "the old and new definitions of its flags have more than 1 MiB together";
     }
-    return check_prerequisites(s, kv, arena);
+    const char *why = check_prerequisites(s, kv, arena);
+    return why ? why : check_shared_rules(p, mixes, kv, arena);
 }
 
 /* The transaction has no compares on the changed keys, because a concurrent write to one of them
@@ -559,6 +639,7 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
                              const struct kv *kv, struct arena *arena, struct kv_txn *txn)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, txn->n_success + r->plan.n_changes);
+    struct span *mixes = arena_zero(arena, r->plan.n_changes * sizeof(*mixes));
     txn->success = memcpy(ops, txn->success, txn->n_success * sizeof(*ops));
     for (size_t i = 0; i < r->plan.n_changes; i++) {
         struct span key = r->plan.changes[i].key, mix;
@@ -570,8 +651,9 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
         if (why)
             return key_error_message(key, why, arena);
         ops[txn->n_success++] = put_op(staged_key(r->id, true, key, arena), mix, KV_JSON);
+        mixes[i] = mix;
     }
-    return NULL;
+    return check_shared_rules(&r->plan, mixes, kv, arena);
 }
 
 const char *rollout_build_step_txn(const struct rollout *r, const struct rollout_state *next,
