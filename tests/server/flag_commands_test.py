@@ -106,6 +106,15 @@ class FlagCommandsTest(ServerTest):
         self.cli("flag", "export", "--inherited", "--revision", "999999", status=1)
         self.assertEqual(self.http("GET", "/v1/flags?rules=true&prefix=a").status, 400)
 
+    def test_switching_off_a_flag_with_a_missing_rule(self):
+        for switch in {"kill": True}, {"enabled": False}, {"state": "DISABLED"}:
+            text = json.dumps(flag({"$ref": "typo"}, **switch))
+            done = subprocess.run([confman_bin(), "flag", "set", "f", text, "-e", "off",
+                                   "--endpoint", self.node.endpoint],
+                                  text=True, capture_output=True, check=True, timeout=120)
+            self.assertIn("no shared rule", done.stderr)
+            self.assertIn("DISABLED", self.cli("flag", "eval", "f", "-e", "off"))
+
     def test_missing_variants(self):
         for rule in ({"if": [WHO, "onn"]}, {"if": [WHO, "on", {"?:": [WHO, "off", "onn"]}]},
                      {"fractional": [["on", 1], ["onn", 1]]}, {"fractional": [WHO, ["onn"]]},

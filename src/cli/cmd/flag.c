@@ -273,23 +273,6 @@ static int put_definition(const struct options *o, struct buf *path, struct span
     return status;
 }
 
-/* The server accepts a flag before its shared rules. An explanation does not count as a use. */
-static void warn_of_missing_rule(const struct options *o, struct span definition)
-{
-    struct buf path;
-    if (dry_run_is_active() || !definition.len ||
-        !memmem(definition.data, definition.len, "$ref", strlen("$ref")))
-        return;
-    buf_open(&path, &cli_heap);
-    path_of(&path, o, o->args[1], ":explain");
-    json_t *result = door_try(o, "POST", &path, SPAN("{}"));
-    if (strcmp(jsonr_get_string(result, "errorCode"), "PARSE_ERROR") == 0)
-        cli_complain(EXIT_DONE, "warning: flag %s was written, but cannot be evaluated: %s",
-                     o->args[1], jsonr_get_string(result, "errorDetails"));
-    json_decref(result);
-    buf_close(&path);
-}
-
 static bool switches_off(struct span text)
 {
     json_t *definition = json_loadb((const char *)text.data, text.len, 0, NULL);
@@ -298,6 +281,40 @@ static bool switches_off(struct span text)
                span_is(jsonr_get_text(definition, "state"), "DISABLED");
     json_decref(definition);
     return off;
+}
+
+/* A flag that is switched off ignores its rule, so that rule is tried in an unsaved flag. */
+static void write_rule_check(struct span text, struct buf *body)
+{
+    json_t *flag =
+        switches_off(text) ? json_loadb((const char *)text.data, text.len, 0, NULL) : NULL;
+    const json_t *rule = json_object_get(flag, "targeting");
+    if (rule) {
+        buf_text(body, "{\"definition\":{\"variants\":{\"on\":true},\"targeting\":");
+        jsonr_write(rule, body);
+    }
+    buf_text(body, rule ? "}}" : "{}");
+    json_decref(flag);
+}
+
+/* The server accepts a flag before its shared rules. An explanation does not count as a use. */
+static void warn_of_missing_rule(const struct options *o, struct span definition)
+{
+    struct buf path, body;
+    if (dry_run_is_active() || !definition.len ||
+        !memmem(definition.data, definition.len, "$ref", strlen("$ref")))
+        return;
+    buf_open(&path, &cli_heap);
+    path_of(&path, o, o->args[1], ":explain");
+    buf_open(&body, &cli_heap);
+    write_rule_check(definition, &body);
+    json_t *result = door_try(o, "POST", &path, buf_all(&body));
+    buf_close(&body);
+    if (strcmp(jsonr_get_string(result, "errorCode"), "PARSE_ERROR") == 0)
+        cli_complain(EXIT_DONE, "warning: flag %s was written, but cannot be evaluated: %s",
+                     o->args[1], jsonr_get_string(result, "errorDetails"));
+    json_decref(result);
+    buf_close(&path);
 }
 
 /* The home region answers the write, and does not know of this region's overrides. */

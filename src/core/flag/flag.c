@@ -365,6 +365,11 @@ enum err flag_compile(struct span name, struct span json, struct shared_rules *s
     if (e == ERR_OK)
         e = finish(&m, &def);
     arena_close(&values);
+    /* A flag that is switched off runs no rule, so a broken shared rule must not make it fail. */
+    char unused[FLAG_WHY_MAX];
+    if (e != ERR_OK && shared && flag_compile(name, json, NULL, arena, out, unused) == ERR_OK &&
+        ((*out)->disabled || (*out)->killed))
+        return ERR_OK;
     return e;
 }
 

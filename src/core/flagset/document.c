@@ -239,6 +239,19 @@ static bool read_sayable(struct flagset *s, struct span text, enum flagset_hash 
            can_be_said(def, s, hash);
 }
 
+/* A flag that is switched off compiles despite a broken shared rule. A provider could reject the
+ * whole document for that rule. */
+static bool sends_broken_rule(struct flagset *s, const struct fval *def)
+{
+    const struct fval *targeting = fval_find(def, SPAN("targeting"));
+    const struct fval *state = fval_find(def, SPAN("state"));
+    const struct rule *rule;
+    char why[FLAG_WHY_MAX];
+    return targeting && targeting->n && state && span_is(fval_span(state), "DISABLED") &&
+           !flagset_is_killed(def) &&
+           rule_compile(targeting, s->rules, &s->all->spare, &rule, why) != ERR_OK;
+}
+
 /* Clients that cannot evaluate what a rollout serves keep the stored definition. */
 static void entry_write(struct flagset *s, const struct entry *e, enum flagset_hash hash,
                         struct writing *w)
@@ -246,6 +259,8 @@ static void entry_write(struct flagset *s, const struct entry *e, enum flagset_h
     struct fval def;
     if (!read_sayable(s, flagset_definition(s, e->name), hash, &def) &&
         !read_sayable(s, kv_value(flagset_find(s, e->name, NULL)), hash, &def))
+        return;
+    if (sends_broken_rule(s, &def))
         return;
     name_write(w, e->name);
     flagset_plain_write(&def, w->out);

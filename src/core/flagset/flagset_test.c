@@ -269,6 +269,9 @@ TEST(flagset_document_says_what_flagd_can)
         { "{\"variants\":{\"a\":1},\"bucketing\":{\"algorithm\":\"flagd2\",\"seed\":\"s\"},"
           "\"targeting\":{\"fractional\":[[\"a\",1]]}}",
           NULL },
+        { "{\"variants\":{\"a\":1},\"targeting\":{\"$ref\":\"x\"},\"state\":\"DISABLED\"}", NULL },
+        { "{\"variants\":{\"a\":1},\"targeting\":{\"$ref\":\"x\"},\"kill\":true}",
+          "{\"state\":\"ENABLED\",\"variants\":{\"a\":1}}" },
         { "{", NULL },
     };
     struct bench t;
