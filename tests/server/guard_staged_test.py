@@ -73,6 +73,23 @@ class GuardStagedTest(unittest.TestCase):
         self.assert_waits_for(rollout, "PUT", "config/limit?environment=" + self.staging,
                               {"value": 1})
 
+    def test_an_equal_rollout_that_hides_an_approved_change(self):
+        self.put(self.base, "host", "old")
+        self.put(self.prod, "url", "${host}")
+        for name in ("host", "url"):
+            old = self.call("GET", "config/host?environment=" + self.base)["value"]
+            self.call("PUT", "guards/" + name,
+                      {"approvals": 1, "author_may_approve": True, "environments": [self.prod]})
+            try:
+                rollout = self.roll_out(self.staging, self.prod, key="host", value=old)
+                number = self.call("POST", "drafts?environment=" + self.base,
+                                   {"changes": [{"key": "host", "value": name}]})["id"]
+                self.call("POST", f"drafts/{number}:approve", {})
+                self.call("POST", "rollouts", {"draft": number}, "rollout_overlaps")
+                self.assert_waits_for(rollout, "POST", f"drafts/{number}:publish", {})
+            finally:
+                self.call("DELETE", "guards/" + name)
+
     def test_other_ways_to_hide_a_rollout(self):
         where = "?environment=" + self.staging
         self.put(self.base, "limit", "1")
@@ -240,6 +257,33 @@ class GuardStagedTest(unittest.TestCase):
                                 value=dict(OFF, targeting={"if": [{"$ref": "staff"}, "on", "off"]}))
         self.assert_waits_for(rollout, "POST", path,
                               {"changes": [{"kind": "flagset", "op": "delete"}]})
+
+    def test_a_merged_flag_keeps_compiling(self):
+        def share(environment, size):
+            rule = {"or": [{"==": [{"var": "a"}, i]} for i in range(size)]}
+            return "POST", "txn?environment=" + environment, {
+                "changes": [{"kind": "flagset", "value": {"$evaluators": {"staff": rule}}}]}
+        large = 9000  # It fits into a definition once, but not twice.
+        old = dict(OFF, targeting={"if": [{"$ref": "staff"}, "on", None]})
+        self.call(*share(self.base, 1))
+        for environment in (self.base, self.prod):
+            self.call("PUT", "flags/beta?environment=" + environment, old)
+        rollout = self.roll_out(self.base, waves=[{"percent": 1}, {}], kind="flag", key="beta",
+                                value=dict(old, defaultVariant="on"))
+        for environment, size in ((self.base, 2), (self.prod, large), (self.other, large)):
+            self.call(*share(environment, size))
+        self.call("DELETE", "flags/beta?environment=" + self.prod, None, "rollout_overlaps")
+        self.call("PUT", "environments/" + self.other, {"parent": self.base}, "rollout_overlaps")
+        self.call(*share(self.staging, large), "rollout_overlaps")
+        self.assert_waits_for(rollout, *share(self.base, large))
+
+    def test_unmet_prerequisites_keep_their_default(self):
+        old = dict(OFF, prerequisites=[{"flag": "other", "variant": "on"}])
+        self.call("PUT", "flags/beta?environment=" + self.base, old)
+        for new in (dict(old, defaultVariant=None), dict(old, state="DISABLED")):
+            self.call("POST", "rollouts?environment=" + self.base,
+                      {"changes": [{"kind": "flag", "key": "beta", "value": new}]},
+                      "rollout_invalid")
 
     def test_a_new_schema_stops_the_next_wave(self):
         rollout = self.roll_out(self.base, waves=[{"count": 1}, {}], key="late", value="long")

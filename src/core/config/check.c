@@ -631,7 +631,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
             hidden = impact_hides_rollout(&c->impact, &all, v, c->scratch);
         if (hidden)
-            add_staged_error(c, ERR_ROLLOUT_OVERLAPS, hidden, "a guarded value would revert");
+            add_staged_error(c, ERR_ROLLOUT_OVERLAPS, hidden, "a guarded change would be hidden");
         if (r)
             add_guard_error(c, &w, ERR_ROLLOUT_OVERLAPS,
                             arena_format(c->scratch,
@@ -642,9 +642,9 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
     }
     if (c->guards)
         impact_for_each_staged_reader(&all, on_staged_reader, c);
-    const struct rollout *user = staged_find_user_of_removed_rule(&all, c->scratch);
+    const struct rollout *user = staged_find_broken_flag(&all, c->scratch);
     if (user && !c->consent->forced)
-        add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag would lose a shared rule");
+        add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag's shared rule would fail");
     staged_for_each_config(&c->impact, &all, on_staged_config, c);
 }
 

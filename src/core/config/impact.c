@@ -90,9 +90,8 @@ static bool inherits(struct impact *m, struct impact_environment *e,
     return has_level(e, IMPACT_BEFORE, from) || has_level(e, IMPACT_AFTER, from);
 }
 
-/* Returns the "$evaluators" that the environment itself defines, or NULL. */
-static const struct fval *rules_of(struct impact *m, struct impact_environment *e,
-                                   enum impact_side side)
+const struct fval *impact_own_rules(struct impact *m, struct impact_environment *e,
+                                    enum impact_side side)
 {
     struct found text;
     bool written;
@@ -113,7 +112,7 @@ static const struct fval *rules_of(struct impact *m, struct impact_environment *
 bool impact_find_rule(struct impact *m, struct impact_environment *level, enum impact_side side,
                       struct span name, struct found *out)
 {
-    const struct fval *rules = rules_of(m, level, side);
+    const struct fval *rules = impact_own_rules(m, level, side);
     int64_t at = rules ? shared_rules_find(level->rules[side], name) : -1;
     if (at >= 0)
         *out = (struct found){ rules->members[at].raw, KV_JSON };
@@ -286,7 +285,7 @@ static bool on_referrer(void *context, struct span key)
     CHECK(link_parse_store_key(key, &kind, &environment, &name));
     struct impact_environment *owner = environment_of(m, environment);
     if (kind == LINK_RULE) {
-        const struct fval *rules = rules_of(m, owner, IMPACT_BEFORE);
+        const struct fval *rules = impact_own_rules(m, owner, IMPACT_BEFORE);
         for (uint32_t i = 0; rules && i < rules->n; i++) {
             impact_charge(m, rules->members[i].raw.len);
             if (impact_uses_rule(&rules->members[i].value, f->target->name))
@@ -327,7 +326,7 @@ static void visit_rules(struct impact *m, struct impact_environment *e,
                         struct impact_environment *level, struct span cause)
 {
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
-        const struct fval *rules = rules_of(m, level, side);
+        const struct fval *rules = impact_own_rules(m, level, side);
         for (uint32_t i = 0; rules && i < rules->n; i++) {
             struct impact_value *v = impact_visit(m, LINK_RULE, e, rules->members[i].name, cause);
             if (v && m->ignore_values && comes_from(v, cause))

@@ -139,6 +139,9 @@ bool impact_resolve(struct impact *m, enum impact_side side, struct span source,
 /* Returns the store key of a config or flag, or that of the environment's shared rules. */
 struct span impact_store_key(enum link_kind kind, struct span environment, struct span name,
                              struct arena *arena);
+/* Returns the "$evaluators" that the environment itself defines, or NULL. */
+const struct fval *impact_own_rules(struct impact *m, struct impact_environment *e,
+                                    enum impact_side side);
 /* Finds a shared rule that the environment itself defines. */
 bool impact_find_rule(struct impact *m, struct impact_environment *level, enum impact_side side,
                       struct span name, struct found *out);
@@ -177,8 +180,8 @@ typedef void staged_config_callback(void *context, const struct staged_config *x
  * with ignore_values and rollouts. The work and the keys read are recorded in `write`. */
 void staged_for_each_config(struct impact *write, struct impact *all, staged_config_callback *visit,
                             void *context);
-/* Returns a rollout whose new flags use a shared rule that the write removes, or NULL. */
-const struct rollout *staged_find_user_of_removed_rule(struct impact *all, struct arena *scratch);
+/* Returns a rollout with a flag that would lose a shared rule or stop compiling, or NULL. */
+const struct rollout *staged_find_broken_flag(struct impact *all, struct arena *scratch);
 
 /* ---- schema_access.c ---- */
 
@@ -308,8 +311,8 @@ bool impact_adds_lease(struct impact *m, const struct impact_value *v, struct ar
 const struct rollout *impact_adds_rollout(struct impact *m, const struct impact_value *v,
                                           struct arena *arena);
 /* Returns a rollout whose new value the write hides behind an override or parent with the old
- * value, or NULL. Switching a flag off does not count. `v` belongs to `all`, the write's impact
- * with ignore_values and rollouts. */
+ * value, or a rollout that hides the write in that way, or NULL. Switching a flag off does not
+ * count. `v` belongs to `all`, the write's impact with ignore_values and rollouts. */
 const struct rollout *impact_hides_rollout(struct impact *write, struct impact *all,
                                            const struct impact_value *v, struct arena *arena);
 

@@ -156,6 +156,47 @@ static bool changes_stored_value(struct impact *write, const struct impact_value
     return false;
 }
 
+/* True if the write replaces the value that the staged override `key` has copied. */
+static bool replaces_copied_value(struct impact *write, struct span key, struct span copy)
+{
+    struct span owner, name;
+    config_split_key(key, &owner, &name);
+    impact_charge(write, write->n);
+    for (const struct impact_value *x = write->values; x && !write->over; x = x->next) {
+        if (x->kind != LINK_CONFIG || !span_equal(x->name, name) ||
+            !span_equal(x->environment->name, owner))
+            continue;
+        struct found before = x->stored[IMPACT_BEFORE], after = x->stored[IMPACT_AFTER];
+        return x->source[IMPACT_BEFORE].len && span_equal(before.value, copy) &&
+               (!x->source[IMPACT_AFTER].len || before.type != after.type ||
+                !span_equal(after.value, copy));
+    }
+    return false;
+}
+
+/* A rollout that creates an override with the inherited value passes the guards without review.
+ * Returns such a rollout if its clients would keep that value despite the write, or NULL. */
+static const struct rollout *find_pinning_rollout(struct impact *write, struct impact *all,
+                                                  const struct impact_value *v, struct arena *arena)
+{
+    if (v->kind != LINK_CONFIG)
+        return NULL; /* a rollout creates no flags */
+    struct read_set after = keys_of(all, v, IMPACT_AFTER, arena);
+    struct span own = impact_value_key(v, arena); /* a rollout of this key was reviewed */
+    for (size_t i = 0; i < after.n; i++) {
+        struct span key = after.items[i].key;
+        const struct rollout *r = rollout_find_by_changed_key(all->rollouts, key);
+        struct keys_buffer buffer;
+        if (!r || span_equal(key, own))
+            continue;
+        const struct kv_version *copy =
+            kv_get(all->kv, rollout_staged_key(r->id, false, key, &buffer), 0);
+        if (copy && replaces_copied_value(write, key, kv_value(copy)))
+            return r;
+    }
+    return NULL;
+}
+
 const struct rollout *impact_hides_rollout(struct impact *write, struct impact *all,
                                            const struct impact_value *v, struct arena *arena)
 {
@@ -163,7 +204,7 @@ const struct rollout *impact_hides_rollout(struct impact *write, struct impact *
     struct found flag;
     bool written;
     if (!r || changes_stored_value(write, v))
-        return NULL;
+        return find_pinning_rollout(write, all, v, arena);
     bool kills = span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
                  config_lookup_after_txn(all->kv, all->txn, NULL, v->cause, 0, &written, &flag) &&
                  flagset_kills(flag.value, arena);

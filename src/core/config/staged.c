@@ -147,7 +147,7 @@ static bool rollout_uses_rule(struct impact *m, const struct rollout *r,
     return false;
 }
 
-const struct rollout *staged_find_user_of_removed_rule(struct impact *all, struct arena *scratch)
+static const struct rollout *find_user_of_removed_rule(struct impact *all, struct arena *scratch)
 {
     for (const struct impact_value *v = all->values; v; v = v->next) {
         if (v->kind != LINK_RULE || v->source[IMPACT_AFTER].len)
@@ -159,4 +159,110 @@ const struct rollout *staged_find_user_of_removed_rule(struct impact *all, struc
         }
     }
     return NULL;
+}
+
+/* Returns the shared rules that the environment defines or inherits. */
+static struct shared_rules *open_rules(struct impact *m, const struct impact_environment *e,
+                                       enum impact_side side, struct arena *arena)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < e->levels[side]; i++) {
+        const struct fval *own = impact_own_rules(m, e->chain[side][i], side);
+        n += own ? own->n : 0;
+    }
+    struct fval_member *members = ARENA_ARRAY(arena, struct fval_member, n + 1);
+    struct fval all = { .type = FVAL_OBJECT, .members = members };
+    for (size_t i = e->levels[side]; i-- > 0;) { /* the last of equal names counts */
+        const struct fval *own = impact_own_rules(m, e->chain[side][i], side);
+        for (uint32_t k = 0; own && k < own->n; k++) {
+            members[all.n++] = own->members[k];
+            impact_charge(m, own->members[k].raw.len);
+        }
+    }
+    return shared_rules_open(&all, arena);
+}
+
+/* The flags of one environment, before or after the write. */
+struct flag_scope {
+    struct impact *impact;
+    const struct impact_environment *environment;
+    enum impact_side side;
+    struct arena *arena;
+    struct shared_rules *rules; /* NULL until a flag is compiled */
+};
+
+static bool compiles(struct flag_scope *s, struct span definition)
+{
+    const struct flag *flag;
+    char why[FLAG_WHY_MAX];
+    if (!s->rules)
+        s->rules = open_rules(s->impact, s->environment, s->side, s->arena);
+    impact_charge(s->impact, definition.len);
+    return flag_compile(SPAN("flag"), definition, s->rules, s->arena, &flag, why) == ERR_OK;
+}
+
+/* True if the environment gets the flag `key`, and only its stored definition compiles there. */
+static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span mix)
+{
+    const struct kv_txn *txn = s->side == IMPACT_AFTER ? s->impact->txn : NULL;
+    struct span owner, name;
+    rollout_split_key(key, &owner, &name);
+    for (size_t i = 0; i < s->environment->levels[s->side]; i++) {
+        struct span at = flagset_key(s->arena, s->environment->chain[s->side][i]->name, name);
+        struct found stored;
+        bool written;
+        impact_charge(s->impact, IMPACT_LOOKUP_COST);
+        if (config_lookup_after_txn(s->impact->kv, txn, NULL, at, 0, &written, &stored))
+            return span_equal(at, key) && !written && !compiles(s, mix) &&
+                   compiles(s, stored.value);
+    }
+    return false;
+}
+
+/* All users get a rollout's merged definition, which can use a shared rule twice. */
+static const struct rollout *find_broken_mix(struct impact *all, const struct impact_environment *e,
+                                             struct arena *arena)
+{
+    struct flag_scope before = { all, e, IMPACT_BEFORE, arena, NULL };
+    struct flag_scope after = { all, e, IMPACT_AFTER, arena, NULL };
+    for (size_t i = 0; i < all->rollouts->n; i++) {
+        const struct rollout *r = all->rollouts->items[i];
+        for (size_t k = 0; k < r->plan.n_changes && !all->over; k++) {
+            const struct rollout_change *x = &r->plan.changes[k];
+            struct keys_buffer buffer;
+            const struct kv_version *mix =
+                x->flag ? kv_get(all->kv, rollout_staged_key(r->id, true, x->key, &buffer), 0)
+                        : NULL;
+            if (mix && link_flag_may_refer(kv_value(mix)) &&
+                mix_breaks_flag(&after, x->key, kv_value(mix)) &&
+                !mix_breaks_flag(&before, x->key, kv_value(mix)))
+                return r;
+        }
+    }
+    return NULL;
+}
+
+/* True if the value is a shared rule that changes, or a rollout's flag that is newly inherited. */
+static bool may_break_mix(const struct impact *all, const struct impact_value *v)
+{
+    if (v->kind == LINK_RULE)
+        return !span_equal(v->stored[IMPACT_BEFORE].value, v->stored[IMPACT_AFTER].value);
+    return v->kind == LINK_FLAG && !span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
+           rollout_find_by_changed_key(all->rollouts, v->source[IMPACT_AFTER]);
+}
+
+const struct rollout *staged_find_broken_flag(struct impact *all, struct arena *scratch)
+{
+    const struct rollout *r = find_user_of_removed_rule(all, scratch);
+    struct map checked;
+    map_open(&checked, scratch->alloc);
+    for (const struct impact_value *v = all->values; v && !r && !all->over; v = v->next) {
+        if (!may_break_mix(all, v) || map_get(&checked, (uintptr_t)v->environment))
+            continue;
+        map_set(&checked, (uintptr_t)v->environment, v->environment);
+        r = find_broken_mix(all, v->environment, scratch);
+        arena_reset(scratch);
+    }
+    map_close(&checked);
+    return r;
 }

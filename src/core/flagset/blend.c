@@ -223,6 +223,10 @@ const char *flagset_blend(struct span before, struct span after, struct span con
     if (!field_is_equal(old, new, "bucketing") && flagset_may_split(&old->plain) && new_splits)
         return "bucketing cannot change in a rollout";
     struct span common = span_is(new->first, "null") ? new->first : old->first;
+    /* An unmet prerequisite gives the merged default variant, also outside the waves. */
+    const struct fval *needs = fval_find(&old->stored, SPAN("prerequisites"));
+    if (needs && needs->n && !span_equal(common, old->first))
+        return "a rollout cannot disable a flag with prerequisites or remove its default variant";
     buf_text(out, "{\"state\":\"ENABLED\",\"variants\":");
     if (!variants_write(sides, out))
         return "a variant gets another value: give the new value a new name";
