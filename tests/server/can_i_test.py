@@ -294,6 +294,15 @@ class CanI(unittest.TestCase):
             answer = self.ask(user, "read", "secret/data/db/a", kind="vault")
             self.assertEqual((answer["decided_by"], answer["names"]), decider)
 
+    def test_a_deleted_policy_still_denies(self):
+        path, port = "/v1/sys/policies/acl/gone", self.node.vault_port
+        self.must("POST", path, dict(policy='path "secret/data/db/a" { capabilities = ["deny"] }'),
+                  port)
+        self.must("DELETE", path, None, port)
+        answer = self.ask("policy:wide,gone", "read", "secret/data/db/a", kind="vault")
+        self.assertFalse(answer["allowed"])
+        self.assertIn("deleted policy", answer["reason"])
+
     def test_a_deny_of_the_creator_is_named(self):
         create, port = ("POST", "/v1/auth/token/create"), self.node.vault_port
         self.must("POST", "/v1/sys/policies/acl/creates",

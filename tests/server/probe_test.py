@@ -157,7 +157,7 @@ class ProbeTest(unittest.TestCase):
     def test_asks_nobody_else(self):
         member = self.node.consul_port
         for name, target, why in (
-                ("name", "http://127.0.0.02/", "nobody but the instance itself"),
+                ("name", "http://127.0.0.02/", "not known to belong to the instance"),
                 ("member", "http://127.0.0.1:%d/v1/status/leader" % member, "port of a member")):
             self.register(name, free_port(), Status="passing", HTTP=target)
             self.assertIn(why, self.until(name, "critical"))

@@ -368,7 +368,8 @@ static int document(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_type = {
     "type", OPTION_TEXT, "string|number|boolean|json|bytes",
-    .text = "the type of the value (default: string). Write number, boolean and json values as JSON"
+    .text = "the type of the value (default: the config's present type if the value fits it, else "
+            "string). Write number, boolean and json values as JSON"
 };
 static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",
                                                         .text = "list the versions at or before "

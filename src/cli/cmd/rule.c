@@ -54,6 +54,13 @@ static void note_gaps(const json_t *answer)
         fputs("note: this guard does not cover flags; they need a guard with \"flags\": true "
               "and no slash in its name\n",
               stderr);
+    const json_t *gates = json_object_get(json_object_get(guard, "rollout"), "gates");
+    bool hooks = false;
+    for (size_t i = 0; i < json_array_size(gates); i++)
+        hooks |= json_object_get(json_array_get(gates, i), "hook") != NULL;
+    if (hooks)
+        fputs("note: rollouts need this guard's hooks in --rollout-hooks on every member\n",
+              stderr);
 }
 
 static bool requires_review(const json_t *guard)

@@ -148,7 +148,7 @@ static const char *find_check_address(struct probe *p, struct catalog_address *a
     if (why || probe_match_instance_address(o, name, a))
         return why;
     if (!allowed->n)
-        return "members ask nobody but the instance itself (see probe-allow)";
+        return "this address is not known to belong to the instance; add it to probe-allow";
     networks_encode_address(a, bytes);
     return networks_contain(allowed, bytes) ? NULL : "probe-allow does not name this address";
 }

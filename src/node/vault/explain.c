@@ -17,7 +17,8 @@ static bool token_of_policies(struct vault_work *w, struct span list)
     do {
         const char *name =
             vault_spell_as_role(w, vault_lower(arena_text(w->arena, bearer_next(&list, ','))));
-        if (!vault_policy(w, name) && !vault_role_exists(w, name))
+        if (!vault_policy(w, name) && !vault_deleted_policy_text(w, name).len &&
+            !vault_role_exists(w, name))
             return VAULT_FAIL(w, 404, "policy \"%s\" does not exist", name);
         vault_insert(names, span_text(name));
     } while (list.len);
