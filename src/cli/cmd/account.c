@@ -198,8 +198,9 @@ static int run_account(const struct options *o, struct arena *arena)
     const char *name = v->args > 1 ? o->args[v->key ? 2 : 1] : "";
     const char *id = v->args == 4 ? o->args[3] : "";
     if ((v->args > 1 && !plain(name)) || (v->args == 4 && !plain(id)))
-        return cli_complain(EXIT_USAGE, "service-account: a name has 1 to 60 letters, digits and "
-                                        "hyphens");
+        return cli_complain(EXIT_USAGE,
+                            "service-account: %s has 1 to 60 letters, digits and hyphens",
+                            plain(name) ? "a key ID" : "a name");
     snprintf(path, sizeof(path), "/v1/service-accounts%s%s%s%s", *name ? "/" : "", name, v->query,
              id);
     buf_open(&body, &cli_heap);
