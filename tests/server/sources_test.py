@@ -130,6 +130,20 @@ class SourceTest(unittest.TestCase):
         self.assertIn("nothing to import", self.bring(*words, "--until-caught-up", status=1))
         self.assertEqual(configs(self.node), {"app/text": "${x}"})
 
+    def test_deleting_most_values_needs_confirmation(self):
+        def catch_up(numbers, *words, status=0):
+            files = {"shop.properties": "".join("k%d=1\n" % i for i in numbers)}
+            return self.bring("spring", write_repository(self.node.folder + "/repo", files),
+                              "--until-caught-up", *words, status=status)
+
+        catch_up(range(8))
+        catch_up(range(4))
+        for words in (), ("--overwrite",):
+            self.assertIn("lacks 3 of 4 values", catch_up(range(3, 20), *words, status=1))
+        self.assertEqual(len(configs(self.node)), 4)
+        catch_up([9], "--confirm")
+        self.assertEqual(configs(self.node), {"shop/k9": "1"})
+
     def test_consul(self):
         url = "http://127.0.0.1:%d/" % self.node.consul_port
         for key, value in (("app/", b""), ("app/a", b"1"), ("app/empty", b""), ("other", b"2")):

@@ -52,6 +52,7 @@ struct import_state {
      * compare everything. */
     json_t *written;
     unsigned passes;
+    int64_t added, removed; /* what this pass would do to the owned sets */
 };
 
 /* ---- the marker key, which records the environments that this import mirrors ---- */
@@ -149,6 +150,10 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     int status = how & SHOW ? change_many(m->o, &path, buf_all(&body))
                             : change_request(m->o, &path, buf_all(&body), false, &answer);
     *changed += jsonr_get_integer(answer, "changed");
+    if (json_object_get(m->owned, id)) {
+        m->added += jsonr_get_integer(answer, "added");
+        m->removed += jsonr_get_integer(answer, "removed");
+    }
     json_decref(answer);
     buf_close(&path);
     buf_close(&body);
@@ -274,12 +279,29 @@ static int read_source(struct import_state *m)
     return EXIT_DONE;
 }
 
+/* A source that has lost its data is empty only until the next write to it. */
+static int check_deletions(const struct import_state *m)
+{
+    int64_t kept = -m->added;
+    for (void *at = json_object_iter(m->owned); at; at = json_object_iter_next(m->owned, at))
+        kept += (int64_t)json_object_size(json_object_get(m->h.units, json_object_iter_key(at)));
+    if (m->removed <= 1 || m->removed <= kept || option_flag(m->o, "confirm"))
+        return EXIT_DONE;
+    return cli_complain(EXIT_REFUSED,
+                        "import %s: the source lacks %lld of %lld values, so it may have lost "
+                        "data; nothing was changed. To delete them, run once with "
+                        "--until-caught-up --confirm",
+                        m->kind->name, (long long)m->removed, (long long)(m->removed + kept));
+}
+
 static int run_pass(struct import_state *m, int64_t *changed)
 {
-    *changed = 0;
+    *changed = m->added = m->removed = 0;
     int status = read_source(m);
     if (status == EXIT_DONE && (m->mirrors || !option_flag(m->o, "dry-run")))
         status = each_unit(m, dry_run_unit, changed);
+    if (status == EXIT_DONE)
+        status = check_deletions(m);
     if (status == EXIT_DONE && (*changed || !m->h.quiet))
         status = each_unit(m, import_unit, changed);
     m->h.quiet = true;
