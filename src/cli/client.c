@@ -20,6 +20,7 @@
 #include "wire/grpc/grpc.h"
 
 enum { PATH_BYTES = 128 };
+enum { KEEPALIVE_MS = 60000 };
 enum { READ_BYTES = 64 << 10, MESSAGE_MAX = 1 << 30, DOWNLOAD_QUIET_S = 60, PATIENT_TURNS = 200 };
 
 struct client {
@@ -192,6 +193,8 @@ static int turn(struct client *c, bool for_ever)
     long n = receive(c, &plain);
     enum err e = n > 0 && plain.len ? h2_feed(c->h2, buf_all(&plain)) : ERR_OK;
     buf_close(&plain);
+    if (n == TCP_AGAIN && !for_ever && (c->came = (c->expected == ERR_TIMEOUT)))
+        return EXIT_UNREACHABLE;
     if (n == TCP_AGAIN)
         return for_ever ? EXIT_DONE : timeout_explain(c->options, c->endpoint, c->logging_in);
     return n <= 0 || e != ERR_OK ? broke(c) : EXIT_DONE;
@@ -247,6 +250,8 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
         snprintf(a.host, sizeof(a.host), "127.0.0.1");
     if (tcp_connect(&a, o->timeout_ms, &c->fd, why) != ERR_OK)
         return false;
+    if (a.port[0]) /* Otherwise an idle stream would never notice that the server's host is gone. */
+        tcp_keep_patiently(c->fd, KEEPALIVE_MS);
     if (!https && !o->cacert && !o->insecure_skip_verify)
         return true;
     struct tls_options t = { .cert_file = o->cert,

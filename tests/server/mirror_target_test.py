@@ -1,7 +1,15 @@
 """What `confman mirror` does with keys that another writer has stored at the target."""
+import re
+import shutil
 import signal
 import socket
 import subprocess
+from base64 import b64encode
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import grpc
+import pytest
 
 from lib.command import CommandTest, run
 from lib.node import Node, confman_bin, free_port, wait_until
@@ -41,6 +49,16 @@ class MirrorTarget(CommandTest):
             with silent.accept()[0]:
                 mirror.terminate()
                 self.assertEqual(mirror.wait(120), -signal.SIGTERM)
+
+    def test_an_idle_connection_has_a_keepalive_timer(self):
+        silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        port = silent.getsockname()[1]
+        self.addCleanup(self.enterContext(subprocess.Popen(
+            [confman_bin(), "mirror", "127.0.0.1:%d" % port, "--endpoint", self.node.endpoint,
+             "--timeout", "5m"])).kill)
+        # The columns are the remote port, the state, the queues and the kind of timer.
+        wait_until(lambda: re.search(r":%04X 01 \S+ 02:" % port, Path("/proc/net/tcp").read_text()),
+                   60, "the timer runs")
 
     def test_after_compaction_only_its_own_keys_are_deleted(self):
         self.mirror()
@@ -91,6 +109,58 @@ class MirrorTarget(CommandTest):
         self.cli("del", "confman/mirror")
         self.mirror("--overwrite")
         self.assertEqual(self.keys(), ["m/1"])
+
+    @pytest.mark.check
+    def test_a_source_that_lost_data_and_passed_the_mark(self):
+        self.source = self.enterContext(Node(kind="etcd"))  # Its ID survives the loss of its disk.
+        for key in ("a/1", "a/2"):
+            self.cli("put", key, "source", node=self.source)
+        self.mirror()
+        self.source.stop()
+        shutil.rmtree(self.source.data)
+        self.source.start()
+        _, revision, *_ = self.cli("get", "confman/mirror", "--print-value-only").split()
+        for _ in range(int(revision)):
+            self.cli("put", "a/3", "new", node=self.source)
+        for words in (), ("--overwrite",):
+            self.assertIn("no longer matches", self.mirror(*words, status=1).stderr)
+        self.compact(self.source)
+        for _ in range(2):
+            self.assertIn("would delete 2 of 2", self.mirror(status=1).stderr)
+        self.assertEqual(self.keys(), ["m/1", "m/2"])
+        self.mirror("--overwrite")
+        self.assertEqual(self.keys(), ["m/3"])
+
+    def test_a_partly_copied_revision_is_resumed(self):
+        self.mirror()
+        mark = self.cli("get", "confman/mirror", "--print-value-only").strip()
+        self.cli("put", "a/3", "new", node=self.source)
+        puts = [dict(request_put=dict(key=b64encode(k).decode(), value=b64encode(v).decode()))
+                for k, v in ((b"m/3", b"new"), (b"confman/mirror", mark.encode()))]
+        self.assertEqual(self.http("POST", "/v3/kv/txn", dict(success=puts)).status, 200)
+        self.mirror()
+
+    @pytest.mark.check
+    def test_a_dropped_progress_request_is_repeated(self):
+        self.mirror()
+        self.cli("put", "a/3", "source", node=self.source)
+        self.cli("put", "other", "1", node=self.source)
+        channel = self.enterContext(grpc.insecure_channel(self.source.endpoint))
+
+        class Proxy(grpc.GenericRpcHandler):
+            def service(self, call):
+                """Drops the second message of a stream, which is the first progress request."""
+                forward = channel.stream_stream(call.method)
+                return grpc.stream_stream_rpc_method_handler(
+                    lambda requests, _: forward(r for i, r in enumerate(requests) if i != 1))
+
+        proxy = grpc.server(ThreadPoolExecutor(4), handlers=[Proxy()])
+        port = proxy.add_insecure_port("127.0.0.1:0")
+        proxy.start()
+        self.addCleanup(proxy.stop, 0)
+        self.cli("mirror", "127.0.0.1:%d" % port, "--until-caught-up", "--source-prefix", "a/",
+                 "--target-prefix", "m/")
+        self.assertEqual(self.keys(), ["m/1", "m/2", "m/3"])
 
     def test_the_session_of_a_region_is_not_sent_to_the_other_cluster(self):
         peer = "127.0.0.1:%d" % free_port()

@@ -74,10 +74,13 @@ class Mirror(WithOwnKeys):
         self.assert_own_keys_kept()
 
     def test_named_keys_are_mirrored(self):
-        done = self.mirror("--source-prefix", "confman/secret/other/", "--mark", "secrets")
+        done = self.mirror("--source-prefix", "confman/secret/other/", status=1)
         self.assertIn("unreadable without the source's encryption keys", done.stderr)
-        done = self.mirror("--source-prefix", "confman/config/", "--overwrite")
+        done = self.mirror("--source-prefix", "confman/config/", "--overwrite", status=1)
         self.assertIn("configs become strings", done.stderr)
+        self.assert_own_keys_kept()
+        self.mirror("--source-prefix", "confman/config/", "--overwrite", "--force")
+        done = self.mirror("--source-prefix", "confman/config/")
         self.assertIn("the types of configs were not copied", done.stdout)
         self.assertEqual(self.cli("config", "get", "timeout"), "99\n")
 

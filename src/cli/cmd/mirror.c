@@ -14,6 +14,7 @@
  * mirror wrote. Without --overwrite, a walk deletes only those. */
 #include <inttypes.h>
 #include <signal.h>
+#include <stdlib.h>
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
@@ -38,6 +39,15 @@ enum {
     NOT_THERE = 1000, /* a status of our own: the source has compacted what we were to hear */
     MARK_TEXT = 64,
     EXAMPLE_TEXT = 80,
+    VERIFIED_KEYS_MAX = 10000, /* limits the delay after a reconnect */
+};
+
+/* What a walk does with the keys that differ. Only WALK_COPY writes. */
+enum walk_mode {
+    WALK_COPY,
+    WALK_DRY_RUN, /* counts what WALK_COPY would do */
+    WALK_COMPARE, /* counts all of them */
+    WALK_VERIFY,  /* counts those that the mirror copied before the mark's revision */
 };
 
 /* A number of keys, and the first of them. */
@@ -68,9 +78,10 @@ struct mirror {
     struct pb_put_request puts[OPS_MAX + 1];
     struct pb_delete_range_request dels[OPS_MAX];
     size_t n, bytes;
-    bool compare; /* count what differs, change nothing */
-    bool heard;   /* an answer to the question how far the watch is */
-    bool walked;  /* this run has made the target equal to the source */
+    enum walk_mode mode;
+    uint64_t common; /* keys that the last walk found on both sides */
+    bool heard;      /* the watch has reported its progress, or a whole revision */
+    bool walked;     /* this run has made the target equal to the source */
     struct tally differs, replaced, deleted, kept; /* found by the last walk */
     bool spares_own; /* the target's range has confman/, and does not name it */
     bool warned;     /* that keys of the source are left out */
@@ -246,13 +257,18 @@ static int is_own(struct mirror *m, int64_t revision, bool *own)
     *own = revision < m->taken_over || revision == m->own;
     if (*own || revision <= m->forgotten)
         return EXIT_DONE;
+    client_expect(m->target, ERR_COMPACTED);
     int status = range(m->target, &q, &m->page, &r);
-    if (status == EXIT_REFUSED) {
+    if (client_expect(m->target, ERR_OK)) {
         m->forgotten = revision;
         return EXIT_DONE;
     }
     if (status != EXIT_DONE || !r.n_kvs)
         return status;
+    /* A write with the current mark may be the first part of a later revision. */
+    const char *marked = strchr(arena_text(&m->page, r.kvs[0].value), ' ');
+    if (m->mode == WALK_VERIFY && (!marked || strtoll(marked, NULL, 10) >= m->done))
+        return EXIT_DONE;
     /* Older releases set the mark to this before a copy, and did not write it during the copy. */
     snprintf(copying, sizeof(copying), "%016" PRIx64 " 0", m->cluster);
     *own = r.kvs[0].mod_revision == revision || span_is(r.kvs[0].value, copying);
@@ -268,7 +284,8 @@ static int differ(struct mirror *m, struct span key, const struct pb_key_value *
     if (is_spared(m, key, kv != NULL))
         return EXIT_DONE;
     count(&m->differs, key);
-    if (old && !kv && !m->compare && !option_flag(m->o, "overwrite")) {
+    bool deletes_only_own = m->mode != WALK_COMPARE && !option_flag(m->o, "overwrite");
+    if (old && (m->mode == WALK_VERIFY || (!kv && deletes_only_own))) {
         bool own;
         int status = is_own(m, old->mod_revision, &own);
         if (!own) {
@@ -278,7 +295,7 @@ static int differ(struct mirror *m, struct span key, const struct pb_key_value *
     }
     if (old)
         count(kv ? &m->replaced : &m->deleted, key);
-    if (m->compare)
+    if (m->mode != WALK_COPY)
         return EXIT_DONE;
     return kv ? put(m, key, kv->value) : del(m, key);
 }
@@ -303,6 +320,7 @@ static int merge(struct mirror *m, const struct pb_range_response *from, size_t 
             if (order == 0)
                 break;
         }
+        m->common += order == 0 && !is_spared(m, kv->key, false);
         if (order != 0 && status == EXIT_DONE)
             status = differ(m, kv->key, NULL, kv);
     }
@@ -349,6 +367,8 @@ static int walk(struct mirror *m, int64_t *revision)
     uint64_t keys = 0;
     int status = EXIT_DONE;
     m->differs = m->replaced = m->deleted = m->kept = (struct tally){ .n = 0 };
+    m->common = 0;
+    m->own = 0;
     buf_open(&next, &cli_heap);
     buf_span(&next, m->prefix.len ? m->prefix : SPAN("\0"));
     while (status == EXIT_DONE && from.more) {
@@ -370,7 +390,9 @@ static int walk(struct mirror *m, int64_t *revision)
         struct span end = from.more ? there(m, &m->arena, buf_all(&next)) : m->target_end;
         status = walk_page(m, &from, begin, end);
         keys += from.n_kvs;
-        tell(m, m->compare ? "keys compared" : "keys copied", keys);
+        tell(m, m->mode == WALK_COPY ? "keys copied" : "keys compared", keys);
+        if (m->mode == WALK_VERIFY && keys >= VERIFIED_KEYS_MAX)
+            break;
     }
     buf_close(&next);
     return status;
@@ -443,7 +465,7 @@ static int take_message(struct mirror *m, struct span message, int64_t *open)
     } else if (!r.created && r.header->revision > m->done) {
         m->done = r.header->revision; /* and nothing for us up to there */
     }
-    m->heard = !r.created && !r.n_events;
+    m->heard = !r.created;
     tell(m, "at the source's revision", (uint64_t)m->done);
     return status;
 }
@@ -471,8 +493,9 @@ static int begin_watch(struct mirror *m)
     struct pb_watch_request begin = { .which_request_union = 1, .create_request = &create };
     arena_reset(&m->arena);
     m->begins = create.start_revision;
+    client_expect(m->source, ERR_COMPACTED);
     int status = range(m->source, &before, &m->arena, &r);
-    if (status == EXIT_REFUSED)
+    if (client_expect(m->source, ERR_OK))
         return NOT_THERE;
     if (status == EXIT_DONE)
         status = client_begin(m->watch, "/etcdserverpb.Watch/Watch");
@@ -509,8 +532,12 @@ static int follow(struct mirror *m)
     m->heard = false;
     while (status == EXIT_DONE &&
            !(option_flag(m->o, "until-caught-up") && m->heard && m->done >= m->goal)) {
-        status = client_next(m->watch, true, &message);
-        if (status == EXIT_DONE)
+        client_expect(m->watch, ERR_TIMEOUT);
+        status = client_next(m->watch, !option_flag(m->o, "until-caught-up"), &message);
+        /* Newer versions of etcd drop a progress request while the watch is behind. */
+        if (client_expect(m->watch, ERR_OK) && !client_answered(m->watch))
+            status = send_watch(m, &ask);
+        else if (status == EXIT_DONE)
             status = take_message(m, message, &open);
     }
     return status;
@@ -528,18 +555,18 @@ static void disconnect(struct mirror *m)
     }
 }
 
-static int compare(struct mirror *m, int64_t *revision)
+static int compare(struct mirror *m, enum walk_mode mode, int64_t *revision)
 {
-    m->compare = true;
+    m->mode = mode;
     int status = walk(m, revision);
-    m->compare = false;
+    m->mode = WALK_COPY;
     return status;
 }
 
 static int refuse_to_overwrite(struct mirror *m, uint64_t others)
 {
     int64_t revision = 0;
-    int status = compare(m, &revision);
+    int status = compare(m, WALK_COMPARE, &revision);
     if (status != EXIT_DONE)
         return status;
     return cli_complain(EXIT_REFUSED,
@@ -556,7 +583,7 @@ static int refuse_to_overwrite(struct mirror *m, uint64_t others)
 static int verify_foreign_mark(struct mirror *m)
 {
     int64_t revision = m->done;
-    int status = compare(m, &revision);
+    int status = compare(m, WALK_COMPARE, &revision);
     if (status == EXIT_UNREACHABLE || (status == EXIT_DONE && !m->differs.n))
         return status;
     return cli_complain(EXIT_REFUSED,
@@ -567,6 +594,50 @@ static int verify_foreign_mark(struct mirror *m)
                                             : "cannot be verified");
 }
 
+/* A source that has lost data can pass the mark's revision again, but with other keys at that
+ * revision. If the revision is compacted, check_resync protects the target instead. */
+static int verify_source(struct mirror *m)
+{
+    int64_t revision = m->done;
+    client_expect(m->source, ERR_COMPACTED);
+    int status = compare(m, WALK_VERIFY, &revision);
+    if (client_expect(m->source, ERR_OK))
+        return EXIT_DONE;
+    if (status != EXIT_DONE || (!m->deleted.n && !m->replaced.n))
+        return status;
+    return cli_complain(EXIT_REFUSED,
+                        "the source's revision %" PRId64 " no longer matches the copied keys%s, "
+                        "so it has lost data or was restored; the target keeps its keys. "
+                        "To replace them, delete the mark %.*s and use --overwrite",
+                        m->done,
+                        terminal_escape(m->deleted.n ? m->deleted.example : m->replaced.example),
+                        SPAN_ARG(m->mark));
+}
+
+/* Without the source's history, lost keys cannot be distinguished from deleted keys. */
+static int check_resync(struct mirror *m)
+{
+    int64_t revision = 0;
+    int status = compare(m, WALK_DRY_RUN, &revision);
+    if (status != EXIT_DONE || m->deleted.n <= 1 || m->deleted.n <= m->common)
+        return status;
+    return cli_complain(EXIT_REFUSED,
+                        "a resync would delete %" PRIu64 " of %" PRIu64 " copied keys%s; check "
+                        "whether the source has lost data. To delete them, use --overwrite",
+                        m->deleted.n, m->deleted.n + m->common,
+                        terminal_escape(m->deleted.example));
+}
+
+static int check_resume(struct mirror *m, bool foreign_mark)
+{
+    bool overwrite = option_flag(m->o, "overwrite");
+    if (foreign_mark)
+        return overwrite ? EXIT_DONE : verify_foreign_mark(m);
+    if (m->done)
+        return verify_source(m);
+    return overwrite ? EXIT_DONE : check_resync(m);
+}
+
 /* From where on: what the mark there says, if it is of this source. */
 static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64_t others)
 {
@@ -574,6 +645,8 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
     mark_text(m, 0, expected);
     m->done = 0;
     m->taken_over = r->n_kvs ? r->kvs[0].create_revision : 0;
+    if (!r->n_kvs && (m->drops_types || m->copies_ciphertext) && !option_flag(m->o, "force"))
+        return cli_complain(EXIT_REFUSED, "nothing was copied; --force copies the raw keys anyway");
     if (!r->n_kvs && others && !option_flag(m->o, "overwrite"))
         return refuse_to_overwrite(m, others);
     if (!r->n_kvs)
@@ -601,8 +674,7 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
                             "To replace them, delete the mark %.*s and use --overwrite",
                             m->done, m->goal, SPAN_ARG(m->mark));
     m->marked = m->done;
-    bool foreign = target && strcmp(target, own_target) != 0;
-    return foreign && !option_flag(m->o, "overwrite") ? verify_foreign_mark(m) : EXIT_DONE;
+    return check_resume(m, target && strcmp(target, own_target) != 0);
 }
 
 static bool overlap(struct span a, struct span b)
@@ -654,7 +726,8 @@ static int connect_all(struct mirror *m)
 /* Whether both ranges include some of the server's own keys with this prefix. */
 static bool copies_own(const struct mirror *m, struct span prefix)
 {
-    return !m->spares_own && overlap(m->prefix, prefix) && overlap(m->target_prefix, prefix);
+    return !m->spares_own && span_starts(m->prefix, OWN_PREFIX) && overlap(m->prefix, prefix) &&
+           overlap(m->target_prefix, prefix);
 }
 
 /* etcd's API carries neither the type of a config nor the plaintext of a secret. */
@@ -678,7 +751,7 @@ static int end_well(struct mirror *m)
     int status = EXIT_DONE;
     for (int tries = 0; status == EXIT_DONE && tries < TRIES; tries++) {
         int64_t revision = 0;
-        status = compare(m, &revision);
+        status = compare(m, WALK_COMPARE, &revision);
         if (status == EXIT_DONE && !m->differs.n) {
             printf("caught up at the source's revision %" PRId64
                    ": every key is the same%s%s%s%s\n",
@@ -795,12 +868,15 @@ static const struct cli_option opt_mark = {
     "mark", OPTION_TEXT, "KEY",
     .text = "the key at the target that stores the progress (default: confman/mirror)"
 };
+static const struct cli_option opt_force_raw = {
+    "force", OPTION_FLAG, .text = "copy configs without their types, and secrets as ciphertext"
+};
 
 static const struct cli_verb mirror_verbs[] = {
     { "SOURCE", VERB_WRITES, run_mirror,
       .options = { &opt_source_prefix, &opt_target_prefix, &opt_mark, &opt_overwrite,
-                   &opt_until_caught_up, &opt_source_cacert, &opt_source_cert, &opt_source_key,
-                   &opt_source_insecure_skip_tls_verify, &opt_source_user,
+                   &opt_force_raw, &opt_until_caught_up, &opt_source_cacert, &opt_source_cert,
+                   &opt_source_key, &opt_source_insecure_skip_tls_verify, &opt_source_user,
                    &opt_source_password_file, &opt_source_token } },
     { 0 },
 };
