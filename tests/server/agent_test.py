@@ -537,6 +537,18 @@ class MaintenanceTest(AgentTest):
             self.sync(agent)
             self.wait_for_checks(self.MARKS if on else {})
 
+    def test_a_deregistration_ends_it_while_no_member_answers(self):
+        agent = self.agent()
+        agent.must("PUT", "agent/service/register", dict(Name="z"))
+        agent.must("PUT", "agent/service/maintenance/z?enable=true")
+        self.wait_for_checks({"_service_maintenance:z": "critical"})
+        self.lose_the_member(agent)
+        agent.must("PUT", "agent/service/deregister/z")
+        self.node.start()
+        self.must("GET", "catalog/services")
+        agent.must("PUT", "agent/service/register", dict(Name="z"))
+        self.assertNotIn("_service_maintenance:z", self.checks())
+
     def test_the_newest_state_counts_while_no_member_answers(self):
         agent = self.agent(files=WEB)
         self.wait_for_services("web")

@@ -281,6 +281,8 @@ struct agent_sync {
 void sync_start(struct agent *a);
 void sync_close(struct agent *a);
 void sync_wake(struct agent *a); /* there may be something to send */
+/* Sends the pending change of an entry. No other request may be in progress. */
+void sync_send_entry(struct agent_entry *e);
 void sync_compare_in(struct agent *a, int64_t ms);
 /* Starts a new comparison. Clients' writes wait for its repairs. No request may be in flight. */
 void sync_repair_before_writes(struct agent *a);

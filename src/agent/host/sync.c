@@ -608,7 +608,7 @@ static struct span definition_body(struct agent_entry *e)
     return arena_take(&a->sync.arena, &b);
 }
 
-static void send_entry(struct agent_entry *e)
+void sync_send_entry(struct agent_entry *e)
 {
     struct agent *a = e->agent;
     bool service = e->is.kind == CONSUL_IS_SERVICE;
@@ -750,7 +750,7 @@ static void leave(struct agent *a)
     } else if (e) {
         if (!e->list_due)
             entry_remove(e);
-        send_entry(e);
+        sync_send_entry(e);
     } else {
         a->sync.left = true;
         a->sync.keeps_node = stays;
@@ -786,7 +786,7 @@ static void proceed(void *context)
     if (take_clients_turn(s, e) && a->writes)
         write_start_next(a);
     else if (e)
-        send_entry(e);
+        sync_send_entry(e);
     else if (s->step != STEP_NONE)
         send_step(a);
     if (s->step == STEP_NONE && !(e && e->is.kind == CONSUL_IS_SERVICE))

@@ -282,13 +282,29 @@ static int refusal_of(struct client_write *w, struct span *why)
     return (w->defined.n || w->call.enable) && n >= CONSUL_DEFINITIONS_MAX ? 400 : 0;
 }
 
+/* A registration must not overtake the pending removal of its ID, or it would inherit the old
+ * maintenance and checks. Returns true if it has sent that removal, which is tried once. */
+static bool send_removal_first(struct client_write *w)
+{
+    if (!is_registration(w->call.op) || w->retried || !w->agent->joined)
+        return false;
+    const struct consul_definition *d = &w->defined.items[0];
+    struct agent_entry *e = entry_get_any(w->agent, d->kind, d->id);
+    if (!e || !e->gone || e->foreign)
+        return false;
+    w->retried = true;
+    sync_send_entry(e);
+    return true;
+}
+
 void write_start_next(struct agent *a)
 {
     struct client_write *w = a->writes;
     struct span why;
     int status = refusal_of(w, &why);
     if (!status && (a->reachable || !is_by_owner(w))) {
-        send_write(w);
+        if (!send_removal_first(w))
+            send_write(w);
         return;
     }
     if (!status)
