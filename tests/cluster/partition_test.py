@@ -59,6 +59,35 @@ class PartitionTest(unittest.TestCase):
             return None
         return {e["Service"]["ID"]: e["Service"]["Port"] for e in entries}
 
+    def test_merge_keeps_later_writes(self):
+        a, _, c = self.members
+        majority, minority = self.client(a).agent, self.client(c).agent
+        ttl = consul.Check.ttl("600s")
+        before = {"fails": 1, "unchecked": 3}
+        for name, port in before.items():
+            self.register(a, name, port)
+        wait_until(lambda: self.found(c) == before, SECONDS, "the follower has them")
+
+        self.cluster.separate([c.number], [m.number for m in self.members[:2]])
+        self.assertTrue(minority.check.register("extra", ttl, service_id="unchecked"))
+        self.register(c, "renamed", 4)
+        self.assertTrue(minority.check.ttl_warn("service:fails"))
+        self.register(c, "fails", 5)
+        self.register(c, "new", 6)
+        c.kill()
+        self.assertTrue(majority.check.register("extra", ttl, service_id="unchecked"))
+        self.assertTrue(majority.check.deregister("extra"))
+        self.assertTrue(majority.service.register("api", "renamed", port=7))
+        self.assertTrue(majority.check.ttl_fail("service:fails"))
+
+        self.cluster.proxy.tell("heal")
+        c.start()
+        for m in self.members:
+            wait_until(lambda: not os.path.exists(m.data + "/provisional"), SECONDS, "the merge")
+        for m in self.members:
+            self.client(m).kv.get("key", consistency="consistent")  # waits until m is up to date
+            self.assertEqual(self.found(m), {"unchecked": 3, "new": 6})
+
     def test_cuts(self):
         a, b, c = self.members
         before = {"steady": 1, "leaves": 2, "moves": 3}

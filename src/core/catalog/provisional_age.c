@@ -62,6 +62,13 @@ void provisional_record_accept_time(struct provisional *p, enum catalog_op op,
         write_age(p, id, out);
 }
 
+static void request_age(struct provisional *p, enum catalog_op op,
+                        const struct catalog_key_parts *at, struct buf *out)
+{
+    struct span key = provisional_key_for_op(op, at, &p->scratch);
+    buf_u64(out, version_id(key, provisional_committed_revision(p, key)));
+}
+
 void provisional_request_write_ages(struct provisional *p, struct buf *out)
 {
     struct tree_path path;
@@ -74,11 +81,11 @@ void provisional_request_write_ages(struct provisional *p, struct buf *out)
         buf_sized(&p->round, span_of(g->name, g->size));
         for (size_t i = 0; i < g->entries.n; i++) {
             struct provisional_body b = provisional_body(p, g->entries.items[i]);
-            struct span key = provisional_key_for_op(b.write.op, &b.place, &p->scratch);
-            buf_u64(out, version_id(key, provisional_committed_revision(p, key)));
+            request_age(p, CATALOG_REGISTER, &b.place, out);
+            request_age(p, CATALOG_MAINTAIN, &b.place, out);
         }
         arena_reset(&p->scratch);
-        if (out->len >= PROVISIONAL_ROUND_MAX * sizeof(uint64_t))
+        if (out->len >= PROVISIONAL_ROUND_MAX * sizeof(uint64_t) * 2)
             return;
     }
 }

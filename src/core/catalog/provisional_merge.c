@@ -3,17 +3,58 @@
 #include "base/check.h"
 #include "core/catalog/provisional_int.h"
 
-enum { GRACE_MS = 5000 }; /* added to two check periods when waiting for a heartbeat */
+enum { GRACE_MS = 5000 };  /* added to two check periods when waiting for a heartbeat */
+enum { HISTORY_MAX = 32 }; /* versions of a record that are searched for a later write */
 
 /* ---- conflict resolution ---- */
 
+static int64_t entry_wall_ms(const struct provisional *p, const struct provisional_entry *e)
+{
+    return p->now.wall_ms - (p->now.clock_ms - e->accepted_ms);
+}
+
+/* Compares the wall clocks of two members, so it is only for versions whose age is unknown. */
+static bool has_later_timestamp(const struct provisional *p, const struct kv_version *v,
+                                const struct provisional_entry *e)
+{
+    struct span rest;
+    return kv_updated_ms(v) - catalog_parse_commit_delay_ms(kv_value(v), &rest) >
+           entry_wall_ms(p, e);
+}
+
+/* True if the committed value of key comes from a write that was accepted after the entry. */
+static bool was_written_later(const struct provisional *p, struct span key,
+                              const struct provisional_entry *e)
+{
+    const struct kv_version *v = kv_get(p->now.kv, key, 0);
+    if (!v)
+        return false;
+    int64_t at_ms = provisional_arrival(p, key, v->mod_revision).at_ms;
+    return at_ms == PROVISIONAL_NEVER ? has_later_timestamp(p, v, e) : at_ms > e->accepted_ms;
+}
+
+/* Returns the time of the instance's last heartbeat, passed check or client write. */
+static int64_t last_activity_ms(const struct provisional_group *g)
+{
+    int64_t last = g->alive_ms;
+    for (size_t i = 0; i < g->entries.n; i++)
+        if (!g->entries.items[i]->verdict && g->entries.items[i]->accepted_ms > last)
+            last = g->entries.items[i]->accepted_ms;
+    return last;
+}
+
+/* Decides on a registration that could restore a dead instance. Only a silent instance waits, so a
+ * wait never holds up a new write. */
 static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
                                                const struct provisional_group *g,
                                                const struct provisional_entry *e)
 {
+    int64_t active_ms = last_activity_ms(g), silent_ms = p->now.clock_ms - active_ms;
+    if (silent_ms < e->period_ms && silent_ms < CATALOG_TOMBSTONE_MS)
+        return PROVISIONAL_WINS;
     if (g->waiting_ms == PROVISIONAL_NEVER)
         return PROVISIONAL_WAITS;
-    if (g->alive_ms > g->waiting_ms)
+    if (active_ms > g->waiting_ms)
         return PROVISIONAL_WINS;
     bool over = p->now.clock_ms - g->waiting_ms > 2 * e->period_ms + GRACE_MS;
     return over ? PROVISIONAL_LOSES : PROVISIONAL_WAITS;
@@ -34,11 +75,85 @@ static enum provisional_fate compete(const struct provisional *p, const struct p
         return PROVISIONAL_LOSES;
     if (revision ? unchanged : recent)
         return PROVISIONAL_WINS;
+    if (!revision && !e->period_ms)
+        return unchanged ? PROVISIONAL_WINS : PROVISIONAL_LOSES;
     if (revision && !e->estimated && a.at_ms != PROVISIONAL_NEVER)
         return PROVISIONAL_WINS;
-    if (e->period_ms)
-        return fate_by_heartbeat(p, g, e);
-    return unchanged ? PROVISIONAL_WINS : PROVISIONAL_LOSES;
+    if (was_written_later(p, key, e))
+        return PROVISIONAL_LOSES;
+    bool absent = !revision || catalog_is_tombstone(kv_value(kv_get(p->now.kv, key, 0)));
+    return absent && e->period_ms ? fate_by_heartbeat(p, g, e) : PROVISIONAL_WINS;
+}
+
+/* Returns a check of a stored record, or NULL. Either version may be NULL. */
+static const struct catalog_check *stored_check(struct provisional *p,
+                                                const struct kv_version *record,
+                                                const struct kv_version *health, struct span id)
+{
+    struct catalog_record r;
+    struct catalog_health h = { .hidden = false };
+    if (!record || !catalog_record_read(kv_value(record), &p->scratch, &r))
+        return NULL;
+    if (health)
+        catalog_health_read(kv_value(health), &p->scratch, &r, &h);
+    for (size_t k = 0; k < r.n_checks; k++)
+        if (span_equal(r.checks[k].id, id))
+            return &r.checks[k];
+    return NULL;
+}
+
+/* Returns the ID of the check that an entry adds or removes, or an empty span. */
+static struct span edited_check(struct provisional *p, const struct provisional_entry *e)
+{
+    if (e->op == CATALOG_CHECK_ADD)
+        return provisional_body(p, e).write.check->id;
+    return e->op == CATALOG_CHECK_REMOVE ? provisional_body(p, e).write.check_id : SPAN_NONE;
+}
+
+/* True if the record's history shows that, after the entry, the instance was deregistered or the
+ * check was added or removed. */
+static bool history_supersedes(struct provisional *p, const struct provisional_entry *e,
+                               struct span record, struct span check)
+{
+    const struct kv_version *v = kv_get(p->now.kv, record, 0);
+    for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++) {
+        const struct kv_version *before = kv_get(p->now.kv, record, v->mod_revision - 1);
+        bool edits = check.len && before &&
+                     !stored_check(p, v, NULL, check) != !stored_check(p, before, NULL, check);
+        if ((edits || catalog_is_tombstone(kv_value(v))) && has_later_timestamp(p, v, e))
+            return true;
+        v = before;
+    }
+    return false;
+}
+
+/* True if a later committed write has replaced the maintenance, check or status that the entry at
+ * index `at` sets, in a way that the age of the entry's own key does not show. */
+static bool is_outdated(struct provisional *p, const struct provisional_group *g, size_t at,
+                        const struct provisional_body *b)
+{
+    const struct provisional_entry *e = g->entries.items[at];
+    struct span record = provisional_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
+    if (e->op == CATALOG_MAINTAIN)
+        return was_written_later(p, record, e) && history_supersedes(p, e, record, SPAN_NONE);
+    if (e->op == CATALOG_CHECK_UPDATE) {
+        const struct kv_version *health =
+            kv_get(p->now.kv, provisional_key_for_op(e->op, &b->place, &p->scratch), 0);
+        if (!health || health->mod_revision == e->seen)
+            return false;
+        const struct catalog_check *c =
+            stored_check(p, kv_get(p->now.kv, record, 0), health, b->write.check_id);
+        return c && c->since_ms > entry_wall_ms(p, e);
+    }
+    struct span check = edited_check(p, e);
+    if (!check.len)
+        return false;
+    /* A change of the check may be another member's merge of an earlier, opposite entry. */
+    for (size_t i = 0; i < at; i++)
+        if (g->entries.items[i]->op != e->op &&
+            span_equal(edited_check(p, g->entries.items[i]), check))
+            return history_supersedes(p, e, record, SPAN_NONE);
+    return history_supersedes(p, e, record, check);
 }
 
 /* True if a check update is younger than its check's TTL, and than an hour. After the TTL, either a
@@ -58,6 +173,18 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_entry 
     return false;
 }
 
+/* A check update needs unchanged health, or an earlier registration that has won. */
+static bool is_stale_update(struct provisional *p, const struct provisional_entry *e,
+                            const struct provisional_body *b, bool registered)
+{
+    if (e->op != CATALOG_CHECK_UPDATE)
+        return false;
+    struct span key = provisional_key_for_op(e->op, &b->place, &p->scratch);
+    bool current = provisional_committed_revision(p, key) == e->seen &&
+                   (!e->estimated || is_within_ttl(p, e, b));
+    return e->verdict || !(registered || current);
+}
+
 /* Decides for each entry whether it wins against the committed state, and returns true if the group
  * must wait for a heartbeat. Until the merge, an entry stays visible unless it has certainly
  * lost. */
@@ -69,16 +196,14 @@ static bool decide(struct provisional *p, struct provisional_group *g, bool merg
         struct provisional_body b = provisional_body(p, e);
         struct span key = provisional_key_for_op(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
-        if (e->op == CATALOG_CHECK_UPDATE && merging) {
-            bool current = provisional_committed_revision(p, key) == e->seen &&
-                           (!e->estimated || is_within_ttl(p, e, &b));
-            if (e->verdict || !(registered || current))
-                e->fate = PROVISIONAL_LOSES;
+        if (merging && (is_stale_update(p, e, &b, registered) || is_outdated(p, g, i, &b))) {
+            e->fate = PROVISIONAL_LOSES;
+            continue;
         }
         if (!provisional_is_last_writer_wins(e->op) || (registered && e->op == CATALOG_DEREGISTER))
             continue;
         e->fate = compete(p, g, e, key, &sure);
-        if (e->fate == PROVISIONAL_LOSES && !sure && !merging && !e->period_ms)
+        if (e->fate == PROVISIONAL_LOSES && !sure && !merging && g->waiting_ms == PROVISIONAL_NEVER)
             e->fate = PROVISIONAL_WINS;
         if (e->op != CATALOG_MAINTAIN)
             waits = e->fate == PROVISIONAL_WAITS;
@@ -108,7 +233,7 @@ static struct catalog_scope scope_of(struct provisional *p, const struct provisi
                                    .kv = p->now.kv,
                                    .ns = at->ns,
                                    .agent = at->agent,
-                                   .now_ms = p->now.wall_ms - (p->now.clock_ms - e->accepted_ms),
+                                   .now_ms = entry_wall_ms(p, e),
                                    .arena = &p->scratch };
 }
 
@@ -144,8 +269,40 @@ static void rewrite_winner(struct provisional *p, struct provisional_group *g,
     s->late_ms = p->now.clock_ms > e->accepted_ms ? p->now.clock_ms - e->accepted_ms : 1;
 }
 
-static void apply(struct provisional *p, struct provisional_group *g,
-                  const struct provisional_entry *e, const struct provisional_body *b)
+/* True if the entry deregisters the instance, and no later entry registers it again. */
+static bool is_final_removal(const struct provisional_group *g, const struct provisional_entry *e)
+{
+    for (size_t i = g->entries.n - 1; g->entries.items[i] != e; i--)
+        if (g->entries.items[i]->op == CATALOG_REGISTER &&
+            g->entries.items[i]->fate == PROVISIONAL_WINS)
+            return false;
+    return e->op == CATALOG_DEREGISTER;
+}
+
+/* A registration or deregistration also writes keys that it has not competed for. Removes its write
+ * to a later maintenance. Returns false if the ID was registered later under another service. */
+static bool keep_later_writes(const struct provisional *p, const struct provisional_group *g,
+                              const struct provisional_entry *e,
+                              const struct catalog_key_parts *own, struct txn *t)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < t->n_ops; i++) {
+        struct span key = t->ops[i].type == KV_OP_PUT ? t->ops[i].put.key : t->ops[i].del.key;
+        struct catalog_key_parts at;
+        enum catalog_key_kind kind = catalog_key_kind(key, &at);
+        bool later = span_equal(at.id, own->id) && was_written_later(p, key, e);
+        bool renamed = !span_equal(at.service, own->service);
+        if (later && renamed && kind == CATALOG_KEY_RECORD)
+            return false;
+        if (!later || renamed || kind != CATALOG_KEY_MAINTENANCE || is_final_removal(g, e))
+            t->ops[kept++] = t->ops[i];
+    }
+    t->n_ops = kept;
+    return true;
+}
+
+static void apply(struct provisional *p, struct provisional_group *g, struct provisional_entry *e,
+                  const struct provisional_body *b, bool merging)
 {
     const struct catalog_write *w = &b->write;
     struct catalog_scope x = scope_of(p, e, &b->place);
@@ -154,11 +311,29 @@ static void apply(struct provisional *p, struct provisional_group *g,
                        ? catalog_update_check(&x, w->check_id, w->status, w->text,
                                               !e->verdict || w->status != CATALOG_CRITICAL, &t)
                        : catalog_build_write_txn(&x, w, &t);
+    if (merging && err == ERR_OK && (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER) &&
+        !keep_later_writes(p, g, e, &b->place, &t)) {
+        e->fate = PROVISIONAL_LOSES;
+        return;
+    }
     if (err == ERR_OK)
         apply_to_overlay(p, g, &x, w, &t);
     if (provisional_is_last_writer_wins(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
         rewrite_winner(p, g, &x, e, provisional_key_for_op(e->op, &b->place, x.arena));
     catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
+}
+
+/* A deregistration that has lost to a later registration still ends an earlier maintenance. */
+static void end_earlier_maintenance(struct provisional *p, struct provisional_group *g,
+                                    const struct provisional_entry *e, struct provisional_body b)
+{
+    struct provisional_entry off = { .op = CATALOG_MAINTAIN, .accepted_ms = e->accepted_ms };
+    struct span key = provisional_key_for_op(off.op, &b.place, &p->scratch);
+    if (!catalog_get_through_overlay(p->catalog, p->now.kv, key) || was_written_later(p, key, e))
+        return;
+    b.write.op = off.op;
+    b.write.on = false;
+    apply(p, g, &off, &b, true);
 }
 
 /* Hides a registration that waits for a heartbeat. It stays in the index so that a heartbeat can
@@ -175,23 +350,32 @@ static void hide(struct provisional *p, struct provisional_group *g,
     catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
 }
 
+/* True if the catalog shows a committed instance with this ID, under any service. */
+static bool is_committed_id(const struct provisional *p, const struct catalog_key_parts *at)
+{
+    const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at->ns, at->agent);
+    const struct catalog_instance *i = a ? catalog_instance(a, at->id) : NULL;
+    return i && i->record && !kv_is_detached(i->record);
+}
+
 void provisional_replay_group(struct provisional *p, struct provisional_group *g, bool merging)
 {
     const struct provisional_entry *silent = NULL;
     bool waits = decide(p, g, merging) && g->waiting_ms != PROVISIONAL_NEVER;
     catalog_overlay_remove(p->catalog, p->now.kv, &g->shadows);
     for (size_t k = 0; k < g->entries.n; k++) {
-        const struct provisional_entry *e = g->entries.items[k];
+        struct provisional_entry *e = g->entries.items[k];
         struct provisional_body b = provisional_body(p, e);
-        const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b.place);
+        if (merging && e->fate == PROVISIONAL_LOSES && e->op == CATALOG_DEREGISTER)
+            end_earlier_maintenance(p, g, e, b);
         if (e->fate == PROVISIONAL_LOSES || (merging && e->fate == PROVISIONAL_WAITS))
             continue;
-        if (waits && e->fate == PROVISIONAL_WAITS && g->alive_ms + e->period_ms < p->now.clock_ms) {
-            if (i && !kv_is_detached(i->record) && i->own < CATALOG_CRITICAL)
-                continue;
+        if (waits && e->fate == PROVISIONAL_WAITS) {
+            if (is_committed_id(p, &b.place))
+                break;
             silent = e;
         }
-        apply(p, g, e, &b);
+        apply(p, g, e, &b, merging);
     }
     if (silent)
         hide(p, g, silent);

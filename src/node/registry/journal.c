@@ -35,7 +35,8 @@ static size_t padded(size_t size)
 static size_t load_batch(struct node *n, struct span in)
 {
     const uint8_t *batch = in.data;
-    uint64_t written_ms, now = (uint64_t)loop_wall_ms(n->loop);
+    /* The time cached by the loop is from before the log was read, so entries would look newer. */
+    uint64_t written_ms, now = (uint64_t)loop_wall_now_ms();
     uint32_t crc, size;
     struct span entries;
     if (!span_u32(&in, &crc) || !span_u32(&in, &size) || !span_u64(&in, &written_ms) ||
@@ -172,7 +173,7 @@ static void done(struct job *job)
 static void make_batch(struct node *n, uint64_t after, struct buf *out)
 {
     buf_u64(out, 0);
-    buf_u64(out, (uint64_t)loop_wall_ms(n->loop));
+    buf_u64(out, (uint64_t)loop_wall_now_ms());
     provisional_encode_entries(partition_get_entries(n), after, SIZE_MAX, out);
     size_t end = out->len;
     memset(buf_room(out, BLOCK), 0, BLOCK);

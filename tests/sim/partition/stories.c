@@ -1,7 +1,7 @@
 /* Histories of cuts, and what must hold in each. */
 #include "partition.h"
 
-enum { NO_CHECK = 0, TTL = 4 };
+enum { NO_CHECK = 0, TTL = 4, LONG_TTL = 86400 };
 
 /* The majority expires an instance that reaches only the cut-off member. */
 static void heard_by_minority(void)
@@ -112,6 +112,74 @@ static void back_after_days(void)
     }
     EXPECT(port_at(0, 1) == 1 && port_at(0, 3) == 13 && port_at(0, 4) == 4);
     settle();
+}
+
+/* A restarted member merges a recent registration without a heartbeat, and later writes too. */
+static void long_ttl(void)
+{
+    enter(0, 2, 22, LONG_TTL);
+    settle();
+    isolate(2);
+    enter(0, 2, 2, LONG_TTL);
+    pass(4 * SECOND);
+    enter(2, 1, 1, LONG_TTL), enter(2, 2, 12, LONG_TTL), enter(2, 3, 3, TTL);
+    maintain(2, 3, true);
+    pass(2 * TTL * SECOND);
+    restart(2);
+    enter(2, 3, 13, LONG_TTL);
+    heal();
+    maintain(2, 1, true);
+    settle();
+    EXPECT(port_at(0, 1) == OUT && port_at(0, 2) == 12 && port_at(0, 3) == OUT);
+}
+
+static void synchronize_clocks(void)
+{
+    for (int m = 0; m < 2 * MEMBERS; m++)
+        if (member(m + 1)->wall_us < member(m)->wall_us)
+            member(m + 1)->wall_us = member(m)->wall_us;
+    pass(SECOND);
+}
+
+/* No member remembers when the committed writes were accepted. */
+static void all_restart(void)
+{
+    synchronize_clocks();
+    enter(0, 3, 3, NO_CHECK);
+    settle();
+    isolate(2);
+    enter(0, 1, 1, LONG_TTL), maintain(0, 3, true);
+    pass(4 * SECOND);
+    enter(2, 1, 11, LONG_TTL), enter(2, 2, 2, LONG_TTL), maintain(2, 3, false);
+    pass(SECOND);
+    enter(0, 2, 12, LONG_TTL);
+    pass(SECOND);
+    all_apart();
+    restart(0), restart(1), restart(2);
+    heal();
+    beat_for(2, 2, 6);
+    settle();
+    EXPECT(port_at(0, 1) == 11 && port_at(0, 2) == 12 && port_at(0, 3) == 3);
+}
+
+/* Registrations and maintenance are stored in different keys, but affect each other. */
+static void maintenance_and_registration(void)
+{
+    synchronize_clocks();
+    for (int i = 1; i <= 5; i++)
+        enter(0, i, i, NO_CHECK);
+    settle();
+    isolate(2);
+    maintain(0, 3, true), maintain(0, 4, true);
+    pass(4 * SECOND);
+    leave(2, 1), enter(2, 1, 11, NO_CHECK), maintain(2, 2, true);
+    leave(2, 3), enter(2, 3, 13, NO_CHECK), leave(2, 4), leave(2, 5);
+    pass(SECOND);
+    maintain(0, 1, true), leave(0, 2), enter(0, 2, 12, NO_CHECK);
+    enter(0, 4, 14, NO_CHECK), enter(0, 5, 15, NO_CHECK), maintain(0, 5, true);
+    settle();
+    EXPECT(port_at(0, 4) == 14 && port_at(0, 5) == OUT);
+    EXPECT(port_at(0, 1) == OUT && port_at(0, 2) == 12 && port_at(0, 3) == 13);
 }
 
 static void lone_survivor(void)
@@ -226,6 +294,9 @@ const struct story stories[] = {
     STORY(answer_lost),
     STORY(younger_wins),
     STORY(back_after_days),
+    STORY(long_ttl),
+    STORY(all_restart),
+    STORY(maintenance_and_registration),
     STORY(lone_survivor),
     STORY(copied_before_disk_is_lost),
     STORY(own_probes),
