@@ -295,6 +295,23 @@ async function writesInReview(region) {
   return found;
 }
 
+/** Moves the deletions of each write behind its other conflicts. Deleting a set also removes its
+ * elements, and restoring such a removal later would create the set again.
+ * @param {any[]} conflicts */
+function deletionsLast(conflicts) {
+  /** @type {Map<string, any[]>} */
+  const byWrite = new Map();
+  for (const c of conflicts) {
+    const write = c.id.slice(0, c.id.lastIndexOf("-"));
+    if (!byWrite.has(write)) byWrite.set(write, []);
+    byWrite.get(write)?.push(c);
+  }
+  return [...byWrite.values()].flatMap((all) => [
+    ...all.filter((c) => !c.deleted),
+    ...all.filter((c) => c.deleted),
+  ]);
+}
+
 /** Restores writes in order. Later writes to a key share the outcome of the first: they overwrite
  * it if it was restored, and stay in review if it was not.
  * @param {any[]} writes */
@@ -302,7 +319,7 @@ async function restoreAll(writes) {
   /** @type {Map<string, boolean>} */
   const restored = new Map();
   let done = 0;
-  for (const c of writes) {
+  for (const c of deletionsLast(writes)) {
     const earlier = restored.get(c.key);
     if (c.kind !== "key" || earlier === false) continue;
     try {

@@ -50,6 +50,26 @@ module.exports = {
     await close(page);
   },
 
+  async regions_restore_the_deletions_of_a_write_last() {
+    const page = await open("#/overview", {}, BASE);
+    const lost = { region: "ap", time: "2026-01-01T00:00:00Z" };
+    const common = { key: "set/k", kind: "key", why: "expelled", value: "", lost };
+    const items = ["1-a", "1-b", "2-a"].map((id) => ({ ...common, id, deleted: id === "1-a" }));
+    const restored = [];
+    await page.route(/\/v1\/conflicts/, (route) => {
+      const id = /([^/]+):restore/.exec(route.request().url());
+      if (id) restored.push(id[1]);
+      return route.fulfill({ json: id ? {} : { items, unreachable: [] } });
+    });
+    await page.visit("#/regions");
+    await page.hit("Review all of ap");
+    await page.hit("Restore all");
+    await page.see("Restored: 3. Left for review: 0.");
+    assert.deepEqual(restored, ["1-b", "1-a", "2-a"]);
+    await page.unrouteAll({ behavior: "ignoreErrors" });
+    await close(page);
+  },
+
   async regions_values_that_merge() {
     for (const [policy, action, text, result] of [
       ["bounded-counter", "Add", "12", "Share of us"],
