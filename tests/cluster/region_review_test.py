@@ -149,6 +149,7 @@ class Recovery(Readable):
     def split_and_change_seals(self):
         eu, us = self.eu, self.us
         secrets, shares = [put(eu, "before")], {}
+        transit(eu, "keys/k")
         self.all.settle()
         with self.all.without(eu):
             for r, other in (eu, us), (us, eu):
@@ -157,6 +158,8 @@ class Recovery(Readable):
                 shares[r] = new_shares(r, renew=True)
                 rotate_all(r)
                 secrets.append(put(r, "db?namespace=" + r.name))
+            transit(eu, "keys/k/rotate")
+            self.text = encrypt(eu, "k")
             self.all.proxy.tell("heal")
             eventually(lambda: any(a["kind"] == "split" for a in eu.get("regions")["alarms"]))
             self.assertIn("would rejoin", eu.cli("region", "rejoin", "--from", "us", "--dry-run"))
@@ -183,8 +186,9 @@ class Recovery(Readable):
         eu.cli("region", "restore-all", "eu", "confman/se", status=1)
         eventually(lambda: "a seal that lost" in us.cli("seal", "status"))
         eventually(lambda: us.ask("GET", "secrets/" + secrets[1]).status == 503)
+        eventually(lambda: vault(us, "transit/decrypt/k", ciphertext=self.text[1]).status == 503)
         unseal(us, shares[us][:1] + shares[eu])    # a wrong share does no harm
-        self.expect_readable((eu, us), secrets)
+        self.expect_readable((eu, us), secrets, [self.text])
         self.assertNotIn("that lost", eu.cli("seal", "status"))
         self.assertRegex(request(us.door.port, "GET", "/metrics").body.decode(),
                          r"\nconfman_keyring_entries [1-9]")

@@ -73,13 +73,13 @@ int64_t vault_key_min_encryption_version(const struct vault_key *k)
     return min > k->oldest ? min : k->oldest;
 }
 
-bool vault_key_can_open(struct vault_work *w, const struct vault_key *k, int64_t version)
+enum err vault_key_check_version(struct vault_work *w, const struct vault_key *k, int64_t version)
 {
     const struct secret_key *v = version_of(k, version);
     uint8_t root[CIPHER_KEY];
-    bool found = v && seal_get_root_key(w->node, v->by, root) == ERR_OK;
+    enum err e = v ? seal_get_root_key(w->node, v->by, root) : ERR_NOT_FOUND;
     cipher_wipe(root, sizeof(root));
-    return found;
+    return e;
 }
 
 static struct span key_aad(struct vault_work *w, const struct vault_key *k,

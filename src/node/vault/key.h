@@ -43,8 +43,8 @@ struct vault_kept vault_key_load_kept(struct vault_work *w, const struct vault_k
 /* Returns the lowest version that may encrypt and sign. It is above the latest version if another
  * home region rotated the key and then retired the older versions. */
 int64_t vault_key_min_encryption_version(const struct vault_key *k);
-/* True if the key has this version, and its root key is available. */
-bool vault_key_can_open(struct vault_work *w, const struct vault_key *k, int64_t version);
+/* Returns ERR_OK if the key has this version, and its root key is available. */
+enum err vault_key_check_version(struct vault_work *w, const struct vault_key *k, int64_t version);
 /* Decrypts the key material of a version. Returns NULL on success, or an error message. */
 const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_key *k,
                                        int64_t version, struct vault_material *out);

@@ -218,13 +218,17 @@ static const char *prepare_reads(struct vault_work *w, const struct vault_key *k
                                  const struct operation *b, json_t *in, struct item *it)
 {
     int64_t version = it->reads.version;
+    bool sealed = false;
     const char *why = check_supported(w, b, k->type, in, it->by_hmac);
     why = why ? why : prepare_use(w, k, in, it->by_hmac, &it->reads);
     for (size_t i = 0; i < b->kept.n; i++) {
         const struct vault_key *kept = &b->kept.items[i];
         struct key_use u = { .version = version };
-        if (check_supported(w, b, kept->type, in, it->by_hmac) ||
-            !vault_key_can_open(w, kept, version) || prepare_use(w, kept, in, it->by_hmac, &u))
+        if (check_supported(w, b, kept->type, in, it->by_hmac))
+            continue;
+        enum err e = vault_key_check_version(w, kept, version);
+        sealed = sealed || e == ERR_SEALED;
+        if (e != ERR_OK || prepare_use(w, kept, in, it->by_hmac, &u))
             continue;
         if (why) {
             it->reads = u;
@@ -235,6 +239,8 @@ static const char *prepare_reads(struct vault_work *w, const struct vault_key *k
             *it->reads.next = u;
         }
     }
+    if (why && sealed)
+        vault_check_err(w, ERR_SEALED);
     return why;
 }
 
