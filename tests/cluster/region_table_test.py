@@ -153,6 +153,22 @@ class Table(unittest.TestCase):
             statuses = list(pool.map(share, (self.eu, self.us), ("counter", "set")))
         self.assertEqual(statuses.count(200), 1, statuses)
 
+    def test_a_share_is_reclaimed_from_a_region_that_left_the_list(self):
+        eu, ap = self.eu, self.ap
+        eu.cli("region", "share", "seats/", "bounded-counter")
+        eventually(lambda: ap.ask("PUT", "keys/seats/n", dict(add=5)).status < 300)
+        self.all.settle()
+        reclaim = "value reclaim seats/n 5 ap".split()
+        eu.cli(*reclaim, status=1)
+        eu.cli("region", "share", "seats/", "bounded-counter", "eu", "--force")
+        eventually(lambda: prefix(eu, "seats/")["writable"])
+        eu.cli(*reclaim)
+        eu.cli(*reclaim, status=1)
+        eu.cli("value", "decrease", "seats/n", "5")
+        eu.cli("region", "share", "seats/", "bounded-counter", "--force")
+        eventually(lambda: ap.ask("PUT", "keys/seats/n", dict(add=1)).status < 300)
+        self.assertEqual(ap.ask("PUT", "keys/seats/n", dict(add=-2)).json["code"], "region_bound")
+
     def test_full_sets_are_deleted_in_steps(self):
         self.eu.cli("region", "share", "sets/", "set", "eu")
         for i in range(12):

@@ -66,7 +66,7 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
     return add_to_part(crdt_part_upsert(o->t, gift), amount);
 }
 
-/* True if this region may reclaim a removed region's share of a bounded counter. Only the group's
+/* True if this region may reclaim the share of a region that has left the group. Only the group's
  * first region may, and only after all surviving writes of removed regions have arrived. */
 static bool may_reclaim(const struct region_state *s, uint32_t group, struct span from)
 {
@@ -74,8 +74,8 @@ static bool may_reclaim(const struct region_state *s, uint32_t group, struct spa
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
         if (e->group == group && region_vector_get(&s->groups[group].applied, e->origin) < e->last)
             return false;
-    return region_find(t, from) < 0 && !regions_proposed_table(s->table) &&
-           regions_is_first_in_group(s->table, group);
+    bool gone = s->failover_rules ? !region_in_group(t, from, group) : region_find(t, from) < 0;
+    return gone && !regions_proposed_table(s->table) && regions_is_first_in_group(s->table, group);
 }
 
 static enum err plan_bounded(struct operation *o)
