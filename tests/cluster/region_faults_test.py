@@ -659,6 +659,7 @@ class Origins(Regions):
         alarm(us, "split")
         self.assertIn("no longer remembers", us.cli("region", "rejoin", "--from", "eu", status=1))
         us.cli("region", "rejoin", "--from", "eu", "--force")
+        eventually(lambda: "forced rejoin" in alarm(us, "lost"))
         self.equal()
 
 

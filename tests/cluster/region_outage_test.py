@@ -243,6 +243,9 @@ class WithoutFailover(ThreeRegions):
             refusal = ap.cli("region", "share", "new/", "replicated", *options, status=1)
             self.assertIn("eu is reachable only through us", refusal)
             self.assertNotIn("--force", refusal)
+        eventually(lambda: "through us" in alarms(eu).get("away", ""))
+        self.assertIn("ap is reachable only through us",
+                      eu.cli("region", "home", "confman/", "ap", status=1))
         self.assertIn("eu was not compared", ap.cli("region", "repair", status=1))
         ap.cli("region", "repair", "us")
         relayed = us.door.metrics()["confman_region_requests_relayed_total"]

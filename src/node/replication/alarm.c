@@ -287,6 +287,10 @@ static void check_self(struct region *r)
         alarms_raise(r, TROUBLE_ROLLED_BACK, self,
                      "This region caught up without verifying another region's history. "
                      "If a disk was reverted there, writes were replaced: see the conflicts");
+    if (recent(r, r->alarms.forgotten_ms))
+        alarms_raise(r, TROUBLE_FORGOTTEN, self,
+                     "A forced rejoin may have undone deletions and revocations that this region "
+                     "made during the split");
     if (recent(r, r->alarms.outbox_ms))
         alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
     if (regions_removal_reason(n->machine.regions))

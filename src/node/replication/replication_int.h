@@ -164,6 +164,7 @@ struct alarms_raised {
     VEC(struct raised *) all;
     char outbox_why[DETAIL_BYTES];
     int64_t outbox_ms, repaired_ms, proposed_ms, sourced_ms, rolled_back_ms, unverified_ms;
+    int64_t forgotten_ms; /* when a forced rejoin undid deletions that have no tombstones left */
 };
 
 struct region {

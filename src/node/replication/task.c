@@ -565,7 +565,8 @@ static void rejoin_begin(struct region *r, struct region_task_run *t)
         end_task(t, ERR_REGION_UNKNOWN);
         return;
     }
-    if (c && !t->task.force && region_sync_would_lose_deletions(r->sync, buf_all(&c->word))) {
+    bool forgot = c && region_sync_would_lose_deletions(r->sync, buf_all(&c->word));
+    if (forgot && !t->task.force) {
         EXPLAIN(t, "this region no longer remembers all that it deleted or revoked since the "
                    "split, so users, permissions, secrets and keys may come back without a "
                    "conflict. Export what you need to compare them, and add --force");
@@ -579,6 +580,8 @@ static void rejoin_begin(struct region *r, struct region_task_run *t)
                                        .flag = true,
                                        .bytes = buf_all(&c->word) };
         t->proposed = region_propose_with_cluster_id(r, word, c->federation, &t->proposer.waiter);
+        if (forgot && t->proposed == ERR_OK)
+            r->alarms.forgotten_ms = region_now_ms(r);
     }
     set_step(r, t, rejoin_propose);
 }
@@ -710,6 +713,8 @@ static void home_begin(struct region *r, struct region_task_run *t)
     /* Refuse to move the home to an unreachable or drained region, since no region could write
      * afterwards. */
     if (!here && (!remote_is_alive(r, x) || x->state == FEED_DRAINED)) {
+        if (!remote_is_alive(r, x))
+            task_explain_silent_region(r, "", t->task.region, t->detail);
         end_task(t, remote_is_alive(r, x) ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
         return;
     }
