@@ -81,6 +81,52 @@ class Standby(unittest.TestCase):
         self.assertEqual(us.get("regions")["epoch"], epoch + 4)
         self.assertEqual([r.get("conflicts")["items"] for r in (eu, us)], [[], []])
 
+    def test_outdated_keys_of_a_backup_are_no_conflicts(self):
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        gone = "own/deleted", "their/k", "count/k", "foreign/k"
+        for key in "own/same", "own/changed", "own/standby", *gone:
+            eu.do("PUT", "keys/" + key, "old")
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        for key in gone:
+            eu.do("DELETE", "keys/" + key)
+        eu.cli("region", "share", "own/", "replicated")
+        for line in "their/ home", "count/ counter", "foreign/ replicated us":
+            us.cli("region", "share", *line.split())
+        eu.do("PUT", "keys/own/changed", "new")
+        eventually(lambda: us.ask("PUT", "keys/own/last", "v").status < 300)
+        us.sees("own/changed", "new")
+        f.settle()
+
+        with f.without(us):
+            f.proxy.tell("cut", 31, us.door.number)  # keeps the copy on standby
+            copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+            written = "own/standby", "their/standby", "count/standby"
+            for key in written:
+                copy.do("PUT", "keys/" + key, "only here")
+            eu.door.kill()
+            f.proxy.tell("heal")
+            copy.cli("region", "rejoin", "--force")
+            us.cli("region", "add", "eu", "--peer", copy.peers[0])
+            f.regions[0] = copy
+        copy.sees("own/changed", "new")
+        copy.sees("own/same", "old")
+        self.assertEqual([copy.ask("GET", "keys/" + k).status for k in gone], [404, 404, 404, 421])
+        self.assertCountEqual([c["key"] for c in copy.get("conflicts")["items"]], written)
+
+    def test_a_backup_keeps_the_keys_of_a_region_that_missed_a_share(self):
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        eu.do("PUT", "keys/r/mine", "v")
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        eu.door.kill()
+        us.cli("region", "remove", "eu", "--force")
+        us.cli("region", "share", "r/", "replicated")
+        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        alarm(copy, "removed")
+        copy.cli("region", "rejoin")
+        eventually(lambda: [c["key"] for c in copy.get("conflicts")["items"]] == ["r/mine"])
+
     def test_a_copy_of_a_home_is_not_told_to_remove_the_other_regions(self):
         failover = "--region-failover-seconds=600"
         f = self.enterContext(Federation([failover], eu=1, us=1, ap=1))

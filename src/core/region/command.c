@@ -242,7 +242,7 @@ static enum err do_leftover(struct execution *x)
 {
     if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
         return ERR_BAD_REQUEST;
-    reshare_delete_leftover(x->s, (uint8_t)x->c->number, x->c->bytes, x->now_ms);
+    reshare_delete_leftover(x->s, (uint8_t)x->c->number, x->c->bytes, x->c->flag, x->now_ms);
     return ERR_OK;
 }
 

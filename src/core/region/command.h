@@ -39,7 +39,8 @@ enum region_command_kind {
      */
     REGION_DO_COMPARE,
     /* Merges an entry of `group` received by anti-entropy. chain: the comparison's id; bytes: the
-     * entry; number: 1 if it removes a value that must be kept as a conflict. */
+     * entry; number: 1 if it removes a value that must be kept as a conflict; flag: from
+     * reshare_is_outdated. */
     REGION_DO_ENTRY,
     /* Ends an anti-entropy comparison of `group`. chain: the comparison's id; number: how many
      * entries it merged. */
@@ -64,7 +65,8 @@ enum region_command_kind {
     REGION_DO_PURGE, /* Deletes a batch of shared keys after this region has left the federation. */
     /* Remembers where another region has authentication on. number: bit id - 1 for each group. */
     REGION_DO_AUTH_GROUPS,
-    /* Deletes a stale entry (reshare.c). number: enum region_space; bytes: the key. */
+    /* Deletes a stale entry (reshare.c). number: enum region_space; bytes: the key; flag: from
+     * reshare_is_outdated. */
     REGION_DO_LEFTOVER,
     REGION_DO_KINDS
 };

@@ -72,13 +72,21 @@ static uint64_t key_hash(const struct region_sync *y, const struct entry *e)
     return siphash((struct siphash_key){ y->exchange.id, e->space }, e->key, SPAN_NONE);
 }
 
-static void propose(struct region_sync *y, uint8_t kind, uint64_t number, struct span bytes)
+/* `replaced` is NULL, or an entry for the key that the command replaces or removes. */
+static void propose_for(struct region_sync *y, const struct entry *replaced, uint8_t kind,
+                        uint64_t number, struct span bytes)
 {
     sync_propose(y, (struct region_command){ .kind = kind,
+                                             .flag = replaced && reshare_is_outdated(y, replaced),
                                              .group = y->comparison->group,
                                              .number = number,
                                              .chain = y->exchange.id,
                                              .bytes = bytes });
+}
+
+static void propose(struct region_sync *y, uint8_t kind, uint64_t number, struct span bytes)
+{
+    propose_for(y, NULL, kind, number, bytes);
 }
 
 /* True if the limit on in-flight proposals allows another entry, which can need two commands. */
@@ -209,7 +217,7 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
     if (!reshare_is_stray(s, &here))
         return true;
     if (s->failover_rules) {
-        propose(y, REGION_DO_LEFTOVER, REGION_KEY, key);
+        propose_for(y, &here, REGION_DO_LEFTOVER, REGION_KEY, key);
     } else if (conflict_encode_entry(s, rule->group, &here, &none, sync_bytes(y))) {
         c->entries++;
         propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
@@ -378,8 +386,10 @@ static enum progress step_receive_entries(struct region_sync *y, struct comparis
             restore_hidden_winner(y, &e);
         keep_unverified_entry(y, &e);
         c->entries++;
-        propose(y, c->repair ? REGION_DO_REPAIR : REGION_DO_ENTRY, c->repair ? c->pin->epoch : 0,
-                bytes);
+        if (c->repair)
+            propose(y, REGION_DO_REPAIR, c->pin->epoch, bytes);
+        else
+            propose_for(y, &e, REGION_DO_ENTRY, 0, bytes);
     }
     if (take_byte(in, 1))
         return send_request(y, MESSAGE_ENTRIES, RECEIVING);
@@ -454,7 +464,7 @@ static bool visit_prune(void *context, const struct entry *e)
         /* The source keeps a tombstone until the deletion is stable, and with it the deleted value.
          * So it never had this value: its history has forked unnoticed. */
         bool never_had = !e->fate && !entry_is_in_vector(e, &c->their_stable);
-        propose(y, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
+        propose_for(y, e, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
     }
     return window_open(y);
 }

@@ -3,7 +3,7 @@
  *
  * The group's streams are paused meanwhile. Otherwise a record could resurrect a key whose deletion
  * the comparison then skips. */
-#include "core/region/state_int.h"
+#include "core/region/reshare.h"
 
 /* ---- heads: a region's positions in a group's streams ---- */
 
@@ -246,6 +246,16 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
     }
 }
 
+/* Replaces a backup's outdated value without a conflict. Returns false if the key has none. */
+static bool replace_outdated(struct region_state *s, uint32_t group, const struct entry *theirs)
+{
+    struct entry here = entry_find(s, theirs->space, theirs->key);
+    if (!reshare_was_local(s, &here) || !merge_must_discard_entry(s, group, &here))
+        return false;
+    entry_store(s, group, theirs);
+    return true;
+}
+
 static bool read_entry(const struct region_state *s, const struct region_command *c,
                        struct entry *e)
 {
@@ -267,7 +277,7 @@ enum err merge_entry(struct region_state *s, const struct region_command *c)
     g->entries++;
     if (entry_is_conflict(&e))
         conflict_store_encoded(s, &e);
-    else
+    else if (!c->flag || !replace_outdated(s, c->group, &e))
         merge(s, c->group, &e, s->recovery_rules && c->number);
     if (e.there == THERE_DELETED && !entry_is_in_vector(&e, &g->applied))
         s->deleted_user = revocation_deleted_user(s, &e);

@@ -43,6 +43,46 @@ bool reshare_was_handed_over(const struct region_state *s, const struct entry *e
     return rule && e->hlc <= rule->since && !reshare_was_local(s, e);
 }
 
+/* ---- keys of a backup that predates the sharing of their prefix ---- */
+
+void region_sync_note_backup(struct region_sync *y)
+{
+    const struct region_state *s = *y->state;
+    if (!state_in_group(s, AUTH_GROUP) || s->table->renewing || s->table->joining.n)
+        return;
+    y->backup.revision = kv_revision(s->kv);
+    y->backup.epoch = state_table(s)->epoch;
+    y->backup.origin = s->table->origin;
+}
+
+/* A region confirms a share only if it has no keys below the prefix, or replicates them itself. If
+ * this restore is the only failure since the backup, the region has confirmed every share, and no
+ * other region has lost its copy. */
+static bool restore_is_only_failure(const struct region_sync *y)
+{
+    const struct region_table *t = state_table(*y->state);
+    bool found = false;
+    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++) {
+        if (e->epoch <= y->backup.epoch)
+            continue;
+        if (e->origin != y->backup.origin || e->why != REGION_END_RESTORED)
+            return false;
+        found = true;
+    }
+    return found;
+}
+
+bool reshare_is_outdated(const struct region_sync *y, const struct entry *e)
+{
+    const struct region_state *s = *y->state;
+    const struct kv_version *v =
+        y->backup.revision && e->space == REGION_KEY ? kv_get(s->kv, e->key, 0) : NULL;
+    if (!v || v->mod_revision > y->backup.revision)
+        return false;
+    struct entry here = entry_from_version(s, v);
+    return reshare_was_local(s, &here) && restore_is_only_failure(y);
+}
+
 /* ---- commands ---- */
 
 void reshare_keep_late_write(struct region_state *s, const struct entry *late)
@@ -95,7 +135,8 @@ bool reshare_is_stray(const struct region_state *s, const struct entry *e)
     return rule->type ? !region_count_crdt_parts(s, e->key) : !e->hlc && is_settled(s, rule);
 }
 
-void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span key, int64_t now_ms)
+void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span key, bool outdated,
+                             int64_t now_ms)
 {
     struct entry here = entry_find(s, space, key);
     struct entry none = { .key = key, .space = space, .time_ms = now_ms };
@@ -105,6 +146,8 @@ void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span 
     const struct region_rule *rule = entry_rule(s, &here);
     bool listed = state_in_group(s, rule->group);
     entry_store(s, rule->group, &none);
+    if (outdated && reshare_was_local(s, &here))
+        return;
     if (listed || !reshare_was_handed_over(s, &here))
         conflict_add(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
@@ -162,8 +205,10 @@ static bool visit_leftover(void *context, const struct entry *e)
     const struct region_state *s = *y->state;
     if (is_leftover(s, e) || (s->failover_rules && reshare_is_stray(s, e))) {
         y->sweep.found = true;
-        sync_propose(y, (struct region_command){
-                            .kind = REGION_DO_LEFTOVER, .number = e->space, .bytes = e->key });
+        sync_propose(y, (struct region_command){ .kind = REGION_DO_LEFTOVER,
+                                                 .flag = reshare_is_outdated(y, e),
+                                                 .number = e->space,
+                                                 .bytes = e->key });
     }
     return y->pending < REGION_SYNC_WINDOW / 2;
 }

@@ -6,3 +6,8 @@
 bool reshare_was_local(const struct region_state *s, const struct entry *e);
 /* True if e is a key below a shared prefix that replication would neither send nor remove. */
 bool reshare_is_stray(const struct region_state *s, const struct entry *e);
+
+struct region_sync;
+/* True if the local value of e's key comes from a backup, and the region itself deleted or shared
+ * the key after that backup. Replacing such a value is no conflict. */
+bool reshare_is_outdated(const struct region_sync *y, const struct entry *e);

@@ -468,7 +468,7 @@ bool reshare_was_handed_over(const struct region_state *s, const struct entry *e
 void reshare_keep_late_write(struct region_state *s, const struct entry *late);
 /* After rules were replaced: moves CRDT parts to their new group, and drops what has no use. */
 void reshare_regroup_items(struct region_state *s);
-void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span key,
+void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span key, bool outdated,
                              int64_t now_ms);
 
 /* ---- verdict.c ---- */

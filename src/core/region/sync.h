@@ -49,6 +49,9 @@ struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *c
                                      const struct region_io *io,
                                      const struct region_settings *settings);
 void region_sync_close(struct region_sync *y);
+/* Call if the state is that of a restored backup, before any write. Without this call, the backup's
+ * keys below prefixes that were shared later become conflicts. */
+void region_sync_note_backup(struct region_sync *y);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
 void region_sync_set_leader(struct region_sync *y, bool is_leader);
 /* Call every 100 ms, and after region_sync_on_applied or region_sync_on_reply. Returns true if it

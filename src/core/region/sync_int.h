@@ -109,6 +109,10 @@ struct region_sync {
     struct region_state *const *state;
     struct region_io io;
     struct region_settings set;
+    struct {
+        int64_t revision;
+        uint64_t epoch, origin;
+    } backup; /* the state at region_sync_note_backup, or zeros */
     struct prng random;
     VEC(struct peer *) peers;
     bool leads;

@@ -22,6 +22,10 @@ struct txn;
 
 extern const struct subsystem replica_subsystem;
 
+/* True if this process is the first to run on a data directory that was restored from a backup of
+ * that cluster. A backup that records no cluster id matches every cluster. */
+bool replica_started_from_backup_of(const struct node *n, uint64_t cluster);
+
 /* ---- writing and reading ---- */
 
 enum {

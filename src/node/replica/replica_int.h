@@ -123,6 +123,7 @@ struct replica {
     struct raft *raft;
     struct log_memory log_memory;
     struct age age;
+    uint64_t backup_cluster;   /* the backup's cluster id at the first start after a restore */
     bool counting;             /* this node leads and has applied all entries of earlier terms */
     struct raft_update update; /* the latest update: role, term, leader, commit index */
     struct buf commands;       /* pending commands, concatenated */

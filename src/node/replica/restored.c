@@ -120,6 +120,13 @@ static bool fits_initial_cluster(struct node *n, const struct membership *stored
     return fits;
 }
 
+bool replica_started_from_backup_of(const struct node *n, uint64_t cluster)
+{
+    const struct replica *r = n->state.replica;
+    bool unknown = r->backup_cluster == ~n->header.cluster_id; /* see snapshot_restore */
+    return r->backup_cluster && (unknown || r->backup_cluster == cluster);
+}
+
 bool restored_dir_matches_options(struct node *n, const struct raft_start *start)
 {
     struct membership stored;
@@ -127,6 +134,7 @@ bool restored_dir_matches_options(struct node *n, const struct raft_start *start
     const struct peer_info *self = fresh_self(start, n->header.member_id, &stored);
     if (!self)
         return true;
+    n->state.replica->backup_cluster = journal_get_cluster_id(n->machine.journal);
     if (!span_is(self->name, p->name) && has_name(&stored, span_text(p->name))) {
         slog(SLOG_ERROR,
              "the data directory was restored for another member; restore again with this "

@@ -384,6 +384,10 @@ static bool begin(struct node *n)
     outbox_recover(&r->outbox, n->machine.region);
     replica_set_region_hooks(n, &hooks);
     region_conn_set_callbacks(n, &channel_events);
+    /* This excludes a backup of a standby, whose local keys the region never had. */
+    if (n->machine.region &&
+        replica_started_from_backup_of(n, region_cluster_id(n->machine.region)))
+        region_sync_note_backup(r->sync);
     r->running = true;
     installed(n);
     return true;
