@@ -191,6 +191,17 @@ class FullDisks(unittest.TestCase):
             self.assertEqual(json.loads(done.stdout)["confirmed_current"], current)
             self.assertEqual("may lack acknowledged writes" in done.stderr, not current)
 
+    def changes_that_need_the_stalled_member_are_refused(self, full):
+        leader = self.cluster.leader()
+        other = next(m for m in self.cluster.members.values() if m not in (leader, full))
+        move = ("update", other.name, "--peer", "unix:" + other.folder + "/moved")
+        for words in ("remove", other.name), move + ("--dry-run",), move:
+            done = run(leader.endpoint, leader.folder, "member", *words)
+            self.assertNotEqual(done.returncode, 0)
+            self.assertIn("unhealthy cluster", done.stderr)
+        self.assertIn("(%s) is stalled" % full.name, done.stderr)
+        self.assertLess(ask(leader, "PUT", "/v1/keys/k", b"v").status, 300)
+
     @isolated
     def test_full_disks(self):
         self.start()
@@ -199,6 +210,7 @@ class FullDisks(unittest.TestCase):
         self.the_leader_hands_over(full)
         self.the_follower_stalls(full)
         self.the_command_line_knows_of_the_stall(full)
+        self.changes_that_need_the_stalled_member_are_refused(full)
         resize(full, ROOMY)
         await_event(full.ready, "the member is ready again")
         await_event(lambda: b"DISABLED" in evaluate(full).body, "it serves the flag as disabled")

@@ -174,13 +174,43 @@ static bool is_started(const struct member *m)
     return m && (m->info.incarnation || m->info.name.len);
 }
 
+/* A stalled member answers heartbeats, but does not help to commit entries. */
+static bool is_replicating(const struct node *n, uint64_t id)
+{
+    return is_alive(n, id) && !replica_member_is_stalled(n, id);
+}
+
+/* A new peer address is used at once, so its member is cut off until it has moved there. With one
+ * or two voters, that outage is the only way to move a member. */
+static enum err check_new_addresses(const struct node *n, const struct raft_member *members,
+                                    size_t count)
+{
+    size_t voters = 0, up = 0;
+    bool cuts_off = false;
+    for (size_t i = 0; i < count; i++) {
+        const struct member *m = cluster_find_member(n, members[i].id);
+        struct peer_info info;
+        if (!m || !(members[i].votes & RAFT_VOTER))
+            continue;
+        voters++;
+        if (!is_replicating(n, m->id))
+            continue;
+        if (peer_info_decode(members[i].info, &info) == ERR_OK &&
+            !span_equal(info.peer_url, m->info.peer_url))
+            cuts_off = true;
+        else
+            up++;
+    }
+    return cuts_off && voters > 2 && up <= voters / 2 ? ERR_UNHEALTHY : ERR_OK;
+}
+
 enum err reconfigure_check_quorum(const struct node *n, const struct raft_member *members,
                                   size_t count)
 {
     size_t voters = 0, up = 0, started = 0;
     bool adds = false;
     if (!voters_change(n, members, count, &adds))
-        return ERR_OK;
+        return check_new_addresses(n, members, count);
     for (size_t i = 0; i < count; i++) { /* a member added as RAFT_INVITED will become a voter */
         if (!(members[i].votes & (adds ? RAFT_VOTER | RAFT_INVITED : RAFT_VOTER)))
             continue;
@@ -189,7 +219,8 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
         if (m && !m->votes && !alive)
             return ERR_LEARNER_BEHIND;
         voters++;
-        up += alive;
+        /* An added member votes only after it has caught up, so it may replace a stalled one. */
+        up += adds ? alive : is_replicating(n, members[i].id);
         started += alive || is_started(m);
     }
     if ((adds && voters == 2) || up > voters / 2)
@@ -197,10 +228,17 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
     return started > voters / 2 ? ERR_UNHEALTHY : ERR_MEMBER_NOT_ENOUGH;
 }
 
+static const char *describe_absence(const struct node *n, const struct member *m)
+{
+    if (is_alive(n, m->id))
+        return "is stalled (check its disk and network)";
+    return m->info.incarnation ? "is away" : "has not been started";
+}
+
 const char *reconfigure_explain_refusal(const struct node *n, const struct request *r, enum err e,
                                         struct arena *arena)
 {
-    enum { TEXT_MAX = 700 };
+    enum { TEXT_MAX = 800 };
     bool full = n->state.replica->cluster.n == RAFT_MEMBERS_MAX;
     if (e != ERR_UNHEALTHY && (e != ERR_MEMBER_NOT_ENOUGH || full))
         return NULL;
@@ -214,13 +252,13 @@ const char *reconfigure_explain_refusal(const struct node *n, const struct reque
     int named = 0, at = snprintf(text, TEXT_MAX, "%s: ", err_text(e));
     for (size_t i = 0; i < n->state.replica->cluster.n && named < NAMED_MAX; i++) {
         const struct member *m = &n->state.replica->cluster.members[i];
-        if (!m->votes || is_alive(n, m->id))
+        if (!m->votes || is_replicating(n, m->id))
             continue;
         struct span name = m->info.name.len ? m->info.name : m->info.peer_url;
         at += snprintf(text + at, (size_t)(TEXT_MAX - at), "%smember %llx (%.*s) %s",
                        named++ ? ", " : "", (unsigned long long)m->id,
                        name.len < 100 ? (int)name.len : 100, (const char *)name.data,
-                       m->info.incarnation ? "is away" : "has not been started");
+                       describe_absence(n, m));
     }
     snprintf(text + at, (size_t)(TEXT_MAX - at), "%s",
              named ? "; start it, or remove it if it is gone for good, and then try again"
@@ -235,7 +273,6 @@ static enum err send_change(struct node *n, struct reconfigure *x, struct wanted
     struct proposal p = { .waiter = &x->waiter, .since_ms = loop_now_ms(n->loop) };
     uint64_t base = raft_members_digest(n->state.replica->raft);
     enum err e = ERR_OK;
-    membership_builder_finish(w);
     if (n->state.replica->update.role == RAFT_LEADER) {
         e = cluster_propose_members(n, base, w->members, w->n, p);
     } else if (!forward_can_reach_leader(n)) {
@@ -306,6 +343,7 @@ static enum err try_change(struct node *n, struct reconfigure *x)
                                &n->state.replica->cluster.members[i].info);
     enum err e =
         type == REQUEST_MEMBER_ADD ? build_with_added(n, x, &w) : build_with_changed(n, x, &w);
+    membership_builder_finish(&w);
     if (e == ERR_OK && x->waiter.dry_run)
         e = replica_is_leader(n) ? reconfigure_check_quorum(n, w.members, w.n) : ERR_OK;
     else if (e == ERR_OK)

@@ -59,7 +59,7 @@ void reconfigure_close(struct node *n);   /* frees all requests without answerin
 /* Checks that the live members, as this node sees them, would form a quorum of the new membership.
  * This is etcd's strict check, with its errors (server/etcdserver/server.go, mayAddMember,
  * mayPromoteMember and mayRemoveMember). A new member counts as down, but a cluster of one may
- * always grow to two. Always passes if the voters do not change. */
+ * always grow to two. A voter whose peer address changes counts as down too. */
 enum err reconfigure_check_quorum(const struct node *n, const struct raft_member *members,
                                   size_t count) MUST_CHECK;
 
