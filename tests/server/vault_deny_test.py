@@ -203,6 +203,27 @@ class DenyTest(unittest.TestCase):
             client = self.nobody.login("apps/login", **login)
             self.assertEqual(client.status("secret/data/%s/x/y" % team), 403)
 
+    def test_a_slash_or_wildcard_in_a_value_keeps_a_narrower_rule(self):
+        self.root.write("sys/auth/teams", type="approle")
+        name = "{{identity.entity.aliases.%s.metadata.team}}" % (
+            self.root.read("sys/auth")["teams/"]["accessor"])
+        self.root.write("sys/policy/narrow", policy=rule("secret/data/n/*", "read") + rule(
+            "secret/data/n/drop/" + name, "create") + rule(
+            "secret/data/n/both/" + name, "read") + rule("secret/data/own/" + name, "read"))
+        login = self.root.approle("narrow", "teams", token_policies="narrow")
+        for team in ("a/b", "a+b", "+", "*"):
+            login["secret_id"] = self.root.write("auth/teams/role/narrow/secret-id",
+                                                 metadata=json.dumps(dict(team=team)))["secret_id"]
+            client = self.nobody.login("teams/login", **login)
+            expected = {"n/drop/" + team: 403, "n/drop/other": 404, "n/both/" + team: 404,
+                        "own/" + team: 403}
+            self.assertEqual({p: client.status("secret/data/" + p) for p in expected}, expected)
+            answer = self.root.native(
+                "GET", "can-i?user=accessor:%s&verb=read&kind=vault&resource=secret/data/n/drop/%s"
+                % (client.read("auth/token/lookup-self")["accessor"], team.replace("+", "%2B")))
+            self.assertFalse(answer["allowed"])
+            self.assertIn('policy "narrow"', answer["reason"])
+
     def test_revoking_only_the_parent_keeps_its_deny(self):
         parent = self.root.login("token/create", policies=["app", "hide"])
         child = parent.login("token/create", policies=["app"])

@@ -37,6 +37,22 @@ static bool is_prefix(struct span p)
     return p.len && p.data[p.len - 1] == '*';
 }
 
+/* Bytes of a pattern that match "+" and "*" without being wildcards. */
+enum { LITERAL_PLUS = 1, LITERAL_STAR = 2 };
+
+static uint8_t unescape(uint8_t c)
+{
+    return c == LITERAL_PLUS ? '+' : c == LITERAL_STAR ? '*' : c;
+}
+
+static void put_escaped(struct buf *b, struct span value)
+{
+    for (size_t i = 0; i < value.len - is_prefix(value); i++)
+        buf_u8(b, is_plus(value, i) ? LITERAL_PLUS : value.data[i]);
+    if (is_prefix(value))
+        buf_u8(b, LITERAL_STAR);
+}
+
 enum path_match { MATCH_NONE, MATCH_BELOW, MATCH_FULL };
 
 static enum path_match match_path(struct span pattern, struct span path)
@@ -48,8 +64,10 @@ static enum path_match match_path(struct span pattern, struct span path)
                 at++;
         } else if (at == path.len) {
             return MATCH_BELOW;
-        } else if (pattern.data[i] != path.data[at++]) {
+        } else if (pattern.data[i] != path.data[at] && unescape(pattern.data[i]) != path.data[at]) {
             return MATCH_NONE;
+        } else {
+            at++;
         }
     }
     return is_prefix(pattern) || at == path.len ? MATCH_FULL : MATCH_NONE;
@@ -91,7 +109,7 @@ enum expansion {
 /* Substitutes the {{name}} variables in a pattern. A rule that grants access is skipped if a value
  * is missing, or has a wildcard or a slash that would extend the rule to other paths. A deny rule
  * is never skipped. */
-static enum expansion expand_template(const struct policy_match *m, const char *text, bool denies,
+static enum expansion expand_template(struct policy_match *m, const char *text, bool denies,
                                       struct span *out)
 {
     struct buf b;
@@ -107,12 +125,17 @@ static enum expansion expand_template(const struct policy_match *m, const char *
         wildcard |= strpbrk(value, "*+") != NULL;
         slash |= strchr(value, '/') != NULL;
         buf_put(&b, text, (size_t)(open - text));
-        buf_text(&b, value);
+        if (m->literal && !denies)
+            put_escaped(&b, span_text(value));
+        else
+            buf_text(&b, value);
     }
     buf_text(&b, text);
     *out = arena_take(m->arena, &b);
-    if (!denies && (wildcard || slash))
-        return EXPANSION_SKIPPED;
+    if (!denies && (wildcard || slash)) {
+        m->skipped |= !unknown;
+        return m->literal && !unknown ? EXPANSION_PLAIN : EXPANSION_SKIPPED;
+    }
     return unknown ? EXPANSION_UNKNOWN : wildcard ? EXPANSION_WILDCARD : EXPANSION_PLAIN;
 }
 

@@ -39,7 +39,10 @@ struct policy_match {
      * applies for any value, and other rules are skipped. */
     const char *(*variable)(void *context, struct span name);
     void *context;
+    /* Use values with a slash or wildcard as plain text. The result must only restrict access. */
+    bool literal;
 
+    bool skipped;        /* a rule was skipped that would be used with `literal` */
     struct span pattern; /* the most specific matching pattern so far */
     unsigned capabilities;
     struct policy_rule *rules; /* all rules with that pattern; NULL if none matches */

@@ -217,11 +217,12 @@ static struct vault_match *deciding_rule(struct vault_work *w, const struct path
     return m;
 }
 
-static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
-                                                const char *path, bool folder)
+static struct vault_match *match_live_and_lost(struct vault_work *w, const struct bearer_token *t,
+                                               const char *path, bool folder, bool literal)
 {
     struct templating context = { w, t };
-    struct policy_match m = { w->arena, span_text(path), template_variable, .context = &context };
+    struct policy_match m = { w->arena, span_text(path), template_variable, .context = &context,
+                              .literal = literal };
     struct path_matcher live = { m, m, folder };
     json_t *names = vault_policies_of(w, t);
     if (folder)
@@ -243,6 +244,22 @@ static const struct vault_match *match_policies(struct vault_work *w, const stru
         last->lost_policy = name;
         last->of_former_role = i >= n_held;
     }
+    return first;
+}
+
+/* A rule that grants nothing because of a template's value can still narrow another rule. A second
+ * set of matches includes such rules. */
+static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
+                                                const char *path, bool folder)
+{
+    struct vault_match *first = match_live_and_lost(w, t, path, folder, false), *last = first;
+    bool skipped = first->rule.skipped;
+    while (last->next) {
+        last = last->next;
+        skipped |= last->rule.skipped;
+    }
+    if (skipped)
+        last->next = match_live_and_lost(w, t, path, folder, true);
     return first;
 }
 

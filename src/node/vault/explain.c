@@ -95,7 +95,10 @@ static const char *find_names(struct vault_work *w, const struct policy_match *r
         struct span name = arena_copy(w->arena, span_text(vault_item(all, i)));
         w->caller.token.chosen = true;
         w->caller.token.policies = name;
-        struct policy_match m = vault_match_request(w)->rule;
+        const struct vault_match *match = vault_match_request(w);
+        while (rule && match->rule.literal != rule->literal && match->next)
+            match = match->next;
+        struct policy_match m = match->rule;
         bool denies = m.capabilities == POLICY_DENY;
         if (rule ? m.rules && span_equal(m.pattern, rule->pattern) &&
                        denies == (rule->capabilities == POLICY_DENY)
