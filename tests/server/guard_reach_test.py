@@ -126,6 +126,31 @@ class ReachTest(CommandTest):
         self.put(409, "shop/db", {"pool": {"max": 2}, "tags": [2]})
         self.expect(409, "DELETE", "/v1/config/shop/db")
 
+    def test_spring_resolves_inherited_fields_in_an_undeclared_environment(self):
+        self.expect(200, "DELETE", "/v1/environments/prod")
+        for key in ("host", "port", "size"):
+            self.put(200, key, "a")
+        inherited = {"host": "${host}", "port": "${port}", "size": "a"}
+        self.put(200, "shop/db", inherited)
+        self.put(200, "shop/db", {"host": "p"}, "prod")
+        self.guard("shop/", approvals=1, author_may_approve=True, refuse_raw=True)
+        self.put(409, "port", "b", "prod")
+        self.expect(400, "POST", "/v3/kv/put", raw("confman/config/prod/port"))
+        self.put(200, "host", "b", "prod")
+        self.put(200, "size", "b", "prod")
+        self.put(409, "shop/db", {**inherited, "size": "${size}"})
+        draft = self.expect(200, "POST", "/v1/drafts?environment=prod",
+                            {"changes": [{"key": "port", "value": "c"}]})
+        for status, action in (409, "publish"), (200, "approve"), (200, "publish"):
+            self.expect(status, "POST", f"/v1/drafts/{draft['id']}:{action}", {})
+        self.assertEqual(self.expect(200, "GET", "/spring/shop-prod.json"),
+                         {"db": {"host": "p", "port": "c", "size": "a"}})
+        draft = self.expect(200, "POST", "/v1/drafts", {
+            "changes": [{"key": "shop/db", "value": {**inherited, "size": "${size}"}}]})
+        self.expect(200, "POST", f"/v1/drafts/{draft['id']}:approve", {})
+        self.put(200, "size", "unreviewed", "prod")
+        self.expect(409, "POST", f"/v1/drafts/{draft['id']}:publish", {})
+
     def test_configs_that_are_merged_into_guarded_ones(self):
         self.put(200, "both", {})
         self.guard("app/db", approvals=1, max_value_bytes=1)

@@ -81,8 +81,16 @@ static void add_target(struct closure *c, enum link_kind kind, struct span envir
 
 static void on_reference(void *context, const struct reference *r)
 {
-    if (!r->secret)
-        add_target(context, LINK_CONFIG, r->environment, r->key);
+    struct closure *c = context;
+    const struct impact_value *reader = c->current->reader;
+    if (r->secret)
+        return;
+    add_target(c, LINK_CONFIG, r->environment, r->key);
+    /* For an undeclared environment, Spring looks for the target there and in "default". */
+    if (reader->spring && !r->environment.len && reader->environment->levels[c->side] == 1) {
+        add_target(c, LINK_CONFIG, reader->environment->name, r->key);
+        add_target(c, LINK_CONFIG, SPAN("default"), r->key);
+    }
 }
 
 static void add_rules(struct closure *c, const struct fval *v)

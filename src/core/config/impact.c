@@ -252,10 +252,15 @@ static void visit_dependent(const struct follower *f, enum link_kind kind,
 {
     struct impact_value *v = impact_visit(f->m, kind, e, name, f->target->cause);
     f->m->structural = true;
-    if (!v || v == f->target || !comes_from(v, key))
+    if (!v || v == f->target || (!comes_from(v, key) && !e->spring_view_of))
         return;
-    v->dependent = true;
     struct impact_dependency *d = ARENA_NEW(f->m->arena, struct impact_dependency);
+    if (!comes_from(v, key)) {
+        *d = (struct impact_dependency){ f->target, v->hidden_dependencies };
+        v->hidden_dependencies = d;
+        return;
+    }
+    v->dependent = true;
     *d = (struct impact_dependency){ f->target, v->dependencies };
     v->dependencies = d;
     /* Also if it resolves to the same here: secrets and running rollouts are not resolved. */

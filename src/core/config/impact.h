@@ -70,6 +70,8 @@ struct impact_value {
     struct span cause; /* a key written by the transaction that affects this value */
     /* The changed values that it referred to before the transaction. */
     const struct impact_dependency *dependencies;
+    /* In a Spring view: the changed values that the overridden config of "default" refers to. */
+    const struct impact_dependency *hidden_dependencies;
     enum impact_change change;
     bool direct;    /* the transaction writes this key in this environment */
     bool dependent; /* affected through a reference, a prerequisite or a shared rule */

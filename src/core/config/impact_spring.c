@@ -64,10 +64,9 @@ void impact_add_spring_views(struct impact *m)
 }
 
 /* Spring serves only keys of the form APPLICATION/PROPERTY. */
-static bool is_changed_property(const struct impact_value *v)
+static bool is_property(const struct impact_value *v)
 {
-    return v->kind == LINK_CONFIG && v->change && !v->spring && v->name.len &&
-           memchr(v->name.data, '/', v->name.len);
+    return v->kind == LINK_CONFIG && v->name.len && memchr(v->name.data, '/', v->name.len);
 }
 
 /* Makes the change of `from` a change of `v`, if a guard covers that. */
@@ -93,6 +92,17 @@ static const struct jdoc *field_of(const struct jdoc *object, struct span name)
     return jdoc_is(object, JDOC_OBJECT) ? jdoc_member(object, name) : NULL;
 }
 
+static bool has_reference(const struct jdoc *a)
+{
+    return a->type == JDOC_STRING && resolve_has_references(a->text);
+}
+
+/* A reference can resolve to an object, which another object does not hide. */
+static bool hides(const struct jdoc *override, const struct jdoc *a)
+{
+    return override && !(override->type == JDOC_OBJECT && has_reference(a));
+}
+
 /* True if `a` has a property that `override` does not hide, and that `b` lacks or sets to another
  * value. `b` and `override` may be NULL. A list is hidden as a whole. */
 static bool exposes_difference(const struct jdoc *a, const struct jdoc *b,
@@ -104,7 +114,7 @@ static bool exposes_difference(const struct jdoc *a, const struct jdoc *b,
                 return true;
         return false;
     }
-    if (override)
+    if (hides(override, a))
         return false;
     if (!b || a->type != b->type)
         return true;
@@ -116,9 +126,9 @@ static bool exposes_difference(const struct jdoc *a, const struct jdoc *b,
     return a->n != b->n;
 }
 
-/* Returns the resolved value, or a JSON null if it is not JSON. */
+/* Returns the value, or a JSON null if it is not JSON. */
 static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
-                                enum impact_side side)
+                                enum impact_side side, bool resolved)
 {
     static const struct jdoc none = { .type = JDOC_NULL };
     struct found value = v->stored[side];
@@ -126,18 +136,19 @@ static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
     struct jdoc *tree;
     if (!v->source[side].len || value.type != KV_JSON)
         return &none;
-    if (!impact_resolve(m, side, v->source[side], v->environment->name, &value, &m->scratch))
+    if (resolved &&
+        !impact_resolve(m, side, v->source[side], v->environment->name, &value, &m->scratch))
         value = v->stored[side];
     impact_charge(m, 8 * value.value.len);
     return jdoc_read(value.value, &m->scratch, &tree, &fault) == ERR_OK ? tree : &none;
 }
 
 static bool shows_through(struct impact *m, const struct impact_value *hidden,
-                          const struct impact_value *override)
+                          const struct impact_value *override, bool resolved)
 {
-    const struct jdoc *before = parse(m, hidden, IMPACT_BEFORE);
-    const struct jdoc *after = parse(m, hidden, IMPACT_AFTER);
-    const struct jdoc *own = parse(m, override, IMPACT_AFTER);
+    const struct jdoc *before = parse(m, hidden, IMPACT_BEFORE, resolved);
+    const struct jdoc *after = parse(m, hidden, IMPACT_AFTER, resolved);
+    const struct jdoc *own = parse(m, override, IMPACT_AFTER, true);
     m->structural = true; /* the result depends on the override's value */
     return exposes_difference(before, m->ignore_values ? NULL : after, own) ||
            exposes_difference(after, before, own);
@@ -170,10 +181,50 @@ static void visit_overrides(struct impact *m, const struct impact_value *hidden)
             continue;
         struct impact_value override = *v;
         mark_changed(m, v, hidden);
-        if (v->spring && !shows_through(m, hidden, &override))
+        /* In a Spring view, an edited reference can resolve differently than in "default". */
+        if (v->spring && !shows_through(m, hidden, &override, true) &&
+            !(e->spring_view_of && shows_through(m, hidden, &override, false)))
             *v = override;
         arena_reset(&m->scratch);
     }
+}
+
+/* True if a property of `a` that `override` does not hide may refer to the config `name`. */
+static bool exposes_reference(const struct jdoc *a, const struct jdoc *override, struct span name)
+{
+    bool object = a->type == JDOC_OBJECT;
+    if (!object && hides(override, a))
+        return false;
+    for (uint32_t i = 0; a->type >= JDOC_ARRAY && i < a->n; i++)
+        if (exposes_reference(&a->items[i], object ? field_of(override, a->items[i].name) : NULL,
+                              name))
+            return true;
+    return has_reference(a) && memmem(a->text.data, a->text.len, name.data, name.len);
+}
+
+/* A Spring view resolves the references of an overridden object with its own configs. */
+static void visit_hidden_referrer(struct impact *m, const struct impact_value *v)
+{
+    struct impact_value *own =
+        impact_visit(m, LINK_CONFIG, v->environment->spring_view_of, v->name, v->cause);
+    const struct impact_value *base =
+        impact_visit(m, LINK_CONFIG, impact_find_environment(m, BASE), v->name, v->cause);
+    if (!own || !base || own->change || own->direct)
+        return;
+    const struct jdoc *object = parse(m, base, IMPACT_AFTER, false);
+    const struct jdoc *override = parse(m, own, IMPACT_AFTER, true);
+    for (const struct impact_dependency *d = v->hidden_dependencies; d && !m->over; d = d->next) {
+        impact_charge(m, base->stored[IMPACT_AFTER].value.len);
+        if (!exposes_reference(object, override, d->value->name))
+            continue;
+        struct impact_value hidden = *base;
+        hidden.cause = d->value->cause;
+        hidden.dependent = true;
+        hidden.dependencies = d;
+        mark_changed(m, own, &hidden);
+        break;
+    }
+    arena_reset(&m->scratch);
 }
 
 /* ---- results ---- */
@@ -196,7 +247,9 @@ void impact_merge_spring_views(struct impact *m)
 {
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
         struct impact_environment *real = v->environment->spring_view_of;
-        if (!is_changed_property(v))
+        if (is_property(v) && !v->change && v->hidden_dependencies)
+            visit_hidden_referrer(m, v);
+        if (!is_property(v) || !v->change || v->spring)
             continue;
         struct impact_value *own = real ? impact_visit(m, v->kind, real, v->name, v->cause) : NULL;
         if (own && !own->change && !own->direct)
