@@ -634,6 +634,18 @@ class ReportersTest(Base):
                           if "reporter" in x], [("eve", "shop", "e"), ("app-1", "shop", "canary")])
         self.assertNotIn("s3cret", json.dumps(lines))
 
+        # Readers of the rollout need not be readers of an environment that inherits its key.
+        self.having([eve, canary], "old", 2)
+        self.call("PUT", "/v1/environments/child", dict(parent=self.env))
+        child = Program([self.node.endpoint], "child", "shop; instance=c; tier=child", user="root")
+        self.addCleanup(child.close)
+        self.start(waves=[dict(where=dict(tier="child"))], bake_s=600)
+        self.having([child], "new", 1)
+        self.report(child)
+        undone = json.dumps(self.until("undone"))
+        self.assertIn("shop (c) reports", undone)
+        self.assertNotIn("s3cret", undone)
+
         for user in "app-1", "eve":
             self.get(who="poller; instance=" + user, user=user)
         self.assertEqual(self.start(reporters=["app-*"], **plan)["clients"]["polling"], 1)

@@ -271,6 +271,24 @@ static bool note_environment(struct client_scan *x, const struct delivery_scope 
     return !(c->flags & ROLLOUT_UNGUARDED);
 }
 
+/* An error may quote the client's values, and every reader of the rollout's keys will see it.
+ * Returns its text only if the client subscribes to such a key in the key's own environment. */
+static struct span publishable_error(const struct client_scan *x, const struct delivery_row *row)
+{
+    const struct delivery_scope *s = row->reads ? row->reads : row->scope;
+    if (!auth_enabled(x->node->machine.auth))
+        return row->error;
+    for (size_t i = 0; i < x->plan.n_changes; i++) {
+        struct span environment, name;
+        rollout_split_key(x->plan.changes[i].key, &environment, &name);
+        if (span_equal(environment, row->scope->environment) &&
+            x->plan.changes[i].flag == (s->kind == DELIVERY_FLAGS) &&
+            (s->kind == DELIVERY_KEY ? span_equal(name, s->text) : span_starts(name, s->text)))
+            return row->error;
+    }
+    return SPAN("an error that may quote other configs; see the client's log");
+}
+
 static void visit(void *context, const struct delivery_row *row)
 {
     struct client_scan *x = context;
@@ -296,7 +314,7 @@ static void visit(void *context, const struct delivery_row *row)
     x->behind = x->behind || (speaks && !had_new_values(x, flags, row->revision));
     if (row->error.len && had_new_values(x, flags, row->failed)) {
         c->flags |= ROLLOUT_FAILED;
-        c->error = row->error;
+        c->error = publishable_error(x, row);
     }
 }
 
