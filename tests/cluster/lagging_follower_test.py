@@ -9,6 +9,33 @@ from lib.discovery import SECONDS, Request
 from lib.node import free_port, wait_until
 
 
+def enable_auth(port):
+    """Returns root's token."""
+    for path, body in (("role/add", {"name": "root"}),
+                       ("user/add", {"name": "root", "password": "pw"}),
+                       ("user/grant", {"user": "root", "role": "root"}), ("enable", {})):
+        Request(port, "POST", "/v3/auth/" + path, body).result()
+    login = Request(port, "POST", "/v1/login", {"user": "root", "password": "pw"})
+    return login.result()[1]["token"]
+
+
+def test_a_signed_token_works_before_the_follower_knows_that_auth_is_enabled(tmp_path):
+    key = tmp_path / "key"
+    key.touch(0o600)
+    key.write_text(os.urandom(32).hex())
+    args = ["--bcrypt-cost", "4", "--election-timeout-ms", "2000",
+            "--auth-token", "jwt,sign-method=HS256,priv-key=%s" % key]
+    with Cluster(3, proxied=True, args=args) as cluster:
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        cluster.cut([leader.number], [follower.number])
+        token = enable_auth(leader.port)
+        write = Request(follower.port, "POST", "/v3/kv/put", {"key": "YQ=="}, token)
+        Request(follower.port, "GET", "/health/live").result()
+        cluster.proxy.tell("heal")
+        status, answer = write.result()
+        assert status == 200, answer
+
+
 class LaggingFollowerTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -22,13 +49,7 @@ class LaggingFollowerTest(unittest.TestCase):
             member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % member.consul_port]
         cls.enterClassContext(cls.cluster)
         cls.leader, cls.follower = cls.cluster.leader(), cls.cluster.followers()[0]
-        port = cls.leader.port
-        for path, body in (("role/add", {"name": "root"}),
-                           ("user/add", {"name": "root", "password": "pw"}),
-                           ("user/grant", {"user": "root", "role": "root"}), ("enable", {})):
-            Request(port, "POST", "/v3/auth/" + path, body).result()
-        login = Request(port, "POST", "/v1/login", {"user": "root", "password": "pw"})
-        cls.root = login.result()[1]["token"]
+        cls.root = enable_auth(cls.leader.port)
 
     def send(self, member, method, path, body=None, token=None):
         """Paths that begin with a slash go to the REST API, others to the Consul API."""

@@ -465,19 +465,25 @@ void login_on_mesh_ca_changed(struct node *n)
     token_cache_clear(&n->state.identity->logins.certificates);
 }
 
-/* True if another member issued the token at a log index that this member has not applied yet. Auth
- * may have been enabled in between. */
-static bool token_is_ahead(struct call *call, struct span said)
+/* Auth is disabled on this member, but a login token can show that it has been enabled since.
+ * Returns true if the call now waits for this member to catch up. */
+static bool await_newer_token(struct call *call, struct span token)
 {
     struct node *n = call->node;
     struct span letters;
+    struct jwt_claims claims;
     uint64_t index;
-    if (call->caller.basic || !token_parse_simple(said, &letters, &index) ||
-        index <= n->machine.applied_index)
-        return false;
-    call->caller.index = index;
-    call->caller.said = arena_copy(&call->arena, said);
-    return true;
+    if (n->state.identity->logins.key) {
+        if (!read_barrier_is_unnecessary(n) && read_jwt(n, token, &claims) == ERR_OK &&
+            is_issued_here(n, &claims) && claims.revision >= auth_revision(n->machine.auth))
+            catch_up(call, REQUEST_TIMEOUT_MS);
+    } else if (token_parse_simple(token, &letters, &index) && index > n->machine.applied_index) {
+        call->caller.index = index;
+        wait_at_most(call, REQUEST_TIMEOUT_MS);
+    }
+    if (call->caller.waits)
+        call->caller.said = arena_copy(&call->arena, token);
+    return call->caller.waits;
 }
 
 static void save_credential(struct call *call, struct span credential, bool unary)
@@ -495,7 +501,7 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
     struct span said;
     bool enabled = auth_enabled(n->machine.auth);
     bool unary = call->method && grpc_method_is_unary(call->method);
-    bool look = !enabled && !replica_cluster(n)->alone && !n->state.identity->logins.key;
+    bool look = !enabled && !replica_cluster(n)->alone;
     c->certificate =
         !call_gateway(call); /* as in etcd, certificates do not count through the JSON gateway */
     if (!enabled && unary && !look)
@@ -505,10 +511,8 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
             c->err = ERR_AUTH_TOKEN;
         return;
     }
-    if (look && token_is_ahead(call, said)) {
-        wait_at_most(call, REQUEST_TIMEOUT_MS);
+    if (look && !c->basic && await_newer_token(call, said))
         return;
-    }
     if (enabled || !unary || c->basic)
         save_credential(call, said, unary);
     if (!enabled)
