@@ -131,6 +131,22 @@ class MirrorTarget(CommandTest):
         self.mirror("--overwrite")
         self.assertEqual(self.keys(), ["m/3"])
 
+    def test_a_resync_deletes_most_keys_unless_the_source_looks_wiped(self):
+        def change(deleted, *added):
+            self.cli("del", deleted, "--prefix", node=self.source)
+            for key in added:
+                self.cli("put", key, "source", node=self.source)
+            self.compact(self.source)
+
+        self.mirror()
+        change("a/", "a/3", "a/old1", "a/old2")
+        self.mirror()
+        change("a/old", "a/4")
+        self.mirror()
+        change("a/")
+        self.assertIn("would delete 2 of 2", self.mirror(status=1).stderr)
+        self.assertEqual(self.keys(), ["m/3", "m/4"])
+
     def test_a_partly_copied_revision_is_resumed(self):
         self.mirror()
         mark = self.cli("get", "confman/mirror", "--print-value-only").strip()

@@ -74,13 +74,12 @@ class Mirror(WithOwnKeys):
         self.assert_own_keys_kept()
 
     def test_named_keys_are_mirrored(self):
-        done = self.mirror("--source-prefix", "confman/secret/other/", status=1)
+        done = self.mirror("--source-prefix", "confman/secret/other/", "--mark", "secrets")
         self.assertIn("unreadable without the source's encryption keys", done.stderr)
-        done = self.mirror("--source-prefix", "confman/config/", "--overwrite", status=1)
+        done = self.mirror("--source-prefix", "confman/config/", "--overwrite")
         self.assertIn("configs become strings", done.stderr)
-        self.assert_own_keys_kept()
-        self.mirror("--source-prefix", "confman/config/", "--overwrite", "--force")
-        done = self.mirror("--source-prefix", "confman/config/")
+        done = self.mirror("--source-prefix", "confman/config/", "--force")
+        self.assertNotIn("warning", done.stderr)
         self.assertIn("the types of configs were not copied", done.stdout)
         self.assertEqual(self.cli("config", "get", "timeout"), "99\n")
 

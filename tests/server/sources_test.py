@@ -130,16 +130,18 @@ class SourceTest(unittest.TestCase):
         self.assertIn("nothing to import", self.bring(*words, "--until-caught-up", status=1))
         self.assertEqual(configs(self.node), {"app/text": "${x}"})
 
-    def test_deleting_most_values_needs_confirmation(self):
+    def test_only_a_wiped_source_needs_confirmation(self):
         def catch_up(numbers, *words, status=0):
             files = {"shop.properties": "".join("k%d=1\n" % i for i in numbers)}
             return self.bring("spring", write_repository(self.node.folder + "/repo", files),
                               "--until-caught-up", *words, status=status)
 
         catch_up(range(8))
+        self.assertIn("no longer has 7 of 8 values", catch_up([0]))
         catch_up(range(4))
+        catch_up(range(4, 8))  # Every key is renamed.
         for words in (), ("--overwrite",):
-            self.assertIn("lacks 3 of 4 values", catch_up(range(3, 20), *words, status=1))
+            self.assertIn("lacks 4 of 4 values", catch_up([9], *words, status=1))
         self.assertEqual(len(configs(self.node)), 4)
         catch_up([9], "--confirm")
         self.assertEqual(configs(self.node), {"shop/k9": "1"})

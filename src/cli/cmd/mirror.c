@@ -79,9 +79,11 @@ struct mirror {
     struct pb_delete_range_request dels[OPS_MAX];
     size_t n, bytes;
     enum walk_mode mode;
-    uint64_t common; /* keys that the last walk found on both sides */
-    bool heard;      /* the watch has reported its progress, or a whole revision */
-    bool walked;     /* this run has made the target equal to the source */
+    uint64_t common;       /* keys that the last walk found on both sides */
+    uint64_t added;        /* keys that it found only at the source */
+    bool contradicts_mark; /* it found a write from before the mark that the target lacks */
+    bool heard;            /* the watch has reported its progress, or a whole revision */
+    bool walked;           /* this run has made the target equal to the source */
     struct tally differs, replaced, deleted, kept; /* found by the last walk */
     bool spares_own; /* the target's range has confman/, and does not name it */
     bool warned;     /* that keys of the source are left out */
@@ -284,6 +286,9 @@ static int differ(struct mirror *m, struct span key, const struct pb_key_value *
     if (is_spared(m, key, kv != NULL))
         return EXIT_DONE;
     count(&m->differs, key);
+    m->added += !old;
+    if (kv && (old ? kv->mod_revision : kv->create_revision) <= m->done)
+        m->contradicts_mark = true;
     bool deletes_only_own = m->mode != WALK_COMPARE && !option_flag(m->o, "overwrite");
     if (old && (m->mode == WALK_VERIFY || (!kv && deletes_only_own))) {
         bool own;
@@ -367,7 +372,8 @@ static int walk(struct mirror *m, int64_t *revision)
     uint64_t keys = 0;
     int status = EXIT_DONE;
     m->differs = m->replaced = m->deleted = m->kept = (struct tally){ .n = 0 };
-    m->common = 0;
+    m->common = m->added = 0;
+    m->contradicts_mark = false;
     m->own = 0;
     buf_open(&next, &cli_heap);
     buf_span(&next, m->prefix.len ? m->prefix : SPAN("\0"));
@@ -594,6 +600,26 @@ static int verify_foreign_mark(struct mirror *m)
                                             : "cannot be verified");
 }
 
+/* Without the source's history, lost keys look like deleted keys. So deleting most keys is refused
+ * only if the source contradicts the mark, or is nearly empty and has none of the copied keys. */
+static int check_resync(struct mirror *m)
+{
+    int64_t revision = 0;
+    if (option_flag(m->o, "overwrite"))
+        return EXIT_DONE;
+    int status = compare(m, WALK_DRY_RUN, &revision);
+    if (status != EXIT_DONE || m->deleted.n <= 1 || m->deleted.n <= m->common)
+        return status;
+    bool wiped = !m->common && 2 * m->added < m->deleted.n;
+    if (!wiped && !m->contradicts_mark)
+        return EXIT_DONE;
+    return cli_complain(EXIT_REFUSED,
+                        "a resync would delete %" PRIu64 " of %" PRIu64 " copied keys%s; check "
+                        "whether the source has lost data. To delete them, use --overwrite",
+                        m->deleted.n, m->deleted.n + m->common,
+                        terminal_escape(m->deleted.example));
+}
+
 /* A source that has lost data can pass the mark's revision again, but with other keys at that
  * revision. If the revision is compacted, check_resync protects the target instead. */
 static int verify_source(struct mirror *m)
@@ -602,7 +628,7 @@ static int verify_source(struct mirror *m)
     client_expect(m->source, ERR_COMPACTED);
     int status = compare(m, WALK_VERIFY, &revision);
     if (client_expect(m->source, ERR_OK))
-        return EXIT_DONE;
+        return check_resync(m);
     if (status != EXIT_DONE || (!m->deleted.n && !m->replaced.n))
         return status;
     return cli_complain(EXIT_REFUSED,
@@ -614,28 +640,11 @@ static int verify_source(struct mirror *m)
                         SPAN_ARG(m->mark));
 }
 
-/* Without the source's history, lost keys cannot be distinguished from deleted keys. */
-static int check_resync(struct mirror *m)
-{
-    int64_t revision = 0;
-    int status = compare(m, WALK_DRY_RUN, &revision);
-    if (status != EXIT_DONE || m->deleted.n <= 1 || m->deleted.n <= m->common)
-        return status;
-    return cli_complain(EXIT_REFUSED,
-                        "a resync would delete %" PRIu64 " of %" PRIu64 " copied keys%s; check "
-                        "whether the source has lost data. To delete them, use --overwrite",
-                        m->deleted.n, m->deleted.n + m->common,
-                        terminal_escape(m->deleted.example));
-}
-
 static int check_resume(struct mirror *m, bool foreign_mark)
 {
-    bool overwrite = option_flag(m->o, "overwrite");
     if (foreign_mark)
-        return overwrite ? EXIT_DONE : verify_foreign_mark(m);
-    if (m->done)
-        return verify_source(m);
-    return overwrite ? EXIT_DONE : check_resync(m);
+        return option_flag(m->o, "overwrite") ? EXIT_DONE : verify_foreign_mark(m);
+    return m->done ? verify_source(m) : check_resync(m);
 }
 
 /* From where on: what the mark there says, if it is of this source. */
@@ -645,8 +654,6 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
     mark_text(m, 0, expected);
     m->done = 0;
     m->taken_over = r->n_kvs ? r->kvs[0].create_revision : 0;
-    if (!r->n_kvs && (m->drops_types || m->copies_ciphertext) && !option_flag(m->o, "force"))
-        return cli_complain(EXIT_REFUSED, "nothing was copied; --force copies the raw keys anyway");
     if (!r->n_kvs && others && !option_flag(m->o, "overwrite"))
         return refuse_to_overwrite(m, others);
     if (!r->n_kvs)
@@ -736,6 +743,8 @@ static void warn_of_losses(struct mirror *m)
     m->drops_types = copies_own(m, SPAN("confman/config/"));
     m->copies_ciphertext =
         copies_own(m, SPAN("confman/secret/")) || copies_own(m, SPAN("confman/transit/"));
+    if (option_flag(m->o, "force"))
+        return;
     if (m->drops_types)
         cli_complain(EXIT_DONE, "warning: copied configs become strings; to keep their types, "
                                 "use confman export and confman import");
@@ -869,7 +878,8 @@ static const struct cli_option opt_mark = {
     .text = "the key at the target that stores the progress (default: confman/mirror)"
 };
 static const struct cli_option opt_force_raw = {
-    "force", OPTION_FLAG, .text = "copy configs without their types, and secrets as ciphertext"
+    "force", OPTION_FLAG,
+    .text = "do not warn that configs lose their types and secrets stay encrypted"
 };
 
 static const struct cli_verb mirror_verbs[] = {

@@ -279,7 +279,8 @@ static int read_source(struct import_state *m)
     return EXIT_DONE;
 }
 
-/* A source that has lost its data is empty only until the next write to it. */
+/* A source that has lost its data is empty only until the next write to it. So a pass is refused
+ * if the source is nearly empty and has none of the imported values. */
 static int check_deletions(const struct import_state *m)
 {
     int64_t kept = -m->added;
@@ -287,6 +288,9 @@ static int check_deletions(const struct import_state *m)
         kept += (int64_t)json_object_size(json_object_get(m->h.units, json_object_iter_key(at)));
     if (m->removed <= 1 || m->removed <= kept || option_flag(m->o, "confirm"))
         return EXIT_DONE;
+    if (kept > 0 || 2 * m->added >= m->removed)
+        return cli_complain(EXIT_DONE, "warning: the source no longer has %lld of %lld values",
+                            (long long)m->removed, (long long)(m->removed + kept));
     return cli_complain(EXIT_REFUSED,
                         "import %s: the source lacks %lld of %lld values, so it may have lost "
                         "data; nothing was changed. To delete them, run once with "
