@@ -85,6 +85,9 @@ class SlowCheckpoint(unittest.TestCase):
         resize(member, ROOMY)
         with cluster:
             self.fill(member)
+            # Until then, a spare segment may still be growing into the space that is left.
+            await_event(lambda: os.path.exists(member.data + "/checkpoint.part"),
+                        "the checkpoint has begun")
             before = member.metrics()["confman_checkpoints_total"]
             resize(member, "size=%d" % (shutil.disk_usage(member.data).used + (30 << 20)))
             await_event(lambda: member.metrics()["confman_checkpoints_total"] > before,

@@ -1,4 +1,5 @@
 """A member whose disk hangs must not act on its old data while the others go on."""
+import json
 import os
 import unittest
 
@@ -45,7 +46,10 @@ class HungDisk(unittest.TestCase):
         wait_until(lambda: a.voters() == list("abc"), SECONDS, "all members vote")
 
         def records():
-            return a.json("get", "confman/cluster/member/", "--prefix")["kvs"]
+            done = a.root("get", "confman/cluster/member/", "--prefix", "--json", status=None)
+            answer = json.loads(done.stdout)
+            self.assertIn("header", answer)
+            return answer.get("kvs", [])  # before the first record, the exit status is 1
 
         wait_until(lambda: len(records()) == 3, SECONDS, "each member has a record")
         with hung_disk(c):
