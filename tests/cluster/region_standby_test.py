@@ -16,8 +16,8 @@ def alarm(region, kind):
 
 @pytest.mark.check
 class Standby(unittest.TestCase):
-    def restore_elsewhere(self, f, backup, *flags):
-        copy = Region("eu", [31], f.proxy, ["--seal-key-file", f.folder + "/seal.key", *flags])
+    def restore_elsewhere(self, f, backup, *flags, number=31):
+        copy = Region("eu", [number], f.proxy, ["--seal-key-file", f.folder + "/seal.key", *flags])
         m = copy.door
         self.addCleanup(m.close)
         subprocess.run([confman_bin(), "snapshot", "restore", backup, "--data-dir", m.data,
@@ -113,6 +113,24 @@ class Standby(unittest.TestCase):
         copy.sees("own/same", "old")
         self.assertEqual([copy.ask("GET", "keys/" + k).status for k in gone], [404, 404, 404, 421])
         self.assertCountEqual([c["key"] for c in copy.get("conflicts")["items"]], written)
+
+    def test_a_backup_of_a_new_standby_keeps_its_writes(self):
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        with f.without(us):
+            alarm(us, "away")  # By now, eu's journal has its cluster ID.
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        us.cli("region", "share", "r/", "replicated")
+        f.proxy.tell("cut", 31, us.door.number)
+        standby = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        standby.do("PUT", "keys/r/mine", "v")
+        standby.cli("snapshot", "save", f.folder + "/standby.snap")
+        for region in standby, eu:
+            region.door.kill()
+        copy = self.restore_elsewhere(f, f.folder + "/standby.snap", number=32)
+        copy.cli("region", "rejoin", "--force")
+        us.cli("region", "add", "eu", "--peer", copy.peers[0])
+        eventually(lambda: [c["key"] for c in copy.get("conflicts")["items"]] == ["r/mine"])
 
     def test_a_backup_keeps_the_keys_of_a_region_that_missed_a_share(self):
         f = self.enterContext(Federation(eu=1, us=1))

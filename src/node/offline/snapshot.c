@@ -153,9 +153,11 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
     buf_reset(&m->members); /* the old members are not part of the new cluster */
     /* The audit journal records a restore when it holds another cluster's id. A backup from a
      * cluster's first second has no id there yet, so give it one that differs from the new
-     * cluster's. */
-    if (m->level >= MACHINE_LEVEL_JOURNAL && !journal_get_cluster_id(m->journal))
-        journal_set_cluster_id(m->journal, ~o->cluster);
+     * cluster's. Any other id is XORed with the new one. Otherwise a backup from the restored
+     * cluster's first second would pass for a backup of the original cluster. */
+    uint64_t original = journal_get_cluster_id(m->journal);
+    if (m->level >= MACHINE_LEVEL_JOURNAL && original != o->cluster)
+        journal_set_cluster_id(m->journal, original ? original ^ o->cluster : ~o->cluster);
     buf_span(&m->members, o->members);
     e = with_storage(m, o, place.part, write_state, why);
     if (e == ERR_OK)

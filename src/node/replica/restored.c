@@ -123,7 +123,7 @@ static bool fits_initial_cluster(struct node *n, const struct membership *stored
 bool replica_started_from_backup_of(const struct node *n, uint64_t cluster)
 {
     const struct replica *r = n->state.replica;
-    bool unknown = r->backup_cluster == ~n->header.cluster_id; /* see snapshot_restore */
+    bool unknown = r->backup_cluster == UINT64_MAX;
     return r->backup_cluster && (unknown || r->backup_cluster == cluster);
 }
 
@@ -134,7 +134,9 @@ bool restored_dir_matches_options(struct node *n, const struct raft_start *start
     const struct peer_info *self = fresh_self(start, n->header.member_id, &stored);
     if (!self)
         return true;
-    n->state.replica->backup_cluster = journal_get_cluster_id(n->machine.journal);
+    /* This undoes the XOR in snapshot_restore. */
+    n->state.replica->backup_cluster =
+        journal_get_cluster_id(n->machine.journal) ^ n->header.cluster_id;
     if (!span_is(self->name, p->name) && has_name(&stored, span_text(p->name))) {
         slog(SLOG_ERROR,
              "the data directory was restored for another member; restore again with this "
