@@ -242,6 +242,7 @@ class WithoutFailover(ThreeRegions):
         for options in (), ("--dry-run",):
             refusal = ap.cli("region", "share", "new/", "replicated", *options, status=1)
             self.assertIn("eu is reachable only through us", refusal)
+            self.assertIn("change the region table in us", refusal)
             self.assertNotIn("--force", refusal)
         eventually(lambda: "through us" in alarms(eu).get("away", ""))
         self.assertIn("ap is reachable only through us",

@@ -106,8 +106,9 @@ void task_explain_silent_region(struct region *r, const char *lead, struct span 
 {
     const struct remote *via = forwarded_find_relay(r, name, 0);
     if (via)
-        EXPLAIN("%s%.*s is reachable only through %s. Repair the direct link", lead, SPAN_ARG(name),
-                via->channel.name);
+        EXPLAIN("%s%.*s is reachable only through %s. Repair the direct link. Until then, "
+                "change the region table in %s, and move a home there first",
+                lead, SPAN_ARG(name), via->channel.name, via->channel.name);
     else
         EXPLAIN("%s%.*s is away. Bring it back. If it is lost for good, run: "
                 "confman region remove %.*s --force",
