@@ -1,7 +1,9 @@
 """Consul's keys and sessions need a quorum; stale reads and the catalog do not."""
 import contextlib
 import os
+import select
 import signal
+import socket
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -47,7 +49,22 @@ class QuorumTest(unittest.TestCase):
                          "catalog/services", "health/service/consul", "event/list"):
                 self.assertEqual(ask(path).status, 200, path)
             self.check_that_a_check_cannot_move(ask)
+            self.check_that_only_heartbeats_go_to_a_frozen_member(alone)
             self.check_an_agent(cluster, alone, ask)
+
+    def check_that_only_heartbeats_go_to_a_frozen_member(self, alone):
+        with socket.create_server(("127.0.0.1", 0)) as frozen:
+            frozen.settimeout(60)
+            agent = Agent("127.0.0.1:%d,127.0.0.1:%d" % (alone.consul_port,
+                                                         frozen.getsockname()[1]), "host-b")
+            with contextlib.closing(agent):
+                agent.start()
+                with frozen.accept()[0] as heartbeat:
+                    self.assertIn(b"serfHealth", heartbeat.recv(4096))
+                    agent.must("PUT", "agent/service/register", {"Name": "db"})
+                    self.assertIn("db", agent.must("GET", "catalog/services"))
+                    self.assertEqual(select.select([frozen], [], [], 0)[0], [])
+                    agent.stop(signal.SIGKILL)
 
     def check_that_a_check_cannot_move(self, ask):
         service = b'{"Name": "%s", "ID": "%s", "Check": {"CheckID": "v", "TTL": "1h"}}'

@@ -297,7 +297,7 @@ void exchange_start(struct agent *a, struct exchange *x, struct span method, str
                     struct span headers, struct span body)
 {
     x->agent = a;
-    x->server = a->servers.current;
+    x->server = x == &a->sync.heartbeat && a->no_quorum ? a->sync.next_to_ask : a->servers.current;
     x->tried = 0;
     x->sent = false;
     buf_open(&x->request, &cli_heap);

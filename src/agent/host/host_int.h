@@ -260,6 +260,7 @@ struct agent_sync {
     /* The node's address and metadata are written with catalog/register, which needs a quorum. */
     bool record_unsent;
     uint64_t old_address; /* hash of the address that the node had when it was last seen dead */
+    size_t next_to_ask;   /* without a quorum: the member that gets the next heartbeat */
     bool lacks_quorum;    /* according to the last answer to `exchange` or `heartbeat` */
     bool node_refused;    /* The last comparison failed for a reason that time does not cure. */
     int lock_fd;          /* keeps other agents of this host off the node; may be -1 */

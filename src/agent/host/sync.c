@@ -29,6 +29,7 @@ enum {
 #define ALIVE_BODY "{\"Status\":\"passing\",\"Output\":\"Agent alive and reachable\"}"
 
 static void proceed(void *context);
+static void beat(void *context);
 
 void sync_wake(struct agent *a)
 {
@@ -145,8 +146,17 @@ static void on_heartbeat(struct exchange *x, const struct http1_response *r)
         return;
     a->metrics.heartbeats += r->status == 200;
     struct span quorum = http1_response_header(r, CONSUL_QUORUM_HEADER);
-    if (span_is(quorum, "false"))
+    if (span_is(quorum, "false")) {
+        if (!a->no_quorum)
+            agent_set_timer(a, &a->sync.beat, 0, beat, a);
         exchange_on_no_quorum(a, x->server);
+    }
+    /* Only heartbeats look for a quorum, because the next member may hang. Other requests go to the
+     * member that has answered last. */
+    bool follows = a->no_quorum && (r->status == 200 || write_is_unknown(r));
+    a->sync.next_to_ask = (x->server + 1) % a->servers.n;
+    if (follows)
+        a->servers.current = x->server;
     /* A member without a quorum cannot pass heartbeats to the leader, and its state gets old. */
     if (r->status == 200 && span_is(quorum, "true")) {
         if (a->no_quorum || a->sync.record_unsent)
@@ -154,7 +164,7 @@ static void on_heartbeat(struct exchange *x, const struct http1_response *r)
         if (a->no_quorum)
             agent_set_timer(a, &a->sync.after_merge, AFTER_MERGE_MS, compare_after_merge, a);
         exchange_on_quorum(a, x->server);
-    } else {
+    } else if (!follows) {
         servers_pass_over(&a->servers, x->server);
     }
     a->sync.node_unsent = a->sync.node_unsent || write_is_unknown(r);
