@@ -4,6 +4,7 @@ Three members are cut into 2 and 1, then all apart; one restarts with its disk, 
 takes registrations, heartbeats and lookups throughout. Keys stay strict.
 """
 import concurrent.futures
+import contextlib
 import json
 import os
 import subprocess
@@ -22,6 +23,8 @@ SECONDS = 60
 
 
 class PartitionTest(unittest.TestCase):
+    maxDiff = None
+
     def setUp(self):
         self.cluster = Cluster(3, "confman", proxied=True)
         for m in self.cluster.members.values():
@@ -82,11 +85,120 @@ class PartitionTest(unittest.TestCase):
 
         self.cluster.proxy.tell("heal")
         c.start()
+        self.wait_for_merges(self.members)
         for m in self.members:
-            wait_until(lambda: not os.path.exists(m.data + "/provisional"), SECONDS, "the merge")
-        for m in self.members:
-            self.client(m).kv.get("key", consistency="consistent")  # waits until m is up to date
             self.assertEqual(self.found(m), {"unchecked": 3, "new": 6})
+
+    def put(self, m, path, **body):
+        answer = curl("http://127.0.0.1:%d/v1/agent/%s" % (m.consul, path), "-X", "PUT", "-H",
+                      "X-Consul-Token: " + self.token, body=json.dumps(body).encode())
+        self.assertEqual(answer.status, 200, (path, answer.body))
+
+    def put_service(self, m, id, name="web", query="", port=1):
+        """Its check has the same ID."""
+        self.put(m, "service/register" + query, Name=name, ID=id, Port=port,
+                 Check={"CheckID": id, "TTL": "1h", "Status": "passing"})
+
+    def put_check(self, m, id, service, notes=""):
+        self.put(m, "check/register", Name=id, ServiceID=service, TTL="1h", Notes=notes)
+
+    def wait_for_merges(self, members):
+        for m in members:
+            wait_until(lambda: not os.path.exists(m.data + "/provisional"), SECONDS, "the merge")
+        for m in members:
+            wait_until(lambda: self.is_up_to_date(m), SECONDS, "a consistent read")
+
+    def is_up_to_date(self, m):
+        with contextlib.suppress(OSError, consul.ConsulException):
+            return self.client(m).kv.get("key", consistency="consistent")
+
+    def checks(self, m):
+        """{ID: notes, or else status}"""
+        return {id: c["Notes"] or c["Status"] for id, c in self.client(m).agent.checks().items()}
+
+    def test_merge_combines_writes_to_one_instance(self):
+        a, b, c = self.members
+        for id in ("add", "remove", "edit", "again", "status", "rename1", "rename2", "rename3"):
+            self.put_service(a, id)
+        self.put_check(a, "host1", "")
+        self.wait_for_merges(self.members)
+        self.cluster.separate([c.number], [a.number, b.number])
+
+        self.put_service(c, "add", query="?replace-existing-checks=true")
+        self.put_check(a, "added", "add")
+
+        self.put_service(c, "remove")
+        self.put(a, "check/deregister/remove")
+
+        self.put_check(c, "edit", "edit", "old")
+        self.put_check(a, "edit", "edit", "new")
+
+        self.put_check(c, "extra", "again")
+        self.put(c, "check/deregister/extra")
+        self.put_check(a, "extra", "again")
+
+        self.put(c, "service/deregister/status")
+        self.put_service(c, "status")
+        self.put(c, "check/fail/status")
+        self.put(a, "check/fail/status")
+
+        self.put(c, "service/maintenance/rename1?enable=true&reason=on")
+        self.put_check(c, "kept", "rename1")
+        self.put_service(a, "rename1", "api")
+
+        self.put_service(c, "rename2", "api")
+        self.put(a, "service/maintenance/rename2?enable=true&reason=on")
+
+        self.put(c, "service/maintenance/rename3?enable=true")
+        self.put_service(a, "rename3", "api")
+        self.put(a, "service/maintenance/rename3?enable=true")
+        self.put(a, "service/maintenance/rename3?enable=false")
+
+        self.put_service(c, "rename4")
+        self.put(c, "check/warn/rename4")
+        self.put_service(a, "rename4", "api")
+        self.put(a, "check/fail/rename4")
+
+        self.put_check(c, "host2", "")
+        self.put(c, "maintenance?enable=true&reason=on")
+        self.put(a, "check/deregister/host1")
+
+        self.cluster.proxy.tell("heal")
+        self.wait_for_merges(self.members)
+        self.assertEqual(self.checks(a), {
+            **dict.fromkeys(("add", "again", "rename1", "rename2", "rename3"), "passing"),
+            **dict.fromkeys(("added", "extra", "status", "kept", "rename4", "host2"), "critical"),
+            "edit": "new", "_node_maintenance": "on", "_service_maintenance:rename1": "on",
+            "_service_maintenance:rename2": "on"})
+
+    def test_merged_writes_keep_their_age(self):
+        a, b, c = self.members
+        for id in ("check", "service", "port", "name"):
+            self.put_service(a, id)
+        self.wait_for_merges(self.members)
+        self.cluster.separate([c.number], [a.number, b.number])
+        a.kill()
+        self.put(b, "check/deregister/check")
+        self.put(b, "check/deregister/service")
+        self.put_service(b, "name", "api")
+        b.kill()
+        b.start()   # It forgets the ages of the registrations.
+        wait_until(lambda: self.found(b), SECONDS, "the member serves")
+        self.put_check(c, "check", "check", "new")
+        for id in ("service", "port", "name"):
+            self.put_service(c, id, port=2)
+        c.kill()
+        self.cluster.proxy.tell("heal")
+        a.start()
+        self.wait_for_merges([a, b])
+        self.put_check(a, "added", "port")
+        c.start()
+        self.wait_for_merges(self.members)
+        ports = {id: s["Port"] for id, s in self.client(a).agent.services().items()}
+        self.assertEqual((ports, self.checks(a)), (
+            {"check": 1, "service": 2, "port": 2, "name": 2},
+            {"check": "new", "added": "critical",
+             **dict.fromkeys(("service", "port", "name"), "passing")}))
 
     def test_cuts(self):
         a, b, c = self.members

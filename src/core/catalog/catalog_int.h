@@ -21,11 +21,13 @@ enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_key_parts
 /* The JSON prefix of a value that was accepted without a quorum and committed later. The field
  * holds the milliseconds from the client's request to the commit. */
 #define CATALOG_LATE "{\"late_ms\":"
+/* Replaces it if only checks were edited, which does not change the age of the registration. */
+#define CATALOG_CHECK_LATE "{\"check_late_ms\":"
 #define CATALOG_AGE_MS_MAX (INT64_C(1) << 48)
-/* Returns the value's late_ms, or 0 if it has none. Sets *rest to the remaining JSON fields and the
+/* Returns either field's value, or 0 without one. Sets *rest to the remaining JSON fields and the
  * closing brace. */
 int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest);
-/* Compares two values, ignoring the late_ms field of the stored value. */
+/* Compares two values, ignoring these fields of the stored value. */
 bool catalog_value_equal(struct span stored, struct span value);
 
 /* The instance-wide fields of a health record. */

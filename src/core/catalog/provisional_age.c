@@ -111,9 +111,12 @@ void provisional_receive_write_ages(struct provisional *p, struct span answer)
 
 /* ---- committed changes ---- */
 
-static bool same_but_checks(struct provisional *p, const struct kv_change *c)
+bool provisional_is_check_edit(struct provisional *p, const struct kv_version *before,
+                               const struct kv_version *v)
 {
-    const struct kv_version *both[] = { c->replaced, c->now };
+    if (!before || span_starts(kv_value(v), SPAN(CATALOG_LATE)))
+        return false;
+    const struct kv_version *both[] = { before, v };
     struct buf text[2];
     bool same = true;
     for (int i = 0; i < 2; i++) {
@@ -179,12 +182,13 @@ static void on_new_version(struct provisional *p, struct provisional_group *g,
     uint64_t old = version_id(key, c->replaced ? c->replaced->mod_revision : 0);
     int64_t late_ms = catalog_parse_commit_delay_ms(kv_value(c->now), &rest);
     struct provisional_arrival a = { fresh ? p->now.clock_ms - late_ms : PROVISIONAL_NEVER, false };
-    if (is_record && c->replaced && !late_ms && same_but_checks(p, c))
+    bool edits_checks = is_record && provisional_is_check_edit(p, c->replaced, c->now);
+    if (edits_checks)
         a = get_arrival(p, old);
     map_remove(&p->arrivals, old);
     if (c->now->tombstone)
         return;
-    if (g && late_ms && g->merge_stamp == kv_updated_ms(c->now))
+    if (g && late_ms && !edits_checks && g->merge_stamp == kv_updated_ms(c->now))
         a = (struct provisional_arrival){ g->merged_ms - late_ms, true };
     else if (g)
         match_own_proposal(p, g, c->now, &a);

@@ -97,6 +97,34 @@ struct provisional_arrival {
 };
 struct provisional_arrival provisional_arrival(const struct provisional *p, struct span key,
                                                int64_t revision);
+/* True if version v of a record only edits the checks of `before`, which may be NULL. */
+bool provisional_is_check_edit(struct provisional *p, const struct kv_version *before,
+                               const struct kv_version *v);
+
+/* provisional_history.c */
+struct provisional_edit {
+    struct span check; /* ID of a check that was added, removed or redefined */
+    const struct provisional_edit *next;
+};
+/* What was committed for an instance after an entry was accepted, judged by timestamps. */
+struct provisional_history {
+    struct catalog_record record; /* as committed now, with statuses; empty if there is none */
+    const struct provisional_edit *edits;
+    bool deregistered;
+    bool health_changed; /* only meaningful for a check update */
+};
+struct provisional_history provisional_read_history(struct provisional *p,
+                                                    const struct provisional_entry *e,
+                                                    const struct catalog_key_parts *at);
+bool provisional_was_edited(const struct provisional_history *h, struct span check);
+const struct catalog_check *provisional_find_check(const struct catalog_record *r, struct span id);
+/* Returns the newest version of a record, up to v, that did more than edit checks. */
+const struct kv_version *provisional_last_registration(struct provisional *p,
+                                                       const struct kv_version *v);
+int64_t provisional_entry_wall_ms(const struct provisional *p, const struct provisional_entry *e);
+/* Compares the wall clocks of two members, so it is only for versions whose age is unknown. */
+bool provisional_has_later_timestamp(const struct provisional *p, const struct kv_version *v,
+                                     const struct provisional_entry *e);
 
 /* Applies one instance's pending writes to the catalog's overlay. If merging is set, applies only
  * the writes that win against the committed state. */

@@ -3,24 +3,9 @@
 #include "base/check.h"
 #include "core/catalog/provisional_int.h"
 
-enum { GRACE_MS = 5000 };  /* added to two check periods when waiting for a heartbeat */
-enum { HISTORY_MAX = 32 }; /* versions of a record that are searched for a later write */
+enum { GRACE_MS = 5000 }; /* added to two check periods when waiting for a heartbeat */
 
 /* ---- conflict resolution ---- */
-
-static int64_t entry_wall_ms(const struct provisional *p, const struct provisional_entry *e)
-{
-    return p->now.wall_ms - (p->now.clock_ms - e->accepted_ms);
-}
-
-/* Compares the wall clocks of two members, so it is only for versions whose age is unknown. */
-static bool has_later_timestamp(const struct provisional *p, const struct kv_version *v,
-                                const struct provisional_entry *e)
-{
-    struct span rest;
-    return kv_updated_ms(v) - catalog_parse_commit_delay_ms(kv_value(v), &rest) >
-           entry_wall_ms(p, e);
-}
 
 /* True if the committed value of key comes from a write that was accepted after the entry. */
 static bool was_written_later(const struct provisional *p, struct span key,
@@ -30,7 +15,18 @@ static bool was_written_later(const struct provisional *p, struct span key,
     if (!v)
         return false;
     int64_t at_ms = provisional_arrival(p, key, v->mod_revision).at_ms;
-    return at_ms == PROVISIONAL_NEVER ? has_later_timestamp(p, v, e) : at_ms > e->accepted_ms;
+    return at_ms == PROVISIONAL_NEVER ? provisional_has_later_timestamp(p, v, e)
+                                      : at_ms > e->accepted_ms;
+}
+
+/* The timestamp of a record may be that of a check edit, to which a registration does not lose. */
+static bool has_only_later_check_edits(struct provisional *p, struct span key,
+                                       const struct provisional_entry *e)
+{
+    if (e->op != CATALOG_REGISTER)
+        return false;
+    const struct kv_version *v = provisional_last_registration(p, kv_get(p->now.kv, key, 0));
+    return v->mod_revision <= e->seen || !provisional_has_later_timestamp(p, v, e);
 }
 
 /* Returns the time of the instance's last heartbeat, passed check or client write. */
@@ -63,7 +59,7 @@ static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
 /* Decides whether the entry wins, loses or must wait in a conflict with the committed version of
  * key. Sets *sure if the entry loses regardless of what other members report about that version's
  * age. */
-static enum provisional_fate compete(const struct provisional *p, const struct provisional_group *g,
+static enum provisional_fate compete(struct provisional *p, const struct provisional_group *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
 {
     int64_t revision = provisional_committed_revision(p, key);
@@ -79,109 +75,62 @@ static enum provisional_fate compete(const struct provisional *p, const struct p
         return unchanged ? PROVISIONAL_WINS : PROVISIONAL_LOSES;
     if (revision && !e->estimated && a.at_ms != PROVISIONAL_NEVER)
         return PROVISIONAL_WINS;
-    if (was_written_later(p, key, e))
+    if (was_written_later(p, key, e) && !has_only_later_check_edits(p, key, e))
         return PROVISIONAL_LOSES;
     bool absent = !revision || catalog_is_tombstone(kv_value(kv_get(p->now.kv, key, 0)));
     return absent && e->period_ms ? fate_by_heartbeat(p, g, e) : PROVISIONAL_WINS;
 }
 
-/* Returns a check of a stored record, or NULL. Either version may be NULL. */
-static const struct catalog_check *stored_check(struct provisional *p,
-                                                const struct kv_version *record,
-                                                const struct kv_version *health, struct span id)
+static bool is_check_edit(const struct provisional_entry *e)
 {
-    struct catalog_record r;
-    struct catalog_health h = { .hidden = false };
-    if (!record || !catalog_record_read(kv_value(record), &p->scratch, &r))
-        return NULL;
-    if (health)
-        catalog_health_read(kv_value(health), &p->scratch, &r, &h);
-    for (size_t k = 0; k < r.n_checks; k++)
-        if (span_equal(r.checks[k].id, id))
-            return &r.checks[k];
-    return NULL;
+    return e->op == CATALOG_CHECK_ADD || e->op == CATALOG_CHECK_REMOVE;
 }
 
-/* Returns the ID of the check that an entry adds or removes, or an empty span. */
-static struct span edited_check(struct provisional *p, const struct provisional_entry *e)
-{
-    if (e->op == CATALOG_CHECK_ADD)
-        return provisional_body(p, e).write.check->id;
-    return e->op == CATALOG_CHECK_REMOVE ? provisional_body(p, e).write.check_id : SPAN_NONE;
-}
-
-/* True if the record's history shows that, after the entry, the instance was deregistered or the
- * check was added or removed. */
-static bool history_supersedes(struct provisional *p, const struct provisional_entry *e,
-                               struct span record, struct span check)
-{
-    const struct kv_version *v = kv_get(p->now.kv, record, 0);
-    for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++) {
-        const struct kv_version *before = kv_get(p->now.kv, record, v->mod_revision - 1);
-        bool edits = check.len && before &&
-                     !stored_check(p, v, NULL, check) != !stored_check(p, before, NULL, check);
-        if ((edits || catalog_is_tombstone(kv_value(v))) && has_later_timestamp(p, v, e))
-            return true;
-        v = before;
-    }
-    return false;
-}
-
-/* True if a later committed write has replaced the maintenance, check or status that the entry at
- * index `at` sets, in a way that the age of the entry's own key does not show. */
-static bool is_outdated(struct provisional *p, const struct provisional_group *g, size_t at,
+/* True if a later committed write has replaced the maintenance, check or status that the entry
+ * sets, in a way that the age of the entry's own key does not show. */
+static bool is_outdated(struct provisional *p, const struct provisional_entry *e,
                         const struct provisional_body *b)
 {
-    const struct provisional_entry *e = g->entries.items[at];
+    if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
+        return false;
+    struct provisional_history h = provisional_read_history(p, e, &b->place);
     struct span record = provisional_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
     if (e->op == CATALOG_MAINTAIN)
-        return was_written_later(p, record, e) && history_supersedes(p, e, record, SPAN_NONE);
-    if (e->op == CATALOG_CHECK_UPDATE) {
-        const struct kv_version *health =
-            kv_get(p->now.kv, provisional_key_for_op(e->op, &b->place, &p->scratch), 0);
-        if (!health || health->mod_revision == e->seen)
-            return false;
-        const struct catalog_check *c =
-            stored_check(p, kv_get(p->now.kv, record, 0), health, b->write.check_id);
-        return c && c->since_ms > entry_wall_ms(p, e);
-    }
-    struct span check = edited_check(p, e);
-    if (!check.len)
-        return false;
-    /* A change of the check may be another member's merge of an earlier, opposite entry. */
-    for (size_t i = 0; i < at; i++)
-        if (g->entries.items[i]->op != e->op &&
-            span_equal(edited_check(p, g->entries.items[i]), check))
-            return history_supersedes(p, e, record, SPAN_NONE);
-    return history_supersedes(p, e, record, check);
+        return h.deregistered && was_written_later(p, record, e);
+    struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
+    if (is_check_edit(e))
+        return h.deregistered || provisional_was_edited(&h, id);
+    const struct catalog_check *c = provisional_find_check(&h.record, id);
+    return h.health_changed && c && c->since_ms > provisional_entry_wall_ms(p, e);
 }
 
 /* True if a check update is younger than its check's TTL, and than an hour. After the TTL, either a
  * heartbeat has replaced the update or the check has expired. */
-static bool is_within_ttl(struct provisional *p, const struct provisional_entry *e,
-                          const struct provisional_body *b)
+static bool is_within_ttl(struct provisional *p, const struct provisional_group *g,
+                          const struct provisional_entry *e, const struct provisional_body *b)
 {
-    const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b->place);
+    struct provisional_history h = provisional_read_history(p, e, &b->place);
+    const struct catalog_check *c = provisional_find_check(&h.record, b->write.check_id);
+    for (size_t i = 0; g->entries.items[i] != e; i++) {
+        if (g->entries.items[i]->op != CATALOG_CHECK_ADD)
+            continue;
+        const struct catalog_check *added = provisional_body(p, g->entries.items[i]).write.check;
+        c = span_equal(added->id, b->write.check_id) ? added : c;
+    }
     int64_t age_ms = p->now.clock_ms - e->accepted_ms;
-    struct catalog_record r;
-    if (!i || !i->record || age_ms >= CATALOG_TOMBSTONE_MS)
-        return false;
-    catalog_read_instance(i, &p->scratch, &r);
-    for (size_t k = 0; k < r.n_checks; k++)
-        if (span_equal(r.checks[k].id, b->write.check_id))
-            return age_ms < r.checks[k].ttl_ms;
-    return false;
+    return c && age_ms < c->ttl_ms && age_ms < CATALOG_TOMBSTONE_MS;
 }
 
 /* A check update needs unchanged health, or an earlier registration that has won. */
-static bool is_stale_update(struct provisional *p, const struct provisional_entry *e,
-                            const struct provisional_body *b, bool registered)
+static bool is_stale_update(struct provisional *p, const struct provisional_group *g,
+                            const struct provisional_entry *e, const struct provisional_body *b,
+                            bool registered)
 {
     if (e->op != CATALOG_CHECK_UPDATE)
         return false;
     struct span key = provisional_key_for_op(e->op, &b->place, &p->scratch);
     bool current = provisional_committed_revision(p, key) == e->seen &&
-                   (!e->estimated || is_within_ttl(p, e, b));
+                   (!e->estimated || is_within_ttl(p, g, e, b));
     return e->verdict || !(registered || current);
 }
 
@@ -196,7 +145,7 @@ static bool decide(struct provisional *p, struct provisional_group *g, bool merg
         struct provisional_body b = provisional_body(p, e);
         struct span key = provisional_key_for_op(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
-        if (merging && (is_stale_update(p, e, &b, registered) || is_outdated(p, g, i, &b))) {
+        if (merging && (is_stale_update(p, g, e, &b, registered) || is_outdated(p, e, &b))) {
             e->fate = PROVISIONAL_LOSES;
             continue;
         }
@@ -233,8 +182,13 @@ static struct catalog_scope scope_of(struct provisional *p, const struct provisi
                                    .kv = p->now.kv,
                                    .ns = at->ns,
                                    .agent = at->agent,
-                                   .now_ms = entry_wall_ms(p, e),
+                                   .now_ms = provisional_entry_wall_ms(p, e),
                                    .arena = &p->scratch };
+}
+
+static int64_t delay_ms(const struct provisional *p, int64_t accepted_wall_ms)
+{
+    return p->now.wall_ms > accepted_wall_ms ? p->now.wall_ms - accepted_wall_ms : 1;
 }
 
 /* Copies the transaction's writes into the overlay, skipping the keys of other instances than the
@@ -248,10 +202,14 @@ static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
         bool puts = op->type == KV_OP_PUT;
         struct span key = puts ? op->put.key : op->del.key;
         struct catalog_key_parts at;
-        bool maintenance = catalog_key_kind(key, &at) == CATALOG_KEY_MAINTENANCE;
-        if (span_equal(at.id, w->id) &&
-            !(maintenance && puts && w->op == CATALOG_REGISTER && !w->on))
-            catalog_overlay_put(p->catalog, x, &g->shadows, key, puts ? op->put.value : SPAN_NONE);
+        enum catalog_key_kind kind = catalog_key_kind(key, &at);
+        struct span value = puts ? op->put.value : SPAN_NONE;
+        bool ends_maintenance = span_is(value, CATALOG_NOT_MAINTAINED);
+        if (!span_equal(at.id, w->id) || (ends_maintenance && w->op == CATALOG_REGISTER && !w->on))
+            continue;
+        struct catalog_shadow *s = catalog_overlay_put(p->catalog, x, &g->shadows, key, value);
+        if (kind == CATALOG_KEY_MAINTENANCE || span_is(value, CATALOG_GONE))
+            s->late_ms = delay_ms(p, x->now_ms);
     }
 }
 
@@ -266,7 +224,7 @@ static void rewrite_winner(struct provisional *p, struct provisional_group *g,
                         : e->op == CATALOG_MAINTAIN ? SPAN(CATALOG_NOT_MAINTAINED)
                                                     : SPAN(CATALOG_GONE);
     struct catalog_shadow *s = catalog_overlay_put(p->catalog, x, &g->shadows, key, value);
-    s->late_ms = p->now.clock_ms > e->accepted_ms ? p->now.clock_ms - e->accepted_ms : 1;
+    s->late_ms = delay_ms(p, x->now_ms);
 }
 
 /* True if the entry deregisters the instance, and no later entry registers it again. */
@@ -279,8 +237,8 @@ static bool is_final_removal(const struct provisional_group *g, const struct pro
     return e->op == CATALOG_DEREGISTER;
 }
 
-/* A registration or deregistration also writes keys that it has not competed for. Removes its write
- * to a later maintenance. Returns false if the ID was registered later under another service. */
+/* An entry also writes keys that it has not competed for. Removes its write to a later maintenance.
+ * Returns false if the entry loses to a later write to its ID under another service. */
 static bool keep_later_writes(const struct provisional *p, const struct provisional_group *g,
                               const struct provisional_entry *e,
                               const struct catalog_key_parts *own, struct txn *t)
@@ -292,9 +250,10 @@ static bool keep_later_writes(const struct provisional *p, const struct provisio
         enum catalog_key_kind kind = catalog_key_kind(key, &at);
         bool later = span_equal(at.id, own->id) && was_written_later(p, key, e);
         bool renamed = !span_equal(at.service, own->service);
-        if (later && renamed && kind == CATALOG_KEY_RECORD)
+        if (later && renamed && (kind == CATALOG_KEY_RECORD || e->op == CATALOG_MAINTAIN))
             return false;
-        if (!later || renamed || kind != CATALOG_KEY_MAINTENANCE || is_final_removal(g, e))
+        if (!later || renamed || kind != CATALOG_KEY_MAINTENANCE || e->op == CATALOG_MAINTAIN ||
+            is_final_removal(g, e))
             t->ops[kept++] = t->ops[i];
     }
     t->n_ops = kept;
@@ -311,7 +270,7 @@ static void apply(struct provisional *p, struct provisional_group *g, struct pro
                        ? catalog_update_check(&x, w->check_id, w->status, w->text,
                                               !e->verdict || w->status != CATALOG_CRITICAL, &t)
                        : catalog_build_write_txn(&x, w, &t);
-    if (merging && err == ERR_OK && (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER) &&
+    if (merging && err == ERR_OK && provisional_is_last_writer_wins(e->op) &&
         !keep_later_writes(p, g, e, &b->place, &t)) {
         e->fate = PROVISIONAL_LOSES;
         return;
@@ -321,6 +280,34 @@ static void apply(struct provisional *p, struct provisional_group *g, struct pro
     if (provisional_is_last_writer_wins(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
         rewrite_winner(p, g, &x, e, provisional_key_for_op(e->op, &b->place, x.arena));
     catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
+}
+
+/* Applies a registration, and then the check edits and statuses that were committed later. */
+static void merge_registration(struct provisional *p, struct provisional_group *g,
+                               struct provisional_entry *e, const struct provisional_body *b)
+{
+    struct provisional_history h = provisional_read_history(p, e, &b->place);
+    struct provisional_body later = { .place = b->place, .write.id = b->write.id };
+    apply(p, g, e, b, true);
+    if (e->fate != PROVISIONAL_WINS || b->write.anew)
+        return;
+    struct provisional_entry step = { .accepted_ms = e->accepted_ms };
+    for (const struct provisional_edit *x = h.edits; x; x = x->next) {
+        later.write.check_id = x->check;
+        later.write.check = provisional_find_check(&h.record, x->check);
+        later.write.op = step.op = later.write.check ? CATALOG_CHECK_ADD : CATALOG_CHECK_REMOVE;
+        apply(p, g, &step, &later, true);
+    }
+    for (size_t k = 0; k < h.record.n_checks; k++) {
+        const struct catalog_check *c = &h.record.checks[k];
+        later.write.op = step.op = CATALOG_CHECK_UPDATE;
+        later.write.check_id = c->id;
+        later.write.status = c->status;
+        later.write.text = c->output;
+        step.accepted_ms = e->accepted_ms + (c->since_ms - provisional_entry_wall_ms(p, e));
+        if (step.accepted_ms > e->accepted_ms && !c->held)
+            apply(p, g, &step, &later, true);
+    }
 }
 
 /* A deregistration that has lost to a later registration still ends an earlier maintenance. */
@@ -361,8 +348,8 @@ static bool is_committed_id(const struct provisional *p, const struct catalog_ke
 void provisional_replay_group(struct provisional *p, struct provisional_group *g, bool merging)
 {
     const struct provisional_entry *silent = NULL;
-    bool waits = decide(p, g, merging) && g->waiting_ms != PROVISIONAL_NEVER;
     catalog_overlay_remove(p->catalog, p->now.kv, &g->shadows);
+    bool waits = decide(p, g, merging) && g->waiting_ms != PROVISIONAL_NEVER;
     for (size_t k = 0; k < g->entries.n; k++) {
         struct provisional_entry *e = g->entries.items[k];
         struct provisional_body b = provisional_body(p, e);
@@ -375,7 +362,10 @@ void provisional_replay_group(struct provisional *p, struct provisional_group *g
                 break;
             silent = e;
         }
-        apply(p, g, e, &b, merging);
+        if (merging && e->op == CATALOG_REGISTER)
+            merge_registration(p, g, e, &b);
+        else
+            apply(p, g, e, &b, merging);
     }
     if (silent)
         hide(p, g, silent);
@@ -395,12 +385,14 @@ static bool guard_key(const struct provisional *p, struct span key, struct txn *
 }
 
 /* Returns false if the write does not fit into the transaction. */
-static bool write_shadow(const struct provisional *p, const struct catalog_shadow *s, struct txn *t)
+static bool write_shadow(const struct provisional *p, const struct catalog_shadow *s,
+                         int64_t check_late_ms, struct txn *t)
 {
     struct span key = arena_copy(t->arena, kv_key(s->version)), rest;
     struct catalog_key_parts at;
     struct buf value;
-    CHECK(catalog_key_kind(key, &at) != CATALOG_KEY_KINDS);
+    enum catalog_key_kind kind = catalog_key_kind(key, &at);
+    CHECK(kind != CATALOG_KEY_KINDS);
     for (int k = 0; k < CATALOG_KEY_KINDS; k++)
         if (!guard_key(p,
                        catalog_build_key(catalog_prefixes[k], at.ns, at.service, at.agent, at.id,
@@ -415,6 +407,8 @@ static bool write_shadow(const struct provisional *p, const struct catalog_shado
     buf_open(&value, t->arena->alloc);
     if (s->late_ms && rest.len > 1)
         buf_format(&value, CATALOG_LATE "%lld,", (long long)s->late_ms);
+    else if (check_late_ms && kind == CATALOG_KEY_RECORD && rest.len > 1)
+        buf_format(&value, CATALOG_CHECK_LATE "%lld,", (long long)check_late_ms);
     else
         buf_u8(&value, '{');
     buf_span(&value, rest);
@@ -432,8 +426,12 @@ static void plan(struct provisional *p, struct provisional_group *g, struct aren
     provisional_replay_group(p, g, true);
     g->merge_stamp = p->now.wall_ms;
     g->merged_ms = p->now.clock_ms;
+    int64_t check_late_ms = 0;
+    for (size_t i = 0; i < g->entries.n; i++)
+        if (is_check_edit(g->entries.items[i]) && g->entries.items[i]->fate == PROVISIONAL_WINS)
+            check_late_ms = delay_ms(p, provisional_entry_wall_ms(p, g->entries.items[i]));
     for (const struct catalog_shadow *s = g->shadows; s && fits; s = s->next)
-        fits = write_shadow(p, s, &out->txn);
+        fits = write_shadow(p, s, check_late_ms, &out->txn);
     if (!fits)
         out->txn.n_ops = 0;
     for (size_t i = 0; i < g->entries.n; i++) {

@@ -185,9 +185,10 @@ static const struct jdoc *object_of(struct span value, struct arena *arena)
 
 int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest)
 {
-    size_t from = sizeof(CATALOG_LATE) - 1;
-    const uint8_t *comma =
-        span_starts(value, SPAN(CATALOG_LATE)) ? memchr(value.data, ',', value.len) : NULL;
+    struct span prefix =
+        span_starts(value, SPAN(CATALOG_LATE)) ? SPAN(CATALOG_LATE) : SPAN(CATALOG_CHECK_LATE);
+    size_t from = prefix.len;
+    const uint8_t *comma = span_starts(value, prefix) ? memchr(value.data, ',', value.len) : NULL;
     size_t end = comma ? (size_t)(comma - value.data) : 0;
     int64_t ms;
     *rest = span_from(value, value.len > 0);

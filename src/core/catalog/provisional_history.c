@@ -1,0 +1,151 @@
+/* Searches the history of an instance's record for writes that are newer than a pending entry. */
+#include "core/catalog/provisional_int.h"
+
+enum { HISTORY_MAX = 32 }; /* versions of a record that are searched */
+
+int64_t provisional_entry_wall_ms(const struct provisional *p, const struct provisional_entry *e)
+{
+    return p->now.wall_ms - (p->now.clock_ms - e->accepted_ms);
+}
+
+bool provisional_has_later_timestamp(const struct provisional *p, const struct kv_version *v,
+                                     const struct provisional_entry *e)
+{
+    struct span rest;
+    return kv_updated_ms(v) - catalog_parse_commit_delay_ms(kv_value(v), &rest) >
+           provisional_entry_wall_ms(p, e);
+}
+
+/* Returns NULL if there is none, or if it is compacted. */
+static const struct kv_version *previous_version(const struct provisional *p,
+                                                 const struct kv_version *v)
+{
+    return kv_get(p->now.kv, kv_key(v), v->mod_revision - 1);
+}
+
+const struct kv_version *provisional_last_registration(struct provisional *p,
+                                                       const struct kv_version *v)
+{
+    for (int n = 0; n < HISTORY_MAX; n++) {
+        const struct kv_version *before = previous_version(p, v);
+        if (!provisional_is_check_edit(p, before, v))
+            break;
+        v = before;
+    }
+    return v;
+}
+
+const struct catalog_check *provisional_find_check(const struct catalog_record *r, struct span id)
+{
+    for (size_t k = 0; k < r->n_checks; k++)
+        if (span_equal(r->checks[k].id, id))
+            return &r->checks[k];
+    return NULL;
+}
+
+bool provisional_was_edited(const struct provisional_history *h, struct span check)
+{
+    for (const struct provisional_edit *x = h->edits; x; x = x->next)
+        if (span_equal(x->check, check))
+            return true;
+    return false;
+}
+
+static struct catalog_record read_or_empty(struct provisional *p, const struct kv_version *v)
+{
+    struct catalog_record r;
+    if (v && catalog_record_read(kv_value(v), &p->scratch, &r))
+        return r;
+    return (struct catalog_record){ .n_checks = 0 };
+}
+
+static bool is_same_definition(struct provisional *p, struct catalog_check a,
+                               struct catalog_check b)
+{
+    struct buf both;
+    buf_open(&both, p->alloc);
+    catalog_record_write(&(struct catalog_record){ .checks = &a, .n_checks = 1 }, &both);
+    size_t first = both.len;
+    catalog_record_write(&(struct catalog_record){ .checks = &b, .n_checks = 1 }, &both);
+    bool same = span_equal(span_of(both.data, first), span_from(buf_all(&both), first));
+    buf_close(&both);
+    return same;
+}
+
+/* Notes the checks of `a` that `b` lacks or defines differently. */
+static void note_edits(struct provisional *p, const struct catalog_record *a,
+                       const struct catalog_record *b, struct provisional_history *h)
+{
+    for (size_t k = 0; k < a->n_checks; k++) {
+        const struct catalog_check *c = &a->checks[k], *other = provisional_find_check(b, c->id);
+        if (provisional_was_edited(h, c->id) || (other && is_same_definition(p, *c, *other)))
+            continue;
+        struct provisional_edit *edit = ARENA_NEW(&p->scratch, struct provisional_edit);
+        *edit = (struct provisional_edit){ c->id, h->edits };
+        h->edits = edit;
+    }
+}
+
+static const struct kv_version *committed(struct provisional *p, enum catalog_op op,
+                                          const struct catalog_key_parts *at)
+{
+    return kv_get(p->now.kv, provisional_key_for_op(op, at, &p->scratch), 0);
+}
+
+/* Returns `at` with the service name that the ID has in the committed state. */
+static struct catalog_key_parts committed_place(struct provisional *p, struct catalog_key_parts at)
+{
+    const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at.ns, at.agent);
+    const struct catalog_instance *const *all = NULL;
+    size_t n = a ? catalog_find_instances_by_id(a, at.id, &all) : 0;
+    for (size_t i = 0; i < n; i++) {
+        struct catalog_key_parts other = { at.ns, all[i]->service->key, at.agent, at.id };
+        const struct kv_version *v = committed(p, CATALOG_REGISTER, &other);
+        if (v && !catalog_is_tombstone(kv_value(v)))
+            return other;
+    }
+    return at;
+}
+
+/* A host's record also ends with its last check or its maintenance. That does not conflict with a
+ * write to something else. */
+static bool is_deregistration(const struct provisional_entry *e, const struct catalog_key_parts *at,
+                              const struct catalog_record *before)
+{
+    return at->id.len || before->address.len || (e->op == CATALOG_MAINTAIN && !before->n_checks);
+}
+
+struct provisional_history provisional_read_history(struct provisional *p,
+                                                    const struct provisional_entry *e,
+                                                    const struct catalog_key_parts *at)
+{
+    struct catalog_key_parts now = committed_place(p, *at);
+    const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;
+    const struct kv_version *own = committed(p, CATALOG_REGISTER, at);
+    const struct kv_version *health = committed(p, CATALOG_CHECK_UPDATE, &now);
+    struct provisional_history h = { .record = read_or_empty(p, v) };
+    if (health)
+        catalog_health_read(kv_value(health), &p->scratch, &h.record,
+                            &(struct catalog_health){ .hidden = false });
+    h.health_changed = health && health->mod_revision != e->seen;
+    for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
+        /* A rename writes both records in one revision, and the history continues in the old one.
+         * If the old one was deregistered separately, it continues with that tombstone. */
+        before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
+        if (!before && own && own->mod_revision < v->mod_revision)
+            before = own;
+        /* A registration that has won is newer than the others, whatever their timestamps say. */
+        if (e->op == CATALOG_REGISTER && !provisional_is_check_edit(p, before, v))
+            break;
+        if (!provisional_has_later_timestamp(p, v, e))
+            continue;
+        struct catalog_record old = read_or_empty(p, before), next = read_or_empty(p, v);
+        if (catalog_is_tombstone(kv_value(v)) && is_deregistration(e, at, &old))
+            h.deregistered = true;
+        if (before || kv_create_revision(v) == v->mod_revision) {
+            note_edits(p, &old, &next, &h);
+            note_edits(p, &next, &old, &h);
+        }
+    }
+    return h;
+}
