@@ -67,7 +67,7 @@ static int await_server(const char *path, const char *refusal, int64_t wait_s)
         return cli_complain(EXIT_REFUSED, "reset-root: %s", why);
     return cli_complain(EXIT_UNREACHABLE,
                         "reset-root: the member has not confirmed the change. It must be running "
-                        "and have a quorum; check its log, "
+                        "and have a quorum, and its region must not be on standby. Check its log, "
                         "and run the command again");
 }
 

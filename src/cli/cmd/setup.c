@@ -251,6 +251,18 @@ static int check_output_file(const struct setup *s, const char *name, const char
     return EXIT_DONE;
 }
 
+/* The server creates missing directories, so the nearest existing one must be writable. */
+static int check_output_dir(const struct setup *s, const char *name, const char *path)
+{
+    char *dir = arena_format(s->arena, "%s", path);
+    while (access(arena_format(s->arena, "%s/", dir), W_OK) != 0) {
+        if (errno != ENOENT)
+            return cli_complain(EXIT_USAGE, "--set %s: %s: %s", name, path, strerror(errno));
+        dir = dirname(dir);
+    }
+    return EXIT_DONE;
+}
+
 /* Makes the files in log-outputs absolute, and checks that they can be written. */
 static int resolve_log_outputs(const struct setup *s, const char **value)
 {
@@ -289,6 +301,8 @@ static int check_value(const struct setup *s, const char *name, const char *valu
         return EXIT_DONE;
     if (strcmp(name, "audit-log") == 0 && value[0] == '/')
         return check_output_file(s, name, value);
+    if (strcmp(name, "backup-dir") == 0 && value[0] == '/')
+        return check_output_dir(s, name, value);
     return check_input_file(name, value);
 }
 

@@ -36,13 +36,24 @@ static enum err failed(const char *what, const char *path)
                                                                 : ERR_IO;
 }
 
+static enum err sync_input(int fd, const char *path)
+{
+    struct stat s;
+    if (fstat(fd, &s) == 0 && S_ISFIFO(s.st_mode)) {
+        snprintf(why, sizeof(why), "%s is a pipe; save it to a file first", path);
+        return ERR_IO;
+    }
+    return fdatasync(fd) == 0 ? ERR_OK : failed("sync", path);
+}
+
 /* A process that was killed, or whose sync failed, may have left bytes in the kernel's cache that
  * are not on disk, and the kernel would never write those of a failed sync. Nothing may be built on
  * them: sync what can be, and let the cache forget the rest. */
 static enum err settle(int fd, const char *path)
 {
-    if (fdatasync(fd) != 0)
-        return failed("sync", path);
+    enum err e = sync_input(fd, path);
+    if (e != ERR_OK)
+        return e;
     int error = posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
     errno = error;
     return error ? failed("forget the cache of", path) : ERR_OK;
@@ -80,8 +91,8 @@ enum err file_open(const char *path, enum file_mode mode, struct file **out)
         e = failed("lock", path);
     if (mode == FILE_READ)
         e = settle(fd, path);
-    if (mode == FILE_CACHED && fdatasync(fd) != 0) /* somebody may have copied it here */
-        e = failed("sync", path);
+    if (mode == FILE_CACHED) /* somebody may have copied it here */
+        e = sync_input(fd, path);
     if (mode == FILE_READ || mode == FILE_CACHED)
         (void)posix_fadvise(fd, 0, 0, POSIX_FADV_SEQUENTIAL);
     if (e != ERR_OK) {
