@@ -75,6 +75,8 @@ class SetupGuards(unittest.TestCase):
                             ("listen", other), ("listen", "http://" + client),
                             ("listen-peers", other), ("listen-http", other),
                             ("initial-root-password-file", machine.site.password_file),
+                            ("backup-dir", machine.site.password_file),
+                            ("backup-dir", machine.site.password_file + "/backups"),
                             ("audit-log", machine.home), ("audit-log", "missing/audit.log"),
                             ("managed-tls-hosts", "a.test,b.test:1"), ("managed-tls-hosts", "a b"),
                             ("log-outputs", machine.home), ("log-outputs", "stderr,missing/log")):
@@ -114,6 +116,16 @@ class SetupGuards(unittest.TestCase):
         machine.init(*("--set=" + one for one in settings))
         self.assertIn(b'check-scripts: "/', machine.read("confman.yaml"))
         self.assertEqual(machine.start().metric("confman_level"), 17)
+
+    def test_a_short_certificate_that_renews_itself_causes_no_warning(self):
+        a = self.enterContext(Site()).machine("a")
+        a.init("--set", "managed-tls-ttl=24h")
+        self.assertNotIn("expires in", a.start().root("doctor", status=None).stdout)
+        self.assertNotIn("expires soon", a.log())
+
+    def test_a_backup_from_a_pipe_is_refused_clearly(self):
+        a = self.enterContext(Site()).machine("a")
+        self.assertIn("is a pipe", a.run("snapshot", "verify", "/dev/stdin", status=1).stderr)
 
     def test_a_long_certificate_is_replaced_and_a_lost_seal_key_is_reported(self):
         a, b = map(self.enterContext(Site()).machine, "ab")

@@ -316,6 +316,8 @@ static void respond(struct survey *s)
     c->leader = replica_leader_id(n);
     c->self_refuses_writes = replica_refuses_ordinary_writes(n);
     c->quorum_confirmed = read_barrier_has_passed(n, s->barrier);
+    c->change_pending = reconfigure_is_pending(n);
+    c->managed_ttl_s = facts_managed_ttl_s(n);
     c->version = n->machine.level;
     c->clock = replica_clock_state(n);
     c->revision = kv_revision(n->machine.kv);

@@ -81,6 +81,13 @@ const struct doctor_sink *facts_list_sinks(struct node *n, struct arena *arena, 
     return sinks;
 }
 
+int64_t facts_managed_ttl_s(const struct node *n)
+{
+    struct span dir = span_text(n->params.managed_tls_dir);
+    bool managed = dir.len && span_starts(span_text(n->params.peer_cert_file), dir);
+    return managed ? n->params.managed_tls_ttl_s : 0;
+}
+
 /* Warns once a day about each certificate, and at once about a replacement that is no better. */
 static void warn_of_expiry(struct node *n, struct facts_history *h)
 {
@@ -94,7 +101,7 @@ static void warn_of_expiry(struct node *n, struct facts_history *h)
     for (int i = 0; i < DOCTOR_CERTIFICATE_KINDS; i++) {
         char end[RFC3339_BYTES];
         int64_t end_s = all[i].end_s;
-        if (!end_s || end_s - now_s >= DOCTOR_CERTIFICATE_WARNING_S ||
+        if (!doctor_certificate_expires_soon(&f, end_s, now_s, facts_managed_ttl_s(n)) ||
             (end_s == h->warned[i].end_s && now_ms - h->warned[i].at_ms < WARNING_INTERVAL_MS))
             continue;
         h->warned[i].end_s = end_s;

@@ -92,7 +92,7 @@ static const struct doctor_member *find_member(const struct doctor_cluster *c, u
 /* ---- quorum, members and versions ---- */
 
 struct votes {
-    size_t all, needed, reachable, following, full;
+    size_t all, needed, reachable, following, full, stalled;
 };
 
 static struct votes count_votes(const struct doctor_cluster *c)
@@ -106,6 +106,7 @@ static struct votes count_votes(const struct doctor_cluster *c)
         v.reachable += m->state == DOCTOR_UP || m->state == DOCTOR_UNKNOWN;
         v.following += m->reported && m->facts.leader == c->leader;
         v.full += m->reported && m->facts.nospace;
+        v.stalled += m->state == DOCTOR_UP && m->stalled;
     }
     v.needed = v.all / 2 + 1;
     return v;
@@ -124,10 +125,17 @@ static void check_quorum(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
     struct votes v = count_votes(c);
+    struct doctor_finding *f;
+    if (has_quorum(c) && v.stalled && v.reachable < v.needed + v.stalled) {
+        f = add(r, DOCTOR_QUORUM, DOCTOR_ERROR, NULL,
+                "No quorum: %zu of %zu voting members can store writes, and writes need %zu",
+                v.reachable - v.stalled, v.all, v.needed);
+        f->action = "Repair the members that are stalled, or start those that are down.";
+        block_writes(r, f);
+    }
     if (has_quorum(c))
         return;
-    struct doctor_finding *f =
-        add(r, DOCTOR_QUORUM, DOCTOR_ERROR, NULL,
+    f = add(r, DOCTOR_QUORUM, DOCTOR_ERROR, NULL,
             "No %s: %s reaches %zu of %zu voting members, and writes need %zu",
             v.reachable < v.needed ? "quorum" : "working leader", c->self->name, v.reachable, v.all,
             v.needed);
@@ -139,6 +147,9 @@ static void check_quorum(struct doctor_report *r)
                       "survivor with --force-new-cluster, and add new members"
                     : "An election may be under way. If this lasts, check the network between the "
                       "members, and their logs.";
+    if (c->leader && c->change_pending)
+        f->action = "A membership change is stuck. Start the members that are down, or run: "
+                    "confman member cancel --user root";
     block_writes(r, f);
 }
 
@@ -301,6 +312,15 @@ void doctor_list_certificates(const struct peer_facts *f,
     memcpy(out, all, sizeof(all));
 }
 
+/* Renewal begins when a third of the lifetime remains, so it is overdue at a sixth. */
+bool doctor_certificate_expires_soon(const struct peer_facts *f, int64_t end_s, int64_t now_s,
+                                     int64_t managed_ttl_s)
+{
+    bool renews = managed_ttl_s && end_s == f->peer_certificate_end_s && end_s < f->peer_ca_end_s;
+    return end_s > 0 && end_s - now_s < DOCTOR_CERTIFICATE_WARNING_S &&
+           (!renews || end_s - now_s < managed_ttl_s / 6);
+}
+
 static const char *advise_on_certificate(struct doctor_report *r, const struct doctor_member *m,
                                          const struct doctor_certificate *x)
 {
@@ -333,7 +353,7 @@ static void check_certificates(struct doctor_report *r, const struct doctor_memb
     doctor_list_certificates(&m->facts, all);
     for (const struct doctor_certificate *x = all; x < all + DOCTOR_CERTIFICATE_KINDS; x++) {
         int64_t now_s = r->cluster->now_ms / 1000;
-        if (x->end_s <= 0 || x->end_s - now_s >= DOCTOR_CERTIFICATE_WARNING_S)
+        if (!doctor_certificate_expires_soon(&m->facts, x->end_s, now_s, r->cluster->managed_ttl_s))
             continue;
         bool expired = x->end_s <= now_s;
         add(r, DOCTOR_CERTIFICATES, expired ? DOCTOR_ERROR : DOCTOR_WARNING, m,

@@ -75,6 +75,8 @@ struct doctor_cluster {
     uint64_t leader;                  /* as the answering member knows it, or 0 */
     bool self_refuses_writes;         /* for lack of space */
     bool quorum_confirmed;            /* a read index has arrived since the request began */
+    bool change_pending;              /* the newest membership is not committed */
+    int64_t managed_ttl_s;            /* lifetime of certificates that renew themselves, or 0 */
     unsigned version;
     int64_t revision;
     int64_t ca_end_s,
@@ -137,3 +139,6 @@ void doctor_apply_rules(const struct doctor_cluster *c, struct arena *arena,
 
 /* Writes the fields of the response. */
 void doctor_write_report(const struct doctor_report *r, struct jsonw *w);
+/* True if one of the member's certificates, which ends at end_s, deserves a warning. */
+bool doctor_certificate_expires_soon(const struct peer_facts *f, int64_t end_s, int64_t now_s,
+                                     int64_t managed_ttl_s);

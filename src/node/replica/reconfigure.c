@@ -315,6 +315,11 @@ static enum err cancel_change(struct node *n, struct reconfigure *x)
     return e;
 }
 
+bool reconfigure_is_pending(const struct node *n)
+{
+    return raft_members_index(n->state.replica->raft) > n->state.replica->update.commit_index;
+}
+
 bool reconfigure_undoes_pending_change(const struct node *n, const struct request *r)
 {
     size_t count;

@@ -63,6 +63,9 @@ void reconfigure_close(struct node *n);   /* frees all requests without answerin
 enum err reconfigure_check_quorum(const struct node *n, const struct raft_member *members,
                                   size_t count) MUST_CHECK;
 
+/* True if this member does not know that its newest membership is committed. */
+bool reconfigure_is_pending(const struct node *n);
+
 /* True if r undoes this leader's uncommitted membership change, by cancelling it or by removing a
  * voter that it added. Such a request must not wait for a read index, because the new membership
  * may have no quorum. */
