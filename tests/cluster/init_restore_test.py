@@ -157,6 +157,34 @@ class Recovery(unittest.TestCase):
         restored.start("--seal-key-file-previous=")
         self.grow(restored, "us3")
 
+    def test_all_regions_at_new_addresses(self):
+        """Follows "If all regions are lost" in docs/runbooks/lost-cluster.md."""
+        site = self.enterContext(Site())
+        old_eu, old_us, eu, us = map(site.machine, ("eu1", "us1", "eu2", "us2"))
+        old_eu.init()
+        old_eu.start()
+        old_us.join(old_eu.token("--region", "us", "--this-region", "eu"))
+        old_us.start()
+        old_eu.root("secret", "put", "s", "k=kept")
+        for old in old_eu, old_us:
+            old.root("put", "local", old.name)
+            old.root("snapshot", "save", old.home + "/backup")
+            old.stop()
+        for old, new, other in (old_eu, eu, "us"), (old_us, us, "eu"):
+            new.run("init", *new.options(), "--restore", old.home + "/backup",
+                    "--seal-key", old.path("seal.key"))
+            new.start()
+            new.root("region", "remove", other, "--force")
+            new.root("region", "rejoin", "--force")
+        for name, new in ("eu", eu), ("us", us):
+            eu.root("region", "add", name, "--peer", "127.0.0.1:%d" % new.peer_port)
+        wait_until(lambda: us.root("config", "set", "c", "new", status=None).returncode == 0
+                   and "new" in eu.root("config", "get", "c", status=None).stdout, 60,
+                   "the regions share their configs")
+        wait_until(lambda: "kept" in us.root("secret", "get", "s", status=None).stdout, 60,
+                   "us has the secret")
+        self.assertIn("us1", us.root("get", "local").stdout)
+
     def test_a_backup_with_a_seal_in_shares(self):
         site = self.enterContext(Site())
         old, new, backup = site.machine("old"), site.machine("new"), site.folder + "/backup.snap"
