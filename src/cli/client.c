@@ -274,18 +274,6 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
     return false;
 }
 
-/* If a member of a context is down, another member is a better next step than a new server. */
-static bool print_other_members(const struct options *o, const char *why)
-{
-    const char *members = o->context ? o->context->members : NULL;
-    if (!members || !strstr(why, "Connection refused") ||
-        endpoints_include_all(connection_endpoints(o), members, connection_forces_tls(o)))
-        return false;
-    cli_complain(EXIT_DONE, "the members of context %s are %s; name one that runs with --endpoint",
-                 o->context->name, members);
-    return true;
-}
-
 static void start_http2(struct client *c)
 {
     struct h2_limits limits;
@@ -326,7 +314,7 @@ struct client *client_open(const struct options *o)
     }
     if (connected && reported && connection_is_per_member(o))
         cli_complain(EXIT_DONE, "warning: this command applies to the member at %s instead", one);
-    if (!connected && !print_other_members(o, why))
+    if (!connected && !connection_print_other_members(o, why))
         print_hint(c, why);
     if (connected) {
         c->untried = rest;
@@ -369,7 +357,7 @@ void client_close(struct client *c)
     buf_close(&c->plain);
     buf_close(&c->text);
     buf_close(&c->given);
-    buf_close(&c->token);
+    buf_close_wiped(&c->token);
     forget_sent(c);
     grpc_reader_close(&c->reader);
     mem_free(&cli_heap, c, sizeof(*c));
@@ -583,10 +571,44 @@ struct span client_token(const struct client *c)
     return buf_all(&c->token);
 }
 
+/* Replaces the connection, on which a login may be pending, and uses Basic authentication. */
+static int use_basic(struct client *c, const struct pb_authenticate_request *r)
+{
+    struct client *next = open_at(c->options, c->endpoint);
+    if (!next)
+        return EXIT_UNREACHABLE;
+    take_connection(c, next);
+    credentials_write_basic(r->name, r->password, &c->token);
+    return EXIT_DONE;
+}
+
+static int log_in(struct client *c, const struct pb_authenticate_request *r)
+{
+    static bool login_failed; /* A command that connects several times waits only once. */
+    struct buf request;
+    if (c->options->basic_fallback &&
+        (login_failed || leader_is_missing_at(c->options, c->endpoint)))
+        return use_basic(c, r);
+    buf_open(&request, &cli_heap);
+    pb_authenticate_request_encode(r, &request);
+    int status = client_ask(c, "/etcdserverpb.Auth/Authenticate", &request);
+    buf_close_wiped(&request);
+    bool hushed = cli_hush(cli_is_hushed() || c->options->basic_fallback);
+    c->logging_in = true;
+    while (status == EXIT_DONE && (!c->over || repeat_at_next_member(c)))
+        status = turn(c, false);
+    c->logging_in = false;
+    cli_hush(hushed);
+    login_failed =
+        c->options->basic_fallback && (status != EXIT_DONE || c->code == 14 || c->code == 4);
+    if (login_failed)
+        return use_basic(c, r);
+    return status == EXIT_DONE ? take_token(c) : status;
+}
+
 /* Before the first call: who we are. */
 static int prove(struct client *c)
 {
-    struct buf request;
     struct pb_authenticate_request r = { .name = SPAN_NONE };
     const struct options *o = c->options;
     if (c->proven)
@@ -602,18 +624,7 @@ static int prove(struct client *c)
     if (o->context && o->user == o->context->user && !connection_trusts(o, c->endpoint))
         return EXIT_DONE;
     int status = credentials_read(c->options, &r.name, &r.password);
-    if (status != EXIT_DONE || !r.name.len)
-        return status;
-    buf_open(&request, &cli_heap);
-    pb_authenticate_request_encode(&r, &request);
-    status = client_ask(c, "/etcdserverpb.Auth/Authenticate", &request);
-    explicit_bzero(request.data, request.cap);
-    buf_close(&request);
-    c->logging_in = true;
-    while (status == EXIT_DONE && (!c->over || repeat_at_next_member(c)))
-        status = turn(c, false);
-    c->logging_in = false;
-    return status == EXIT_DONE ? take_token(c) : status;
+    return status == EXIT_DONE && r.name.len ? log_in(c, &r) : status;
 }
 
 int client_log_in(struct client *c)
@@ -851,7 +862,7 @@ static int begin_http(struct client *c, const char *method, const char *path, bo
     if (status != EXIT_DONE)
         return status;
     buf_open(&bearer, &cli_heap);
-    buf_text(&bearer, "Bearer ");
+    buf_text(&bearer, credentials_are_basic(buf_all(&c->token)) ? "" : "Bearer ");
     buf_span(&bearer, buf_all(&c->token));
     buf_open(&target, &cli_heap);
     buf_text(&target, path);
@@ -868,7 +879,7 @@ static int begin_http(struct client *c, const char *method, const char *path, bo
     clear(c);
     c->stream = h2_request(c->h2, headers, n, over);
     buf_close(&target);
-    buf_close(&bearer);
+    buf_close_wiped(&bearer);
     return c->stream
                ? EXIT_DONE
                : cli_complain(EXIT_UNREACHABLE,
@@ -984,17 +995,4 @@ int client_follow(struct client *c, const char *path, int (*take)(void *, struct
 {
     enum { FOLLOW_QUIET_S = 1 << 30 };
     return get(c, path, FOLLOW_QUIET_S, take, context);
-}
-
-int grpc_once(const struct options *o, const char *path, const struct buf *request,
-              struct arena *arena, struct span *response)
-{
-    struct client *c = client_open(o);
-    if (!c)
-        return EXIT_UNREACHABLE;
-    int status = client_call(c, path, request, response);
-    if (status == EXIT_DONE)
-        *response = arena_copy(arena, *response);
-    client_close(c);
-    return status;
 }

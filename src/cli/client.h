@@ -124,3 +124,6 @@ int credentials_read(const struct options *o, struct span *user, struct span *pa
  * on the terminal without echo, and again for confirmation if `twice` is set. Prints an error and
  * returns EXIT_USAGE on failure. */
 int credentials_password(const char *file, const char *prompt, bool twice, struct buf *out);
+/* Appends the value of an Authorization header for HTTP Basic authentication (RFC 7617). */
+void credentials_write_basic(struct span user, struct span password, struct buf *out);
+bool credentials_are_basic(struct span token); /* true for such a value */

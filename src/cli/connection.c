@@ -426,3 +426,15 @@ struct member_list connection_list_members(const struct options *o, struct arena
     buf_close(&path);
     return found;
 }
+
+/* If a member of a context is down, another member is a better next step than a new server. */
+bool connection_print_other_members(const struct options *o, const char *why)
+{
+    const char *members = o->context ? o->context->members : NULL;
+    if (!members || !strstr(why, "Connection refused") ||
+        endpoints_include_all(connection_endpoints(o), members, connection_forces_tls(o)))
+        return false;
+    cli_complain(EXIT_DONE, "the members of context %s are %s; name one that runs with --endpoint",
+                 o->context->name, members);
+    return true;
+}

@@ -25,6 +25,9 @@ bool connection_forces_tls(const struct options *o); /* also for an address with
 /* False if the cluster has referred the command to an address that must not get stored
  * credentials: one without TLS, or a local one that a remote member advertises. */
 bool connection_trusts(const struct options *o, const char *endpoint);
+/* After a connection has failed for the reason `why`, suggests the context's other members.
+ * Returns false if it has printed nothing. */
+bool connection_print_other_members(const struct options *o, const char *why);
 
 struct member_list {
     const char *addresses, *cluster; /* the second is the cluster's ID */

@@ -4,6 +4,7 @@
 #include <string.h>
 #include <termios.h>
 #include <unistd.h>
+#include "base/text.h"
 #include "cli/client.h"
 #include "cli/contexts.h"
 #include "cli/message.h"
@@ -151,4 +152,20 @@ int credentials_read(const struct options *o, struct span *user, struct span *pa
         return read_password_once(o, password);
     *password = span_text(colon + 1);
     return EXIT_DONE;
+}
+
+void credentials_write_basic(struct span user, struct span password, struct buf *out)
+{
+    struct buf plain;
+    buf_open(&plain, &cli_heap);
+    buf_format(&plain, "%.*s:", SPAN_ARG(user));
+    buf_span(&plain, password);
+    buf_text(out, "Basic ");
+    base64_encode(buf_all(&plain), false, out);
+    buf_close_wiped(&plain);
+}
+
+bool credentials_are_basic(struct span token)
+{
+    return span_starts(token, SPAN("Basic "));
 }

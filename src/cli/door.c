@@ -194,3 +194,16 @@ void cli_words(struct jsonw *w, const char *list)
     }
     jsonw_array_end(w);
 }
+
+int grpc_once(const struct options *o, const char *path, const struct buf *request,
+              struct arena *arena, struct span *response)
+{
+    struct client *c = client_open(o);
+    if (!c)
+        return EXIT_UNREACHABLE;
+    int status = client_call(c, path, request, response);
+    if (status == EXIT_DONE)
+        *response = arena_copy(arena, *response);
+    client_close(c);
+    return status;
+}

@@ -43,6 +43,9 @@ struct options {
 
     bool quiet;   /* a refusal by the server is not printed */
     bool patient; /* a request may take minutes */
+    /* A login needs a quorum. If it fails for lack of one, REST requests carry the password instead
+     * (HTTP Basic authentication). gRPC calls then fail. */
+    bool basic_fallback;
 };
 
 /* ---- parse.c ---- */

@@ -13,9 +13,14 @@ int timeout_explain(const struct options *o, const char *endpoint, bool logging_
         readiness_read(o, endpoint, page);
     if (!readiness_lacks_leader(page)) {
         bool unready = strncmp(page, "not ready: ", 11) == 0;
-        return cli_complain(EXIT_UNREACHABLE, "%s: no answer in time%s%.*s; see --timeout",
-                            endpoint, unready ? ": the server is " : "",
-                            unready ? (int)strcspn(page, "\n") : 0, page);
+        cli_complain(EXIT_UNREACHABLE, "%s: no answer in time%s%.*s; see --timeout", endpoint,
+                     unready ? ": the server is " : "", unready ? (int)strcspn(page, "\n") : 0,
+                     page);
+        if (logging_in && strstr(page, "\nleader: "))
+            cli_complain(
+                EXIT_UNREACHABLE,
+                "a login needs a quorum. To find the cause, run: confman doctor --user NAME");
+        return EXIT_UNREACHABLE;
     }
     cli_complain(EXIT_UNREACHABLE,
                  "%s: the cluster has no leader: a majority of its members must be up and reach "

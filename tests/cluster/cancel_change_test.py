@@ -50,7 +50,21 @@ class CancelChangeTest(unittest.TestCase):
                      body=b'{"name": "root", "password": "secret"}').json["token"]
         leader, removed = wait_until(lambda: self.get_stuck(token), 60, "a change is stuck")
         self.assertEqual(curl(leader.url + "/v1/cluster/change", "-X", "DELETE").status, 401)
-        done = self.cli(leader, "member", "cancel", "--token", token)
+        wrong = self.cli(leader, "member", "cancel", "--user", "root:wrong", "--timeout", "1")
+        self.assertNotEqual(wrong.returncode, 0)
+        self.assertIn("member cancel", self.cli(leader, "doctor", "--token", token).stdout)
+        done = self.cli(removed, "member", "cancel", "--user", ROOT)
         self.assertEqual(done.returncode, 0, done.stderr)
         self.assertIn("%x" % removed.id, self.cli(leader, "member", "list", "--user", ROOT).stdout)
         self.assertEqual(self.cli(leader, "put", "k", "v", "--user", ROOT).returncode, 0)
+
+        # Other commands for an outage also accept a password without a quorum.
+        removed.kill()
+        wait_until(lambda: b"\nleader: 0\n" in curl(leader.url + "/health/ready").body, 30,
+                   "the leader has stepped down")
+        self.assertIn("reaches 1 of 3", self.cli(leader, "doctor", "--user", ROOT).stdout)
+        for words in ("seal", "status"), ("snapshot", "save", leader.folder + "/backup"):
+            self.assertEqual(self.cli(leader, *words, "--user", "root:wrong").returncode, 1)
+            done = self.cli(leader, *words, "--user", ROOT)
+            self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertIn("may lack acknowledged writes", done.stderr)

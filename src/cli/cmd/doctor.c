@@ -56,8 +56,8 @@ static json_t *report_only(const char *reason)
 {
     const char *action = "For a full report, log in, or try another member with --endpoint.";
     if (span_starts(span_text(reason), SPAN("No quorum")))
-        action = "Check that most members run, and try another one with --endpoint. Without a "
-                 "quorum nobody can log in with a password; the steps in "
+        action = "Check that most members run, and try another one with --endpoint. For a full "
+                 "report, add --user. The steps in "
                  "docs/runbooks/lost-quorum.md need no login.";
     return json_pack("{s:s, s:b, s:s, s:[], s:[{s:s, s:s, s:s, s:s}], s:[{s:[s], s:s}], s:[]}",
                      "status", "problems", "writable", false, "unwritable_reason", reason,
@@ -71,7 +71,9 @@ static int run_doctor(const struct options *o, struct arena *arena)
     char why[JSONR_WHY_MAX];
     struct span body;
     json_t *report = NULL;
-    struct client *c = client_open(o);
+    struct options own = *o;
+    own.basic_fallback = true;
+    struct client *c = client_open(&own);
     if (!c)
         return EXIT_UNREACHABLE;
     int status;

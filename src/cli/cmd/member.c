@@ -369,20 +369,39 @@ static int lead(const struct options *o, struct arena *arena)
     return call(c, "/etcdserverpb.Maintenance/MoveLeader");
 }
 
+/* Like leader_address, but through REST, which accepts a password without a quorum. */
+static int point_at_leader(struct options *o, struct arena *arena)
+{
+    json_t *cluster = NULL, *m;
+    size_t i;
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/cluster");
+    int status = door_read(o, "GET", &path, SPAN_NONE, &cluster);
+    json_array_foreach(json_object_get(cluster, "members"), i, m)
+    {
+        struct span address = jsonr_get_text(m, "client");
+        if (is_leader(m) && address.len && !jsonr_get_bool(m, "self"))
+            o->endpoint = arena_text(arena, address);
+    }
+    buf_close(&path);
+    json_decref(cluster);
+    return status;
+}
+
 /* As with lead: only the leader knows whether a change is committed. */
 static int cancel(const struct options *o, struct arena *arena)
 {
-    struct member_call *c = begin(o, arena);
     json_t *answer = NULL;
-    struct options *there = ARENA_NEW(c->arena, struct options);
-    char *address = leader_address(c);
+    struct options there = *o;
     struct buf path;
-    *there = *c->o;
-    if (address)
-        there->endpoint = address;
+    there.basic_fallback = true;
+    int status = point_at_leader(&there, arena);
+    if (status != EXIT_DONE)
+        return status;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/cluster/change");
-    int status = door_read(there, "DELETE", &path, SPAN_NONE, &answer);
+    status = door_read(&there, "DELETE", &path, SPAN_NONE, &answer);
     buf_close(&path);
     json_decref(answer);
     return status;

@@ -114,9 +114,11 @@ static int connect_to_source(struct options *o, struct client **c, bool *current
 {
     const char *consistency = o->consistency;
     o->endpoint = skip_unready_endpoints(o);
+    o->basic_fallback = !option_flag(o, "etcd");
     *c = client_open(o);
     int status = *c ? client_log_in(*c) : EXIT_UNREACHABLE;
-    if (status != EXIT_DONE || leader_is_missing_at(o, client_endpoint(*c)))
+    if (status != EXIT_DONE || credentials_are_basic(client_token(*c)) ||
+        leader_is_missing_at(o, client_endpoint(*c)))
         return status;
     o->consistency = NULL; /* it must not weaken the read */
     *current = confirm_is_current(*c);
