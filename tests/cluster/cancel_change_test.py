@@ -50,8 +50,8 @@ class CancelChangeTest(unittest.TestCase):
                      body=b'{"name": "root", "password": "secret"}').json["token"]
         leader, removed = wait_until(lambda: self.get_stuck(token), 60, "a change is stuck")
         self.assertEqual(curl(leader.url + "/v1/cluster/change", "-X", "DELETE").status, 401)
-        wrong = self.cli(leader, "member", "cancel", "--user", "root:wrong", "--timeout", "1")
-        self.assertNotEqual(wrong.returncode, 0)
+        self.assertEqual(curl(leader.url + "/v1/cluster/change", "-X", "DELETE",
+                              "-u", "root:wrong").status, 401)
         self.assertIn("member cancel", self.cli(leader, "doctor", "--token", token).stdout)
         done = self.cli(removed, "member", "cancel", "--user", ROOT)
         self.assertEqual(done.returncode, 0, done.stderr)

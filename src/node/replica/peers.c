@@ -369,6 +369,15 @@ static void add_or_update_member(struct peers *p, const struct raft_member *m)
              (unsigned long long)m->id, slog_quote(err_text(e)));
 }
 
+/* Without --advertise-peer, HELLO frames carry our address in the membership. */
+static void update_own_address(struct peers *p, const struct raft_member *self)
+{
+    struct peer_info info;
+    if (!p->n->params.advertise_peer[0] && peer_info_decode(self->info, &info) == ERR_OK &&
+        info.peer_url.len)
+        snprintf(p->peer_url, sizeof(p->peer_url), "%.*s", SPAN_ARG(info.peer_url));
+}
+
 static bool is_among(const struct raft_member *members, size_t count, uint64_t id)
 {
     for (size_t i = 0; i < count; i++)
@@ -386,6 +395,8 @@ void peers_set_members(struct node *n, const struct raft_member *members, size_t
     for (size_t i = 0; i < count; i++)
         if (members[i].id != p->o.member)
             add_or_update_member(p, &members[i]);
+        else
+            update_own_address(p, &members[i]);
     for (size_t i = 0; all && i < p->outs.n; i++) {
         struct peer_out *o = p->outs.items[i];
         if (o->member && !o->gone && !is_among(members, count, o->id))

@@ -115,6 +115,7 @@ static void on_hello(struct peer_in *i, const struct peer_hello *h)
     /* The peer is up, so retry our own connection to it now. */
     struct peer_out *o = peer_out_find(p, h->from);
     CHECK(o != NULL);
+    peer_out_set_advertised(o, h->peer_url);
     if (o->state == OUT_WAITING && !o->refused) {
         o->at_ms = loop_now_ms(p->n->loop);
         peers_schedule_tick(p, o->at_ms);

@@ -59,6 +59,10 @@ struct peer_out {
     bool gone; /* the next tick frees it */
     char url[PEER_URL_MAX + 1];
     struct tcp_address address;
+    /* The address in the member's last HELLO, and its previous address in the membership until it
+     * has been reached at the current one. The host is empty if there is none. */
+    struct tcp_address advertised, former;
+    bool fallback; /* the current attempt or connection does not use the address in url */
     enum out_state state;
     /* In OUT_WAITING, when to dial. In OUT_CONNECTING and OUT_GREETING, the deadline. */
     int64_t at_ms;
@@ -151,6 +155,8 @@ struct peer_out *peer_out_find(const struct peers *p, uint64_t id); /* NULL if n
 /* Sets the address for the next connection attempt to another region, and keeps the current
  * connection open. Returns false if url is not valid. */
 bool peer_out_set_next_address(struct peer_out *o, struct span url);
+/* Records the address in a HELLO frame, unless it does not name one host. */
+void peer_out_set_advertised(struct peer_out *o, struct span url);
 /* Called when the handshake with a member of another region has succeeded. */
 void peer_out_mark_up(struct peer_out *o);
 

@@ -87,10 +87,14 @@ bool peer_out_change_address(struct peer_out *o, struct span url)
     if (!set_address(&to, url))
         return false;
     memcpy(o->url, to.url, sizeof(o->url));
+    if (o->member && !o->former.host[0])
+        o->former = o->address;
+    o->fallback = false;
     o->address = to.address;
     o->n_found = o->next_found = 0;
     o->again_ms = PEER_RETRY_FIRST_MS;
     if (o->state == OUT_UP || o->state == OUT_GREETING) {
+        link_flush(&o->link); /* The member may await the result of proposing this change. */
         link_mark_broken(&o->link, "its address has changed");
     } else {
         hang_up(o);
@@ -108,6 +112,52 @@ bool peer_out_set_next_address(struct peer_out *o, struct span url)
     o->address = to.address;
     o->n_found = o->next_found = 0;
     return true;
+}
+
+/* ---- members that are not at their address in the membership ---- */
+
+void peer_out_set_advertised(struct peer_out *o, struct span url)
+{
+    struct peer_out to = { .id = o->id };
+    bool specific = set_address(&to, url) && !strchr(to.url, ',') &&
+                    strcmp(to.address.host, "0.0.0.0") != 0 && strcmp(to.address.host, "::") != 0;
+    o->advertised = specific ? to.address : (struct tcp_address){ 0 };
+}
+
+static bool is_calling(const struct peer_out *o)
+{
+    for (size_t i = 0; i < o->p->ins.n; i++)
+        if (o->p->ins.items[i]->id == o->id && !o->p->ins.items[i]->link.broken)
+            return true;
+    return false;
+}
+
+/* Switches to another address of a member that reaches us but that we cannot reach. The leader may
+ * have moved in an entry that we lack, and any member may not have moved yet. Only the leader's own
+ * claim is followed, because another caller could be a stray copy of a data directory. */
+static bool begin_fallback(struct peer_out *o)
+{
+    if (!o->member || o->fallback || !is_calling(o))
+        return false;
+    bool moved = o->advertised.host[0] && o->id == o->p->n->state.replica->update.leader &&
+                 !peers_same_address(&o->advertised, span_text(o->url));
+    const struct tcp_address *other = moved ? &o->advertised : &o->former;
+    if (!other->host[0] || peers_same_address(other, span_text(o->url)))
+        return false;
+    o->address = *other;
+    o->n_found = o->next_found = 0;
+    o->fallback = true;
+    return true;
+}
+
+static void end_fallback(struct peer_out *o)
+{
+    if (!o->fallback)
+        return;
+    enum err e = tcp_parse(o->url, &o->address, NULL);
+    CHECK(e == ERR_OK);
+    o->n_found = o->next_found = 0;
+    o->fallback = false;
 }
 
 /* ---- failures ---- */
@@ -136,10 +186,11 @@ static void on_connect_failed(struct peer_out *o, bool refused, const char *why)
              (unsigned long long)o->id, slog_quote(o->url), slog_quote(why));
     o->logged = true;
     o->all_refused = o->all_refused && refused;
-    if (o->next_found < o->n_found) { /* the name has other addresses */
+    if (o->next_found < o->n_found || begin_fallback(o)) { /* there are other addresses */
         schedule_dial(o, loop_now_ms(o->p->n->loop));
         return;
     }
+    end_fallback(o);
     schedule_redial(o);
     if (o->line)
         region_conn_on_disconnected(o->p->n, o->line, why);
@@ -156,6 +207,7 @@ static void on_connection_lost(struct peer_out *o, const char *why)
     if (!o->line)
         slog(SLOG_INFO, "lost the connection to a member", "member=%llx error=%s",
              (unsigned long long)o->id, slog_quote(why));
+    end_fallback(o);
     o->next_found = 0;
     if (loop_now_ms(n->loop) - o->up_ms >= o->p->o.again_max_ms && !o->refused) {
         o->again_ms = PEER_RETRY_FIRST_MS;
@@ -191,6 +243,12 @@ static void on_welcome(struct peer_out *o, const struct peer_welcome *w)
     link_set_version(&o->link, w->version);
     slog(SLOG_INFO, "connected to a member", "member=%llx url=%s version=%u",
          (unsigned long long)o->id, slog_quote(o->url), w->version);
+    if (o->fallback)
+        slog(SLOG_WARN, "a member was reached at another address than the one in the member list",
+             "member=%llx host=%s port=%s", (unsigned long long)o->id, slog_quote(o->address.host),
+             o->address.port);
+    else
+        o->former.host[0] = 0;
     n->metrics.peer_connects++;
     if (!o->incarnation)
         o->incarnation = w->incarnation;
@@ -352,7 +410,7 @@ static void dial(struct peer_out *o)
     char why[TCP_WHY_MAX] = "it has no address";
     bool refused;
     if (o->next_found == 0)
-        o->all_refused = true;
+        o->all_refused = o->all_refused || !o->fallback;
     else if (o->next_found == o->n_found)
         o->next_found = o->n_found = 0;
     const struct tcp_address *a = o->n_found ? &o->found[o->next_found++] : &o->address;

@@ -180,8 +180,8 @@ static bool is_replicating(const struct node *n, uint64_t id)
     return is_alive(n, id) && !replica_member_is_stalled(n, id);
 }
 
-/* A new peer address is used at once, so its member is cut off until it has moved there. With one
- * or two voters, that outage is the only way to move a member. */
+/* A member with a new peer address is down while it moves there. With one or two voters, that
+ * outage is the only way to move a member. */
 static enum err check_new_addresses(const struct node *n, const struct raft_member *members,
                                     size_t count)
 {
@@ -410,9 +410,19 @@ static void on_result(struct reconfigure *x, enum err e)
     node_request_iteration(x->node);
 }
 
+/* The entry of a cancelled change is committed too, together with the entry that undoes it. */
+static bool was_cancelled(const struct reconfigure *x)
+{
+    const struct member *m = cluster_find_member(x->node, x->member);
+    if (x->request.type == REQUEST_MEMBER_REMOVE)
+        return m && (m->votes & RAFT_VOTER);
+    return x->request.type == REQUEST_MEMBER_PROMOTE && m && !m->votes;
+}
+
 static void on_reply(struct waiter *t, const struct reply *reply)
 {
-    on_result((struct reconfigure *)t, reply->err);
+    struct reconfigure *x = (struct reconfigure *)t;
+    on_result(x, reply->err == ERR_OK && was_cancelled(x) ? ERR_UNHEALTHY : reply->err);
 }
 
 static void on_read_index(struct waiter *t, enum err e)

@@ -1,0 +1,49 @@
+"""Members that move to another peer address, and the response to a cancelled removal."""
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from lib.cluster import Cluster
+from lib.node import confman_only, free_port, wait_until
+from lib.web import curl
+
+pytestmark = pytest.mark.check
+
+
+def update(cluster, member, port):
+    cluster.etcdctl("--command-timeout=30s", "member", "update", "%x" % member.id,
+                    "--peer-urls", "http://127.0.0.1:%d" % port)
+
+
+@confman_only
+class MemberChangeTest(unittest.TestCase):
+    def test_a_wrong_address_in_a_cluster_of_two_can_be_corrected(self):
+        cluster = self.enterContext(Cluster(2))
+        for member in cluster.members.values():
+            update(cluster, member, free_port())
+            update(cluster, member, member.peer_port)
+        cluster.settle()
+
+    def test_a_member_follows_a_leader_whose_move_it_missed(self):
+        cluster = self.enterContext(Cluster(5))
+        away, moved = cluster.followers()[:2]
+        away.kill()
+        moved.kill()
+        moved.peer_port = moved.known_port = free_port()
+        update(cluster, moved, moved.peer_port)
+        moved.args = [*moved.args, "--leader-priority", "1"]
+        moved.start()
+        wait_until(lambda: cluster.leader() is moved, 60, "the moved member leads")
+        away.start().wait_ready()
+
+    def test_a_cancelled_removal_is_not_reported_as_done(self):
+        cluster = self.enterContext(Cluster(3, args=["--election-timeout-ms", "2000"]))
+        leader = cluster.leader()
+        paused, removed = (m for m in cluster.running() if m is not leader)
+        paused.pause()
+        with ThreadPoolExecutor() as pool:
+            removal = pool.submit(cluster.etcdctl, "member", "remove", "%x" % removed.id)
+            wait_until(lambda: removal.done() or curl(leader.url + "/v1/cluster/change", "-X",
+                                                      "DELETE").status == 200, 60, "it has ended")
+            self.assertRaises(AssertionError, removal.result)
