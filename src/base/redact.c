@@ -43,6 +43,21 @@ static size_t find_any(const char *text, size_t len, const char *characters)
     return i;
 }
 
+/* Like url_len, but continues past spaces to an "@" if the URL seems to end within a password. */
+static size_t url_len_with_password(const char *text)
+{
+    size_t len = url_len(text), colon = strcspn(text, ":/?#@[ \"");
+    if (colon >= len || text[colon] != ':' || memchr(text, '@', len))
+        return len;
+    size_t port_end = colon + 1 + strspn(text + colon + 1, "0123456789");
+    if (port_end > colon + 1 && (port_end == len || strchr("/?#,.", text[port_end])))
+        return len;
+    size_t at = len;
+    while (!strchr("@\"\n", text[at]) && !separator_len(text + at))
+        at++;
+    return text[at] == '@' ? at + url_len(text + at) : len;
+}
+
 /* Writes the redacted form of url, which starts after its "://", to out, which may overlap it from
  * below. Returns the number of bytes written, at most len. */
 static size_t redact_one(const char *url, size_t len, bool http, char *out)
@@ -86,7 +101,7 @@ void redact_urls(char *text)
             continue;
         }
         bool http = ends_with_http(text, out);
-        size_t len = url_len(in + separator);
+        size_t len = url_len_with_password(in + separator);
         memmove(out, in, separator);
         out += separator;
         out += redact_one(in + separator, len, http, out);

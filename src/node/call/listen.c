@@ -2,6 +2,7 @@
  * configuration. */
 #include <stdio.h>
 #include "base/check.h"
+#include "base/redact.h"
 #include "node/host/certificate.h"
 #include "node/call/call_int.h"
 
@@ -239,7 +240,8 @@ bool listen_open(struct node *n)
     const struct params *p = &n->params;
     unsigned all = SERVES_GRPC | SERVES_HTTP | SERVES_STATUS;
     if (strlen(p->advertise_client) > PEER_URL_MAX)
-        return log_failure("advertise-client: too long", p->advertise_client);
+        return log_failure("advertise-client: too long",
+                           redact_url_if_sensitive(span_text(p->advertise_client), &n->turn));
     replica_set_client_url(n, p->advertise_client);
     if (!open_list(n, p->listen, p->listen_http[0] ? SERVES_GRPC : all, NULL) ||
         !open_list(n, p->listen_http, SERVES_HTTP | SERVES_STATUS, NULL) ||

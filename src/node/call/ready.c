@@ -1,4 +1,5 @@
 /* Announces that the node is ready to serve, in the log and to systemd. */
+#include "base/redact.h"
 #include "io/process/process.h"
 #include "node/call/call_int.h"
 
@@ -22,7 +23,8 @@ void ready_announce_once(struct node *n)
     slog(SLOG_INFO, "published local member to cluster through raft",
          "local-member-id=%llx name=%s client-urls=%s cluster-id=%llx",
          (unsigned long long)n->header.member_id, slog_quote(n->params.name),
-         slog_quote(replica_client_url(n)), (unsigned long long)n->header.cluster_id);
+         slog_quote(redact_url_if_sensitive(span_text(replica_client_url(n)), &n->turn)),
+         (unsigned long long)n->header.cluster_id);
     slog(SLOG_INFO, "enabled capabilities for version",
          "cluster-version=\"" ETCD_CLUSTER_VERSION "\"");
     slog(SLOG_INFO, "ready to serve client requests", "revision=%lld",

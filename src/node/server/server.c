@@ -231,7 +231,8 @@ static bool start_node(struct node *n)
     n->state.server->started_wall_ms = loop_wall_ms(n->loop);
     slog(SLOG_INFO, "confman " CONFMAN_VERSION, "member=%llx cluster=%llx data_dir=%s url=%s",
          (unsigned long long)n->header.member_id, (unsigned long long)n->header.cluster_id,
-         slog_quote(n->params.data_dir), replica_client_url(n));
+         slog_quote(n->params.data_dir),
+         redact_url_if_sensitive(span_text(replica_client_url(n)), &n->turn));
     return true;
 }
 
