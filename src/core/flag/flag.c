@@ -444,6 +444,12 @@ static bool run_within(struct run *r, const struct flag *f, const struct flag_co
     return ok;
 }
 
+static struct span targeting_key(const struct flag_context *c)
+{
+    const struct fval *key = fval_find(c->values, SPAN("targetingKey"));
+    return key ? fval_span(key) : SPAN_NONE;
+}
+
 static void by_rule(const struct flag *f, const struct flag_context *c, struct flag_result *out)
 {
     static const struct fval nothing = { .type = FVAL_OBJECT };
@@ -454,6 +460,10 @@ static void by_rule(const struct flag *f, const struct flag_context *c, struct f
     if (!run_within(&r, f, c, &top, &v)) {
         tell(c, "the rule failed");
         fail(f, FLAG_GENERAL, "the targeting rule failed", out);
+        return;
+    }
+    if (r.needs_key && !targeting_key(c).len) {
+        fail(f, FLAG_NO_TARGETING_KEY, "a percentage needs a targetingKey", out);
         return;
     }
     if (v.type == FVAL_NULL) {
@@ -477,8 +487,7 @@ static void by_rule(const struct flag *f, const struct flag_context *c, struct f
 static void by_shorthand(const struct flag *f, const struct flag_context *c,
                          struct flag_result *out)
 {
-    const struct fval *key = fval_find(c->values, SPAN("targetingKey"));
-    struct span user = key ? fval_span(key) : SPAN_NONE;
+    struct span user = targeting_key(c);
     int on = find_variant(f, SPAN("on"));
     if (f->everybody) {
         tell(c, "the flag is enabled for everybody");

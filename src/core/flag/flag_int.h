@@ -31,26 +31,28 @@ struct run {
     const struct fval *values;
     struct fval_member own_members[2];
     struct fval own_object;
-    bool split; /* a fractional took part */
+    bool split;     /* a fractional took part */
+    bool needs_key; /* the rule read $flagd.needsTargetingKey; see core/flagset/document.c */
 };
 
 struct rule {
-    const struct operator *op; /* NULL: a value, or a list when dynamic */
+    const struct operator* op; /* NULL: a value, or a list when dynamic */
     bool dynamic; /* the one argument is a rule whose list is the arguments; or a list to make */
     uint32_t n;
     const struct rule *args;
     struct fval value;
 };
 
-struct operator {
+struct operator
+{
     const char *name;
     uint8_t min; /* arguments */
     /* one of: */
-    bool (*eager)(struct run *r, const struct fval *args, uint32_t n, const struct frame *f,
+    bool (*eager)(struct run * r, const struct fval *args, uint32_t n, const struct frame *f,
                   struct fval *out);
-    bool (*lazy)(struct run *r, const struct rule *rule, const struct frame *f, struct fval *out);
+    bool (*lazy)(struct run * r, const struct rule *rule, const struct frame *f, struct fval *out);
 };
-const struct operator *operator_find(struct span name);
+const struct operator* operator_find(struct span name);
 
 bool run_rule(struct run *r, const struct rule *rule, const struct frame *f, struct fval *out);
 void *run_alloc(struct run *r, size_t size); /* NULL: the scratch is full, the error is set */
@@ -81,8 +83,7 @@ static inline struct fval fval_of(struct span s)
 }
 
 /* operator.c and custom.c */
-bool op_fractional(struct run *r, const struct rule *rule, const struct frame *f,
-                   struct fval *out);
+bool op_fractional(struct run *r, const struct rule *rule, const struct frame *f, struct fval *out);
 bool op_sem_ver(struct run *r, const struct fval *a, uint32_t n, const struct frame *f,
                 struct fval *out);
 bool op_starts_with(struct run *r, const struct fval *a, uint32_t n, const struct frame *f,

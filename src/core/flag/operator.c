@@ -315,6 +315,7 @@ static const struct fval *inside(struct run *r, const struct frame *f, const str
     int64_t index;
     if (f && !f->up && r->flag.data && span_is(name, "$flagd"))
         return &r->own_object;
+    r->needs_key |= v == &r->own_object && span_is(name, "needsTargetingKey");
     if (!v)
         return NULL;
     r->steps -= v->n / 64;

@@ -134,7 +134,7 @@ static bool read_side(struct span text, struct arena *arena, struct side *s)
         fval_read(text, arena, &s->stored, why) != ERR_OK)
         return false;
     buf_open(&b, arena->alloc);
-    flagset_plain_write(&s->stored, &b);
+    flagset_plain_write(&s->stored, true, &b);
     enum err e = fval_read(arena_take(arena, &b), arena, &s->plain, why);
     if (e != ERR_OK)
         return false;

@@ -7,6 +7,7 @@ enum { WHOLE = 10000 };
 struct writing {
     struct buf *out;
     bool comma;
+    bool merged; /* for the merged definition of a rollout */
 };
 
 static void name_write(struct writing *w, struct span name)
@@ -135,7 +136,9 @@ static bool can_be_said(const struct fval *def, struct flagset *s, enum flagset_
 
 /* ---- targeting ---- */
 
-static void share_write(const struct fval *def, struct buf *out)
+/* Without a targeting key, a percentage fails but "fractional" does not. A merged definition marks
+ * its percentages with a variable that is always null, so that confman's answer stays the same. */
+static void share_write(const struct fval *def, bool merged, struct buf *out)
 {
     static const struct fval off = { .type = FVAL_TEXT, .n = 3, .text = (const uint8_t *)"off" };
     const struct fval *first = fval_find(def, SPAN("defaultVariant"));
@@ -146,15 +149,17 @@ static void share_write(const struct fval *def, struct buf *out)
         buf_text(out, "null");
         return;
     }
+    if (merged)
+        buf_text(out, "{\"if\":[{\"var\":\"$flagd.needsTargetingKey\"},null,");
     buf_format(out, "{\"fractional\":[[\"on\",%d],[", weight);
     if (first || !variants || fval_find(variants, fval_span(&off)))
         fval_write(first ? first : &off, out);
     else
         buf_text(out, "null");
-    buf_format(out, ",%d]]}", WHOLE - weight);
+    buf_format(out, ",%d]]}%s", WHOLE - weight, merged ? "]}" : "");
 }
 
-static void shorthand_write(const struct fval *def, struct buf *out)
+static void shorthand_write(const struct fval *def, bool merged, struct buf *out)
 {
     const struct fval_member *users = flagset_member(def, "target_users");
     if (for_all(def)) { /* A split would need a targeting key. */
@@ -162,13 +167,13 @@ static void shorthand_write(const struct fval *def, struct buf *out)
         return;
     }
     if (!users) {
-        share_write(def, out);
+        share_write(def, merged, out);
         return;
     }
     buf_text(out, "{\"if\":[{\"in\":[{\"var\":\"targetingKey\"},");
     buf_span(out, users->raw);
     buf_text(out, "]},\"on\",");
-    share_write(def, out);
+    share_write(def, merged, out);
     buf_text(out, "]}");
 }
 
@@ -202,20 +207,20 @@ static void targeting_write(const struct fval *def, struct writing *w)
     if (ruled)
         buf_span(w->out, rule->raw);
     else
-        shorthand_write(def, w->out);
+        shorthand_write(def, w->merged, w->out);
     if (schedule)
         buf_text(w->out, ",null]}");
 }
 
 /* ---- flags ---- */
 
-void flagset_plain_write(const struct fval *def, struct buf *out)
+void flagset_plain_write(const struct fval *def, bool merged, struct buf *out)
 {
     static const char *const same[] = { "state", "variants", "defaultVariant", "metadata" };
     static const char *const otherwise[] = { "\"ENABLED\"", "{\"on\":true,\"off\":false}",
                                              "\"off\"", NULL };
     bool shorthand = is_short(def);
-    struct writing w = { out, false };
+    struct writing w = { .out = out, .merged = merged };
     buf_u8(out, '{');
     for (int i = 0; i < 4; i++) {
         const struct fval_member *m = flagset_member(def, same[i]);
@@ -263,13 +268,13 @@ static void entry_write(struct flagset *s, const struct entry *e, enum flagset_h
     if (sends_broken_rule(s, &def))
         return;
     name_write(w, e->name);
-    flagset_plain_write(&def, w->out);
+    flagset_plain_write(&def, false, w->out);
 }
 
 enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span *out)
 {
     struct buf *b = &s->document[hash];
-    struct writing w = { b, false };
+    struct writing w = { .out = b };
     struct fval id = { .type = FVAL_TEXT,
                        .n = (uint32_t)s->environment.len,
                        .text = s->environment.data };

@@ -21,10 +21,10 @@ struct flagset {
     struct span environment; /* in the arena; the first level */
     struct span levels[FLAGSET_LEVELS_MAX];
     size_t n_levels;
-    struct arena arena; /* of what is shared */
-    struct fval shared;      /* the $evaluators; an object */
+    struct arena arena;         /* of what is shared */
+    struct fval shared;         /* the $evaluators; an object */
     struct shared_rules *rules; /* the same, for compiling */
-    uint8_t *portability; /* document.c caches here which shared rules flagd can evaluate */
+    uint8_t *portability;       /* document.c caches here which shared rules flagd can evaluate */
     VEC(struct entry *) entries;
     bool over; /* there are more than are here */
     uint64_t generation;
@@ -44,7 +44,7 @@ struct flagsets {
     struct flagset *first; /* the one asked for last */
     size_t n;
     uint64_t generation; /* of the set that was made or changed last */
-    struct arena spare; /* for one question: of flags that are not kept, of documents */
+    struct arena spare;  /* for one question: of flags that are not kept, of documents */
     void *scratch;
 };
 
@@ -58,4 +58,5 @@ bool flagset_sound(struct flagset *s, size_t i); /* its definition makes a flag 
 const struct fval_member *flagset_member(const struct fval *def, const char *name);
 bool flagset_may_split(const struct fval *v);
 bool flagset_is_killed(const struct fval *def);
-void flagset_plain_write(const struct fval *def, struct buf *out); /* in flagd's form */
+/* Writes a definition in flagd's form. `merged`: it becomes part of a rollout's definition. */
+void flagset_plain_write(const struct fval *def, bool merged, struct buf *out);
