@@ -351,7 +351,7 @@ static const char *rollout_advice(const struct validator *c, const struct impact
     if (puts_flag && !kv_get(c->kv, v->cause, 0))
         return v->source[IMPACT_BEFORE].len
                    ? "a guard requires a rollout, which cannot create a flag: first write an "
-                     "unchanged copy of the inherited flag, then roll out the change"
+                     "unchanged copy if it is inherited, or else a disabled flag, then roll out"
                    : "a guard requires a rollout, which cannot create a flag: create it with "
                      "\"state\": \"DISABLED\", then roll out the change";
     if (puts_flag || span_starts(v->cause, keys_prefix(KEYS_CONFIG)))

@@ -615,6 +615,9 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
     if (found && !demands.indirect && demands.approvals <= r->plan.approvals)
         return "a reviewer of its draft may no longer approve: abort it, and have the draft "
                "approved again";
+    if (found && demands.approvals <= r->plan.approvals)
+        return "it now reaches a guard whose approvals it lacks, or a reviewer may no longer "
+               "approve: abort it, and have the draft approved again";
     return "it now reaches a guard whose approvals it lacks: abort it, and propose a draft";
 }
 
