@@ -126,6 +126,44 @@ class ReachTest(CommandTest):
         self.put(409, "shop/db", {"pool": {"max": 2}, "tags": [2]})
         self.expect(409, "DELETE", "/v1/config/shop/db")
 
+    def test_spring_keeps_a_value_of_another_shape(self):
+        self.expect(200, "PUT", "/v1/environments/base", {"parent": "default"})
+        self.expect(200, "PUT", "/v1/environments/prod", {"parent": "base"})
+        self.put(200, "shop/db", "old")
+        self.put(200, "shop/db", {"pool": {"max": 5}}, "prod")
+        self.put(200, "shop/tags", [1], "prod")
+        self.guard("shop/", approvals=1)
+        self.expect(409, "DELETE", "/v1/config/shop/db")
+        for environment in "default", "base":
+            self.put(409, "shop/db", "new", environment)
+            self.put(409, "shop/tags", 2, environment)
+            self.put(200, "shop/tags", [2], environment)
+        self.put(200, "shop/db", {"other": 1}, "base")
+
+    def test_spring_merges_the_root_objects_of_all_ancestors(self):
+        self.expect(200, "PUT", "/v1/environments/base", {"parent": "default"})
+        for key in "host", "port":
+            self.put(200, key, "a")
+        self.put(200, "shop/", {"host": "${host}", "port": "${port}"})
+        self.put(200, "shop/", {"debug": True}, "base")
+        self.put(200, "shop/", {"host": "p"}, "prod")
+        self.guard("shop/", approvals=1)
+        self.put(409, "port", "b", "prod")
+        self.put(200, "host", "b", "prod")
+        self.expect(409, "PUT", "/v1/environments/prod", {"parent": "base"})
+        self.put(200, "shop/", {"host": "b"}, "base")
+        self.expect(200, "PUT", "/v1/environments/prod", {"parent": "base"})
+
+    def test_spring_references_do_not_lead_to_a_lease(self):
+        self.expect(200, "DELETE", "/v1/environments/prod")
+        lease = self.expect(200, "POST", "/v3/lease/grant", {"TTL": 3600})["ID"]
+        self.put(200, "port", "a")
+        self.expect(200, "POST", "/v3/kv/put", raw("confman/config/prod/port", lease=lease))
+        self.guard("shop/", refuse_raw=True)
+        self.assertIn("lease", self.put(409, "shop/url", "${port}")["detail"])
+        self.put(200, "port", "b", "prod")
+        self.put(200, "shop/url", "${port}")
+
     def test_spring_resolves_inherited_fields_in_an_undeclared_environment(self):
         self.expect(200, "DELETE", "/v1/environments/prod")
         for key in ("host", "port", "size"):

@@ -90,6 +90,18 @@ class GuardStagedTest(unittest.TestCase):
             finally:
                 self.call("DELETE", "guards/" + name)
 
+    def test_a_spring_reference_to_a_running_rollout(self):
+        for environment in ("default", self.other):
+            self.put(environment, "spring-port", 1)
+        self.call("PUT", "guards/spring/",
+                  {"approvals": 1, "author_may_approve": True, "environments": [self.other]})
+        self.addCleanup(self.call, "DELETE", "guards/spring/")
+        rollout = self.roll_out(self.other, key="spring-port", value=2)
+        number = self.call("POST", "drafts",
+                           {"changes": [{"key": "spring/url", "value": "${spring-port}"}]})["id"]
+        self.call("POST", f"drafts/{number}:approve", {})
+        self.assert_waits_for(rollout, "POST", f"drafts/{number}:publish", {})
+
     def test_other_ways_to_hide_a_rollout(self):
         where = "?environment=" + self.staging
         self.put(self.base, "limit", "1")
@@ -276,6 +288,19 @@ class GuardStagedTest(unittest.TestCase):
         self.call("PUT", "environments/" + self.other, {"parent": self.base}, "rollout_overlaps")
         self.call(*share(self.staging, large), "rollout_overlaps")
         self.assert_waits_for(rollout, *share(self.base, large))
+
+    def test_a_percentage_still_needs_a_targeting_key(self):
+        def evaluate(**context):
+            answer = ask(self.node.endpoint, "POST",
+                         "/ofrep/v1/evaluate/flags/beta?environment=" + self.base,
+                         {"context": context})[1]
+            return answer.get("errorCode") or answer["variant"]
+        self.call("PUT", "flags/beta?environment=" + self.base, {"percentage": 100})
+        rollout = self.roll_out(self.base, waves=[{"where": {"plan": "staff"}}, {}], kind="flag",
+                                key="beta", value=OFF)
+        self.addCleanup(self.call, "POST", rollout + ":abort", {})
+        self.assertEqual([evaluate(), evaluate(targetingKey="ann"), evaluate(plan="staff")],
+                         ["TARGETING_KEY_MISSING", "on", "off"])
 
     def test_unmet_prerequisites_keep_their_default(self):
         old = dict(OFF, prerequisites=[{"flag": "other", "variant": "on"}])

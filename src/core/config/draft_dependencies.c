@@ -86,11 +86,14 @@ static void on_reference(void *context, const struct reference *r)
     if (r->secret)
         return;
     add_target(c, LINK_CONFIG, r->environment, r->key);
+    if (!reader->spring || r->environment.len)
+        return;
     /* For an undeclared environment, Spring looks for the target there and in "default". */
-    if (reader->spring && !r->environment.len && reader->environment->levels[c->side] == 1) {
+    bool alone = reader->environment->levels[c->side] == 1;
+    if (alone || impact_is_spring_root(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
+    if (alone)
         add_target(c, LINK_CONFIG, SPAN("default"), r->key);
-    }
 }
 
 static void add_rules(struct closure *c, const struct fval *v)

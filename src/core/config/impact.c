@@ -252,7 +252,8 @@ static void visit_dependent(const struct follower *f, enum link_kind kind,
 {
     struct impact_value *v = impact_visit(f->m, kind, e, name, f->target->cause);
     f->m->structural = true;
-    if (!v || v == f->target || (!comes_from(v, key) && !e->spring_view_of))
+    if (!v || v == f->target ||
+        (!comes_from(v, key) && !e->spring_view_of && !impact_is_spring_root(name)))
         return;
     struct impact_dependency *d = ARENA_NEW(f->m->arena, struct impact_dependency);
     if (!comes_from(v, key)) {

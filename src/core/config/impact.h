@@ -70,7 +70,7 @@ struct impact_value {
     struct span cause; /* a key written by the transaction that affects this value */
     /* The changed values that it referred to before the transaction. */
     const struct impact_dependency *dependencies;
-    /* In a Spring view: the changed values that the overridden config of "default" refers to. */
+    /* For Spring: the changed values that an overridden config refers to. */
     const struct impact_dependency *hidden_dependencies;
     enum impact_change change;
     bool direct;    /* the transaction writes this key in this environment */
@@ -166,6 +166,13 @@ struct impact_value *impact_visit(struct impact *m, enum link_kind kind,
 
 void impact_add_spring_views(struct impact *m);
 void impact_merge_spring_views(struct impact *m);
+/* True for "APPLICATION/". Spring's clients get this object from every ancestor, with its
+ * references resolved in their own environment. */
+bool impact_is_spring_root(struct span name);
+/* Like impact_resolve, but an undeclared environment also finds the configs of "default". */
+bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct span source,
+                               const struct impact_environment *reader, struct found *value,
+                               struct arena *arena);
 
 /* ---- staged.c ---- */
 

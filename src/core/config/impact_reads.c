@@ -58,6 +58,10 @@ static void read_config(struct search *s, const struct impact_value *v, struct a
     if (!found)
         return;
     s->m->seen = &s->read;
+    struct found copy = value;
+    if (v->spring && (v->environment->levels[s->side] == 1 || impact_is_spring_root(v->name)))
+        (void)impact_resolve_for_spring(s->m, s->side, v->source[s->side], v->environment, &copy,
+                                        arena);
     (void)impact_resolve(s->m, s->side, v->source[s->side], environment, &value, arena);
     s->m->seen = NULL;
 }

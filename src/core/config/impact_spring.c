@@ -3,19 +3,21 @@
  * These clients read more than their environment inherits:
  * - An environment without a record gets the configs of "default". During the computation, such an
  *   environment has a second impact_environment, its Spring view, with "default" as its parent.
- * - An override does not hide a JSON object: the client keeps fields that the override lacks. */
+ * - An override does not hide a JSON object: the client keeps fields that the override lacks.
+ * - An object or list does not hide a value of another shape, whose properties have other names. */
 #include "core/config/impact.h"
 
 #define BASE SPAN("default")
 
 /* ---- environments without a record ---- */
 
-static bool is_declared(struct impact *m, enum impact_side side, struct span name)
+static bool is_declared(struct impact *m, enum impact_side side, struct span name,
+                        struct arena *arena)
 {
     struct found record;
     bool written;
     return config_lookup_after_txn(m->kv, side == IMPACT_AFTER ? m->txn : NULL, NULL,
-                                   environment_key(&m->scratch, name), 0, &written, &record);
+                                   environment_key(arena, name), 0, &written, &record);
 }
 
 static void add_view(struct impact *m, struct span name)
@@ -25,7 +27,8 @@ static void add_view(struct impact *m, struct span name)
     if (real->spring_checked || span_equal(name, BASE))
         return;
     real->spring_checked = true;
-    bool declared[] = { is_declared(m, IMPACT_BEFORE, name), is_declared(m, IMPACT_AFTER, name) };
+    bool declared[] = { is_declared(m, IMPACT_BEFORE, name, &m->scratch),
+                        is_declared(m, IMPACT_AFTER, name, &m->scratch) };
     if (declared[IMPACT_BEFORE] && declared[IMPACT_AFTER])
         return;
     struct impact_environment *view = ARENA_NEW(m->arena, struct impact_environment);
@@ -69,6 +72,32 @@ static bool is_property(const struct impact_value *v)
     return v->kind == LINK_CONFIG && v->name.len && memchr(v->name.data, '/', v->name.len);
 }
 
+bool impact_is_spring_root(struct span name)
+{
+    return name.len && name.data[name.len - 1] == '/';
+}
+
+bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct span source,
+                               const struct impact_environment *reader, struct found *value,
+                               struct arena *arena)
+{
+    struct span chain[] = { reader->name, BASE };
+    struct config_callbacks anybody = { .provides = m->world->provides,
+                                        .context = m->world->context };
+    struct resolving r = { .world = &anybody,
+                           .kv = m->kv,
+                           .arena = arena,
+                           .txn = side == IMPACT_AFTER ? m->txn : NULL,
+                           .seen = m->seen };
+    if (!is_declared(m, side, reader->name, arena)) {
+        r.chain = chain;
+        r.levels = 2;
+    }
+    enum err e = resolve(&r, source, chain[0], value->value, value->type, &value->value);
+    impact_charge(m, resolve_reset_limits(&r));
+    return e == ERR_OK;
+}
+
 /* Makes the change of `from` a change of `v`, if a guard covers that. */
 static void mark_changed(struct impact *m, struct impact_value *v, const struct impact_value *from)
 {
@@ -97,10 +126,12 @@ static bool has_reference(const struct jdoc *a)
     return a->type == JDOC_STRING && resolve_has_references(a->text);
 }
 
-/* A reference can resolve to an object, which another object does not hide. */
+/* `a` has no fields. An empty object or list is a property of its own, like a scalar. */
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
-    return override && !(override->type == JDOC_OBJECT && has_reference(a));
+    if (jdoc_is(override, JDOC_OBJECT)) /* a reference can resolve to an object */
+        return !override->n && !has_reference(a);
+    return override && (override->type != JDOC_ARRAY || !override->n || a->type == JDOC_ARRAY);
 }
 
 /* True if `a` has a property that `override` does not hide, and that `b` lacks or sets to another
@@ -126,66 +157,96 @@ static bool exposes_difference(const struct jdoc *a, const struct jdoc *b,
     return a->n != b->n;
 }
 
-/* Returns the value, or a JSON null if it is not JSON. */
+/* Returns the value, as a string if it is not JSON. Returns NULL if it is missing. References are
+ * resolved for `reader`, unless that is NULL. */
 static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
-                                enum impact_side side, bool resolved)
+                                enum impact_side side, const struct impact_environment *reader)
 {
-    static const struct jdoc none = { .type = JDOC_NULL };
     struct found value = v->stored[side];
     struct jdoc_fault fault;
     struct jdoc *tree;
-    if (!v->source[side].len || value.type != KV_JSON)
-        return &none;
-    if (resolved &&
-        !impact_resolve(m, side, v->source[side], v->environment->name, &value, &m->scratch))
+    if (!v->source[side].len)
+        return NULL;
+    if (reader && !impact_resolve_for_spring(m, side, v->source[side], reader, &value, &m->scratch))
         value = v->stored[side];
     impact_charge(m, 8 * value.value.len);
-    return jdoc_read(value.value, &m->scratch, &tree, &fault) == ERR_OK ? tree : &none;
+    if (value.type == KV_JSON && jdoc_read(value.value, &m->scratch, &tree, &fault) == ERR_OK)
+        return tree;
+    tree = ARENA_NEW(&m->scratch, struct jdoc);
+    *tree = (struct jdoc){ .type = JDOC_STRING, .text = value.value };
+    return tree;
+}
+
+/* Returns an overridden value if the client gets it, or NULL. The client requests "default"
+ * separately. For other ancestors, this must agree with is_left_out in api/rest/config/spring.c. */
+static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_value *v,
+                                        enum impact_side side,
+                                        const struct impact_environment *reader)
+{
+    const struct jdoc *value = parse(m, v, side, reader);
+    if (!value || span_equal(v->environment->name, BASE))
+        return value;
+    if (!span_equal(v->source[side], impact_value_key(v, &m->scratch)))
+        return NULL; /* it is checked in the environment that stores it */
+    if (value->type == JDOC_OBJECT)
+        return impact_is_spring_root(v->name) ? value : NULL;
+    return resolve_has_references(v->stored[side].value) ? NULL : value;
 }
 
 static bool shows_through(struct impact *m, const struct impact_value *hidden,
-                          const struct impact_value *override, bool resolved)
+                          const struct impact_value *override,
+                          const struct impact_environment *reader)
 {
-    const struct jdoc *before = parse(m, hidden, IMPACT_BEFORE, resolved);
-    const struct jdoc *after = parse(m, hidden, IMPACT_AFTER, resolved);
-    const struct jdoc *own = parse(m, override, IMPACT_AFTER, true);
+    const struct jdoc *before = parse_if_sent(m, hidden, IMPACT_BEFORE, reader);
+    const struct jdoc *after = parse_if_sent(m, hidden, IMPACT_AFTER, reader);
+    if (!before && !after)
+        return false;
+    const struct jdoc *own = parse(m, override, IMPACT_AFTER, override->environment);
     m->structural = true; /* the result depends on the override's value */
-    return exposes_difference(before, m->ignore_values ? NULL : after, own) ||
-           exposes_difference(after, before, own);
+    return (before && exposes_difference(before, m->ignore_values ? NULL : after, own)) ||
+           (after && exposes_difference(after, before, own));
 }
 
-static bool has_ancestor(const struct impact_environment *e,
+static bool has_ancestor(const struct impact_environment *e, enum impact_side side,
                          const struct impact_environment *ancestor)
 {
-    for (size_t i = 1; i < e->levels[IMPACT_AFTER]; i++)
-        if (e->chain[IMPACT_AFTER][i] == ancestor)
+    for (size_t i = 1; i < e->levels[side]; i++)
+        if (e->chain[side][i] == ancestor)
             return true;
     return false;
 }
 
-/* The client requests "default" separately. Of other ancestors, the server sends an overridden
- * object only if its key is "APPLICATION/". */
+static bool is_json(const struct impact_value *v)
+{
+    return v->stored[IMPACT_BEFORE].type == KV_JSON || v->stored[IMPACT_AFTER].type == KV_JSON;
+}
+
+/* Marks `v` as changed if clients of `e` see the change of the value that it overrides. */
+static void check_override(struct impact *m, const struct impact_environment *e,
+                           struct impact_value *v, const struct impact_value *hidden)
+{
+    if (!v || v->change || v->direct || (!is_json(hidden) && !is_json(v)))
+        return;
+    struct impact_value override = *v;
+    bool resolves_here = e->spring_view_of || impact_is_spring_root(v->name);
+    mark_changed(m, v, hidden);
+    if (v->spring && !shows_through(m, hidden, &override, hidden->environment) &&
+        !(resolves_here &&
+          (shows_through(m, hidden, &override, NULL) || shows_through(m, hidden, &override, e))))
+        *v = override;
+    arena_reset(&m->scratch);
+}
+
 static void visit_overrides(struct impact *m, const struct impact_value *hidden)
 {
-    if ((hidden->stored[IMPACT_BEFORE].type != KV_JSON &&
-         hidden->stored[IMPACT_AFTER].type != KV_JSON) ||
-        (!span_equal(hidden->environment->name, BASE) &&
-         hidden->name.data[hidden->name.len - 1] != '/'))
-        return;
+    if (!hidden->direct && !span_equal(hidden->environment->name, BASE))
+        return; /* visit_overridden checks changed references and ancestors */
     for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
-        if (!has_ancestor(e, hidden->environment))
+        if (!has_ancestor(e, IMPACT_AFTER, hidden->environment))
             continue;
         struct impact_value *v =
             impact_visit(m, LINK_CONFIG, e->chain[IMPACT_AFTER][0], hidden->name, hidden->cause);
-        if (!v || v->change || v->direct)
-            continue;
-        struct impact_value override = *v;
-        mark_changed(m, v, hidden);
-        /* In a Spring view, an edited reference can resolve differently than in "default". */
-        if (v->spring && !shows_through(m, hidden, &override, true) &&
-            !(e->spring_view_of && shows_through(m, hidden, &override, false)))
-            *v = override;
-        arena_reset(&m->scratch);
+        check_override(m, e, v, hidden);
     }
 }
 
@@ -202,29 +263,62 @@ static bool exposes_reference(const struct jdoc *a, const struct jdoc *override,
     return has_reference(a) && memmem(a->text.data, a->text.len, name.data, name.len);
 }
 
-/* A Spring view resolves the references of an overridden object with its own configs. */
-static void visit_hidden_referrer(struct impact *m, const struct impact_value *v)
+/* The references of an overridden object are resolved with the configs of v's environment. */
+static void visit_hidden_referrer(struct impact *m, const struct impact_value *v,
+                                  struct impact_value *own, struct impact_value hidden)
 {
-    struct impact_value *own =
-        impact_visit(m, LINK_CONFIG, v->environment->spring_view_of, v->name, v->cause);
-    const struct impact_value *base =
-        impact_visit(m, LINK_CONFIG, impact_find_environment(m, BASE), v->name, v->cause);
-    if (!own || !base || own->change || own->direct)
+    const struct jdoc *object = parse_if_sent(m, &hidden, IMPACT_AFTER, NULL);
+    if (own->change || own->direct || !jdoc_is(object, JDOC_OBJECT))
         return;
-    const struct jdoc *object = parse(m, base, IMPACT_AFTER, false);
-    const struct jdoc *override = parse(m, own, IMPACT_AFTER, true);
-    for (const struct impact_dependency *d = v->hidden_dependencies; d && !m->over; d = d->next) {
-        impact_charge(m, base->stored[IMPACT_AFTER].value.len);
-        if (!exposes_reference(object, override, d->value->name))
+    const struct jdoc *override = parse(m, own, IMPACT_AFTER, own->environment);
+    const struct impact_dependency *d = v->hidden_dependencies;
+    for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
+        impact_charge(m, hidden.stored[IMPACT_AFTER].value.len);
+    /* An overridden field still shows through if its reference resolves to an object. */
+    if (!d && (m->ignore_values || !shows_through(m, &hidden, own, v->environment)))
+        return;
+    hidden.dependencies = d ? d : v->hidden_dependencies;
+    hidden.cause = hidden.dependencies->value->cause;
+    hidden.dependent = true;
+    mark_changed(m, own, &hidden);
+}
+
+static void load_own_value(struct impact *m, struct impact_value *v, enum impact_side side)
+{
+    struct span key = impact_value_key(v, &m->scratch);
+    bool written;
+    if (config_lookup_after_txn(m->kv, side == IMPACT_AFTER ? m->txn : NULL, m->seen, key, 0,
+                                &written, &v->stored[side]))
+        v->source[side] = arena_copy(m->arena, key);
+}
+
+/* Checks the values that the unchanged `v` overrides on one side of the transaction: those of
+ * ancestors that it has only on this side, and those that refer to a changed value. */
+static void visit_overridden(struct impact *m, const struct impact_value *v, enum impact_side side)
+{
+    const struct impact_environment *e = v->environment;
+    enum impact_side other = side == IMPACT_AFTER ? IMPACT_BEFORE : IMPACT_AFTER;
+    for (size_t i = 1; i < e->levels[side]; i++) {
+        struct impact_environment *level = e->chain[side][i];
+        bool moves = !has_ancestor(e, other, level) && !span_equal(level->name, BASE);
+        if (!moves && !v->hidden_dependencies)
             continue;
-        struct impact_value hidden = *base;
-        hidden.cause = d->value->cause;
-        hidden.dependent = true;
-        hidden.dependencies = d;
-        mark_changed(m, own, &hidden);
-        break;
+        struct impact_value *own =
+            impact_visit(m, LINK_CONFIG, e->chain[side][0], v->name, v->cause);
+        if (!own)
+            return;
+        struct impact_value hidden = {
+            .kind = LINK_CONFIG, .environment = level, .name = v->name, .cause = v->cause
+        };
+        load_own_value(m, &hidden, side);
+        if (moves) {
+            check_override(m, e, own, &hidden);
+        } else {
+            load_own_value(m, &hidden, other);
+            visit_hidden_referrer(m, v, own, hidden);
+        }
+        arena_reset(&m->scratch);
     }
-    arena_reset(&m->scratch);
 }
 
 /* ---- results ---- */
@@ -247,8 +341,10 @@ void impact_merge_spring_views(struct impact *m)
 {
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
         struct impact_environment *real = v->environment->spring_view_of;
-        if (is_property(v) && !v->change && v->hidden_dependencies)
-            visit_hidden_referrer(m, v);
+        if (is_property(v) && !v->change) {
+            visit_overridden(m, v, IMPACT_BEFORE);
+            visit_overridden(m, v, IMPACT_AFTER);
+        }
         if (!is_property(v) || !v->change || v->spring)
             continue;
         struct impact_value *own = real ? impact_visit(m, v->kind, real, v->name, v->cause) : NULL;
