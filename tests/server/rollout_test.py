@@ -594,10 +594,41 @@ class ReportersTest(Base):
         self.call("POST", "/v3/auth/enable", {})
         self.user = "root"
 
-    def report(self, program):
+    def report(self, program, error="s3cret is wrong"):
         with program.handling:  # a later acknowledgement of this revision would clear the error
             self.call("POST", "/v1/subscribe/" + program.welcome["stream"], user=program.user,
-                      body=dict(type="ack", revision=program.revision, error="s3cret is wrong"))
+                      body=dict(type="ack", revision=program.revision, error=error))
+
+    def check_who_sees_errors(self):
+        """Readers of a rollout's key need not be readers of all that its clients read."""
+        key = "app/a"
+        for name, prefix in {"wide": "", "narrow": key}.items():
+            self.call("PUT", "/v1/roles/" + name, dict(grants=[
+                dict(environment="child", prefix=prefix, verbs=["read", "propose"])]))
+            self.call("PUT", "/v1/users/" + name, dict(roles=["apps", name]))
+            self.call("POST", "/v1/users/%s?action=password" % name, dict(password="pw"))
+        self.call("PUT", "/v1/environments/child", dict(parent=self.env))
+        children = [Program([self.node.endpoint], "child", "shop; tier=child; instance=" + name,
+                            user="root") for name in "cd"]
+        for child in children:
+            self.addCleanup(child.close)
+
+        def check(*paths):
+            for path in paths:
+                for user, sees in dict(root=True, wide=True, narrow=False).items():
+                    text = json.dumps(self.call("GET", "/v1/" + path, user=user))
+                    self.assertEqual(("of-child" in text, "(hidden: " in text), (sees, not sees),
+                                     (user, path, text))
+                    self.assertNotIn("for readers of", text)
+
+        draft = self.call("POST", "/v1/drafts?$E", dict(changes=[dict(key=key, value="new")]))["id"]
+        self.start(draft=draft, waves=[dict(where=dict(tier="child"))], bake_s=600, errors_max=1)
+        self.having(children, "new", 2)
+        self.report(children[0], "of-child")
+        check("rollouts/%d/clients" % self.number, f"deliveries?environment={self.env}&key={key}")
+        self.report(children[1], "of-child")
+        self.assertIn(") reports: of-child", self.until("undone")["why"])
+        check("rollouts", "rollouts/%d" % self.number, "timeline", "drafts", "drafts/%d" % draft)
 
     def test_whose_errors_count(self):
         for bad in [], "app-1", [""], ["a*b"], [1], ["a"] * 17:
@@ -634,17 +665,8 @@ class ReportersTest(Base):
                           if "reporter" in x], [("eve", "shop", "e"), ("app-1", "shop", "canary")])
         self.assertNotIn("s3cret", json.dumps(lines))
 
-        # Readers of the rollout need not be readers of an environment that inherits its key.
         self.having([eve, canary], "old", 2)
-        self.call("PUT", "/v1/environments/child", dict(parent=self.env))
-        child = Program([self.node.endpoint], "child", "shop; instance=c; tier=child", user="root")
-        self.addCleanup(child.close)
-        self.start(waves=[dict(where=dict(tier="child"))], bake_s=600)
-        self.having([child], "new", 1)
-        self.report(child)
-        undone = json.dumps(self.until("undone"))
-        self.assertIn("shop (c) reports", undone)
-        self.assertNotIn("s3cret", undone)
+        self.check_who_sees_errors()
 
         for user in "app-1", "eve":
             self.get(who="poller; instance=" + user, user=user)

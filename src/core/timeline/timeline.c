@@ -4,6 +4,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/rollout/rollout.h"
+#include "core/rollout/client_error.h"
 #include "core/secret/secret.h"
 
 /* The kinds of key that the timeline reports, and whether their first path segment is an
@@ -335,7 +336,8 @@ static void add_rollout(struct timeline *t, const struct rollout *r,
         c.place.at_ms = e->at_ms;
         c.place.rank = rank_of(id, c.sub);
         c.by = e->by.len ? e->by : SPAN("rollout");
-        c.why = c.sub ? e->why : r->plan.change_log;
+        c.why = c.sub ? client_error_filter(e->why, sight->may_read_range, sight->context, arena)
+                      : r->plan.change_log;
         const char *wave =
             arena_format(arena, ", wave %lld of %zu", (long long)e->wave, r->plan.n_waves);
         c.more = arena_format_span(arena, "rollout %lld%s", (long long)r->id, e->wave ? wave : "");

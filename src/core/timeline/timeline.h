@@ -62,6 +62,8 @@ typedef bool timeline_allows(void *context, struct span key);
  * reason. */
 struct timeline_callbacks {
     timeline_allows *may;
+    /* Decides on the error texts of a rollout's clients; see core/rollout/client_error.h. */
+    bool (*may_read_range)(const void *context, struct span key, struct span end);
     void *context;
     struct span (*why)(const struct kv *kv, const struct kv_version *v);
 };

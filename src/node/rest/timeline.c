@@ -25,6 +25,12 @@ static bool may_read_key(void *context, struct span key)
     return call_allows(&x->request, call_key(CALL_READ, key));
 }
 
+static bool may_read_range(const void *context, struct span key, struct span end)
+{
+    const struct timeline_scan *x = context;
+    return call_allows(&x->request, (struct call_resource){ CALL_READ, key, end });
+}
+
 static void on_call_ended(struct call_request *request)
 {
     struct timeline_scan *x = request->context;
@@ -93,6 +99,7 @@ static bool step(struct node *n)
     do {
         struct timeline_scan *x = all->items.items[all->turn++ % all->items.n];
         const struct timeline_callbacks sight = { .may = may_read_key,
+                                                  .may_read_range = may_read_range,
                                                   .context = x,
                                                   .why = change_log_of_version };
         bool more = timeline_scan_step(x->timeline, n->machine.kv, &sight, &n->apply);

@@ -88,8 +88,8 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
             rollout_load_region_reports(call->node, r->id, &call->arena, &told.regions);
     }
     if (a->ask->what == ROLLOUTS_CLIENTS)
-        rest_respond_rollout_clients(a->ask, r, told.census ? told.census : &nobody, &call->arena,
-                                     &out);
+        rest_respond_rollout_clients(call->rest, r, told.census ? told.census : &nobody,
+                                     &call->arena, &out);
     else
         rest_respond_rollout(call->rest, r, &told, call->node->machine.kv, &call->arena, &out);
     respond(a, &out);

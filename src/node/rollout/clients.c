@@ -6,6 +6,7 @@
 #include "node/registry/registry.h"
 #include "base/hash.h"
 #include "core/delivery/delivery.h"
+#include "core/rollout/client_error.h"
 #include "node/rollout/rollout_int.h"
 #include "node/streams/streams.h"
 
@@ -271,22 +272,14 @@ static bool note_environment(struct client_scan *x, const struct delivery_scope 
     return !(c->flags & ROLLOUT_UNGUARDED);
 }
 
-/* An error may quote the client's values, and every reader of the rollout's keys will see it.
- * Returns its text only if the client subscribes to such a key in the key's own environment. */
-static struct span publishable_error(const struct client_scan *x, const struct delivery_row *row)
+static struct span tagged_error(struct client_scan *x, const struct delivery_row *row)
 {
     const struct delivery_scope *s = row->reads ? row->reads : row->scope;
     if (!auth_enabled(x->node->machine.auth))
         return row->error;
-    for (size_t i = 0; i < x->plan.n_changes; i++) {
-        struct span environment, name;
-        rollout_split_key(x->plan.changes[i].key, &environment, &name);
-        if (span_equal(environment, row->scope->environment) &&
-            x->plan.changes[i].flag == (s->kind == DELIVERY_FLAGS) &&
-            (s->kind == DELIVERY_KEY ? span_equal(name, s->text) : span_starts(name, s->text)))
-            return row->error;
-    }
-    return SPAN("an error that may quote other configs; see the client's log");
+    struct span root = keys_prefix(s->kind == DELIVERY_FLAGS ? KEYS_FLAG : KEYS_CONFIG);
+    struct span key = ARENA_JOIN(&x->arena, root, s->environment, SPAN("/"), s->text);
+    return client_error_tag(row->error, key, s->kind != DELIVERY_KEY, &x->arena);
 }
 
 static void visit(void *context, const struct delivery_row *row)
@@ -314,7 +307,7 @@ static void visit(void *context, const struct delivery_row *row)
     x->behind = x->behind || (speaks && !had_new_values(x, flags, row->revision));
     if (row->error.len && had_new_values(x, flags, row->failed)) {
         c->flags |= ROLLOUT_FAILED;
-        c->error = publishable_error(x, row);
+        c->error = tagged_error(x, row);
     }
 }
 

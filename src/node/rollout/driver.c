@@ -2,6 +2,7 @@
  * propose it, and query the gates that are due. A driver lasts for one term, so a new leader
  * restarts the wave's bake time. */
 #include "node/rollout/rollout_int.h"
+#include "core/rollout/client_error.h"
 
 enum {
     PROPOSE_RETRY_MS = 2000, /* after this time, a proposed step has been applied or lost */
@@ -72,7 +73,7 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
     n->metrics.rollouts_undone += next->phase == ROLLOUT_UNDONE;
     slog(bad ? SLOG_WARN : SLOG_INFO, "a rollout takes a step", "id=%lld state=%s wave=%zu why=%s",
          (long long)r->id, rollout_phase_name(next->phase), next->n_waves,
-         slog_quote(arena_text(&n->turn, next->why)));
+         slog_quote(arena_text(&n->turn, client_error_filter(next->why, NULL, NULL, &n->turn))));
 }
 
 /* A client's error text may quote a config value, so it is kept out of the audit log. */

@@ -2,6 +2,7 @@
  * merges the members' result pages. */
 #include "base/check.h"
 #include "api/rest/push/push.h"
+#include "core/rollout/client_error.h"
 #include "node/streams/streams_int.h"
 
 _Static_assert((int)DELIVERY_QUERY_BYTES == (int)PEER_QUERY_MAX, "a query fits");
@@ -21,6 +22,20 @@ struct gathering {
     struct loop_timer timer;
 };
 
+/* A client is also listed if it inherits the requested keys or reads more than them. Its error may
+ * then quote values that the caller may not read. */
+static void hide_unreadable_error(struct gathering *g, struct delivery_item *item)
+{
+    struct delivery_query own = {
+        .has_text = true, .kind = item->kind, .environment = item->environment, .text = item->text
+    };
+    if (!item->error.len)
+        return;
+    struct push_range keys = deliveries_get_key_range(&own, &g->call->arena);
+    if (!call_allows(&g->request, (struct call_resource){ CALL_READ, keys.key, keys.end }))
+        item->error = SPAN(CLIENT_ERROR_HIDDEN);
+}
+
 static void respond(struct gathering *g)
 {
     struct call *call = g->call;
@@ -32,6 +47,9 @@ static void respond(struct gathering *g)
         if (g->members[i].answered)
             answered[count++] = g->pages[i];
     delivery_merge(answered, count, call->rest->deliveries->limit, &call->arena, &page);
+    for (size_t i = 0; i < page.n; i++)
+        for (size_t k = 0; k < page.entries[i].n; k++)
+            hide_unreadable_error(g, &page.entries[i].items[k]);
     rest_respond_deliveries(&page, g->members, g->n, kv_revision(n->machine.kv), &call->arena, &a);
     call_leave(&g->request);
     call_answer_http(call, &a);

@@ -58,6 +58,12 @@ void change_diff(struct jsonw *w, const struct change_side *from, const struct c
 /* What a key is: "kind", "environment", "key". */
 void change_name_write(struct jsonw *w, struct span key);
 
+/* ---- rollout_write.c ---- */
+
+/* Writes a text that may end with a client's error, which not every caller may see. */
+void rollout_reason_write(struct jsonw *w, const struct rest_call *call, const char *name,
+                          struct span text, struct arena *arena);
+
 /* ---- change_read.c: what is asked for ---- */
 
 /* A body that is JSON. */

@@ -5,7 +5,8 @@
 #include "core/config/draft_conflicts.h"
 
 /* What a list has of it too. */
-static void head_write(struct jsonw *w, const struct kv *kv, const struct draft *d)
+static void head_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
+                       const struct draft *d, struct arena *arena)
 {
     jsonw_put_number(w, "id", d->id);
     jsonw_put_text(w, "title", d->title);
@@ -25,7 +26,7 @@ static void head_write(struct jsonw *w, const struct kv *kv, const struct draft 
         jsonw_put_number(w, "published_revision", d->state_key->mod_revision);
     if (d->state == DRAFT_SCHEDULED)
         jsonw_put_time(w, "publish_at", d->at_ms);
-    jsonw_put_text_if_set(w, "why", d->why);
+    rollout_reason_write(w, call, "why", d->why, arena);
 }
 
 static void events_write(struct jsonw *w, const struct draft *d)
@@ -88,7 +89,7 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     c.n = c.cap = 0;
     draft_parse_changes(&c, d, arena);
     draft_load_events(kv, d, arena);
-    head_write(w, kv, d);
+    head_write(w, call, kv, d, arena);
     draft_write_earlier_authors(w, d, SPAN_NONE);
     approvals_write(w, &c, kv, d, arena);
     events_write(w, d);
@@ -176,7 +177,7 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
         if (ask->state.len && !span_equal(ask->state, draft_state_name(d.state)))
             continue;
         jsonw_object(w);
-        head_write(w, kv, &d);
+        head_write(w, call, kv, &d, &scratch);
         jsonw_object_end(w);
         told++;
     }

@@ -29,9 +29,9 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
 /* Responds with the list of rollouts that the caller is allowed to see. */
 void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv,
                                struct arena *arena, struct http_answer *out);
-void rest_respond_rollout_clients(const struct rollout_rest_request *request,
-                                  const struct rollout *r, const struct rollout_census *census,
-                                  struct arena *arena, struct http_answer *out);
+void rest_respond_rollout_clients(const struct rest_call *call, const struct rollout *r,
+                                  const struct rollout_census *census, struct arena *arena,
+                                  struct http_answer *out);
 
 /* ---- subscriptions ---- */
 

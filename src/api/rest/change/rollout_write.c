@@ -1,20 +1,35 @@
 /* Encodes the responses of /v1/rollouts. */
 #include "api/rest/change/change.h"
 #include "api/rest/change/rollout.h"
+#include "core/rollout/client_error.h"
 
 enum { ZONES_LISTED_MAX = 64 };
 
 /* ---- one rollout ---- */
 
-static void head_write(struct jsonw *w, const struct rollout *r, int64_t now_ms)
+static bool may_read(const void *context, struct span key, struct span end)
+{
+    const struct config_callbacks *world = context;
+    struct request read = { .type = REQUEST_RANGE, .range = { .key = key, .range_end = end } };
+    return !world->permits || world->permits(world->context, &read) == ERR_OK;
+}
+
+void rollout_reason_write(struct jsonw *w, const struct rest_call *call, const char *name,
+                          struct span text, struct arena *arena)
+{
+    jsonw_put_text_if_set(w, name, client_error_filter(text, may_read, call->world, arena));
+}
+
+static void head_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
+                       struct arena *arena)
 {
     const struct rollout_state *s = &r->state;
     jsonw_put_number(w, "id", r->id);
     jsonw_put_text_if_set(w, "state", span_text(rollout_phase_name(s->phase)));
-    jsonw_put_text_if_set(w, "why", s->why);
+    rollout_reason_write(w, call, "why", s->why, arena);
     jsonw_put_text_if_set(w, "gate", s->gate);
     jsonw_put_time(w, "since", s->since_ms);
-    if (rollout_stalled_ms(s, now_ms) >= ROLLOUT_OVERDUE_MS)
+    if (rollout_stalled_ms(s, call->now_ms) >= ROLLOUT_OVERDUE_MS)
         jsonw_put_bool(w, "overdue", true);
     if (r->overtaken.len)
         jsonw_put_bool(w, "superseded", true);
@@ -66,12 +81,11 @@ static void inherited_write(struct jsonw *w, const struct rest_call *call, const
     config_split_key(c->key, &own, &key);
     size_t n = environment_load_chain(kv, own, revision, arena, chain);
     for (size_t i = 1; i < n; i++) {
-        struct request read = { .type = REQUEST_RANGE };
-        read.range.key = config_key(arena, chain[i], key);
-        const struct kv_version *v = kv_get(kv, read.range.key, revision);
+        struct span inherited = config_key(arena, chain[i], key);
+        const struct kv_version *v = kv_get(kv, inherited, revision);
         if (!v)
             continue;
-        if (!call->world->permits || call->world->permits(call->world->context, &read) == ERR_OK) {
+        if (may_read(call->world, inherited, SPAN_NONE)) {
             jsonw_put_text(w, "inherited_from", chain[i]);
             value_write(w, "inherited", kv_value(v), v->type);
         }
@@ -194,8 +208,8 @@ static void copy_member(struct jsonw *w, const struct jdoc *o, const char *name)
     }
 }
 
-static void gates_write(struct jsonw *w, const struct rollout *r, struct span report,
-                        struct arena *arena)
+static void gates_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
+                        struct span report, struct arena *arena)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
@@ -214,14 +228,15 @@ static void gates_write(struct jsonw *w, const struct rollout *r, struct span re
         rollout_gate_write(w, &g);
         if (jdoc_is(answers, JDOC_ARRAY) && i < answers->n) {
             copy_member(w, &answers->items[i], "verdict");
-            copy_member(w, &answers->items[i], "why");
+            rollout_reason_write(w, call, "why", jdoc_get_text(&answers->items[i], "why"), arena);
         }
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
 }
 
-static void log_write(struct jsonw *w, const struct rollout_state *s)
+static void log_write(struct jsonw *w, const struct rest_call *call, const struct rollout_state *s,
+                      struct arena *arena)
 {
     jsonw_put_array(w, "log");
     for (const struct rollout_event *e = s->log; e < s->log + s->n_log; e++) {
@@ -230,7 +245,7 @@ static void log_write(struct jsonw *w, const struct rollout_state *s)
         jsonw_put_number(w, "wave", e->wave);
         jsonw_put_text_if_set(w, "what", e->what);
         jsonw_put_text_if_set(w, "by", e->by);
-        jsonw_put_text_if_set(w, "why", e->why);
+        rollout_reason_write(w, call, "why", e->why, arena);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -248,7 +263,7 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
         http_json_end(w, told->status, arena, out);
         return;
     }
-    head_write(w, r, call->now_ms);
+    head_write(w, call, r, arena);
     if (call->dry_run) {
         jsonw_put_bool(w, "dry_run", true);
         change_set_write_reach(w, call->rollout->start.set, kv, arena);
@@ -260,8 +275,8 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
     if (told->n_regions)
         regions_write(w, told);
     roster_write(w, &r->state.roster);
-    gates_write(w, r, told->report, arena);
-    log_write(w, &r->state);
+    gates_write(w, call, r, told->report, arena);
+    log_write(w, call, &r->state, arena);
     http_json_end(w, told->status, arena, out);
 }
 
@@ -291,7 +306,7 @@ void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv
             rollout_authorize_view(r, call->world, &scratch) != ERR_OK)
             continue;
         jsonw_object(w);
-        head_write(w, r, call->now_ms);
+        head_write(w, call, r, arena);
         changes_write(w, call, r, NULL, arena);
         jsonw_object_end(w);
         told++;
@@ -318,10 +333,11 @@ static const char *client_state(uint32_t flags)
     return flags & ROLLOUT_ACKED ? "running" : "behind";
 }
 
-void rest_respond_rollout_clients(const struct rollout_rest_request *ask, const struct rollout *r,
+void rest_respond_rollout_clients(const struct rest_call *call, const struct rollout *r,
                                   const struct rollout_census *census, struct arena *arena,
                                   struct http_answer *out)
 {
+    const struct rollout_rest_request *ask = call->rollout;
     struct jsonw *w = http_json_begin(arena);
     jsonw_put_array(w, "items");
     for (int64_t i = ask->offset; i < (int64_t)census->n && i < ask->offset + ask->limit; i++) {
@@ -334,7 +350,7 @@ void rest_respond_rollout_clients(const struct rollout_rest_request *ask, const 
         jsonw_put_text_if_set(w, "zone", c->zone);
         jsonw_put_string(w, "has", c->flags & ROLLOUT_DELIVERED ? "new" : "old");
         jsonw_put_string(w, "state", client_state(c->flags));
-        jsonw_put_text_if_set(w, "error", c->error);
+        rollout_reason_write(w, call, "error", c->error, arena);
         jsonw_put_text_if_set(w, "reporter", c->user);
         jsonw_put_number_if_set(w, "wave", (int64_t)wave);
         jsonw_put_bool(w, "connected", !(c->flags & (ROLLOUT_IS_GONE | ROLLOUT_POLLS)));

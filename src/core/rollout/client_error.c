@@ -1,0 +1,50 @@
+/* Writes and checks the tag of a client's error: "[for readers of KEY] ". The key is
+ * percent-encoded, and ends with "*" if it is a prefix. Tags are stored with rollouts. */
+#include "core/rollout/client_error.h"
+#include "base/text.h"
+#include "core/rollout/rollout_int.h"
+
+#define TAG_START SPAN("[for readers of ")
+#define TAG_END SPAN("] ")
+
+/* Reasons are truncated, so a long key is shortened to a prefix to leave room for the error. */
+enum { TAG_BYTES_MAX = 160 };
+
+struct span client_error_tag(struct span error, struct span key, bool prefix, struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    buf_span(&b, TAG_START);
+    for (; key.len && b.len < TAG_BYTES_MAX; key = span_from(key, 1))
+        percent_encode(span_of(key.data, 1), "/", &b);
+    if (prefix || key.len)
+        buf_u8(&b, '*');
+    buf_span(&b, TAG_END);
+    buf_span(&b, error);
+    return arena_take(arena, &b);
+}
+
+/* Returns the offset of the first match, or the length of the text. */
+static size_t find(struct span text, struct span word)
+{
+    const uint8_t *at = text.len ? memmem(text.data, text.len, word.data, word.len) : NULL;
+    return at ? (size_t)(at - text.data) : text.len;
+}
+
+struct span client_error_filter(struct span text, client_error_allows *allows, const void *context,
+                                struct arena *arena)
+{
+    struct span head = span_of(text.data, find(text, TAG_START));
+    if (head.len == text.len)
+        return text;
+    struct span rest = span_from(text, head.len + TAG_START.len);
+    size_t len = find(rest, TAG_END);
+    if (len == rest.len || !span_starts(rest, SPAN(ROLLOUT_ROOT)))
+        return head; /* the reason was truncated within the tag */
+    bool prefix = rest.data[len - 1] == '*';
+    uint8_t *bytes = arena_alloc(arena, len);
+    struct span key = span_of(bytes, percent_decode(span_of(rest.data, len - prefix), bytes));
+    if (allows && !allows(context, key, prefix ? kv_prefix_end(key, arena) : SPAN_NONE))
+        return ARENA_JOIN(arena, head, SPAN(CLIENT_ERROR_HIDDEN));
+    return ARENA_JOIN(arena, head, span_from(rest, len + TAG_END.len));
+}
