@@ -374,6 +374,12 @@ class DescriptorsTest(Raw):
             fields = f.read().rsplit(")", 1)[1].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
+    def test_descriptor_table_is_reserved(self):
+        """Growing it while clients connect would block the core thread."""
+        with open("/proc/%d/status" % self.node.process.pid, encoding="ascii") as f:
+            size = next(int(line.split()[1]) for line in f if line.startswith("FDSize:"))
+        self.assertGreaterEqual(size, 300)
+
     def test_too_many_connections(self):
         witness = self.connect()
         get = b"GET /health/live HTTP/1.1\r\nHost: x\r\n\r\n"

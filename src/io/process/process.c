@@ -219,6 +219,17 @@ void process_keep_memory(void)
     mallopt(M_TOP_PAD, GROW_BYTES);
 }
 
+void process_reserve_descriptors(int count)
+{
+    int any = open("/", O_PATH | O_CLOEXEC);
+    if (any < 0)
+        return;
+    int last = fcntl(any, F_DUPFD_CLOEXEC, count - 1);
+    if (last >= 0)
+        close(last);
+    close(any);
+}
+
 void process_return_memory(void)
 {
     malloc_trim(0);

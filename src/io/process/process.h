@@ -125,6 +125,10 @@ bool process_lock_name(const char *name, int *fd);
 /* Has the heap keep what a large answer gave back, to be used for the next: else every such answer
  * gets fresh pages from the system and zeroes them. For a process that serves. */
 void process_keep_memory(void);
+
+/* Grows the kernel's descriptor table to count entries, if possible. Call it before any thread
+ * starts: with threads, each doubling of the table blocks the caller for 10 ms or more. */
+void process_reserve_descriptors(int count);
 /* Gives the free pages of the heap back to the system. Takes long: not while clients wait. */
 void process_return_memory(void);
 

@@ -2,6 +2,7 @@
  * node/net handles the socket and its protocol. */
 #include "node/call/call_int.h"
 #include "base/check.h"
+#include "io/process/process.h"
 
 /* ---- lifecycle ---- */
 
@@ -65,8 +66,10 @@ void conn_compute_max_connections(struct node *n)
 {
     int64_t all = tcp_descriptors_max();
     int64_t kept = all / 2 < DESCRIPTORS_KEPT ? all / 2 : DESCRIPTORS_KEPT;
+    int64_t wanted = n->params.connections_max + kept;
+    process_reserve_descriptors((int)(wanted < all ? wanted : all));
     n->state.serve->connections_max = n->params.connections_max;
-    if (n->state.serve->connections_max <= all - kept)
+    if (wanted <= all)
         return;
     n->state.serve->connections_max = all - kept;
     slog(SLOG_INFO, "fewer connections than connections-max: the system allows fewer descriptors",
