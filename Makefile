@@ -306,6 +306,7 @@ ifndef AGAINST
 	@tests/py tests/perf/large.py
 	@tests/py tests/perf/growth.py
 	@tests/py tests/perf/delivery.py
+	@tests/py tests/perf/flagd.py $(if $(FLAGD),--flagd $(FLAGD))
 	@tests/py tests/perf/eureka.py
 endif
 cover:

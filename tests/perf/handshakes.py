@@ -1,6 +1,10 @@
 """What a writer waits while thousands of TLS clients connect to the leader of three at once.
 
     tests/perf/handshakes.py [CLIENTS]        5,000; the certificate has an RSA key of 2,048 bits
+
+The writer first runs alone: while the new members preallocate their logs, and when they are idle.
+To explain the longest put, each line shows the longest log sync of each member, and how long the
+leader's core thread ran and waited for a processor during that put.
 """
 import http.client
 import multiprocessing
@@ -12,6 +16,8 @@ import subprocess
 import sys
 import tempfile
 import time
+
+from syncs import LogSyncs
 
 from lib.cluster import Cluster, free_port
 
@@ -42,6 +48,36 @@ def finished(tls):
     return True
 
 
+def clocks_ms(member):
+    """The time, and how long the core thread has run and has waited for a processor."""
+    with open("/proc/%d/schedstat" % member.process.pid, encoding="ascii") as f:
+        return [time.monotonic() * 1000, *(int(ns) / 1e6 for ns in f.read().split()[:2])]
+
+
+def measure(cluster, name, goes_on):
+    leader, waits = cluster.leader(), []
+    term = leader.status().raftTerm
+    syncs = [LogSyncs(m.port) for m in (leader, *cluster.followers())]
+    writer = http.client.HTTPConnection(leader.endpoint)
+    while not waits or goes_on():
+        before = clocks_ms(leader)
+        writer.request("POST", "/v3/kv/put", b'{"key":"aw==","value":"dg=="}')
+        assert b"revision" in writer.getresponse().read()
+        waits.append([b - a for a, b in zip(before, clocks_ms(leader))])
+        time.sleep(0.01)
+    waits.sort()
+    print("%s, %d puts: p50 %.1f ms, p99 %.1f ms, longest %.1f ms (core ran %.1f, waited %.1f); "
+          "syncs at most %s ms; %d elections" % (
+              name, len(waits), waits[len(waits) // 2][0], waits[len(waits) * 99 // 100][0],
+              *waits[-1], ", ".join("%g" % s.bound_ms() for s in syncs),
+              leader.status().raftTerm - term), flush=True)
+
+
+def for_seconds(seconds):
+    end = time.monotonic() + seconds
+    return lambda: time.monotonic() < end
+
+
 def main():
     clients = int(sys.argv[1]) if sys.argv[1:] else 5000
     resource.setrlimit(resource.RLIMIT_NOFILE, (clients + 1000,) * 2)
@@ -55,22 +91,12 @@ def main():
                        "--cert-file", folder + "/cert", "--key-file", folder + "/key",
                        "--head-timeout-ms", "120000"]     # one process plays all clients
         with cluster:
-            leader, waits = cluster.leader(), []
-            term = leader.status().raftTerm
-            writer = http.client.HTTPConnection(leader.endpoint)
+            measure(cluster, "just started", for_seconds(3))
+            measure(cluster, "idle", for_seconds(8))
             others = multiprocessing.get_context("spawn").Process(
-                target=storm, args=(leader.tls_port, clients))
+                target=storm, args=(cluster.leader().tls_port, clients))
             others.start()
-            while others.is_alive():
-                began = time.monotonic()
-                writer.request("POST", "/v3/kv/put", b'{"key":"aw==","value":"dg=="}')
-                assert b"revision" in writer.getresponse().read()
-                waits.append((time.monotonic() - began) * 1000)
-                others.join(0.01)
-            waits.sort()
-            print("%d puts: p50 %.1f ms, p99 %.1f ms, longest %.1f ms; %d elections" % (
-                len(waits), waits[len(waits) // 2], waits[len(waits) * 99 // 100], waits[-1],
-                leader.status().raftTerm - term))
+            measure(cluster, "beside %d handshakes" % clients, others.is_alive)
     sys.exit(others.exitcode)
 
 

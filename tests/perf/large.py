@@ -2,6 +2,7 @@
 """One server with much in it: keys, flags, permissions.
 
     tests/perf/large.py [--only keys,freed,flags,rights] [--keys N] [--flags N] [--ranges N]
+                        [--runs N]
 
 keys    memory a key of 32 + 256 bytes; the start from a checkpoint, and after kill -9
 freed   memory that is left when all keys are deleted and compacted, and a reader's waits
@@ -19,8 +20,6 @@ import time
 
 from stall import TARGETING, Cluster, load, pb
 
-RUNS = 5
-
 
 def say(**fields):
     print(" ".join("%s=%s" % (k, "%.2f" % v if isinstance(v, float) else v)
@@ -33,10 +32,10 @@ def cpu_ms(member):
         return int(f.read().split()[0]) / 1e6
 
 
-def restart(member):
+def restart(member, runs):
     """Medians of the seconds until it is ready, and of its core thread's CPU by then."""
     took = []
-    for _ in range(RUNS):
+    for _ in range(runs):
         began = time.monotonic()
         member.start()
         while not member.ready():
@@ -53,12 +52,12 @@ def keys(member, options):
     load(member, "fill", "--fill", options.keys, "-c", 8, "-s", 32)
     say(keys=options.keys, bytes_a_key=(member.memory_kib() - before) * 1024 // options.keys)
     member.kill()
-    say(after="kill", **restart(member))
+    say(after="kill", **restart(member, options.runs))
     member.start().wait_ready(120)
     member.process.terminate()
     member.process.wait()
     member.process = None
-    say(after="stop", **restart(member))
+    say(after="stop", **restart(member, options.runs))
 
 
 def freed(member, options):
@@ -154,7 +153,7 @@ def rights(member, options):
                 name="u%d" % i, options={"no_password": True})),
             ("own_role", "RoleGrantPermission", lambda i: grant(options.ranges + i))):
         took = []
-        for i in range(RUNS):
+        for i in range(options.runs):
             auth(method, message(i), root).result()
             began, cpu = time.monotonic(), cpu_ms(member)
             api.Range(pb.RangeRequest(key=b"p/0000000/a"), metadata=many)
@@ -170,6 +169,7 @@ def main():
     parser.add_argument("--keys", type=int, default=1000000)
     parser.add_argument("--flags", type=int, default=10000)
     parser.add_argument("--ranges", type=int, default=100000)
+    parser.add_argument("--runs", type=int, default=5)
     options = parser.parse_args()
     for name in options.only.split(","):
         cluster = Cluster(1)
