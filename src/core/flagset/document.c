@@ -137,7 +137,8 @@ static bool can_be_said(const struct fval *def, struct flagset *s, enum flagset_
 /* ---- targeting ---- */
 
 /* Without a targeting key, a percentage fails but "fractional" does not. A merged definition marks
- * its percentages with a variable that is always null, so that confman's answer stays the same. */
+ * its percentages with a variable that is always null, so that confman's answer stays the same.
+ * flagd's schema accepts an unknown $flagd variable only in the list form of "var". */
 static void share_write(const struct fval *def, bool merged, struct buf *out)
 {
     static const struct fval off = { .type = FVAL_TEXT, .n = 3, .text = (const uint8_t *)"off" };
@@ -150,7 +151,7 @@ static void share_write(const struct fval *def, bool merged, struct buf *out)
         return;
     }
     if (merged)
-        buf_text(out, "{\"if\":[{\"var\":\"$flagd.needsTargetingKey\"},null,");
+        buf_text(out, "{\"if\":[{\"var\":[\"$flagd.needsTargetingKey\"]},null,");
     buf_format(out, "{\"fractional\":[[\"on\",%d],[", weight);
     if (first || !variants || fval_find(variants, fval_span(&off)))
         fval_write(first ? first : &off, out);
