@@ -4,7 +4,8 @@
 #include "base/text.h"
 #include "core/rollout/rollout_int.h"
 
-#define TAG_START SPAN("[for readers of ")
+#define TAG_WORDS "[for readers of "
+#define TAG_START SPAN(TAG_WORDS)
 #define TAG_END SPAN("] ")
 
 /* Reasons are truncated, so a long key is shortened to a prefix to leave room for the error. */
@@ -34,12 +35,12 @@ static size_t find(struct span text, struct span word)
 struct span client_error_filter(struct span text, client_error_allows *allows, const void *context,
                                 struct arena *arena)
 {
-    struct span head = span_of(text.data, find(text, TAG_START));
+    struct span head = span_of(text.data, find(text, SPAN(TAG_WORDS ROLLOUT_ROOT)));
     if (head.len == text.len)
         return text;
     struct span rest = span_from(text, head.len + TAG_START.len);
     size_t len = find(rest, TAG_END);
-    if (len == rest.len || !span_starts(rest, SPAN(ROLLOUT_ROOT)))
+    if (len == rest.len)
         return head; /* the reason was truncated within the tag */
     bool prefix = rest.data[len - 1] == '*';
     uint8_t *bytes = arena_alloc(arena, len);
