@@ -154,6 +154,20 @@ class ReachTest(CommandTest):
         self.put(200, "shop/", {"host": "b"}, "base")
         self.expect(200, "PUT", "/v1/environments/prod", {"parent": "base"})
 
+    def test_spring_fields_depend_on_the_environment_record(self):
+        self.put(200, "port", "dev")
+        self.put(200, "port", "live", "prod")
+        self.put(200, "shop/db", {"host": "a", "port": "${port}"})
+        self.put(200, "shop/db", {"host": "p"}, "prod")
+        self.guard("shop/", approvals=1)
+        self.expect(409, "DELETE", "/v1/environments/prod")
+        self.expect(409, "PUT", "/v1/environments/prod", {})
+        self.expect(200, "DELETE", "/v1/guards/shop/")
+        self.expect(200, "DELETE", "/v1/environments/prod")
+        self.guard("shop/", approvals=1)
+        self.expect(409, "PUT", "/v1/environments/prod", {})
+        self.expect(409, "PUT", "/v1/environments/prod", {"parent": "default"})
+
     def test_spring_references_do_not_lead_to_a_lease(self):
         self.expect(200, "DELETE", "/v1/environments/prod")
         lease = self.expect(200, "POST", "/v3/lease/grant", {"TTL": 3600})["ID"]

@@ -102,6 +102,37 @@ class GuardStagedTest(unittest.TestCase):
         self.call("POST", f"drafts/{number}:approve", {})
         self.assert_waits_for(rollout, "POST", f"drafts/{number}:publish", {})
 
+    def test_a_removed_field_uncovers_default_for_spring(self):
+        key, where = "fields/db", "?environment=" + self.other
+
+        def approved(**value):
+            draft = self.call("POST", "drafts" + where, {"changes": [{"key": key, "value": value}]})
+            self.call("POST", f"drafts/{draft['id']}:approve", {})
+            return draft["id"]
+
+        self.call("PUT", "environments/" + self.other, {"parent": "default"})
+        self.put("default", key, dict(a=1, b=1, c=1))
+        self.put(self.other, key, dict(a=5, b=5, c=5))
+        self.call("PUT", "guards/fields/",
+                  {"approvals": 1, "author_may_approve": True, "environments": [self.other]})
+        self.addCleanup(self.call, "DELETE", "guards/fields/")
+        rollout = self.roll_out("default", key=key, value=dict(a=1, b=1, c=2))
+        self.call("POST", f"drafts/{approved(a=6, b=5, c=5)}:publish", {})
+        self.assert_waits_for(rollout, "POST", f"drafts/{approved(a=6, b=5)}:publish", {})
+
+        number = approved(a=6)
+        self.put("default", key, dict(a=1, b=2, c=1))
+        self.call("POST", f"drafts/{number}:publish", {}, "draft_state")
+        self.addCleanup(Program([self.node.endpoint], self.other, "shop; instance=2").close)
+        plan = {"draft": approved(a=6), "waves": [{}], "bake_s": 3600}
+        rollout = "rollouts/%d" % self.call("POST", "rollouts" + where, plan)["id"]
+        self.assert_waits_for(rollout, "PUT", "config/" + key, {"value": dict(a=1, b=3, c=1)})
+
+    def test_a_reason_that_resembles_an_error_tag(self):
+        self.put(self.base, "limit", 1)
+        rollout, why = self.roll_out(self.base, key="limit", value=2), "[for readers of logs] slow"
+        self.assertEqual(self.call("POST", rollout + ":abort", {"why": why})["why"], why)
+
     def test_other_ways_to_hide_a_rollout(self):
         where = "?environment=" + self.staging
         self.put(self.base, "limit", "1")

@@ -26,7 +26,8 @@ struct dependency {
     const struct impact_value *reader; /* the guarded value that depends on it */
     struct span source;                /* the store key that provides it; empty if it is missing */
     struct found value;
-    bool written; /* the change provides the value */
+    bool written;   /* the change provides the value */
+    bool uncovered; /* see impact_find_uncovered */
     struct dependency *next;
 };
 
@@ -86,7 +87,7 @@ static void on_reference(void *context, const struct reference *r)
     if (r->secret)
         return;
     add_target(c, LINK_CONFIG, r->environment, r->key);
-    if (!reader->spring || r->environment.len)
+    if (!(reader->spring || c->current->uncovered) || r->environment.len)
         return;
     /* For an undeclared environment, Spring looks for the target there and in "default". */
     bool alone = reader->environment->levels[c->side] == 1;
@@ -162,6 +163,24 @@ static bool is_guarded(const struct closure *c, const struct impact_value *v)
     return false;
 }
 
+static void add_reader(struct closure *c, const struct impact_value *v)
+{
+    struct dependency d = {
+        .kind = v->kind, .environment = v->environment->name, .name = v->name, .reader = v
+    };
+    struct span name, uncovered[ENVIRONMENT_LEVELS_MAX];
+    if (v->spring && v->source[c->side].len)
+        config_split_key(v->source[c->side], &d.environment, &name);
+    add(c, d);
+    size_t n =
+        c->side == IMPACT_AFTER ? impact_find_uncovered(c->impact, v, c->scratch, uncovered) : 0;
+    d.uncovered = true;
+    for (size_t i = 0; i < n; i++) {
+        d.environment = uncovered[i];
+        add(c, d);
+    }
+}
+
 /* The caller sets the fields before `by_name`, and closes that map. */
 static void build_closure(struct closure *c)
 {
@@ -171,12 +190,8 @@ static void build_closure(struct closure *c)
     c->scratch = &scratch;
     map_open(&c->by_name, m->arena->alloc);
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
-        struct span environment = v->environment->name, name;
-        if (v->spring && v->source[c->side].len)
-            config_split_key(v->source[c->side], &environment, &name);
         if (is_guarded(c, v))
-            add(c, (struct dependency){
-                       .kind = v->kind, .environment = environment, .name = v->name, .reader = v });
+            add_reader(c, v);
         arena_reset(c->scratch);
     }
     for (c->current = c->first; c->current && !m->over; c->current = c->current->next) {
@@ -203,7 +218,7 @@ static uint64_t digest_of_new(const struct closure *before, const struct closure
     struct change_set added = { 0 };
     uint64_t digest = 0;
     for (const struct dependency *d = after->first; d; d = d->next) {
-        if (!is_new(before, d))
+        if (!is_new(before, d) || (d->uncovered && !d->source.len))
             continue;
         struct span place = impact_store_key(d->kind, d->environment, SPAN_NONE, arena);
         *change_set_add_item(&added, arena) =
@@ -517,6 +532,8 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
         } else if (span_starts(op->put.key, keys_prefix(KEYS_FLAG))) {
             s->named = s->rules.n && link_flag_may_refer(op->put.value);
         } else {
+            rollout_split_key(op->put.key, &environment, &name); /* it may uncover a property */
+            s->named = map_get(&s->names, hash_bytes(name, 0)) != NULL;
             config_for_each_reference(op->put.value, op->put.type, arena, on_staged_reference, s);
         }
     }

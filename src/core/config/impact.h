@@ -173,6 +173,10 @@ bool impact_is_spring_root(struct span name);
 bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct span source,
                                const struct impact_environment *reader, struct found *value,
                                struct arena *arena);
+/* If `v` loses a property, Spring's clients get it from an overridden config. Returns the number of
+ * environments that can provide it, and stores their names in `out`. */
+size_t impact_find_uncovered(struct impact *m, const struct impact_value *v, struct arena *arena,
+                             struct span out[ENVIRONMENT_LEVELS_MAX]);
 
 /* ---- staged.c ---- */
 

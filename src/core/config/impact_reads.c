@@ -42,6 +42,22 @@ static void read_flag(struct search *s, struct span name, struct read_set *names
     }
 }
 
+/* Reads a config that Spring's clients get from an environment that is hidden or is no ancestor. */
+static void read_spring_source(struct search *s, struct span key, struct arena *arena)
+{
+    struct found value;
+    struct span environment, name;
+    if (!key.len || !read_key(s, key, &value))
+        return;
+    config_split_key(key, &environment, &name);
+    s->m->seen = &s->read;
+    struct found copy = value;
+    if (s->environment->levels[s->side] == 1 || impact_is_spring_root(name))
+        (void)impact_resolve_for_spring(s->m, s->side, key, s->environment, &copy, arena);
+    (void)impact_resolve(s->m, s->side, key, environment, &value, arena);
+    s->m->seen = NULL;
+}
+
 static void read_config(struct search *s, const struct impact_value *v, struct arena *arena)
 {
     struct found value;
@@ -49,21 +65,18 @@ static void read_config(struct search *s, const struct impact_value *v, struct a
     for (size_t i = 0; i < v->environment->levels[s->side] && !found; i++)
         found = read_key(s, config_key(arena, v->environment->chain[s->side][i]->name, v->name),
                          &value);
-    struct span environment = v->environment->name, name;
-    if (v->spring) { /* it comes from an environment that is hidden, or is no ancestor */
-        found = v->source[s->side].len && read_key(s, v->source[s->side], &value);
-        if (found)
-            config_split_key(v->source[s->side], &environment, &name);
+    if (v->spring) {
+        read_spring_source(s, v->source[s->side], arena);
+    } else if (found) {
+        s->m->seen = &s->read;
+        (void)impact_resolve(s->m, s->side, v->source[s->side], v->environment->name, &value,
+                             arena);
+        s->m->seen = NULL;
     }
-    if (!found)
-        return;
-    s->m->seen = &s->read;
-    struct found copy = value;
-    if (v->spring && (v->environment->levels[s->side] == 1 || impact_is_spring_root(v->name)))
-        (void)impact_resolve_for_spring(s->m, s->side, v->source[s->side], v->environment, &copy,
-                                        arena);
-    (void)impact_resolve(s->m, s->side, v->source[s->side], environment, &value, arena);
-    s->m->seen = NULL;
+    struct span uncovered[ENVIRONMENT_LEVELS_MAX];
+    size_t n = s->side == IMPACT_AFTER ? impact_find_uncovered(s->m, v, arena, uncovered) : 0;
+    for (size_t i = 0; i < n; i++)
+        read_spring_source(s, config_key(arena, uncovered[i], v->name), arena);
 }
 
 /* Returns the keys that decide the value, including missing ones that would override it. The keys

@@ -160,19 +160,20 @@ static bool exposes_difference(const struct jdoc *a, const struct jdoc *b,
 /* Returns the value, as a string if it is not JSON. Returns NULL if it is missing. References are
  * resolved for `reader`, unless that is NULL. */
 static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
-                                enum impact_side side, const struct impact_environment *reader)
+                                enum impact_side side, const struct impact_environment *reader,
+                                struct arena *arena)
 {
     struct found value = v->stored[side];
     struct jdoc_fault fault;
     struct jdoc *tree;
     if (!v->source[side].len)
         return NULL;
-    if (reader && !impact_resolve_for_spring(m, side, v->source[side], reader, &value, &m->scratch))
+    if (reader && !impact_resolve_for_spring(m, side, v->source[side], reader, &value, arena))
         value = v->stored[side];
     impact_charge(m, 8 * value.value.len);
-    if (value.type == KV_JSON && jdoc_read(value.value, &m->scratch, &tree, &fault) == ERR_OK)
+    if (value.type == KV_JSON && jdoc_read(value.value, arena, &tree, &fault) == ERR_OK)
         return tree;
-    tree = ARENA_NEW(&m->scratch, struct jdoc);
+    tree = ARENA_NEW(arena, struct jdoc);
     *tree = (struct jdoc){ .type = JDOC_STRING, .text = value.value };
     return tree;
 }
@@ -183,7 +184,7 @@ static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_va
                                         enum impact_side side,
                                         const struct impact_environment *reader)
 {
-    const struct jdoc *value = parse(m, v, side, reader);
+    const struct jdoc *value = parse(m, v, side, reader, &m->scratch);
     if (!value || span_equal(v->environment->name, BASE))
         return value;
     if (!span_equal(v->source[side], impact_value_key(v, &m->scratch)))
@@ -201,7 +202,7 @@ static bool shows_through(struct impact *m, const struct impact_value *hidden,
     const struct jdoc *after = parse_if_sent(m, hidden, IMPACT_AFTER, reader);
     if (!before && !after)
         return false;
-    const struct jdoc *own = parse(m, override, IMPACT_AFTER, override->environment);
+    const struct jdoc *own = parse(m, override, IMPACT_AFTER, override->environment, &m->scratch);
     m->structural = true; /* the result depends on the override's value */
     return (before && exposes_difference(before, m->ignore_values ? NULL : after, own)) ||
            (after && exposes_difference(after, before, own));
@@ -270,7 +271,7 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct jdoc *object = parse_if_sent(m, &hidden, IMPACT_AFTER, NULL);
     if (own->change || own->direct || !jdoc_is(object, JDOC_OBJECT))
         return;
-    const struct jdoc *override = parse(m, own, IMPACT_AFTER, own->environment);
+    const struct jdoc *override = parse(m, own, IMPACT_AFTER, own->environment, &m->scratch);
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
         impact_charge(m, hidden.stored[IMPACT_AFTER].value.len);
@@ -300,7 +301,7 @@ static void visit_overridden(struct impact *m, const struct impact_value *v, enu
     enum impact_side other = side == IMPACT_AFTER ? IMPACT_BEFORE : IMPACT_AFTER;
     for (size_t i = 1; i < e->levels[side]; i++) {
         struct impact_environment *level = e->chain[side][i];
-        bool moves = !has_ancestor(e, other, level) && !span_equal(level->name, BASE);
+        bool moves = !has_ancestor(e, other, level);
         if (!moves && !v->hidden_dependencies)
             continue;
         struct impact_value *own =
@@ -319,6 +320,36 @@ static void visit_overridden(struct impact *m, const struct impact_value *v, enu
         }
         arena_reset(&m->scratch);
     }
+}
+
+/* True if the old value hides a property that the new value does not hide. */
+static bool hides_less(struct impact *m, const struct impact_value *v, struct arena *arena)
+{
+    if (!v->source[IMPACT_AFTER].len)
+        return true;
+    return is_json(v) && exposes_difference(parse(m, v, IMPACT_BEFORE, v->environment, arena), NULL,
+                                            parse(m, v, IMPACT_AFTER, v->environment, arena));
+}
+
+size_t impact_find_uncovered(struct impact *m, const struct impact_value *v, struct arena *arena,
+                             struct span out[ENVIRONMENT_LEVELS_MAX])
+{
+    const struct impact_environment *e = v->environment;
+    bool overridden = false;
+    size_t n = 0;
+    if (!is_property(v) || v->spring || !v->source[IMPACT_BEFORE].len)
+        return 0;
+    for (size_t i = 0; i < e->levels[IMPACT_AFTER]; i++) {
+        struct span level = e->chain[IMPACT_AFTER][i]->name,
+                    key = config_key(arena, level, v->name);
+        if (overridden && !span_equal(key, v->source[IMPACT_BEFORE]) &&
+            (span_equal(level, BASE) || impact_is_spring_root(v->name)))
+            out[n++] = level;
+        overridden = overridden || span_equal(key, v->source[IMPACT_AFTER]);
+    }
+    if (!span_equal(e->name, BASE) && !is_declared(m, IMPACT_AFTER, e->name, arena))
+        out[n++] = BASE;
+    return n && hides_less(m, v, arena) ? n : 0;
 }
 
 /* ---- results ---- */
