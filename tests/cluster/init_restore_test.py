@@ -3,6 +3,7 @@ import json
 import os
 import pathlib
 import shutil
+import subprocess
 import unittest
 
 import pytest
@@ -157,6 +158,19 @@ class Recovery(unittest.TestCase):
         restored.start("--seal-key-file-previous=")
         self.grow(restored, "us3")
 
+    def take_over_without_password(self, machine, other):
+        """Follows "In a region on standby" in docs/runbooks/root-password.md."""
+        subprocess.run("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes "
+                       "-days 1 -subj /CN=root -keyout root.key -out root.pem".split(),
+                       cwd=machine.home, capture_output=True, check=True)
+        machine.start("--trusted-ca-file", machine.home + "/root.pem", "--client-cert-auth")
+        for words in ("remove", other), ("rejoin",):
+            machine.run("region", *words, "--force", "--cert", "root.pem", "--key", "root.key",
+                        "--token", "")
+        machine.stop()
+        machine.start().run("reset-root", "--dir", machine.dir, "--wait", "60s",
+                            "--root-password-file", machine.site.password_file)
+
     def test_all_regions_at_new_addresses(self):
         """Follows "If all regions are lost" in docs/runbooks/lost-cluster.md."""
         site = self.enterContext(Site())
@@ -170,12 +184,11 @@ class Recovery(unittest.TestCase):
             old.root("put", "local", old.name)
             old.root("snapshot", "save", old.home + "/backup")
             old.stop()
+        pathlib.Path(site.password_file).write_text("new-password\n", encoding="utf-8")
         for old, new, other in (old_eu, eu, "us"), (old_us, us, "eu"):
             new.run("init", *new.options(), "--restore", old.home + "/backup",
                     "--seal-key", old.path("seal.key"))
-            new.start()
-            new.root("region", "remove", other, "--force")
-            new.root("region", "rejoin", "--force")
+            self.take_over_without_password(new, other)
         for name, new in ("eu", eu), ("us", us):
             eu.root("region", "add", name, "--peer", "127.0.0.1:%d" % new.peer_port)
         wait_until(lambda: us.root("config", "set", "c", "new", status=None).returncode == 0

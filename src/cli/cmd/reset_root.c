@@ -68,7 +68,7 @@ static int await_server(const char *path, const char *refusal, int64_t wait_s)
     return cli_complain(EXIT_UNREACHABLE,
                         "reset-root: the member has not confirmed the change. It must be running "
                         "and have a quorum, and its region must not be on standby. Check its log, "
-                        "and run the command again");
+                        "and see docs/runbooks/root-password.md");
 }
 
 static int run_reset_root(const struct options *o, struct arena *arena)
