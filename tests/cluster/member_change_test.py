@@ -1,4 +1,5 @@
 """Members that move to another peer address, and the response to a cancelled removal."""
+import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -11,9 +12,12 @@ from lib.web import curl
 pytestmark = pytest.mark.check
 
 
-def update(cluster, member, port):
-    cluster.etcdctl("--command-timeout=30s", "member", "update", "%x" % member.id,
-                    "--peer-urls", "http://127.0.0.1:%d" % port)
+def update(cluster, member, port, via=None):
+    done = subprocess.run(["etcdctl", "--endpoints", via.endpoint if via else cluster.endpoints,
+                           "--command-timeout=30s", "member", "update", "%x" % member.id,
+                           "--peer-urls", "http://127.0.0.1:%d" % port],
+                          capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 0, done.stderr
 
 
 @confman_only
@@ -22,8 +26,18 @@ class MemberChangeTest(unittest.TestCase):
         cluster = self.enterContext(Cluster(2))
         for member in cluster.members.values():
             update(cluster, member, free_port())
+            other, = (m for m in cluster.running() if m is not member)
+            wait_until(lambda: b"not reached at its peer" in curl(other.url + "/v1/doctor").body,
+                       60, "doctor reports the address")
             update(cluster, member, member.peer_port)
         cluster.settle()
+
+    def test_a_majority_cannot_get_wrong_addresses(self):
+        cluster = self.enterContext(Cluster(3))
+        first, second = cluster.followers()
+        update(cluster, first, free_port(), via=second)
+        with self.assertRaisesRegex(AssertionError, "unhealthy cluster"):
+            update(cluster, second, free_port(), via=second)
 
     def test_a_member_follows_a_leader_whose_move_it_missed(self):
         cluster = self.enterContext(Cluster(5))

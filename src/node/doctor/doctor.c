@@ -205,6 +205,7 @@ static void add_member(struct survey *s, const struct member *member)
     if (!m->name[0])
         m->name = arena_format(arena, "%llx", (unsigned long long)m->id);
     m->version = peers_protocol_version(n, m->id);
+    m->fallback = peers_uses_fallback(n, m->id);
     m->tracked = replica_get_follower_progress(n, m->id, &progress);
     if (m->tracked) {
         m->match_index = progress.match;

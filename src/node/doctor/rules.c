@@ -206,6 +206,11 @@ static void check_member(struct doctor_report *r, const struct doctor_member *m)
     if (m->reported && !m->facts.leader && has_quorum(c))
         add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m, "%s has lost contact with the leader", m->name)
             ->action = "It serves old values. Check the network between it and the leader.";
+    if (m->fallback)
+        add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m, "%s was not reached at its peer address %s",
+            m->name, m->peer)
+            ->action = "Restart it at that address, or correct the address with confman member "
+                       "update. Until then, do not restart other members.";
     if (m->stalled)
         add(r, DOCTOR_LAG, DOCTOR_ERROR, m,
             "%s has stopped following the leader, and is %lld entries behind", m->name,

@@ -48,6 +48,7 @@ struct doctor_member {
     bool tracked;      /* the answering member leads, and knows match_index */
     uint64_t match_index;
     bool stalled;  /* it has a leader, but does not keep up with it */
+    bool fallback; /* the answering member reaches it, but not at `peer` */
     bool reported; /* the remaining fields are set */
     struct peer_facts facts;
     struct peer_tls_fault tls_fault;

@@ -466,6 +466,11 @@ bool peers_connected(const struct node *n, uint64_t id)
     return n->state.replica->peers && is_up(peer_out_find(n->state.replica->peers, id));
 }
 
+bool peers_uses_fallback(const struct node *n, uint64_t id)
+{
+    return peers_connected(n, id) && peer_out_find(n->state.replica->peers, id)->fallback;
+}
+
 unsigned peers_protocol_version(const struct node *n, uint64_t id)
 {
     const struct peer_out *o =

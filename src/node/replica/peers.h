@@ -101,6 +101,8 @@ void peers_record_round_trips(struct node *n); /* called every second */
 void peers_flush(struct node *n);
 
 bool peers_connected(const struct node *n, uint64_t id);
+/* True if the member is connected, but not at its address in the membership. */
+bool peers_uses_fallback(const struct node *n, uint64_t id);
 /* Refuses future peers that only support older protocol versions. The minimum never decreases. */
 void peers_raise_min_version(struct node *n, unsigned version);
 unsigned peers_protocol_version(const struct node *n, uint64_t id); /* 0 if not connected */

@@ -132,15 +132,35 @@ static bool is_calling(const struct peer_out *o)
     return false;
 }
 
-/* Switches to another address of a member that reaches us but that we cannot reach. The leader may
- * have moved in an entry that we lack, and any member may not have moved yet. Only the leader's own
- * claim is followed, because another caller could be a stray copy of a data directory. */
+/* The leader may have moved in an entry that we lack. Only the leader's own claim is followed,
+ * because another caller could be a stray copy of a data directory. If we have seen its address
+ * change and lack no entry, it is the claim that is outdated. */
+static bool is_moved_leader(const struct peer_out *o)
+{
+    const struct replica *r = o->p->n->state.replica;
+    return o->advertised.host[0] && o->id == r->update.leader &&
+           !peers_same_address(&o->advertised, span_text(o->url)) &&
+           (!o->former.host[0] || raft_cluster_commit(r->raft) > r->update.commit_index);
+}
+
+static bool quorum_needs_every_voter(const struct cluster *c)
+{
+    size_t voters = 0;
+    for (size_t i = 0; i < c->n; i++)
+        voters += (c->members[i].votes & RAFT_VOTER) != 0;
+    return voters <= 2;
+}
+
+/* Switches to another address of a member that reaches us but that we cannot reach. A previous
+ * address hides a wrong one until we restart, so it is used only if the wrong one could not be
+ * corrected otherwise. */
 static bool begin_fallback(struct peer_out *o)
 {
     if (!o->member || o->fallback || !is_calling(o))
         return false;
-    bool moved = o->advertised.host[0] && o->id == o->p->n->state.replica->update.leader &&
-                 !peers_same_address(&o->advertised, span_text(o->url));
+    bool moved = is_moved_leader(o);
+    if (!moved && !quorum_needs_every_voter(&o->p->n->state.replica->cluster))
+        return false;
     const struct tcp_address *other = moved ? &o->advertised : &o->former;
     if (!other->host[0] || peers_same_address(other, span_text(o->url)))
         return false;
