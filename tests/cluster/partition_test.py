@@ -118,11 +118,16 @@ class PartitionTest(unittest.TestCase):
 
     def test_merge_combines_writes_to_one_instance(self):
         a, b, c = self.members
-        for id in ("add", "remove", "edit", "again", "status", "rename1", "rename2", "rename3"):
+        for id in ("add", "remove", "edit", "again", "status", "rename1", "rename2", "rename3",
+                   "rename5", "rename6", "late1", "late2"):
             self.put_service(a, id)
         self.put_check(a, "host1", "")
         self.wait_for_merges(self.members)
         self.cluster.separate([c.number], [a.number, b.number])
+
+        # These writes reach c when the partition heals, but are older than c's own.
+        self.put_service(a, "late1")
+        self.put_service(a, "late2", "api")
 
         self.put_service(c, "add", query="?replace-existing-checks=true")
         self.put_check(a, "added", "add")
@@ -159,6 +164,16 @@ class PartitionTest(unittest.TestCase):
         self.put_service(a, "rename4", "api")
         self.put(a, "check/fail/rename4")
 
+        self.put_service(c, "rename5", "api", "?replace-existing-checks=true")
+        self.put(a, "service/maintenance/rename5?enable=true&reason=on")
+
+        self.put(c, "service/deregister/rename6")
+        self.put_service(c, "rename6", "api")
+        self.put_check(a, "rename6", "rename6", "new")
+
+        self.put(c, "service/deregister/late1")
+        self.put(c, "service/deregister/late2")
+
         self.put_check(c, "host2", "")
         self.put(c, "maintenance?enable=true&reason=on")
         self.put(a, "check/deregister/host1")
@@ -169,7 +184,8 @@ class PartitionTest(unittest.TestCase):
             **dict.fromkeys(("add", "again", "rename1", "rename2", "rename3"), "passing"),
             **dict.fromkeys(("added", "extra", "status", "kept", "rename4", "host2"), "critical"),
             "edit": "new", "_node_maintenance": "on", "_service_maintenance:rename1": "on",
-            "_service_maintenance:rename2": "on"})
+            "_service_maintenance:rename2": "on", "_service_maintenance:rename5": "on",
+            "rename5": "passing", "rename6": "new"})
 
     def test_merged_writes_keep_their_age(self):
         a, b, c = self.members

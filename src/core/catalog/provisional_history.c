@@ -92,8 +92,8 @@ static const struct kv_version *committed(struct provisional *p, enum catalog_op
     return kv_get(p->now.kv, provisional_key_for_op(op, at, &p->scratch), 0);
 }
 
-/* Returns `at` with the service name that the ID has in the committed state. */
-static struct catalog_key_parts committed_place(struct provisional *p, struct catalog_key_parts at)
+struct catalog_key_parts provisional_committed_place(struct provisional *p,
+                                                     struct catalog_key_parts at)
 {
     const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at.ns, at.agent);
     const struct catalog_instance *const *all = NULL;
@@ -119,7 +119,7 @@ struct provisional_history provisional_read_history(struct provisional *p,
                                                     const struct provisional_entry *e,
                                                     const struct catalog_key_parts *at)
 {
-    struct catalog_key_parts now = committed_place(p, *at);
+    struct catalog_key_parts now = provisional_committed_place(p, *at);
     const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;
     const struct kv_version *own = committed(p, CATALOG_REGISTER, at);
     const struct kv_version *health = committed(p, CATALOG_CHECK_UPDATE, &now);

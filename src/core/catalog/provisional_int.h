@@ -116,6 +116,9 @@ struct provisional_history {
 struct provisional_history provisional_read_history(struct provisional *p,
                                                     const struct provisional_entry *e,
                                                     const struct catalog_key_parts *at);
+/* Returns `at` with the service name that the ID has in the committed state. */
+struct catalog_key_parts provisional_committed_place(struct provisional *p,
+                                                     struct catalog_key_parts at);
 bool provisional_was_edited(const struct provisional_history *h, struct span check);
 const struct catalog_check *provisional_find_check(const struct catalog_record *r, struct span id);
 /* Returns the newest version of a record, up to v, that did more than edit checks. */

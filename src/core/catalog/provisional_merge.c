@@ -284,9 +284,10 @@ static void apply(struct provisional *p, struct provisional_group *g, struct pro
 
 /* Applies a registration, and then the check edits and statuses that were committed later. */
 static void merge_registration(struct provisional *p, struct provisional_group *g,
-                               struct provisional_entry *e, const struct provisional_body *b)
+                               struct provisional_entry *e, const struct provisional_body *b,
+                               const struct catalog_key_parts *committed)
 {
-    struct provisional_history h = provisional_read_history(p, e, &b->place);
+    struct provisional_history h = provisional_read_history(p, e, committed);
     struct provisional_body later = { .place = b->place, .write.id = b->write.id };
     apply(p, g, e, b, true);
     if (e->fate != PROVISIONAL_WINS || b->write.anew)
@@ -308,6 +309,21 @@ static void merge_registration(struct provisional *p, struct provisional_group *
         if (step.accepted_ms > e->accepted_ms && !c->held)
             apply(p, g, &step, &later, true);
     }
+}
+
+/* After a rename, an entry does not compete with the maintenance under the committed name. */
+static void restore_later_maintenance(struct provisional *p, struct provisional_group *g,
+                                      const struct provisional_entry *e, struct provisional_body b,
+                                      const struct catalog_key_parts *committed)
+{
+    struct provisional_entry step = { .op = CATALOG_MAINTAIN, .accepted_ms = e->accepted_ms };
+    struct span key = provisional_key_for_op(step.op, committed, &p->scratch);
+    if (e->fate != PROVISIONAL_WINS || !was_written_later(p, key, e))
+        return;
+    b.write.op = step.op;
+    b.write.on =
+        catalog_maintenance_read(kv_value(kv_get(p->now.kv, key, 0)), &p->scratch, &b.write.text);
+    apply(p, g, &step, &b, true);
 }
 
 /* A deregistration that has lost to a later registration still ends an earlier maintenance. */
@@ -347,12 +363,16 @@ static bool is_committed_id(const struct provisional *p, const struct catalog_ke
 
 void provisional_replay_group(struct provisional *p, struct provisional_group *g, bool merging)
 {
+    struct catalog_key_parts committed = { .id = SPAN_NONE };
+    bool renamed = false;
     const struct provisional_entry *silent = NULL;
     catalog_overlay_remove(p->catalog, p->now.kv, &g->shadows);
     bool waits = decide(p, g, merging) && g->waiting_ms != PROVISIONAL_NEVER;
     for (size_t k = 0; k < g->entries.n; k++) {
         struct provisional_entry *e = g->entries.items[k];
         struct provisional_body b = provisional_body(p, e);
+        if (k == 0) /* before the overlay hides it */
+            committed = provisional_committed_place(p, b.place);
         if (merging && e->fate == PROVISIONAL_LOSES && e->op == CATALOG_DEREGISTER)
             end_earlier_maintenance(p, g, e, b);
         if (e->fate == PROVISIONAL_LOSES || (merging && e->fate == PROVISIONAL_WAITS))
@@ -362,10 +382,15 @@ void provisional_replay_group(struct provisional *p, struct provisional_group *g
                 break;
             silent = e;
         }
-        if (merging && e->op == CATALOG_REGISTER)
-            merge_registration(p, g, e, &b);
-        else
+        if (merging && e->op == CATALOG_REGISTER) {
+            merge_registration(p, g, e, &b, &committed);
+            renamed |=
+                e->fate == PROVISIONAL_WINS && !span_equal(b.place.service, committed.service);
+        } else {
             apply(p, g, e, &b, merging);
+        }
+        if (renamed)
+            restore_later_maintenance(p, g, e, b, &committed);
     }
     if (silent)
         hide(p, g, silent);

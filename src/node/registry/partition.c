@@ -136,13 +136,36 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     p->copied = j->last;
 }
 
+/* When a partition heals, TCP delivers the frames that it has held, and their writes would look
+ * newer than every provisional write. Only a round trip to the sender shows that none are left. */
+static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
+{
+    return !partition_has_no_entries(n) && round_trip_ms <= state(n)->no_leader_ms;
+}
+
+/* The merge asks for these ages again. Once it has built its question, it needs the others. */
+static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_frame *f)
+{
+    if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
+        return false;
+    const struct partition_peer *p = partition_peer(n, from);
+    struct span ages = f->arrivals.ages, question = buf_all(&state(n)->merging.question);
+    uint64_t version, asked;
+    if (!p || !may_be_delayed(n, p->answered_ms) || !span_u64(&ages, &version))
+        return false;
+    while (span_u64(&question, &asked))
+        if (asked == version)
+            return true;
+    return may_be_delayed(n, state(n)->merging.since_ms);
+}
+
 static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_JOURNAL_ASK)
         send_entries(n, from, &f->journal_ask);
     else if (f->type == PEER_JOURNAL)
         receive_entries(n, partition_peer(n, from), &f->journal);
-    else
+    else if (!has_delayed_ages(n, from, f))
         return merge_on_peer_frame(n, from, f);
     return true;
 }
@@ -245,7 +268,7 @@ static void changed(struct node *n, const struct machine_done *d)
     const struct catalog_touch *touched;
     if (!partition_allows_provisional(n) && partition_has_no_entries(n))
         return;
-    bool fresh = replica_is_caught_up(n);
+    bool fresh = replica_is_caught_up(n) && !may_be_delayed(n, state(n)->merging.since_ms);
     provisional_on_kv_changes(partition_get_entries(n), d->own, d->n_own, fresh, &state(n)->ages);
     send_ages(n);
     if (catalog_get_changed_queries(n->state.registry->catalog, &touched))
