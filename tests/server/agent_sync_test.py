@@ -1,7 +1,9 @@
 """`confman agent` repairs the catalog's copy of its definitions."""
 import http.client
 import http.server
+import select
 import shutil
+import socket
 import threading
 
 from lib.agent import Agent
@@ -33,6 +35,14 @@ class DriftTest(DiscoveryTest):
         agent = Agent("127.0.0.1:%d" % self.node.consul_port, args=["--sync-interval", "1s", *args])
         self.addCleanup(agent.close)
         return agent.start()
+
+    def proxy(self):
+        proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Recorder)
+        proxy.member_port, proxy.paths = self.node.consul_port, []
+        threading.Thread(target=proxy.serve_forever, args=(0.05,), daemon=True).start()
+        self.addCleanup(proxy.server_close)
+        self.addCleanup(proxy.shutdown)
+        return proxy
 
     def instance(self, name="web"):
         return self.must("GET", "health/service/" + name)[0]
@@ -81,11 +91,7 @@ class DriftTest(DiscoveryTest):
             wait_until(lambda: proxy.paths.count("/v1/agent/checks") >= 2, SECONDS, "two syncs")
             return proxy.paths
 
-        proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Recorder)
-        proxy.member_port, proxy.paths = self.node.consul_port, []
-        threading.Thread(target=proxy.serve_forever, args=(0.05,), daemon=True).start()
-        self.addCleanup(proxy.server_close)
-        self.addCleanup(proxy.shutdown)
+        proxy = self.proxy()
         agent = self.agent("--servers", "127.0.0.1:%d" % proxy.server_port, "--node-meta", "z=1",
                            "--node-meta", "a=", "--enable-local-script-checks")
         agent.define("a.json", {"check": {"id": "c", "args": ["true"], "interval": "1h"}})
@@ -99,3 +105,36 @@ class DriftTest(DiscoveryTest):
             agent.must("PUT", "agent/service/register", {"Name": "Web%d" % i, **fields})
         paths_of_two_syncs()
         self.assertEqual([path for path in paths_of_two_syncs() if "register" in path], [])
+
+    def test_node_checks_are_registered_before_services(self):
+        proxy = self.proxy()
+        agent = Agent("127.0.0.1:%d" % proxy.server_port, files={
+            "a.json": {"service": {"name": "web"}, "check": {"name": "disk", "ttl": "1h"}}})
+        self.addCleanup(agent.close)
+        agent.start()
+        before = proxy.paths[proxy.paths.index("/v1/agent/checks"):
+                             proxy.paths.index("/v1/agent/service/register")]
+        self.assertIn("/v1/agent/check/register", before)
+
+    def test_a_hung_service_turns_critical_although_it_keeps_registering(self):
+        def register_and_look():
+            agent.must("PUT", "agent/service/register", {"Name": "web", "Check": {
+                "HTTP": "http://127.0.0.1:%d" % hung.getsockname()[1], "Status": "passing",
+                "Interval": "1s", "Timeout": "500ms", "FailuresBeforeCritical": 2}})
+            return self.must("GET", "health/checks/web")[0]["Status"] == "critical"
+
+        agent = self.agent()
+        with socket.create_server(("127.0.0.1", 0)) as hung:
+            wait_until(register_and_look, SECONDS, "the second timeout")
+
+    def test_results_are_counted_across_changes_of_a_check(self):
+        agent = self.agent()
+        with socket.create_server(("127.0.0.1", 0)) as target:
+            target.settimeout(SECONDS)
+            for notes in ("first", "second"):
+                agent.must("PUT", "agent/check/register", {
+                    "Name": "port", "TCP": "127.0.0.1:%d" % target.getsockname()[1],
+                    "Interval": "1h", "SuccessBeforePassing": 2, "Notes": notes})
+                with target.accept()[0] as probe:
+                    select.select([probe], [], [], SECONDS)  # until the agent disconnects
+        self.assertEqual(agent.must("GET", "agent/checks")["port"]["Status"], "passing")

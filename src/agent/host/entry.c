@@ -65,18 +65,49 @@ void entry_free(struct agent_entry *e)
     mem_free(&cli_heap, e, sizeof(*e));
 }
 
+static bool is_same_active_check(const struct agent_entry *e, const struct consul_definition *d)
+{
+    return e && !e->gone && d->check.target.len && span_equal(e->is.json, d->json);
+}
+
+/* Some clients register periodically. Restarting an unchanged check each time would cancel a slow
+ * run before its timeout, so a hung service would never turn critical. */
+static struct agent_entry *renew_check(struct agent_entry *e, bool from_file)
+{
+    e->from_file = from_file;
+    e->unsent = e->status_unsent = true;
+    e->refused = e->complained = false;
+    e->critical_ms = loop_now_ms(e->agent->loop);
+    if (!e->run && e->status != CATALOG_PASSING)
+        check_start(e); /* The service may have just restarted. */
+    sync_wake(e->agent);
+    return e;
+}
+
+static void inherit_results(struct agent_entry *e, const struct agent_entry *old)
+{
+    if (!old || old->gone)
+        return;
+    e->status = old->status;
+    buf_span(&e->output, buf_all(&old->output));
+    if (span_equal(old->is.check.target, e->is.check.target)) {
+        e->successes = old->successes;
+        e->failures = old->failures;
+    }
+}
+
 struct agent_entry *entry_put(struct agent *a, const struct consul_definition *d, bool from_file)
 {
-    struct agent_entry *old = entry_get_any(a, d->kind, d->id), *e = new_entry(a);
+    struct agent_entry *old = entry_get_any(a, d->kind, d->id);
+    if (is_same_active_check(old, d))
+        return renew_check(old, from_file);
+    struct agent_entry *e = new_entry(a);
     consul_copy_definition(d, &e->arena, &e->is);
     e->from_file = from_file;
     e->unsent = true;
     e->status = d->check.initial;
     e->sent_ms = e->critical_ms = loop_now_ms(a->loop);
-    if (old && !old->gone) {
-        e->status = old->status;
-        buf_span(&e->output, buf_all(&old->output));
-    }
+    inherit_results(e, old);
     e->status_unsent = old && d->kind == CONSUL_IS_CHECK;
     /* Members of earlier releases drop the checks and maintenance of a renamed instance.
      * After a reload, the next comparison finds out whether there is maintenance to send. */

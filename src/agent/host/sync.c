@@ -653,18 +653,29 @@ void sync_send_entry(struct agent_entry *e)
     sync_send(a, "PUT", path, entry_token(e), body, on_entry_sent);
 }
 
-/* Marks go before the checks that could make a service pass, and those before removals. Among
- * equals, the one that has waited longest goes first. */
+/* The order of sending. The node's checks and maintenance go before the services, which would look
+ * healthy without them. A service's mark goes before the checks that could make it pass. */
+enum send_rank { RANK_NODE, RANK_SERVICE, RANK_MARK, RANK_CHECK, RANK_RESULT_OR_REMOVAL };
+
+static enum send_rank rank_of(const struct agent_entry *e)
+{
+    if (e->gone || !(e->unsent || e->list_due))
+        return RANK_RESULT_OR_REMOVAL;
+    if (e->is.kind == CONSUL_IS_SERVICE)
+        return RANK_SERVICE;
+    if (!e->is.service_id.len)
+        return RANK_NODE;
+    return e->is.kind == CONSUL_IS_MAINTENANCE ? RANK_MARK : RANK_CHECK;
+}
+
+/* Among entries of equal rank, the one that has waited longest goes first. */
 static struct agent_entry *next_entry(const struct agent *a)
 {
-    static const int ranks[] = {
-        [CONSUL_IS_SERVICE] = 0, [CONSUL_IS_MAINTENANCE] = 1, [CONSUL_IS_CHECK] = 2
-    };
     struct agent_entry *best = NULL;
-    int best_rank = 0;
+    enum send_rank best_rank = RANK_NODE;
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_entry *e = a->entries.items[i];
-        int rank = e->gone ? 3 : e->unsent || e->list_due ? ranks[e->is.kind] : 3;
+        enum send_rank rank = rank_of(e);
         if (e->refused || !(e->gone || e->unsent || e->status_unsent || e->list_due))
             continue;
         if (!best || rank < best_rank || (rank == best_rank && e->sent_ms < best->sent_ms)) {
@@ -793,13 +804,14 @@ static void proceed(void *context)
     }
     bool sends = a->joined && !s->paused && !s->renamed && s->step == STEP_NONE;
     struct agent_entry *e = sends ? next_entry(a) : NULL;
+    bool delays_readiness = e && (e->is.kind == CONSUL_IS_SERVICE || rank_of(e) == RANK_NODE);
     if (take_clients_turn(s, e) && a->writes)
         write_start_next(a);
     else if (e)
         sync_send_entry(e);
     else if (s->step != STEP_NONE)
         send_step(a);
-    if (s->step == STEP_NONE && !(e && e->is.kind == CONSUL_IS_SERVICE))
+    if (s->step == STEP_NONE && !delays_readiness)
         agent_report_readiness(a);
 }
 
