@@ -114,7 +114,9 @@ void probe_http_write_request(const struct probe_target *t, const struct probe_o
         buf_span(out, w->headers[i]);
         buf_text(out, "\r\n");
     }
-    if (w->body.len)
+    /* Some servers answer 411 to these methods without a length (RFC 9110 8.6). */
+    if (w->body.len || span_is(w->method, "POST") || span_is(w->method, "PUT") ||
+        span_is(w->method, "PATCH"))
         buf_format(out, "Content-Length: %zu\r\n", w->body.len);
     buf_text(out, "Connection: close\r\n\r\n");
     buf_span(out, w->body);

@@ -158,6 +158,11 @@ TEST(probe_http_requests)
                    "Accept: text/plain, text/*, */*\r\nX-A: 1\r\nhost: b\r\nContent-Length: 2\r\n"
                    "Connection: close\r\n\r\n{}"));
     EXPECT(fixture_close(&w));
+    w.words.body = SPAN_NONE;
+    EXPECT(run_check(&w, PROBE_HTTP, "http://a/x", SPAN_NONE, false, 1));
+    const struct span length = SPAN("\r\nContent-Length: 0\r\n");
+    EXPECT(memmem(w.out.data, w.out.len, length.data, length.len));
+    EXPECT(fixture_close(&w));
     static const char *const bad[] = { "a", ": b", "a b: c", "a: b\r\nc: d", "a: \x01" };
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++) {
         struct span one = span_text(bad[i]);
