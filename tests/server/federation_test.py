@@ -130,6 +130,13 @@ class Doors(ThreeRegions):
             self.assertEqual(post(path).status, 200)
         self.assertEqual(post("lease/leases").status, 200)
 
+    def test_global_quorum_is_refused_for_locks_and_elections(self):
+        name = dict(name="am9i")
+        for path, body in (("lock/lock", name), ("election/campaign", name),
+                           ("election/leader", name), ("election/proclaim", dict(leader=name))):
+            a = request(self.ap.door.port, "POST", "/v3/%s?consistency=GLOBAL_QUORUM" % path, body)
+            self.assertIn(b"requires shared keys", a.body, path)
+
     def test_command_line(self):
         session = ("--session", os.path.join(self.all.folder, "session"))
         self.us.cli("put", "orders/3", "three", *session)

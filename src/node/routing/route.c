@@ -335,12 +335,22 @@ static void classify_message(struct regional *x, const struct request *r)
         x->key = arena_copy(&call->arena, v.key);
 }
 
+/* Locks and elections are local. Routing refuses them at GLOBAL_QUORUM, because a success would
+ * suggest that no other region has a holder. */
+static bool wants_global_lock(const struct call *call, const struct request *r)
+{
+    return (r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN || r->type == REQUEST_PROCLAIM ||
+            r->type == REQUEST_LEADER) &&
+           quorum_is_requested(call);
+}
+
 static bool needs_routing(const struct call *call, const struct request *r)
 {
     if (call->regional && call->regional->go_on) /* already routed */
         return false;
-    return quorum_applies_to(r) && (call->node->machine.regions || session_is_present(call) ||
-                                    read_barrier_may_be_needed(call));
+    return (quorum_applies_to(r) || wants_global_lock(call, r)) &&
+           (call->node->machine.regions || session_is_present(call) ||
+            read_barrier_may_be_needed(call));
 }
 
 static bool runs_without_checks(const struct regional *x)
