@@ -309,6 +309,21 @@ class WebhookWithoutPositionTest(PositionCase):
         self.sync("--resync", node=copy)
         self.assertEqual(values(self.target), dict(a="old"))
 
+    def test_backup_from_before_the_first_delivery_is_refused(self):
+        self.target.answer = lambda request, body: (503, {})
+        with Runner(self.node, "two", self.target) as runner:
+            wait_until(lambda: "failing" in cli(self.node, "sink", "list"), SECONDS, "it fails")
+            runner.stop()
+        copy = self.restored_copy()
+        del self.target.answer
+        put(self.node, "a", "new")
+        self.sync(name="two")
+        for _ in range(2):  # The first refusal rewrites the status.
+            self.assertIn("another cluster", self.sync(name="two", node=copy, status=1))
+        self.assertEqual(values(self.target), dict(a="new"))
+        self.sync("--resync", name="two", node=copy)
+        self.assertEqual(values(self.target), dict(a="old"))
+
     def test_empty_cluster_deletes_nothing(self):
         with Node() as empty:
             self.sync(node=empty)

@@ -161,29 +161,35 @@ static const char *path_checksum(struct session *s)
     return arena_format(&s->arena, "%08" PRIx32, crc32c(0, path, strlen(path)));
 }
 
+/* Returns the text that every position of this cluster begins with. */
+static const char *position_prefix(struct session *s)
+{
+    return arena_format(&s->arena, "%016" PRIx64 ":", s->cluster);
+}
+
 /* Loads the stored status report, unless it describes another target. Reports from older versions
- * have no path_checksum. */
+ * have no path_checksum or position_prefix. */
 static void load_report(struct session *s, struct span text)
 {
     char why[JSONR_WHY_MAX];
-    const char *target, *position = "", *path = NULL, *error = "";
+    const char *target, *position = "", *path = NULL, *error = "", *prefix = "";
     json_t *report;
     if (jsonr_read(text, &report, why) != ERR_OK)
         return;
-    if (json_unpack(report, "{s?s ss ss s?s}", "error", &error, "target", &target, "position",
-                    &position, "path_checksum", &path) == 0 &&
+    if (json_unpack(report, "{s?s s?s ss ss s?s}", "position_prefix", &prefix, "error", &error,
+                    "target", &target, "position", &position, "path_checksum", &path) == 0 &&
         strcmp(target, s->shown) == 0 && (!path || strcmp(path, path_checksum(s)) == 0)) {
         sink_set_position(s->report.position, span_text(position));
         s->was_failing = error[0] != 0;
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
-    } else if (s->settings->type == SINK_WEBHOOK && strchr(position, ':') &&
-               !span_starts(span_text(position),
-                            span_text(arena_format(&s->arena, "%016" PRIx64 ":", s->cluster)))) {
-        /* Keep another cluster's position. It is the only sign that this cluster was restored,
-         * and the new URL may lead to the same receiver. */
-        sink_set_position(s->report.position, span_text(position));
     }
+    /* Keep another cluster's position, or its prefix if that cluster had sent nothing yet. It is
+     * the only sign that this cluster was restored, and a new URL may lead to the same receiver. */
+    const char *origin = position[0] ? position : prefix;
+    if (s->settings->type == SINK_WEBHOOK && strchr(origin, ':') &&
+        !span_starts(span_text(origin), span_text(position_prefix(s))))
+        sink_set_position(s->report.position, span_text(origin));
     json_decref(report);
 }
 
@@ -312,6 +318,7 @@ int session_write_status(struct session *s)
                                      { "path_checksum", path_checksum(s) },
                                      { "state", s->report.state },
                                      { "position", s->report.position },
+                                     { "position_prefix", position_prefix(s) },
                                      { "error", s->report.error } };
     struct pb_txn_response r;
     struct jsonw w;
