@@ -99,7 +99,9 @@ struct catalog_key_parts provisional_committed_place(struct provisional *p,
     const struct catalog_instance *const *all = NULL;
     size_t n = a ? catalog_find_instances_by_id(a, at.id, &all) : 0;
     for (size_t i = 0; i < n; i++) {
-        struct catalog_key_parts other = { at.ns, all[i]->service->key, at.agent, at.id };
+        /* A change to the overlay can free the service. */
+        struct span service = arena_copy(&p->scratch, all[i]->service->key);
+        struct catalog_key_parts other = { at.ns, service, at.agent, at.id };
         const struct kv_version *v = committed(p, CATALOG_REGISTER, &other);
         if (v && !catalog_is_tombstone(kv_value(v)))
             return other;
