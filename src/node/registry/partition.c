@@ -140,7 +140,8 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
  * newer than every provisional write. Only a round trip to the sender shows that none are left. */
 static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
 {
-    return !partition_has_no_entries(n) && round_trip_ms <= state(n)->no_leader_ms;
+    return !partition_has_no_entries(n) &&
+           (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
 /* The merge asks for these ages again. Once it has built its question, it needs the others. */

@@ -75,6 +75,7 @@ struct partition {
     struct buf ages;
     uint64_t process;     /* random ID; entry numbers are valid within one process */
     int64_t no_leader_ms; /* when this member last had no leader */
+    int64_t no_quorum_ms; /* when a write last became provisional for lack of a quorum */
     uint64_t good, bad;   /* recent healthy and unhealthy signals from instances */
     unsigned sweeps;
     bool commit_due;

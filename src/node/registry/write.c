@@ -122,6 +122,9 @@ static void add_to_journal(struct registry_work *w)
     static const char *const names[] = { "key" };
     struct node *n = w->call->node;
     struct provisional_origin origin = { w->request->user, w->accepted_ms, w->stamp };
+    /* A partition can heal before this member notices that it has no leader. */
+    if (!provisional_has_entries(partition_get_entries(n), &w->ask) || !replica_is_caught_up(n))
+        n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
     enum err e = provisional_add_write(partition_begin_change(n), &w->ask, &origin);
     partition_publish_changes(n);
     audit_log_sensitive_read(w->call, "provisional", names, &w->instance.key, 1, e);
