@@ -328,6 +328,21 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
 
 /* ---- tombstones ---- */
 
+static uint64_t id_hash(const struct catalog_key_parts *p)
+{
+    return catalog_hash(p->id, catalog_hash(p->agent, catalog_hash(p->ns, p->ns.len)) + p->id.len);
+}
+
+struct span catalog_last_tombstone_key(const struct catalog *c, const struct catalog_key_parts *p)
+{
+    const struct catalog_tombstone *t = map_get(&c->last_tombstones, id_hash(p));
+    struct catalog_key_parts at;
+    bool same = t && catalog_key_read(kv_key(t->record), CATALOG_SERVICES, &at) &&
+                span_equal(at.ns, p->ns) && span_equal(at.agent, p->agent) &&
+                span_equal(at.id, p->id);
+    return same ? kv_key(t->record) : SPAN_NONE;
+}
+
 static void add_tombstone(struct catalog *c, const struct catalog_key_parts *p,
                           const struct kv_version *record)
 {
@@ -346,6 +361,10 @@ static void add_tombstone(struct catalog *c, const struct catalog_key_parts *p,
             t->service->buried = record->mod_revision;
     }
     tree_insert(&c->tombstones, record, &t->node);
+    t->id_hash = id_hash(p);
+    const struct catalog_tombstone *last = map_get(&c->last_tombstones, t->id_hash);
+    if (!last || last->record->mod_revision < record->mod_revision)
+        map_set(&c->last_tombstones, t->id_hash, t);
     touch_missing(c, ns, record->mod_revision);
 }
 
@@ -356,6 +375,8 @@ static bool remove_tombstone(struct catalog *c, const struct kv_version *record)
         (struct catalog_tombstone *)(record ? tree_remove(&c->tombstones, record) : NULL);
     if (!t)
         return false;
+    if (map_get(&c->last_tombstones, t->id_hash) == t)
+        map_remove(&c->last_tombstones, t->id_hash);
     if (t->service) {
         t->service->n_tombstones--;
         catalog_free_service_if_unused(c, t->service);
@@ -503,6 +524,7 @@ struct catalog *catalog_open(struct alloc *alloc)
     c->alloc = alloc;
     c->namespaces.type = &namespaces;
     c->tombstones.type = &tombstones;
+    map_open(&c->last_tombstones, alloc);
     catalog_overlay_open(c);
     map_open(&c->named, alloc);
     map_open(&c->addressed, alloc);
@@ -556,6 +578,8 @@ static void clear(struct catalog *c)
     tree_walk(&c->tombstones, free_tombstone, c);
     tree_walk(&c->namespaces, free_ns, c);
     c->tombstones.root = c->namespaces.root = NULL;
+    map_close(&c->last_tombstones);
+    map_open(&c->last_tombstones, c->alloc);
     catalog_tags_close(c);
     catalog_free_secondary_index(c);
     map_open(&c->named, c->alloc);
@@ -569,6 +593,7 @@ void catalog_close(struct catalog *c)
     clear(c);
     catalog_members_close(c);
     catalog_overlay_close(c);
+    map_close(&c->last_tombstones);
     map_close(&c->named);
     map_close(&c->addressed);
     VEC_CLOSE(&c->touched, c->alloc);

@@ -93,6 +93,7 @@ struct catalog_tombstone {
     const struct kv_version *record;
     struct catalog_ns *ns;
     struct catalog_service *service; /* NULL for an agent's own record */
+    uint64_t id_hash;                /* its key in `last_tombstones` */
 };
 
 struct catalog_member_node { /* a cluster member and its agent */
@@ -130,6 +131,7 @@ struct catalog {
     struct catalog_member_node *members;
     size_t n_members;
     struct tree namespaces, tombstones;
+    struct map last_tombstones;  /* from the hash of a namespace, agent and ID */
     struct catalog_heap dues[2]; /* [0]: TTL timers; [1]: probe timers */
     /* The caller's monotonic time, and the heartbeat time assumed for checks that have had none. */
     int64_t now_ms, floor_ms;
@@ -165,6 +167,9 @@ struct catalog_service *catalog_find_or_add_service(struct catalog *c, struct ca
 void catalog_free_service_if_unused(struct catalog *c,
                                     struct catalog_service *s); /* frees it if unused */
 void catalog_instance_remove(struct catalog *c, struct catalog_instance *i);
+/* Returns the key of the newest tombstone of this ID under any service, or an empty span. Only
+ * meaningful while the ID is not registered. */
+struct span catalog_last_tombstone_key(const struct catalog *c, const struct catalog_key_parts *p);
 
 /* overlay.c */
 void catalog_overlay_open(struct catalog *c);

@@ -83,6 +83,9 @@ void provisional_request_write_ages(struct provisional *p, struct buf *out)
             struct provisional_body b = provisional_body(p, g->entries.items[i]);
             request_age(p, CATALOG_REGISTER, &b.place, out);
             request_age(p, CATALOG_MAINTAIN, &b.place, out);
+            struct span gone = catalog_last_tombstone_key(p->catalog, &b.place);
+            if (i == 0 && gone.len)
+                buf_u64(out, version_id(gone, provisional_committed_revision(p, gone)));
         }
         arena_reset(&p->scratch);
         if (out->len >= PROVISIONAL_ROUND_MAX * sizeof(uint64_t) * 2)

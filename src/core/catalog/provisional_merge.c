@@ -282,11 +282,28 @@ static void apply(struct provisional *p, struct provisional_group *g, struct pro
     catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
 }
 
+/* True if the ID was deregistered under another service name after the entry was accepted. */
+static bool was_deregistered_later(struct provisional *p, const struct provisional_entry *e,
+                                   const struct catalog_key_parts *own,
+                                   const struct catalog_key_parts *committed)
+{
+    struct span gone = catalog_last_tombstone_key(p->catalog, own);
+    if (!gone.len || span_equal(gone, provisional_key_for_op(e->op, own, &p->scratch)))
+        return false;
+    const struct kv_version *v =
+        kv_get(p->now.kv, provisional_key_for_op(e->op, committed, &p->scratch), 0);
+    return (!v || catalog_is_tombstone(kv_value(v))) && was_written_later(p, gone, e);
+}
+
 /* Applies a registration, and then the check edits and statuses that were committed later. */
 static void merge_registration(struct provisional *p, struct provisional_group *g,
                                struct provisional_entry *e, const struct provisional_body *b,
                                const struct catalog_key_parts *committed)
 {
+    if (was_deregistered_later(p, e, &b->place, committed)) {
+        e->fate = PROVISIONAL_LOSES;
+        return;
+    }
     struct provisional_history h = provisional_read_history(p, e, committed);
     struct provisional_body later = { .place = b->place, .write.id = b->write.id };
     apply(p, g, e, b, true);
