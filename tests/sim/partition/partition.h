@@ -19,6 +19,7 @@ void program(int port, bool listens);
 
 /* By REST; they fail the run unless the member acknowledges. ttl_s 0: no checks. */
 void enter(int m, int instance, int port, int ttl_s);
+void enter_as(int m, int instance, const char *service); /* the others use the service "web" */
 void leave(int m, int instance);
 void maintain(int m, int instance, bool on);
 bool try_leave(int m, int instance); /* false: the member does not know it */
@@ -27,6 +28,7 @@ void beat_for(int m, int instance, int seconds);
 bool was_provisional(void); /* the last answer */
 
 int port_at(int m, int instance); /* or OUT, or ABSENT */
+int port_in(int m, int instance, const char *service);
 size_t pending_at(int m);
 uint64_t index_at(int m);
 #define EXPECT(what) ((what) ? (void)0 : violated("%s, line %d: %s", __func__, __LINE__, #what))

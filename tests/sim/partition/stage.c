@@ -132,16 +132,35 @@ void heal(void)
     until_all(is_led, "find a leader");
 }
 
+static bool indexes_agree(void)
+{
+    for (int m = 0; m < MEMBERS; m++)
+        if (member(m)->up && member(m + 1)->up &&
+            (index_at(m) != index_at(m + 1) || list_index_at(m) != list_index_at(m + 1)))
+            return false;
+    return true;
+}
+
+static uint64_t leader(void)
+{
+    return replica_leader_id(member(member(0)->up ? 0 : 1)->node);
+}
+
 void settle(void)
 {
+    uint64_t before;
     heal();
     until_all(is_settled, "merge their provisional writes");
-    pass(SECOND);
-    until_all(is_settled, "come to rest");
+    /* A member realigns the indexes once a second. A leader change can drop that proposal. */
+    do {
+        before = leader();
+        pass(SECOND);
+        until_all(is_settled, "come to rest");
+    } while (!indexes_agree() && leader() != before);
+    EXPECT(indexes_agree());
     for (int m = 0; m < MEMBERS; m++)
         for (int i = 0; i < INSTANCES && member(m)->up && member(m + 1)->up; i++)
-            EXPECT(port_at(m, i) == port_at(m + 1, i) && index_at(m) == index_at(m + 1) &&
-                   list_index_at(m) == list_index_at(m + 1));
+            EXPECT(port_at(m, i) == port_at(m + 1, i));
 }
 
 /* ---- the client ---- */
@@ -201,6 +220,14 @@ void enter(int m, int instance, int port, int ttl_s)
     EXPECT(post(m, "register", body) == 200);
 }
 
+void enter_as(int m, int instance, const char *service)
+{
+    char body[256];
+    snprintf(body, sizeof(body), "{\"service\":\"%s\",\"id\":\"%d\",\"port\":%d,\"ttl_s\":0}",
+             service, instance, instance);
+    EXPECT(post(m, "register", body) == 200);
+}
+
 void leave(int m, int instance)
 {
     EXPECT(try_leave(m, instance));
@@ -231,8 +258,13 @@ void beat_for(int m, int instance, int seconds)
 
 int port_at(int m, int instance)
 {
+    return port_in(m, instance, "web");
+}
+
+int port_in(int m, int instance, const char *service)
+{
     char id = (char)('0' + instance);
-    struct catalog_key_parts at = { SPAN("default"), SPAN("web"), span_text(home->address),
+    struct catalog_key_parts at = { SPAN("default"), span_text(service), span_text(home->address),
                                     span_of(&id, 1) };
     const struct catalog_instance *i = catalog_find_by_key(registry_catalog(member(m)->node), &at);
     return !i || i->hidden ? ABSENT : catalog_instance_status(i) > CATALOG_WARNING ? OUT : i->port;

@@ -1,5 +1,6 @@
 /* Histories of cuts, and what must hold in each. */
 #include "partition.h"
+#include "node/replica/replica.h"
 
 enum { NO_CHECK = 0, TTL = 4, LONG_TTL = 86400 };
 
@@ -182,6 +183,56 @@ static void maintenance_and_registration(void)
     EXPECT(port_at(0, 1) == OUT && port_at(0, 2) == 12 && port_at(0, 3) == 13);
 }
 
+/* Ages order a rename and a deregistration of the old name, although the clocks differ. */
+static void rename_and_deregistration(void)
+{
+    for (int i = 1; i <= 3; i++)
+        enter(0, i, i, NO_CHECK);
+    settle();
+    isolate(2);
+    pass(4 * SECOND);
+    enter_as(2, 1, "api"), leave(0, 2), enter_as(2, 3, "api");
+    pass(SECOND);
+    leave(0, 1), enter_as(2, 2, "api"), leave(0, 3);
+    pass(SECOND);
+    enter_as(2, 3, "api");
+    settle();
+    EXPECT(port_in(0, 1, "api") == ABSENT && port_in(0, 2, "api") == 2);
+    EXPECT(port_in(0, 3, "api") == 3);
+}
+
+/* The merge frees the old service, but still needs its name. */
+static void last_instance_renamed(void)
+{
+    synchronize_clocks();
+    enter(0, 1, 1, NO_CHECK);
+    settle();
+    isolate(2);
+    pass(4 * SECOND);
+    enter_as(2, 1, "api");
+    pass(SECOND);
+    maintain(0, 1, true);
+    settle();
+    EXPECT(port_at(0, 1) == ABSENT && port_in(0, 1, "api") == OUT);
+}
+
+/* A partition can heal before the member notices that it has no leader. */
+static void short_partitions(void)
+{
+    synchronize_clocks();
+    for (int i = 1; i < INSTANCES; i++) {
+        enter(0, i, i, NO_CHECK);
+        settle();
+        int m = replica_is_leader(member(2)->node) ? 1 : 2;
+        isolate(m);
+        enter_as(0, i, "api");
+        pass(50 * MS);
+        leave(m, i);
+        settle();
+        EXPECT(port_at(0, i) == ABSENT && port_in(0, i, "api") == ABSENT);
+    }
+}
+
 static void lone_survivor(void)
 {
     int m = (int)world_below(MEMBERS);
@@ -297,6 +348,9 @@ const struct story stories[] = {
     STORY(long_ttl),
     STORY(all_restart),
     STORY(maintenance_and_registration),
+    STORY(rename_and_deregistration),
+    STORY(last_instance_renamed),
+    STORY(short_partitions),
     STORY(lone_survivor),
     STORY(copied_before_disk_is_lost),
     STORY(own_probes),
