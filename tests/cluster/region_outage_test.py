@@ -189,6 +189,28 @@ class WithoutFailover(ThreeRegions):
         ap.cli("flag", "enable", "inherited", "--environment", "prod")
         eventually(lambda: is_on(ap, "inherited", "prod"))
 
+    def test_a_kill_that_serves_on_does_not_replace_a_local_override(self):
+        eu, ap = self.eu, self.ap
+        launched = dict(variants=ON["variants"], defaultVariant="on")
+        killed = dict(launched, kill=True)
+        flags = dict(launched=launched, killed=killed, edited=ON)
+        eu.do("PUT", "environments/child", dict(parent="base"))
+        for name, definition in flags.items():
+            eu.do("PUT", f"flags/{name}?environment=base", definition)
+        self.all.settle()
+        self.cut(eu, self.us, ap)
+        eventually(lambda: "home_away" in alarms(ap))
+        for name in "launched", "killed":
+            ap.cli("flag", "disable", name, "--environment", "base")
+        ap.do("PUT", "flags/edited?environment=base", KILLED)
+        eu.do("PUT", "flags/edited?environment=base", launched)
+        refusals = [ap.ask("PUT", "flags/launched?environment=" + environment, killed).status
+                    for environment in ("base", "child")]
+        self.heal()
+        eventually(lambda: "flag_override" not in alarms(ap))
+        self.assertEqual([name for name in flags if is_on(ap, name, "child")], [])
+        self.assertEqual(refusals, [503, 503])
+
     @pytest.mark.soak
     def test_a_local_kill_switch_ends_the_rollout_of_a_flag_that_is_stored_as_off(self):
         eu, ap = self.eu, self.ap

@@ -31,6 +31,33 @@ static const struct kv_version *stored_flag(struct node *n, struct span key)
                         NULL);
 }
 
+/* The override that an environment has or inherits, or NULL. */
+static const struct kv_version *served_override(struct node *n, struct span key)
+{
+    const struct kv *kv = n->machine.kv;
+    struct span environment, name;
+    struct keys_buffer buffer;
+    if (!flagset_key_split(key, &environment, &name))
+        return NULL;
+    const struct flagset *set = flagsets_get(config_get_flag_cache(n), kv, environment);
+    for (size_t i = 0; i < flagset_levels(set); i++) {
+        struct span flag = flagset_key(&n->turn, flagset_level(set, i), name);
+        const struct kv_version *override = kv_get(kv, rollout_pending_key(flag, &buffer), 0);
+        if (override || kv_get(kv, flag, 0))
+            return override;
+    }
+    return NULL;
+}
+
+/* True if the flag stays off when the definition replaces the override. A kill is not always
+ * enough, because a killed flag serves its default variant, which can be "on". */
+static bool stays_off(struct span definition, const struct kv_version *override,
+                      struct arena *arena)
+{
+    return flagset_is_inert(kv_value(override), arena) ? flagset_is_inert(definition, arena)
+                                                       : flagset_kills(definition, arena);
+}
+
 /* ---- storing an override ---- */
 
 bool flag_override_begin(struct regional *x)
@@ -74,6 +101,9 @@ enum err flag_override_check(struct call *call, const struct request *r)
         const struct kv_version *v =
             is_put_below(op, KEYS_FLAG) ? stored_flag(n, op->put.key) : NULL;
         if (!v || !flagset_only_kills(kv_value(v), op->put.value, &n->turn))
+            return refusal(call, ERR_FLAG_OVERRIDE);
+        const struct kv_version *earlier = served_override(n, op->put.key);
+        if (earlier && !stays_off(op->put.value, earlier, &n->turn))
             return refusal(call, ERR_FLAG_OVERRIDE);
         count += !kv_get(n->machine.kv, rollout_pending_key(op->put.key, &buffer), 0);
     }
@@ -123,10 +153,11 @@ static struct span reason_key(struct span flag, struct arena *arena)
 }
 
 /* A flag that is stored as off is still on for some users while a rollout switches it on. */
-static bool is_off_for_everybody(struct node *n, const struct kv_version *flag)
+static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
+                                 const struct kv_version *override)
 {
     const struct rollout_set *active = rollout_active_set(config_get_rollout_index(n));
-    return flagset_kills(kv_value(flag), &n->turn) &&
+    return stays_off(kv_value(flag), override, &n->turn) &&
            !rollout_find_by_changed_key(active, kv_key(flag));
 }
 
@@ -135,11 +166,11 @@ static bool is_off_for_everybody(struct node *n, const struct kv_version *flag)
 static bool is_obsolete(struct node *n, const struct kv_version *override, struct span key)
 {
     const struct kv_version *now = stored_flag(n, key), *history[HISTORY_MAX];
-    if (!now || is_off_for_everybody(n, now))
+    if (!now || is_off_for_everybody(n, now, override))
         return true;
     size_t count = kv_versions(n->machine.kv, key, 0, history, HISTORY_MAX);
     for (size_t i = 0; i < count && history[i]->mod_revision > override->mod_revision; i++)
-        if (!history[i]->tombstone && flagset_kills(kv_value(history[i]), &n->turn) &&
+        if (!history[i]->tombstone && stays_off(kv_value(history[i]), override, &n->turn) &&
             kv_updated_ms(history[i]) + CLOCK_MARGIN_MS >= kv_updated_ms(override))
             return true;
     return false;
@@ -170,6 +201,9 @@ static struct span build_change(struct node *n, const struct kv_version *overrid
     struct buf body;
     struct jsonw w;
     CHECK(now && flagset_key_split(key, &environment, &name));
+    struct span off = flagset_apply_switch(kv_value(now), kv_value(override), &n->turn);
+    if (!stays_off(off, override, &n->turn))
+        off = flagset_apply_switch(kv_value(now), SPAN("{\"state\":\"DISABLED\"}"), &n->turn);
     buf_open(&body, &n->alloc);
     jsonw_open(&w, &body);
     jsonw_object(&w);
@@ -186,7 +220,7 @@ static struct span build_change(struct node *n, const struct kv_version *overrid
     jsonw_put_text(&w, "key", name);
     jsonw_put_number(&w, "if_version", span_equal(kv_key(now), key) ? kv_number(now) : 0);
     jsonw_name(&w, "value");
-    jsonw_raw(&w, flagset_apply_switch(kv_value(now), kv_value(override), &n->turn));
+    jsonw_raw(&w, off);
     jsonw_object_end(&w);
     jsonw_array_end(&w);
     jsonw_object_end(&w);
