@@ -43,6 +43,20 @@ class Outcomes(unittest.TestCase):
         self.output("role grant r app/ -e prod --verbs write")
         self.assertIn("loses write too", self.stderr("role revoke r app/ -e prod --verbs put", 0))
 
+    def test_role_revoke_of_read_leaves_only_admin_and_warns(self):
+        for scope, read, more in (("environment", "read", "override"),
+                                  ("namespace", "reveal", "write")):
+            with self.subTest(scope):
+                grant = f"leaver x/ --{scope} prod --verbs"
+                self.output(f"role grant {grant} {read},{more},admin")
+                self.assertIn(f"keeps admin on {scope} prod",
+                              self.stderr(f"role revoke {grant} {read}", 0))
+                answer = ask(self.fixture.node.endpoint, "POST", "/v1/roles/leaver?action=revoke",
+                             {scope: "prod", "prefix": "x/", "verbs": [read]})[1]
+                self.assertIn("keeps admin", answer["warning"])
+                self.output(f"role revoke {grant} {read},admin")
+                self.assertNotIn("confman/", self.output("role get leaver"))
+
     def test_role_revoke_of_admin(self):
         def permissions(role, *grants):
             self.output("role add " + role)

@@ -129,6 +129,23 @@ static bool check_admin_revocation(const struct options *o, const json_t *role, 
     return true;
 }
 
+/* Revoking read or reveal removes every verb except admin. */
+static void warn_if_admin_remains(const struct options *o, const json_t *role, const char *scope,
+                                  const char *place)
+{
+    const char *verbs = option_text(o, "verbs");
+    bool secrets = option_text(o, "namespace") != NULL, held;
+    if (option_text(o, "services") || strstr(verbs, "admin") ||
+        !strstr(verbs, secrets ? "reveal" : "read"))
+        return;
+    count_writable(role, "key", secrets ? SPAN("confman/seal/") : SPAN("confman/env/"), place,
+                   &held);
+    if (held)
+        cli_complain(EXIT_DONE,
+                     "warning: role %s keeps admin on %s %s; revoke it with --verbs admin",
+                     o->args[1], scope, place);
+}
+
 /* A revocation removes only the grant with exactly this prefix, and the server accepts it even if
  * there is none. This keeps "OK" from suggesting that the role has lost what it still has. */
 static int check_revocation(const struct options *o, const char *scope, const char *place,
@@ -177,6 +194,7 @@ static int check_revocation(const struct options *o, const char *scope, const ch
             EXIT_DONE,
             "warning: role %s has no grant on \"%s\" with --%s %s; see confman role get %s",
             o->args[1], prefix, scope, place, o->args[1]);
+    warn_if_admin_remains(o, role, scope, place);
     if (loses_write)
         fprintf(stderr,
                 "note: write includes %s, so role %s loses write too; grant the verbs that it "

@@ -223,6 +223,8 @@ static unsigned verbs_that_include(const struct auth_permissions *held, const st
                                    struct arena *arena)
 {
     unsigned verbs = g->verbs & VERB_WRITE ? VERBS_ALONE : 0;
+    if (g->verbs & VERB_READ)
+        verbs |= VERB_OVERRIDE;
     if (g->verbs & (VERB_READ | VERB_PROPOSE))
         verbs |= VERBS_ALONE | VERBS_DRAFT;
     if ((g->verbs & VERBS_DRAFT) && !(g->verbs & (VERB_PUT | VERB_DELETE)) &&
@@ -327,6 +329,15 @@ bool access_revocation_is_ineffective(const struct access_request *a, const stru
     return right_remains(&held, g, arena);
 }
 
+static bool keeps_admin_without_read(const struct auth_permissions *held, const struct grant *g,
+                                     struct arena *arena)
+{
+    if (g->of == GRANT_SECRETS)
+        return (g->verbs & VERB_REVEAL) && holds_any(held, g, VERB_ADMIN, arena);
+    return g->of == GRANT_CONFIGS && (g->verbs & VERB_READ) &&
+           find_admin_part(held, KEYS_ENV, g->place).held;
+}
+
 const char *access_revocation_warning(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena)
 {
@@ -341,6 +352,8 @@ const char *access_revocation_warning(const struct access_request *a, const stru
         find_admin_part(&held, KEYS_ENV, g->place).held)
         return "the role keeps admin on the environment; to remove that, also revoke admin there "
                "with the other prefixes whose schemas the role can write";
+    if (keeps_admin_without_read(&held, g, arena))
+        return "the role keeps admin, which does not depend on reading; revoke admin too";
     return NULL;
 }
 
