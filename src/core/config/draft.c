@@ -581,7 +581,9 @@ static void check_publishable(struct change_set *c, struct draft *d, const struc
     draft_load_events(kv, d, arena);
     require_publisher(c, arena);
     if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)
-        add_error(c, ERR_DRAFT_STATE, "it is published, or rejected: it can be proposed anew");
+        add_error(c, ERR_DRAFT_STATE,
+                  d->state == DRAFT_PUBLISHED ? "it is already published"
+                                              : "it was rejected: propose it again");
     check_conflicts(c, d, kv, arena);
     check_approvals(c, d, kv, arena);
 }
