@@ -321,6 +321,27 @@ class OneMember(unittest.TestCase):
         a.root("ca", "rotate", *ca(limits.replace("corp.test", ".TEST").replace("5.0", "5.255")))
         a.root("ca", "rotate", *ca("excluded;IP:10.1.0.0/255.255.255.0"))
 
+    def test_an_unfinished_move_keeps_the_registered_host_and_is_reported(self):
+        a = self.site.machine("moved")
+        a.timeout = "60s"
+        a.init()
+        old, new = ("%s.test:%d" % (host, a.peer_port) for host in ("old", "new"))
+
+        def hosts():
+            return subprocess.check_output(["openssl", "x509", "-in", a.path("tls/member.pem"),
+                                            "-noout", "-ext", "subjectAltName"], text=True)
+        a.start("--advertise-peer", old)
+        a.root("member", "update", "moved", "--peer", old)
+        wait_until(lambda: "old.test" in hosts(), 60, "the first renewal")
+        a.stop()
+        a.start("--advertise-peer", new)
+        wait_until(lambda: "new.test" in hosts(), 60, "the second renewal")
+        self.assertIn("old.test", hosts())
+        self.assertIn("is registered at " + old, a.root("doctor", status=1).stdout)
+        a.root("member", "update", "moved", "--peer", "https://" + new)
+        self.assertRegex(a.root("doctor", status=None).stdout, "passed +quorum, members")
+        a.stop()
+
     def test_keys_stay_private(self):
         first, token = self.first, self.first.token()
         files = [path for path in glob.glob(first.dir + "/**", recursive=True)

@@ -184,6 +184,14 @@ static enum doctor_state state_before_answer(const struct node *n, const struct 
     return m->id == replica_leader_id(n) ? DOCTOR_UP : DOCTOR_UNKNOWN;
 }
 
+/* Returns host:port of the first address in a list. */
+static struct span host_and_port(const char *urls)
+{
+    const char *rest = urls + strcspn(urls, ":,");
+    const char *start = strncmp(rest, "://", 3) == 0 ? rest + 3 : urls;
+    return span_of(start, strcspn(start, ",/"));
+}
+
 static void add_member(struct survey *s, const struct member *member)
 {
     struct node *n = s->request.call->node;
@@ -199,6 +207,9 @@ static void add_member(struct survey *s, const struct member *member)
                                  .voter = member->votes & RAFT_VOTER };
     if (m->id == n->header.member_id) {
         m->name = n->params.name;
+        if (n->params.managed_tls_dir[0] && n->params.advertise_peer[0] && m->peer[0] &&
+            !span_equal(host_and_port(n->params.advertise_peer), host_and_port(m->peer)))
+            m->advertised = n->params.advertise_peer;
         s->cluster.self = m;
         return;
     }

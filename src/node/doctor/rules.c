@@ -641,6 +641,11 @@ static void check_guards(struct doctor_report *r)
 static void check_recovery(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
+    if (c->self->advertised)
+        add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self, "%s advertises %s, but is registered at %s",
+            c->self->name, c->self->advertised, c->self->peer)
+            ->action = "Run confman member update, or correct advertise-peer and restart the "
+                       "member. See docs/runbooks/move-member.md";
     if (c->forced)
         add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self, "%s runs with --force-new-cluster",
             c->self->name)

@@ -41,6 +41,7 @@ enum doctor_state {
 struct doctor_member {
     uint64_t id;
     const char *name, *peer, *client; /* the name is the ID if the member has none yet */
+    const char *advertised;           /* --advertise-peer, if it is known to differ from `peer` */
     bool voter;
     enum doctor_state state;
     unsigned version;  /* the cluster version that it supports; 0 if unknown */

@@ -209,13 +209,30 @@ static void renew_if_expired(struct renewal *r, struct span file, const char *ho
                 "persists, replace the member");
 }
 
+/* Other members dial the address in the membership, even if --advertise-peer has changed, so a
+ * renewal keeps that host. It never adds it, because the CA might reject a mistyped one. */
+static const char *needed_hosts(struct renewal *r, struct span file)
+{
+    const struct member *self = cluster_find_member(r->node, r->node->header.member_id);
+    const char *own = enroll_own_hosts(r->node, &r->arena);
+    struct buf b;
+    if (!self || span_is(self->info.peer_url, replica_peer_url(r->node)))
+        return own;
+    buf_open(&b, r->arena.alloc);
+    enroll_add_hosts(self->info.peer_url, &r->arena, &b);
+    const char *registered = arena_take_text(&r->arena, &b);
+    if (!registered[0] || !x509_covers_hosts(file, registered))
+        return own;
+    return arena_format(&r->arena, "%s%s%s", own, own[0] ? "," : "", registered);
+}
+
 /* Returns true if there is nothing more to do until the next periodic check. */
 static bool update_files(struct renewal *r)
 {
     struct node *n = r->node;
     struct x509_cert_info info;
-    const char *hosts = enroll_own_hosts(n, &r->arena);
     struct span file = enroll_read_file(n, ENROLL_MEMBER_FILE, &r->arena);
+    const char *hosts = needed_hosts(r, file);
     struct span trusted = enroll_trusted_cas(&r->ca, &r->arena);
     bool ours = x509_parse_cert(file, r->ca.certificate, &r->arena, &info) && has_chain(r, file) &&
                 !is_rejected(r, file, trusted);
