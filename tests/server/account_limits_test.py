@@ -11,6 +11,7 @@ import pytest
 
 from lib.fleet import QUICK, SECONDS, ask
 from lib.node import Node, confman_bin, confman_only, wait_until
+from lib.pipelined import pipelined
 
 OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 
@@ -82,11 +83,14 @@ class AccountLimitsTest(unittest.TestCase):
     def test_the_batch_of_a_disabled_account(self):
         account = self.account("loader")
         values = {f"k{n}": n for n in range(10000)}
-        started = self.call("POST", "import?format=json&prefix=b/&wait=false", values, **account)
+        (_, started), disabled = pipelined(
+            self.node,
+            ("POST", "/v1/import?format=json&prefix=b/&wait=false", values,
+             {"authorization": account["authorization"]}),
+            ("PUT", "/v1/service-accounts/loader", {"roles": ["dev"], "disabled": True},
+             self.login("root")))
+        self.assertEqual(disabled[0], 200, disabled)
         path = "batches/%d" % started["id"]
-        self.disable("loader")
-        if self.call("GET", path)["left"] <= 200:
-            self.skipTest("the batch was nearly written before the account was disabled")
         wait_until(lambda: self.call("GET", path)["state"] != "running", SECONDS, "the batch ends")
         self.assertEqual(self.call("GET", path)["state"], "stopped")
 

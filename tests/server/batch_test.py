@@ -8,6 +8,7 @@ import subprocess
 import unittest
 
 from lib.node import Node, confman_bin, confman_only, wait_until
+from lib.pipelined import pipelined
 from lib.rest import Rest
 
 MANY = 1000
@@ -94,10 +95,11 @@ class BatchTest(Batches):
     def test_stopped_and_resumed(self):
         """A schema that comes between two steps stops it; it tells how much is written."""
         place = self.name("")
-        answer = self.bring(self.many("v", MANY * 9), "&wait=false")
-        self.assertEqual(answer.status, 202, answer)
-        one = "/v1/batches/%d" % answer.json["id"]
-        self.call("PUT", "/v1/schemas/" + place, body=dict(type="number"))
+        path = "/v1/import?format=json&environment=batch&wait=false&prefix=" + place
+        (status, batch), schema = pipelined(self.node, ("POST", path, self.many("v", MANY * 9)),
+                                            ("PUT", "/v1/schemas/" + place, dict(type="number")))
+        self.assertEqual((status, schema[0]), (202, 201), (batch, schema))
+        one = "/v1/batches/%d" % batch["id"]
         state = wait_until(lambda: (lambda b: b["state"] != "running" and b)(
             self.call("GET", one).json), 20, "it ends")
         self.assertEqual(state["state"], "stopped", state)
