@@ -113,6 +113,10 @@ struct impact {
     struct map by_name, environments_by_name;
     struct arena scratch;
     struct guard_cache *guard_cache; /* created by the first guard_walk */
+    struct {
+        struct found read[2];
+        bool hides_less;
+    } compared; /* the last edit that impact_find_uncovered examined */
     size_t n, work;
     bool has_records;
 };

@@ -157,19 +157,22 @@ static bool exposes_difference(const struct jdoc *a, const struct jdoc *b,
     return a->n != b->n;
 }
 
-/* Returns the value, as a string if it is not JSON. Returns NULL if it is missing. References are
- * resolved for `reader`, unless that is NULL. */
-static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
-                                enum impact_side side, const struct impact_environment *reader,
-                                struct arena *arena)
+/* References are resolved for `reader`, unless that is NULL. */
+static struct found read_value(struct impact *m, const struct impact_value *v,
+                               enum impact_side side, const struct impact_environment *reader,
+                               struct arena *arena)
 {
     struct found value = v->stored[side];
+    if (reader && !impact_resolve_for_spring(m, side, v->source[side], reader, &value, arena))
+        return v->stored[side];
+    return value;
+}
+
+/* Returns the value, as a string if it is not JSON. */
+static const struct jdoc *parse_value(struct impact *m, struct found value, struct arena *arena)
+{
     struct jdoc_fault fault;
     struct jdoc *tree;
-    if (!v->source[side].len)
-        return NULL;
-    if (reader && !impact_resolve_for_spring(m, side, v->source[side], reader, &value, arena))
-        value = v->stored[side];
     impact_charge(m, 8 * value.value.len);
     if (value.type == KV_JSON && jdoc_read(value.value, arena, &tree, &fault) == ERR_OK)
         return tree;
@@ -178,13 +181,22 @@ static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
     return tree;
 }
 
+/* Returns NULL if the value is missing. */
+static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
+                                enum impact_side side, const struct impact_environment *reader)
+{
+    if (!v->source[side].len)
+        return NULL;
+    return parse_value(m, read_value(m, v, side, reader, &m->scratch), &m->scratch);
+}
+
 /* Returns an overridden value if the client gets it, or NULL. The client requests "default"
  * separately. For other ancestors, this must agree with is_left_out in api/rest/config/spring.c. */
 static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_value *v,
                                         enum impact_side side,
                                         const struct impact_environment *reader)
 {
-    const struct jdoc *value = parse(m, v, side, reader, &m->scratch);
+    const struct jdoc *value = parse(m, v, side, reader);
     if (!value || span_equal(v->environment->name, BASE))
         return value;
     if (!span_equal(v->source[side], impact_value_key(v, &m->scratch)))
@@ -202,7 +214,7 @@ static bool shows_through(struct impact *m, const struct impact_value *hidden,
     const struct jdoc *after = parse_if_sent(m, hidden, IMPACT_AFTER, reader);
     if (!before && !after)
         return false;
-    const struct jdoc *own = parse(m, override, IMPACT_AFTER, override->environment, &m->scratch);
+    const struct jdoc *own = parse(m, override, IMPACT_AFTER, override->environment);
     m->structural = true; /* the result depends on the override's value */
     return (before && exposes_difference(before, m->ignore_values ? NULL : after, own)) ||
            (after && exposes_difference(after, before, own));
@@ -271,7 +283,7 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct jdoc *object = parse_if_sent(m, &hidden, IMPACT_AFTER, NULL);
     if (own->change || own->direct || !jdoc_is(object, JDOC_OBJECT))
         return;
-    const struct jdoc *override = parse(m, own, IMPACT_AFTER, own->environment, &m->scratch);
+    const struct jdoc *override = parse(m, own, IMPACT_AFTER, own->environment);
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
         impact_charge(m, hidden.stored[IMPACT_AFTER].value.len);
@@ -327,8 +339,25 @@ static bool hides_less(struct impact *m, const struct impact_value *v, struct ar
 {
     if (!v->source[IMPACT_AFTER].len)
         return true;
-    return is_json(v) && exposes_difference(parse(m, v, IMPACT_BEFORE, v->environment, arena), NULL,
-                                            parse(m, v, IMPACT_AFTER, v->environment, arena));
+    if (!is_json(v))
+        return false;
+    struct found *read = m->compared.read;
+    bool cached = true; /* many environments can inherit the same edit */
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
+        struct found value = read_value(m, v, side, v->environment, arena);
+        impact_charge(m, value.value.len / 16);
+        if (value.type == read[side].type && span_equal(value.value, read[side].value))
+            continue;
+        if (value.value.data != v->stored[side].value.data)
+            value.value = arena_copy(m->arena, value.value);
+        read[side] = value;
+        cached = false;
+    }
+    if (!cached)
+        m->compared.hides_less =
+            exposes_difference(parse_value(m, read[IMPACT_BEFORE], arena), NULL,
+                               parse_value(m, read[IMPACT_AFTER], arena));
+    return m->compared.hides_less;
 }
 
 size_t impact_find_uncovered(struct impact *m, const struct impact_value *v, struct arena *arena,
