@@ -101,12 +101,19 @@ static void print_source(FILE *to, const json_t *side, char sign)
     buf_close(&b);
 }
 
+/* A refusal lists only this many values per environment, so that its reason stays in view. */
+enum { REFUSAL_INHERITED_MAX = 5 };
+
 static void print_inherited(FILE *to, const json_t *reached)
 {
-    const json_t *x;
+    const json_t *all = json_object_get(reached, "inherited"), *x;
     size_t i;
-    json_array_foreach(json_object_get(reached, "inherited"), i, x)
+    json_array_foreach(all, i, x)
     {
+        if (to == stderr && !dry_run_is_active() && i == REFUSAL_INHERITED_MAX) {
+            fprintf(to, "  and %zu more\n", json_array_size(all) - i);
+            break;
+        }
         fprintf(to, "  guarded %s %s\n", jsonr_get_string(x, "kind"),
                 terminal_escape(jsonr_get_string(x, "key")));
         print_source(to, json_object_get(x, "from"), '-');

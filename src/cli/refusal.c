@@ -304,13 +304,22 @@ static bool repeats_earlier_error(const json_t *errors, size_t at)
     return false;
 }
 
+/* Returns NULL if the error has no pointer, or if its detail already starts with it. */
+static const char *pointer_to_print(const json_t *error)
+{
+    const char *at = jsonr_get_string(error, "pointer"), *what = jsonr_get_string(error, "detail");
+    size_t n = strlen(at);
+    bool repeated = n && strncmp(what, at, n) == 0 && (what[n] == ':' || what[n] == '/');
+    return repeated ? NULL : json_string_value(json_object_get(error, "pointer"));
+}
+
 void refusal_print_errors(const json_t *errors, const char *headline)
 {
     size_t i;
     json_t *one;
     json_array_foreach(errors, i, one)
     {
-        const char *at = json_string_value(json_object_get(one, "pointer"));
+        const char *at = pointer_to_print(one);
         const char *what = json_string_value(json_object_get(one, "detail"));
         size_t n = at ? strlen(at) : 0;
         bool told = at && what && strncmp(headline, at, n) == 0 &&

@@ -168,6 +168,24 @@ class ReachTest(CommandTest):
         self.expect(409, "PUT", "/v1/environments/prod", {})
         self.expect(409, "PUT", "/v1/environments/prod", {"parent": "default"})
 
+    def test_a_large_object_that_many_environments_inherit(self):
+        for i in range(50):
+            self.expect(200, "PUT", f"/v1/environments/tenant{i}", {"parent": "prod"})
+        value = {"text": "x" * 700_000, "n": 1}
+        self.put(200, "shop/catalog", value, "prod")
+        self.expect(200, "PUT", "/v1/guards/shop/", {"refuse_raw": True})
+        self.put(200, "shop/catalog", dict(value, n=2), "prod")
+
+    def test_refusals_are_brief(self):
+        for i in range(7):
+            self.put(200, f"pay/{i}", 1)
+        self.guard("pay/", approvals=1)
+        refusal = self.attempt("environment", "set", "prod", status=1).stderr
+        self.assertEqual(refusal.count("  guarded config"), 5, refusal)
+        self.assertIn("and 2 more", refusal)
+        refusal = self.attempt("guard", "set", "x/", "-", text='{"rollout":{"bake":1}}', status=1)
+        self.assertEqual(refusal.stderr.count("/rollout/bake"), 1, refusal)
+
     def test_spring_references_do_not_lead_to_a_lease(self):
         self.expect(200, "DELETE", "/v1/environments/prod")
         lease = self.expect(200, "POST", "/v3/lease/grant", {"TTL": 3600})["ID"]

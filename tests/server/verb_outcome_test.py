@@ -42,6 +42,8 @@ class Outcomes(unittest.TestCase):
         self.assertEqual(self.stderr("role revoke r app/ -e prod --verbs write", 0), "")
         self.output("role grant r app/ -e prod --verbs write")
         self.assertIn("loses write too", self.stderr("role revoke r app/ -e prod --verbs put", 0))
+        self.output("role grant r app/ -e prod --verbs put,delete")
+        self.assertIn("loses both", self.stderr("role revoke r app/ -e prod --verbs approve", 0))
 
     def test_role_revoke_of_read_leaves_only_admin_and_warns(self):
         for scope, read, more in (("environment", "read", "override"),

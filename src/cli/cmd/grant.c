@@ -146,6 +146,33 @@ static void warn_if_admin_remains(const struct options *o, const json_t *role, c
                      o->args[1], scope, place);
 }
 
+/* Revoking a verb for drafts can remove put and delete; see verbs_that_include in
+ * api/rest/access/grant.c. */
+static void note_lost_put_and_delete(const struct options *o, const json_t *role, const char *place,
+                                     const char *prefix)
+{
+    const char *verbs = option_text(o, "verbs");
+    const json_t *grant;
+    bool can_put = false, can_delete = false;
+    size_t i;
+    if (strstr(verbs, "write") || strstr(verbs, "put") || strstr(verbs, "delete") ||
+        !(strstr(verbs, "approve") || strstr(verbs, "publish") || strstr(verbs, "propose")))
+        return;
+    json_array_foreach(json_object_get(role, "grants"), i, grant)
+    {
+        if (strcmp(jsonr_get_string(grant, "environment"), place) != 0 ||
+            strcmp(jsonr_get_string(grant, "prefix"), prefix) != 0)
+            continue;
+        can_put |= has_any_verb(grant, "put");
+        can_delete |= has_any_verb(grant, "delete");
+    }
+    if (can_put && can_delete)
+        fprintf(stderr,
+                "note: put and delete together count as write, so role %s loses both; grant the "
+                "verbs that it should keep\n",
+                o->args[1]);
+}
+
 /* A revocation removes only the grant with exactly this prefix, and the server accepts it even if
  * there is none. This keeps "OK" from suggesting that the role has lost what it still has. */
 static int check_revocation(const struct options *o, const char *scope, const char *place,
@@ -200,6 +227,8 @@ static int check_revocation(const struct options *o, const char *scope, const ch
                 "note: write includes %s, so role %s loses write too; grant the verbs that it "
                 "should keep\n",
                 option_text(o, "verbs"), o->args[1]);
+    else
+        note_lost_put_and_delete(o, role, place, prefix);
     json_decref(role);
     return status;
 }
