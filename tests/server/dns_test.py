@@ -105,6 +105,7 @@ class Questions(DnsTest):
         self.registry.put("Pg", "Db1.Example.com", address="Db1.Example.com.Node.Consul",
                           tags=["Main.EU"])
         for name in ("Db1.Example.com.node.consul", "Db1.Example.com.node.dc1.svc",
+                     "Db1.Example.com.node.dc1.dc.consul", "Pg.service.dc1.dc.consul",
                      "Pg.service.consul", "Main.EU.Pg.service.dc1.consul", "_Pg._tcp.svc"):
             for spelled in (name, name.lower(), name.upper(), name.swapcase()):
                 answer = ask(self.port, spelled)
@@ -125,6 +126,11 @@ class Questions(DnsTest):
         self.registry.put("ill", "10.0.0.5", status="critical")
         for name, kind, code in (("nope.service.consul", "A", dns.rcode.NXDOMAIN),
                                  ("ill.service.consul", "A", dns.rcode.NOERROR),
+                                 ("ill.service.far.dc.consul", "A", dns.rcode.NXDOMAIN),
+                                 ("ill.service.dc.consul", "A", dns.rcode.NXDOMAIN),
+                                 ("service.dc1.dc.consul", "A", dns.rcode.NOERROR),
+                                 ("dc1.dc.consul", "A", dns.rcode.NOERROR),
+                                 ("dc.consul", "A", dns.rcode.NOERROR),
                                  ("example.org", "A", dns.rcode.REFUSED),
                                  ("9.9.9.9.in-addr.arpa", "PTR", dns.rcode.REFUSED)):
             answer = ask(self.port, name, kind)

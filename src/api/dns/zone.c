@@ -168,10 +168,10 @@ static bool is_srv_name(const struct lookup *l, size_t n)
            dns_name_label_at(&l->name, 1).data[0] == '_';
 }
 
-static enum dns_code below(struct lookup *l)
+/* Looks up the first n labels. If needs_datacenter is set, the last must name a datacenter. */
+static enum dns_code below(struct lookup *l, size_t n, bool needs_datacenter)
 {
     const struct zone_view *v = l->view;
-    size_t n = l->n;
     struct span last = dns_name_label_at(&l->name, n - 1);
     const struct catalog_region *other = catalog_find_region(v->regions, last);
     bool alias = span_equal(last, l->zone->datacenter);
@@ -180,6 +180,8 @@ static enum dns_code below(struct lookup *l)
         return DNS_SERVFAIL;
     l->catalog = other ? other->catalog : v->catalog;
     l->pinned = other || alias || span_equal(last, v->datacenter);
+    if (needs_datacenter && !l->pinned)
+        return DNS_NXDOMAIN;
     /* A region's name has names below it, so it gets an empty answer instead of NXDOMAIN. */
     if (l->pinned && --n == 0)
         return DNS_OK;
@@ -206,7 +208,15 @@ static enum dns_code lookup_apex(struct lookup *l)
 
 enum dns_code zone_lookup(struct lookup *l)
 {
-    return l->n ? below(l) : lookup_apex(l);
+    size_t n = l->n;
+    if (!n)
+        return lookup_apex(l);
+    /* The form NAME.DATACENTER.dc is tried last, because a service or region can be named "dc". */
+    bool ends_in_dc = label_is(l, n - 1, "dc");
+    enum dns_code code = below(l, n, false);
+    if (code != DNS_NXDOMAIN || !ends_in_dc)
+        return code;
+    return n == 1 ? DNS_OK : below(l, n - 1, true);
 }
 
 /* ---- messages ---- */
