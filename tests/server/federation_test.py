@@ -262,6 +262,7 @@ class Doors(ThreeRegions):
         self.assertEqual((far["id"][:3], far["region"], far["metadata"]),
                          ("us:", "us", {"at": "us"}))
         self.assertEqual(dig(self.eu, "web.service.us.consul"), ["10.1.0.1"])
+        self.assertEqual(dig(self.eu, "web.service.us.dc.consul"), ["10.1.0.1"])
         self.assertEqual(self.eu.get("services?region=*"), ["web"])
         [entry] = request(self.eu.consul, "GET", "/v1/health/service/web?dc=us&passing").json
         self.assertEqual((entry["Service"]["Address"], entry["Node"]["Datacenter"]),
@@ -269,6 +270,7 @@ class Doors(ThreeRegions):
         self.assertCountEqual(request(self.eu.consul, "GET", "/v1/catalog/datacenters").json,
                               ["eu", "us", "ap"])
         self.assertEqual(request(self.eu.consul, "PUT", "/v1/kv/a?dc=us", "x").status, 200)
+        self.assertEqual(request(self.eu.consul, "GET", "/v1/kv/a?datacenter=us&raw").body, b"x")
 
 
 @confman_only

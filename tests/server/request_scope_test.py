@@ -51,6 +51,15 @@ class ScopeTest(unittest.TestCase):
         elsewhere = dict(Node="n", Address="127.0.0.1", Datacenter="")
         self.assertEqual(self.consul("PUT", "catalog/register?dc=far", elsewhere).status, 500)
 
+    def test_consul_scope_aliases(self):
+        self.consul("PUT", "kv/aliased", "here")
+        for query, status in (("datacenter=far", 500), ("datacenter=far&dc=", 500),
+                              ("dc=far&datacenter=", 500), ("namespace=test", 400),
+                              ("ap=p", 400), ("sg=g", 400)):
+            self.assertEqual(self.consul("DELETE", "kv/aliased?" + query).status, status, query)
+        local = "kv/aliased?raw&datacenter=dc1&namespace=default&ap=default"
+        self.assertEqual(self.consul("GET", local).body, b"here")
+
     def test_consul_event_filters(self):
         for name in ("node", "service", "tag"):
             self.assertEqual(self.consul("PUT", "event/fire/e?%s=x" % name).status, 400)

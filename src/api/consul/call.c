@@ -61,7 +61,6 @@ static void read_plain_parameter(struct reading *r, struct span name, struct spa
         { "pretty", &c->pretty, NULL },
         { "cached", &c->cached, NULL },
         { "filter", NULL, &r->filter },
-        { "dc", NULL, &c->datacenter },
         { "reason", NULL, &c->reason },
         { "note", NULL, &c->output },
         { "hash", NULL, &c->hash },
@@ -110,15 +109,15 @@ static void note_unsupported(struct reading *r, struct span name, struct span va
         const char *name;
         enum consul_op op; /* the route that rejects the parameter, or CONSUL_OPS for all routes */
     } rows[] = {
-        { "partition", CONSUL_OPS },      { "ap", CONSUL_OPS },
-        { "peer", CONSUL_OPS },           { "sameness-group", CONSUL_OPS },
-        { "consistency", CONSUL_OPS },    { "node", CONSUL_EVENT_FIRE },
-        { "service", CONSUL_EVENT_FIRE }, { "tag", CONSUL_EVENT_FIRE },
-        { "filter", CONSUL_EVENT_LIST },  { "filter", CONSUL_AGENT_MEMBERS },
-        { "near", CONSUL_QUERY_EXECUTE }, { "filter", CONSUL_QUERY_EXECUTE },
-        { "filter", CONSUL_QUERIES },     { "segment", CONSUL_AGENT_MEMBERS },
+        { "partition", CONSUL_OPS },         { "peer", CONSUL_OPS },
+        { "sameness-group", CONSUL_OPS },    { "consistency", CONSUL_OPS },
+        { "node", CONSUL_EVENT_FIRE },       { "service", CONSUL_EVENT_FIRE },
+        { "tag", CONSUL_EVENT_FIRE },        { "filter", CONSUL_EVENT_LIST },
+        { "filter", CONSUL_AGENT_MEMBERS },  { "near", CONSUL_QUERY_EXECUTE },
+        { "filter", CONSUL_QUERY_EXECUTE },  { "filter", CONSUL_QUERIES },
+        { "segment", CONSUL_AGENT_MEMBERS },
     };
-    bool partition = span_is(name, "partition") || span_is(name, "ap");
+    bool partition = span_is(name, "partition");
     bool all_segments = span_is(name, "segment") && span_is(value, "_all");
     if (!value.len || all_segments || (partition && is_default(value)))
         return;
@@ -127,10 +126,28 @@ static void note_unsupported(struct reading *r, struct span name, struct span va
             r->unsupported = rows[i].name;
 }
 
+/* Consul has a short and a long name for each parameter that selects a scope. */
+static struct span resolve_alias(struct span name)
+{
+    static const struct {
+        const char *alias, *name;
+    } rows[] = {
+        { "datacenter", "dc" },
+        { "namespace", "ns" },
+        { "ap", "partition" },
+        { "sg", "sameness-group" },
+    };
+    for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
+        if (span_is(name, rows[i].alias))
+            return span_text(rows[i].name);
+    return name;
+}
+
 static enum err read_parameter(void *context, struct span name, struct span value)
 {
     struct reading *r = context;
     struct consul_call *c = r->call;
+    name = resolve_alias(name);
     read_plain_parameter(r, name, value);
     note_unsupported(r, name, value);
     if (span_is(name, "wait")) {
@@ -144,6 +161,8 @@ static enum err read_parameter(void *context, struct span name, struct span valu
         if (c->n_node_meta == CONSUL_TAGS_MAX)
             return ERR_TOO_MANY_OPS;
         read_node_meta(r, value);
+    } else if (span_is(name, "dc") && value.len) {
+        c->datacenter = value;
     } else if (span_is(name, "ns") && !c->name_space.len) {
         c->name_space = value;
     } else if (span_is(name, "format")) {
