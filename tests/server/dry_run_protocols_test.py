@@ -1,4 +1,4 @@
-"""Consul's, Eureka's and etcd's HTTP APIs have no dry run, so they refuse a request for one."""
+"""HTTP APIs refuse a request for a dry run that they cannot honor."""
 import json
 import unittest
 
@@ -38,3 +38,16 @@ class DryRunTest(unittest.TestCase):
         for url in (node.consul + "kv/k", node.url + "/eureka/apps/APP/i"):
             self.assertEqual(send("DELETE", url + "?dry_run=true", {}).status, 400)
             self.assertEqual(curl(url + "?dry_run=true").status, 200)
+
+    def test_rest_refuses_what_it_cannot_honor(self):
+        node = self.enterContext(consul_node())
+        key, header = node.url + "/v1/keys/k", ("-H", "Dry-Run: true")
+        self.assertEqual(send("PUT", key, 1).status, 201)
+        for answer in (send("DELETE", key, {}, *header),
+                       send("DELETE", node.url + "/v1/cluster/change?dry_run=true", {})):
+            self.assertEqual(answer.status, 400, answer)
+            self.assertIn("dry_run", answer.json["detail"])
+        self.assertTrue(send("DELETE", key + "?dry_run=true", {}, *header).json["dry_run"])
+        self.assertEqual(curl(key, *header).status, 200)
+        evaluated = send("POST", node.url + "/ofrep/v1/evaluate/flags", {"context": {}}, *header)
+        self.assertEqual(evaluated.status, 200)

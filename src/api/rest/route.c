@@ -1,5 +1,6 @@
 /* Routing of the native REST API: finds a request's row in route.def and calls its handlers. */
 #include "api/rest/rest_int.h"
+#include "api/http/dry_run.h"
 #include "api/rest/service/service.h"
 #include "api/rest/admin/region.h"
 #include "api/rest/change/rollout.h"
@@ -111,6 +112,18 @@ static enum err check_body_dry_run(const struct http_request *http, const struct
                : http_refuse(detail, ERR_BAD_REQUEST,
                              "dry_run is not a field of the body; a route that supports it takes "
                              "?dry_run=true");
+}
+
+/* Rejects a write that asks for a dry run only in a header, which no route reads. */
+static enum err check_header_dry_run(const struct http_request *http, const struct rest_call *c,
+                                     struct arena *arena, const char **detail)
+{
+    struct http_request query_only = { .query = http->query };
+    if (!rest_request_modifies_state(c, http) || !http_wants_dry_run(http, arena) ||
+        http_wants_dry_run(&query_only, arena))
+        return ERR_OK;
+    return http_refuse(detail, ERR_BAD_REQUEST,
+                       "dry_run is not a header; a route that supports it takes ?dry_run=true");
 }
 
 /* Rejects JSON fields in a request that takes no body. Ignoring {"environment": "dev"} or
@@ -284,6 +297,13 @@ static enum err check_environment_header(const struct http_request *http, const 
                        "this write with ?environment=");
 }
 
+static enum err check_headers(const struct http_request *http, const struct rest_call *c,
+                              bool reads, struct arena *arena, const char **detail)
+{
+    enum err e = check_environment_header(http, c, reads, arena, detail);
+    return e == ERR_OK ? check_header_dry_run(http, c, arena, detail) : e;
+}
+
 enum err rest_call(const struct http_request *http, struct arena *arena, struct rest_call *out,
                    const char **detail)
 {
@@ -316,7 +336,7 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
     *detail = NULL;
     e = r->read(&asked, arena, out, detail);
     if (e == ERR_OK)
-        e = check_environment_header(http, out, reads, arena, detail);
+        e = check_headers(http, out, reads, arena, detail);
     apply_consistency(out);
     bool evaluates = out->flag && !out->writes && !out->deletes;
     return e == ERR_OK && out->bounded ? check_staleness(out, reads || evaluates, detail) : e;
