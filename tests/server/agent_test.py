@@ -456,6 +456,21 @@ class HostTest(AgentTest):
         agent.start()
         self.wait_for_checks({"service:shop": "passing", "_node_maintenance": "critical"})
 
+    def test_a_failed_ttl_check_does_not_pass_after_a_restart(self):
+        agent = self.agent(start=False, files={"a.json": {"service": TTL_SERVICE}})
+        agent.args += ["--data-dir", os.path.join(agent.folder, "data")]
+        agent.start()
+        for name in ("dead", "slow", "well"):
+            agent.must("PUT", "agent/service/register", {**TTL_SERVICE, "Name": name})
+        for update in ("fail/service:well", "pass/service:well", "fail/service:shop",
+                       "fail/service:dead", "warn/service:slow"):
+            agent.must("PUT", "agent/check/" + update)
+        for stop in (signal.SIGKILL, signal.SIGTERM):
+            agent.stop(stop)
+            agent.start()
+            self.wait_for_checks({"service:shop": "critical", "service:dead": "critical",
+                                  "service:slow": "warning", "service:well": "passing"})
+
 
 class MaintenanceTest(AgentTest):
     MARKS = {"_service_maintenance:web": "critical", "_node_maintenance": "critical"}

@@ -76,8 +76,10 @@ static void set_status(struct agent_entry *e, enum catalog_status status, struct
     if (status != e->status) {
         AGENT_LOG("check \"%.*s\" is %s", SPAN_ARG(e->is.id), catalog_status_text(status));
         e->critical_ms = loop_now_ms(e->agent->loop);
+        e->status = status;
+        if (!e->is.check.target.len)
+            entries_save_failures(e->agent);
     }
-    e->status = status;
     e->status_unsent = true;
     buf_reset(&e->output);
     buf_span(&e->output, output);

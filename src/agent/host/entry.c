@@ -6,6 +6,7 @@
 #include "agent/host/host_int.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "base/text.h"
 #include "cli/options.h"
 #include "cli/user_file.h"
 #include "io/file/file.h"
@@ -314,6 +315,75 @@ bool entries_load_files(struct agent *a, struct span *why, struct arena *arena)
     return ok;
 }
 
+/* ---- failed TTL checks, which must not return to a better initial status at a restart ---- */
+
+static bool is_ttl_check(const struct agent_entry *e)
+{
+    return !e->gone && e->is.kind == CONSUL_IS_CHECK && !e->is.check.target.len;
+}
+
+/* An encoded ID has no space or newline, so a line cannot match a part of another line. */
+static struct span failure_line(const struct agent_entry *e, enum catalog_status status,
+                                struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, catalog_status_text(status));
+    buf_text(&b, " ");
+    percent_encode(e->is.id, ":", &b);
+    buf_text(&b, "\n");
+    return arena_take(arena, &b);
+}
+
+static const char *failures_path(const struct agent *a, struct arena *arena)
+{
+    return arena_format(arena, "%s.failed", a->saved_path);
+}
+
+static struct span read_failures(const struct agent *a, struct arena *arena)
+{
+    struct span text;
+    const char *path = failures_path(a, arena);
+    if (agent_read_file(path, arena, &text))
+        return text;
+    if (errno != ENOENT)
+        AGENT_LOG("%s: %s", path, strerror(errno));
+    return SPAN("");
+}
+
+static void restore_failures(struct agent *a, struct arena *arena)
+{
+    struct span text = read_failures(a, arena);
+    for (size_t i = 0; i < a->entries.n; i++) {
+        struct agent_entry *e = a->entries.items[i];
+        for (enum catalog_status s = CATALOG_CRITICAL; is_ttl_check(e) && s > e->status; s--) {
+            struct span line = failure_line(e, s, arena);
+            if (memmem(text.data, text.len, line.data, line.len))
+                e->status = s;
+        }
+    }
+}
+
+void entries_save_failures(struct agent *a)
+{
+    struct arena arena;
+    struct buf b;
+    if (!a->saved_path || a->stopping) /* A stopping agent removes its entries. */
+        return;
+    arena_open_small(&arena, &cli_heap);
+    buf_open(&b, &cli_heap);
+    for (size_t i = 0; i < a->entries.n; i++) {
+        const struct agent_entry *e = a->entries.items[i];
+        if (is_ttl_check(e) && e->status > e->is.check.initial)
+            buf_span(&b, failure_line(e, e->status, &arena));
+    }
+    const char *path = failures_path(a, &arena);
+    if (!span_equal(buf_all(&b), read_failures(a, &arena)) && !cli_replace_file(path, buf_all(&b)))
+        AGENT_LOG("cannot write %s: %s", path, strerror(errno));
+    buf_close(&b);
+    arena_close(&arena);
+}
+
 /* ---- what clients have registered ---- */
 
 /* Call it after the files are loaded, whose definitions take precedence. */
@@ -338,6 +408,7 @@ bool entries_load_saved(struct agent *a)
             (d->kind != CONSUL_IS_CHECK || !check_error(a, d, false)))
             entry_put(a, d, false)->unsent = d->kind != CONSUL_IS_MAINTENANCE;
     }
+    restore_failures(a, &arena);
     arena_close(&arena);
     return ok;
 }
@@ -363,5 +434,6 @@ bool entries_save(struct agent *a)
         AGENT_LOG("cannot write %s: %s", a->saved_path, strerror(errno));
     buf_close(&b);
     VEC_CLOSE(&list, &cli_heap);
+    entries_save_failures(a);
     return ok;
 }

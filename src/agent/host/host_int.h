@@ -199,6 +199,8 @@ bool entries_load_files(struct agent *a, struct span *why, struct arena *arena);
 /* These two log their errors. */
 bool entries_load_saved(struct agent *a);
 bool entries_save(struct agent *a);
+/* Saves the status of each TTL check that is worse than its initial status. Logs errors. */
+void entries_save_failures(struct agent *a);
 bool agent_read_file(const char *path, struct arena *arena, struct span *out); /* sets errno */
 
 /* ---- maintenance.c: the copy of the cluster's maintenance state ---- */
