@@ -267,6 +267,40 @@ class GuardedEnvironmentsTest(Base):
         self.assertEqual(told["clients"]["silent"], 1)
 
 
+class FirstWaveTest(Base):
+    def test_by_and_reporters_cannot_widen_it(self):
+        self.call("PUT", "/v1/roles/writer", dict(grants=[
+            dict(environment=self.env, prefix="", verbs=["write"])]))
+        for name in "root", "writer":
+            self.call("PUT", "/v1/users/" + name, dict(roles=[name]))
+            self.call("POST", "/v1/users/%s?action=password" % name, dict(password="pw"))
+        self.call("POST", "/v3/auth/enable", {})
+        self.user = "root"
+        self.fleet(3)
+
+        def check(code=None, user="writer", **plan):
+            plan["changes"] = [dict(key="app/a", value="new")]
+            return self.call("POST", "/v1/rollouts?$E&dry_run=true", plan, code, user=user)
+
+        check(by=["hostname"], reporters=["root"])
+        self.call("PUT", "/v1/guards/app/", dict(rollout=True))
+        for by in ["hostname"], ["client", "hostname"], ["client"]:
+            refusal = check("guard_rollout", by=by, waves=[dict(percent=10)])
+            self.assertIn("missing or equal", refusal["detail"])
+        check(by=["zone"])
+        check(by=["client"], waves=[{}], user="root")
+        self.program("second; instance=1")
+        check(by=["client"])
+        check("guard_rollout", by=["client", "hostname"])
+
+        self.assertIn("with reporters", check("guard_rollout", reporters=["root"])["detail"])
+        check(reporters=["root"], user="root")
+        check(reporters=["root"], waves=[dict(where=dict(zone="a"))])
+
+        self.call("PUT", "/v1/guards/app/", dict(rollout=dict(by=["hostname"])))
+        check("guard_rollout")
+
+
 class GatesTest(Base):
     def test_an_error_of_a_client(self):
         programs = self.fleet(3)

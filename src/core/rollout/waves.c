@@ -279,6 +279,54 @@ static bool may_match_elsewhere(const struct wave_builder *x, const struct rollo
     return false;
 }
 
+static bool groups_by(const struct rollout_plan *p, const char *label)
+{
+    for (size_t i = 0; i < p->n_by; i++)
+        if (span_is(p->by[i], label))
+            return true;
+    return false;
+}
+
+/* True if "by" has labels besides "client", and the client has none of them. The census carries no
+ * labels, but such a client has the same bucket as its bare name. */
+static bool lacks_unit_labels(const struct rollout_plan *p, const struct rollout_client *x,
+                              struct arena *arena)
+{
+    struct span bare = rollout_labels_from_hello(x->client, SPAN(""), SPAN("{}"), arena);
+    return (p->n_by > 1 || !groups_by(p, "client")) &&
+           rollout_place(p, bare, SPAN_NONE).bucket == x->place.bucket;
+}
+
+static struct span host_or_instance(const struct rollout_client *x)
+{
+    return x->host.len ? x->host : x->instance;
+}
+
+/* True if the first wave has a size, but the labels in "by" do not tell the hosts apart: they are
+ * equal on all clients, or missing on all. */
+static bool hosts_are_inseparable(const struct wave_builder *b)
+{
+    const struct rollout_plan *p = b->asked;
+    const struct rollout_wave *w = p->waves;
+    if ((p->n_waves && (w->where || w->each.len || rollout_wave_covers_all(w))) ||
+        (b->regions.n > 1 && groups_by(p, "region")))
+        return false;
+    const struct rollout_client *unit = NULL;
+    bool spans_hosts = false, equal = true, missing = true;
+    for (size_t i = 0; i < b->census->n; i++) {
+        const struct rollout_client *x = &b->census->clients[i];
+        if (!rollout_is_participant(x))
+            continue;
+        if (!unit || x->place.bucket != unit->place.bucket) {
+            equal = !unit;
+            missing = missing && lacks_unit_labels(p, x, b->arena);
+            unit = x;
+        }
+        spans_hosts = spans_hosts || !span_equal(host_or_instance(x), host_or_instance(unit));
+    }
+    return spans_hosts && (equal || missing);
+}
+
 /* Adds the waves for configs. Returns an error message if one matches no client, or NULL. */
 static const char *add_for_configs(struct wave_builder *x)
 {
@@ -339,6 +387,12 @@ enum err rollout_waves_expand(struct rollout_plan *p, const struct rollout_censu
     *why = rollout_plan_has_change_kind(p, false) ? add_for_configs(&x) : NULL;
     if (*why)
         return ERR_ROLLOUT_REACHES_NOBODY;
+    if (p->guarded && hosts_are_inseparable(&x)) {
+        *why =
+            "a guard requires a rollout in stages, but the labels in \"by\" are missing or equal "
+            "on all clients, so all hosts would change at once";
+        return ERR_GUARD_ROLLOUT;
+    }
     *why = rollout_plan_has_change_kind(p, true) ? add_for_flags(&x) : NULL;
     if (x.over)
         *why = "these come to more than 20 waves, with the last one for everybody";
