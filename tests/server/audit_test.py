@@ -137,6 +137,18 @@ class AuditTest(Commands):
         for bad in ("?since=x", "?limit=0", "?limit=1001", "?format=x", "?unknown=1"):
             self.assertEqual(curl(self.node.url + "/v1/audit" + bad).status, 400)
 
+    def test_the_command_warns_if_the_search_stops_early(self):
+        for i in range(3):
+            self.put("k%d" % i, i)
+
+        def warnings(*words):
+            return subprocess.run([confman_bin(), "audit", "confman/config/default/" + self.name(),
+                                   *words, "--endpoint", self.node.endpoint],
+                                  capture_output=True, text=True, timeout=30, check=True).stderr
+        self.assertEqual(warnings(), "")
+        self.assertRegex(warnings("--limit", "1"), r"stopped early.* --until \d{4}-")
+        self.assertIn("stopped early", warnings("--limit", "1", "--all-members"))
+
     def test_values_are_not_told(self):
         self.put("v", "a-marker")
         self.assertNotIn("a-marker", json.dumps(self.ask()))

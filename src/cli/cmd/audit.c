@@ -74,6 +74,8 @@ static void print_newest(const struct options *o, json_t *all)
         putchar('\n');
     }
     table_close(t);
+    if (limit && (int64_t)n > limit)
+        cli_complain(EXIT_DONE, "warning: --limit hides some of the records that were found");
     free(items);
 }
 
@@ -88,6 +90,12 @@ static int gather(const struct options *o, json_t *all, struct arena *arena)
     int status = door_read(&quiet, "GET", &path, SPAN_NONE, &a);
     if (status == EXIT_DONE && a)
         json_array_extend(all, json_object_get(a, "items"));
+    const char *next = json_string_value(json_object_get(a, "next_until"));
+    if (next)
+        cli_complain(EXIT_DONE,
+                     "warning: the search of member %s stopped early; for older records, repeat it "
+                     "with --until %s",
+                     jsonr_get_string(a, "member"), next);
     json_decref(a);
     buf_close(&path);
     return status;
