@@ -151,6 +151,14 @@ class SetupGuards(unittest.TestCase):
         os.remove(b.path("seal.key"))
         wait_until(lambda: reports(a) and reports(b), SECONDS, "both members report it")
 
+    def test_doctor_reports_a_deleted_root_key(self):
+        a = self.enterContext(Site()).machine("a")
+        a.init()
+        a.start()
+        self.assertNotIn("root key", a.root("doctor", status=None).stdout)
+        a.root("del", "confman/seal")
+        self.assertIn("The root key (confman/seal) is missing", a.root("doctor", status=1).stdout)
+
     def test_a_join_is_used_up_before_the_member_reports_its_certificate(self):
         a, b = map(self.enterContext(Site()).machine, "ab")
         token = a.init()

@@ -297,15 +297,26 @@ static int64_t find_chain_end_s(struct span chain, struct arena *arena)
     return end_s;
 }
 
-static void add_cluster_ca(struct doctor_cluster *c, struct node *n)
+static bool is_root_key_missing(const struct kv *kv, struct arena *arena)
+{
+    const struct span rings[] = { SPAN(SECRET_SEAL "/"), SPAN(SECRET_TRANSIT), SPAN(SECRET_MESH) };
+    for (size_t i = 0; i < sizeof(rings) / sizeof(rings[0]); i++)
+        if (kv_count(kv, rings[i], kv_prefix_end(rings[i], arena)))
+            return !kv_get(kv, SPAN(SECRET_SEAL), 0);
+    return false;
+}
+
+static void add_ca_and_root_key(struct doctor_cluster *c, struct node *n)
 {
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
     struct enroll_ca ca;
     c->has_ca = v && enroll_decode_ca(kv_value(v), &ca);
-    /* A new region receives the CA with the shared data. */
+    /* A new region receives the CA and the root key with the shared data. */
     bool joins = cluster_awaits_region(n) || regions_is_joining(n->machine.regions, 1);
     c->region_removed = regions_removal_reason(n->machine.regions) != 0;
     c->needs_ca = n->params.managed_tls_dir[0] && (c->region_removed || !joins);
+    c->root_key_missing =
+        !joins && !c->region_removed && is_root_key_missing(n->machine.kv, &n->turn);
     c->ca_rotating = c->has_ca && ca.previous.len;
     c->ca_end_s = c->has_ca ? find_chain_end_s(ca.certificate, &n->turn) : 0;
     c->former_ca_end_s = c->ca_rotating ? find_chain_end_s(ca.previous, &n->turn) : 0;
@@ -339,7 +350,7 @@ static void respond(struct survey *s)
     c->alarms = &n->machine.alarms;
     add_sinks_and_guards(s, n, &n->turn);
     add_regions(s, n, &n->turn);
-    add_cluster_ca(c, n);
+    add_ca_and_root_key(c, n);
     doctor_apply_rules(c, &n->turn, &report);
     struct jsonw *w = http_json_begin(&call->arena);
     doctor_write_report(&report, w);

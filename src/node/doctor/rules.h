@@ -87,6 +87,7 @@ struct doctor_cluster {
     bool has_ca, ca_rotating; /* the CA that `confman init` creates */
     bool needs_ca;            /* the answering member renews its certificate with that CA */
     bool region_removed;      /* the cluster was removed as a region, which deletes that CA */
+    bool root_key_missing;    /* but keys that it encrypts exist */
     bool copy;                /* the cluster was restored with --copy */
     bool standby;             /* the cluster does not count as its region */
     bool forced;              /* the answering member has --force-new-cluster */
