@@ -226,6 +226,8 @@ class LoginTest(Case):
             for token, why in ((other.token(), "signature"), (issuer.token(aud="x"), "audience"),
                                (issuer.token(sub="bob"), "sub"), (issuer.token(exp=5), "expired"),
                                (issuer.token(nbf=time.time() + 9999), "not yet"),
+                               (issuer.token(exp="5"), "must be numbers"),
+                               (issuer.token(nbf="99999999999"), "must be numbers"),
                                (issuer.logout_token(), "proves nobody"), ("x", "not a JWT"),
                                (issuer.by_hand(dict(alg="none"), lambda _: b"x"), "signature")):
                 self.refused(self.nobody, "auth/%s/login" % mount, why, jwt=token)

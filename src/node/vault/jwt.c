@@ -337,6 +337,12 @@ static double leeway(json_t *role, const char *name, double usual)
  * leeway. */
 static const char *check_times(struct vault_work *w, json_t *role, json_t *claims)
 {
+    static const char *const names[] = { "iat", "nbf", "exp" };
+    for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
+        const json_t *value = json_object_get(claims, names[i]);
+        if (value && !json_is_null(value) && !json_is_number(value))
+            return "the claims iat, nbf and exp must be numbers";
+    }
     double now = (double)vault_now_ms(w) / 1000,
            skew = leeway(role, "clock_skew_leeway", OIDC_SKEW_S);
     double issued = json_number_value(json_object_get(claims, "iat"));
