@@ -98,6 +98,38 @@ class UnresolvedReferenceTest(Rest):
             finally:
                 run.terminate()
 
+    def test_run_keeps_a_secret_when_the_config_that_leads_to_it_is_deleted(self):
+        self.store("link", "${secret:secret/team/db#password}")
+        self.store("linked/key", "${link}")
+        command = self.run_command("linked", "--", "sh", "-c", "printenv KEY; exec sleep 600")
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+                              text=True) as run:
+            try:
+                self.assertEqual(run.stdout.readline(), "hunter2\n")
+                self.etcdctl("del", "confman/config/default/link")
+                self.assertIn("linked/key may refer to a secret", run.stderr.readline())
+                self.store("link", "repaired")
+                self.assertEqual(run.stdout.readline(), "repaired\n")
+            finally:
+                run.terminate()
+
+    def test_run_refuses_a_reference_to_an_unreadable_config(self):
+        with sealed_node() as node:
+            def confman(line):
+                return subprocess.run([confman_bin(), "--endpoint", node.url, *line.split()],
+                                      capture_output=True, text=True, timeout=60, check=False)
+
+            for line in ("config set lib/key ${secret:secret/team/db#password}",
+                         "config set app/key ${lib/key}",
+                         "role grant app app/ --environment default --verbs read",
+                         "user add app:app-password", "user grant-role app app",
+                         "user add root:root-password", "user grant-role root root",
+                         "auth enable"):
+                confman(line).check_returncode()
+            done = confman("run --user app:app-password --prefix app/ -- printenv KEY")
+            self.assertEqual((done.returncode, done.stdout), (1, ""), done.stderr)
+            self.assertIn("app/key may refer to a secret", done.stderr)
+
     def test_a_list_resolves_more_references_than_one_config_may_have(self):
         values = {"c%03d" % i: "${many-base}" * 3 for i in range(400)}
         self.store("many-base", "x")

@@ -25,11 +25,13 @@ void rendered_open(struct rendered *r)
 {
     *r = (struct rendered){ .snapshot = NULL };
     buf_open(&r->variables, &cli_heap);
+    buf_open(&r->secret_keys, &cli_heap);
     buf_open(&r->files, &cli_heap);
 }
 
 void rendered_close(struct rendered *r)
 {
+    buf_close(&r->secret_keys);
     struct buf *bufs[] = { &r->variables, &r->files };
     for (int i = 0; i < 2; i++) {
         if (bufs[i]->cap)
@@ -214,10 +216,20 @@ static void miss(const struct option_list *options, const struct confman_list *l
     }
 }
 
+static bool held_secret(const struct rendered *r, const char *key)
+{
+    const char *keys = (const char *)r->secret_keys.data;
+    for (size_t at = 0; at < r->secret_keys.len; at += strlen(keys + at) + 1)
+        if (strcmp(keys + at, key) == 0)
+            return true;
+    return false;
+}
+
 /* A reference that failed is passed as it was written, with a warning. One to a secret is refused,
  * because the program would use a text that anybody can guess as its password or key. The reason
  * names the reference that failed, which may be in another config. */
-static int check_resolved(const struct confman_config *k, struct rendered *r)
+static int check_resolved(const struct confman_config *k, const struct rendered *previous,
+                          struct rendered *r)
 {
     static const char *const secrets[] = { "${secret:", "${vault:", "${env:" };
     if (!k->unresolved)
@@ -237,6 +249,12 @@ static int check_resolved(const struct confman_config *k, struct rendered *r)
                                 "run: %s refers to a secret and cannot be resolved: %s; correct "
                                 "that, or leave the config out with --map %s=",
                                 k->key, k->unresolved, k->key);
+    /* The server cannot report a secret behind a config that is unreadable or deleted. */
+    if (strstr(k->unresolved, "may not be read") || held_secret(previous, k->key))
+        return cli_complain(EXIT_REFUSED,
+                            "run: %s may refer to a secret and cannot be resolved: %s; correct "
+                            "that, or leave the config out with --map %s=",
+                            k->key, k->unresolved, k->key);
     return cli_complain(EXIT_DONE, "run: %s cannot be resolved and is passed as it was written: %s",
                         k->key, k->unresolved);
 }
@@ -270,7 +288,7 @@ static int add_config_variable(const struct confman_config *k, const char *name,
 }
 
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
-                   struct rendered *r)
+                   const struct rendered *previous, struct rendered *r)
 {
     int status = EXIT_DONE;
     size_t skip = option_text(o, "prefix") ? strlen(option_text(o, "prefix")) : 0;
@@ -283,7 +301,11 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
         char usual[NAME_MAX_BYTES];
         if (!file && name && !name[0])
             continue;
-        status = check_resolved(k, r);
+        status = check_resolved(k, previous, r);
+        if (k->secret && !k->unresolved) {
+            buf_text(&r->secret_keys, k->key);
+            buf_u8(&r->secret_keys, 0);
+        }
         r->has_secrets |= k->secret;
         r->staged |= k->staged;
         r->configs_hash = hash_config(k, r->configs_hash);

@@ -121,7 +121,7 @@ static int render(struct running *r, struct rendered *out)
     rendered_open(out);
     enum confman_code code = read_copy(r, out, &list);
     int status = code == CONFMAN_OK
-                     ? render_configs(r->o, r->client, list, out)
+                     ? render_configs(r->o, r->client, list, &r->now, out)
                      : cli_complain(EXIT_UNREACHABLE, "run: %s", confman_code_name(code));
     if (code == CONFMAN_OK)
         hash_configs(list, out);

@@ -13,8 +13,9 @@ struct confman;
 /* The variables and files that the program gets. They are rebuilt from all configs and secrets, and
  * compared with the previous ones to detect a change. */
 struct rendered {
-    struct buf variables; /* "NAME=value", each ended by NUL */
-    struct buf files;     /* path, NUL, enum file_kind (1 byte), length (varint), value */
+    struct buf variables;   /* "NAME=value", each ended by NUL */
+    struct buf files;       /* path, NUL, enum file_kind (1 byte), length (varint), value */
+    struct buf secret_keys; /* the configs that contain a secret, each ended by NUL */
     size_t n_variables;
     int64_t revision;
     uint64_t configs_hash; /* stays the same if only secrets change */
@@ -35,7 +36,7 @@ int render_check_options(const struct options *o);
 /* Prints an error and returns EXIT_USAGE if a value is invalid for a variable, or if a secret in it
  * would be stored on a disk. */
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
-                   struct rendered *r);
+                   const struct rendered *previous, struct rendered *r);
 int render_secrets(const struct options *o, struct confman *c, struct rendered *r);
 /* Call this after the other render functions. Prints an error and returns EXIT_USAGE if two
  * variables have the same name. */
