@@ -53,12 +53,14 @@ class QuorumTest(unittest.TestCase):
             self.check_an_agent(cluster, alone, ask)
 
     def check_that_only_heartbeats_go_to_a_frozen_member(self, alone):
-        with socket.create_server(("127.0.0.1", 0)) as frozen:
+        with socket.socket() as frozen:
+            frozen.bind(("127.0.0.1", 0))
             frozen.settimeout(60)
             agent = Agent("127.0.0.1:%d,127.0.0.1:%d" % (alone.consul_port,
                                                          frozen.getsockname()[1]), "host-b")
             with contextlib.closing(agent):
                 agent.start()
+                frozen.listen()  # Not earlier, because the agent starts with a random member.
                 with frozen.accept()[0] as heartbeat:
                     self.assertIn(b"serfHealth", heartbeat.recv(4096))
                     agent.must("PUT", "agent/service/register", {"Name": "db"})
