@@ -379,6 +379,15 @@ class LaggingMemberTest(Pushing):
             await a.hear(self, "changes", id=1, changes=[new])
         self.play(scene)
 
+    def test_resume_from_a_revision_that_no_member_has(self):
+        """As after a restore, the client must read everything again."""
+        async def scene(a):
+            await a.subscribe(self, id=1, prefix=self.name(), revision=1 << 40)
+            await a.hear(self, "compacted", id=1)
+        with Node() as single:
+            for self.node in (single, self.cluster.leader(), self.cluster.followers()[0]):
+                self.play(scene)
+
 
 class DeliveriesTest(Pushing):
     async def named(self, client, instance, **labels):

@@ -71,8 +71,8 @@ void watch_stream_notify_progress(struct node *n);
 void watch_stream_end_on_leader_loss(struct node *n); /* ends the streams that require a leader */
 /* Runs each second. Ends the streams that resume from a revision that the state does not have. */
 void watch_stream_end_if_ahead_of_store(struct node *n);
-/* True if this member's state was confirmed current at some time after since_ms. */
-bool stream_member_was_current_after(struct node *n, int64_t since_ms);
+/* Polls a read barrier. A heartbeat would prove nothing, because it may have been delayed. */
+bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
 /* True if the key is shared among regions, and this region is not one of them. */
 bool stream_key_is_absent(const struct node *n, struct span key);

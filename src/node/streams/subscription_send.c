@@ -103,7 +103,7 @@ void subscription_resume(struct subscription *u, const struct push_message *m)
         u->relabeled = revision;
     u->seen = revision; /* the client may be ahead of this member */
     if (revision > now) {
-        u->ahead_ms = loop_now_ms(n->loop);
+        u->ahead_barrier = read_barrier_request(n);
         n->state.streams->subscriptions->ahead = true;
         return;
     }
@@ -136,17 +136,17 @@ void subscription_reset_if_ahead_of_store(struct node *n)
     bool some = false;
     for (struct push_stream *s = p->ahead ? p->streams : NULL; s; s = s->next)
         for (struct subscription *u = s->first; u; u = u->sibling) {
-            if (u->ahead_ms && u->seen > revision &&
-                stream_member_was_current_after(n, u->ahead_ms)) {
+            if (u->ahead_barrier && u->seen > revision &&
+                stream_member_has_caught_up(n, u->ahead_barrier)) {
                 n->metrics.push_compacted++;
                 u->seen = revision;
                 u->relabeled = 0;
                 push_send_notice(s, PUSH_COMPACTED, &u->id, revision);
             }
-            u->ahead_ms = u->seen > revision ? u->ahead_ms : 0;
-            if (!u->ahead_ms)
+            u->ahead_barrier = u->seen > revision ? u->ahead_barrier : 0;
+            if (!u->ahead_barrier)
                 resend_rollout_values(u);
-            some = some || u->ahead_ms;
+            some = some || u->ahead_barrier;
         }
     p->ahead = some;
 }

@@ -31,8 +31,8 @@ struct subscription {
     struct subscription *sibling;     /* list of the stream's subscriptions */
     int64_t id;
     int64_t seen; /* the client has everything up to this revision */
-    /* Since when the client's revision has been newer than the store's; 0 if it is not. */
-    int64_t ahead_ms;
+    /* A read barrier, requested if the client's revision is newer than the store's; else 0. */
+    uint64_t ahead_barrier;
     struct watcher *behind; /* history watcher; NULL if served live by the view */
     /* Where the client's acknowledgements are recorded; NULL if the client has no name. */
     struct delivery_sub *known;

@@ -28,8 +28,9 @@ struct watch_stream {
     bool asked;           /* at least one request has arrived */
     bool ends;            /* end the stream once the current batches are delivered */
     enum err ends_with;
-    /* The client's revision if it is newer than the store's, and when that was noticed. */
-    int64_t ahead, ahead_ms;
+    /* The client's revision if it is newer than the store's, and the read barrier requested then. */
+    int64_t ahead;
+    uint64_t ahead_barrier;
     struct delayed_progress progress;
 };
 
@@ -486,7 +487,7 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
                                                             REST_REFETCH, &n->turn));
     if (!s->etcd && r->start_revision > kv_revision(n->machine.kv) + 1) {
         s->ahead = r->start_revision - 1;
-        s->ahead_ms = loop_now_ms(n->loop);
+        s->ahead_barrier = read_barrier_request(n);
     }
     struct watcher *w = watch_add(n->state.streams->hub, &spec, kv_revision(n->machine.kv));
     w->link[0] = NULL;
@@ -673,9 +674,12 @@ void watch_stream_on_env_change(struct node *n, const struct kv_change *changes,
     }
 }
 
-bool stream_member_was_current_after(struct node *n, int64_t since_ms)
+bool stream_member_has_caught_up(struct node *n, uint64_t barrier)
 {
-    return replica_staleness_ms(n) < loop_now_ms(n->loop) - since_ms;
+    if (read_barrier_has_passed(n, barrier))
+        return true;
+    read_barrier_request(n); /* The first request may have failed for lack of a leader. */
+    return false;
 }
 
 /* A client that resumes from a revision that a restored state lacks would get no events until the
@@ -687,7 +691,7 @@ void watch_stream_end_if_ahead_of_store(struct node *n)
         next = s->next;
         if (s->ahead <= revision || s->call->ended) {
             s->ahead = 0;
-        } else if (stream_member_was_current_after(n, s->ahead_ms)) {
+        } else if (stream_member_has_caught_up(n, s->ahead_barrier)) {
             n->metrics.watch_compacted++;
             call_send_text(s->call, rest_watch_encode_compacted(revision, form_of(s), &n->apply));
             call_end(s->call, ERR_OK); /* the client reconnects */
