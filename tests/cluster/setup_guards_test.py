@@ -157,7 +157,39 @@ class SetupGuards(unittest.TestCase):
         a.start()
         self.assertNotIn("root key", a.root("doctor", status=None).stdout)
         a.root("del", "confman/seal")
+        for words in ("secret", "put", "--namespace", "fresh", "db", "k=v"), ("secret", "rotate"):
+            self.assertIn("damaged", a.root(*words, status=None).stderr)
         self.assertIn("The root key (confman/seal) is missing", a.root("doctor", status=1).stdout)
+
+    def test_ca_keys_created_after_a_seal_rotation_need_a_new_encryption_key(self):
+        a = self.enterContext(Site()).machine("a")
+        a.timeout = "60s"
+        a.init()
+        a.start()
+        a.root("mesh", "init")
+
+        def raw(*words, data=b""):
+            return subprocess.check_output(
+                [confman_bin(), *words, "--password-file", a.site.password_file],
+                cwd=a.home, env=a.env(), input=data, timeout=120)
+        leaked = {key: raw("get", key, "--print-value-only")[:-1]
+                  for key in ("confman/seal", "confman/mesh/ring/authority")}
+
+        def verify(name, status):
+            a.root("snapshot", "save", a.path(name))
+            done = a.run("snapshot", "verify", a.path(name), "--seal-key", a.path("seal.key"),
+                         status=status)
+            return done.stdout + done.stderr
+        a.root("seal", "rotate")
+        wait_until(lambda: a.json("seal", "status")["root_keys"] == 1, SECONDS, "the rewrap")
+        a.root("ca", "rotate")
+        a.root("mesh", "rotate")
+        verify("current.snap", 0)
+        for key, value in leaked.items():
+            raw("put", key, "-", data=value)
+        report = verify("leaked.snap", 1)
+        self.assertIn("confman/cluster/ca", report)
+        self.assertIn("confman/mesh/root", report)
 
     def test_a_join_is_used_up_before_the_member_reports_its_certificate(self):
         a, b = map(self.enterContext(Site()).machine, "ab")

@@ -445,7 +445,7 @@ static void check_seal(struct doctor_report *r, const struct doctor_member *m)
     const char *client = m->client[0] ? m->client : "HOST:PORT"; /* not yet published */
     if (m == r->cluster->self && r->cluster->root_key_missing)
         add(r, DOCTOR_SEAL, DOCTOR_ERROR, NULL, "The root key (confman/seal) is missing")->action =
-            "Secrets and CA keys cannot be decrypted. Do not write secrets. Restore the key before "
+            "Secrets and CA keys cannot be decrypted. Restore the key before "
             "the next compaction; see docs/runbooks/sealed.md.";
     if (m->bad_seal_file)
         add(r, DOCTOR_SEAL, DOCTOR_ERROR, m, "%s has an unreadable or wrong seal key file", m->name)

@@ -23,7 +23,7 @@ enum err lockbox_encrypt(struct node *n, struct span bound, struct span plain, s
 {
     struct ring ring = mesh_ring();
     uint8_t key[CIPHER_KEY];
-    int64_t number = 1;
+    int64_t number = 0;
     enum err e = ring_get_key(n, &ring, &number, key);
     if (e == ERR_OK)
         cipher_seal(key, bound, plain, out);
@@ -31,10 +31,39 @@ enum err lockbox_encrypt(struct node *n, struct span bound, struct span plain, s
     return e == ERR_NOT_FOUND ? ERR_CORRUPT : e;
 }
 
+static bool try_keys(struct node *n, const struct secret_keys *keys, struct span bound,
+                     struct span box, struct buf *out)
+{
+    struct ring ring = mesh_ring();
+    uint8_t root[CIPHER_KEY], key[CIPHER_KEY];
+    bool opened = false, has_root = false;
+    for (size_t i = keys->n; !opened && i-- > 0;) {
+        const struct secret_key *k = &keys->items[i];
+        struct span aad = seal_build_aad(n, ring.purpose, ring.name, SPAN_NONE, k->number);
+        if (!has_root || !key_has_id(root, k->by))
+            has_root = seal_get_root_key(n, k->by, root) == ERR_OK;
+        opened = has_root && seal_unwrap_key(n, root, aad, k->box, key) == ERR_OK &&
+                 cipher_open(key, bound, box, out);
+    }
+    cipher_wipe(root, sizeof(root));
+    cipher_wipe(key, sizeof(key));
+    return opened;
+}
+
+/* The ciphertext does not name its key's version, so this tries all, including the kept ones. */
 enum err lockbox_decrypt(struct node *n, struct span bound, struct span box, struct buf *out)
 {
     struct ring ring = mesh_ring();
-    return ring_decrypt(n, &ring, 1, bound, box, out);
+    struct secret_keys keys;
+    enum err e = ring_decrypt(n, &ring, 1, bound, box, out);
+    if (e == ERR_OK ||
+        (seal_read_ring(n, ring.at, &keys) == ERR_OK && try_keys(n, &keys, bound, box, out)))
+        return ERR_OK;
+    struct kept_rings kept = keyring_read(n, ring.at);
+    for (size_t i = 0; i < kept.n; i++)
+        if (try_keys(n, &kept.items[i], bound, box, out))
+            return ERR_OK;
+    return e;
 }
 
 enum seal_source seal_copy_file_key(struct node *n, uint8_t key[CIPHER_KEY])

@@ -238,6 +238,15 @@ static enum err rewrap_roots(struct node *n, struct secret_keys *keys, const uin
     return e;
 }
 
+static bool has_rings(struct node *n)
+{
+    const struct span rings[] = { SPAN(SECRET_SEAL "/"), SPAN(SECRET_TRANSIT), SPAN(SECRET_MESH) };
+    for (size_t i = 0; i < sizeof(rings) / sizeof(*rings); i++)
+        if (kv_count(n->machine.kv, rings[i], kv_prefix_end(rings[i], &n->turn)))
+            return true;
+    return false;
+}
+
 enum err seal_put_root_keys(struct node *n, struct txn *t, const uint8_t by[CIPHER_KEY])
 {
     struct secret_keys before, keys;
@@ -248,6 +257,8 @@ enum err seal_put_root_keys(struct node *n, struct txn *t, const uint8_t by[CIPH
     keys = keys_copy(n, &before, 1);
     if (keys.n) {
         e = seal_of(n)->n_keys ? rewrap_roots(n, &keys, by) : ERR_SEALED;
+    } else if (has_rings(n)) {
+        e = ERR_CORRUPT; /* their root key was deleted, and a new one would hide that */
     } else {
         cipher_random(root, sizeof(root));
         keys_add(n, &keys, &roots, root, by);
@@ -338,11 +349,29 @@ enum err seal_rotate_root_key(struct call *call)
     return e;
 }
 
+/* No API rotates the ring of the CAs, so it gets a new key after each root key rotation. Older
+ * releases read only its first key. */
+static void rotate_ca_ring(struct node *n, const struct ring *r, struct secret_keys *keys,
+                           const uint8_t root[CIPHER_KEY])
+{
+    uint8_t key[CIPHER_KEY];
+    bool full = keys->n >= SECRET_KEYS_MAX;
+    if (full || n->machine.level < MACHINE_LEVEL_FAILOVER ||
+        !machine_regions_upgraded(&n->machine)) {
+        slog(SLOG_WARN, "the key that encrypts CA keys was not rotated", "reason=%s",
+             slog_quote(full ? "too many versions" : "the upgrade is not complete"));
+        return;
+    }
+    cipher_random(key, sizeof(key));
+    keys_add(n, keys, r, key, root);
+    cipher_wipe(key, sizeof(key));
+}
+
 enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_keys *before,
                      struct buf *out)
 {
     uint8_t newest[CIPHER_KEY], root[CIPHER_KEY], key[CIPHER_KEY];
-    struct secret_keys keys = keys_copy(n, before, 0);
+    struct secret_keys keys = keys_copy(n, before, 1);
     enum err e = seal_get_root_key(n, NULL, newest);
     for (size_t i = 0; i < keys.n && e == ERR_OK; i++) {
         struct secret_key *k = &keys.items[i];
@@ -355,6 +384,8 @@ enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_k
         cipher_id(newest, k->by);
         k->box = seal_encrypt(n, newest, bound, span_of(key, CIPHER_KEY));
     }
+    if (e == ERR_OK && r->purpose == SECRET_OF_MESH)
+        rotate_ca_ring(n, r, &keys, newest);
     cipher_wipe(newest, sizeof(newest));
     cipher_wipe(root, sizeof(root));
     cipher_wipe(key, sizeof(key));
