@@ -67,6 +67,7 @@ class PartitionTest(unittest.TestCase):
         majority, minority = self.client(a).agent, self.client(c).agent
         ttl = consul.Check.ttl("600s")
         before = {"fails": 1, "unchecked": 3}
+        self.assertTrue(majority.service.register("web", "replaced", port=2, check=ttl))
         for name, port in before.items():
             self.register(a, name, port)
         wait_until(lambda: self.found(c) == before, SECONDS, "the follower has them")
@@ -77,7 +78,12 @@ class PartitionTest(unittest.TestCase):
         self.assertTrue(minority.check.ttl_warn("service:fails"))
         self.register(c, "fails", 5)
         self.register(c, "new", 6)
+        self.register(c, "both", 8)
+        self.assertTrue(minority.check.ttl_pass("service:replaced"))
         c.kill()
+        self.assertTrue(majority.service.deregister("replaced"))
+        for name in ("both", "replaced"):   # Their checks start as critical.
+            self.assertTrue(majority.service.register("web", name, port=9, check=ttl))
         self.assertTrue(majority.check.register("extra", ttl, service_id="unchecked"))
         self.assertTrue(majority.check.deregister("extra"))
         self.assertTrue(majority.service.register("api", "renamed", port=7))

@@ -86,10 +86,23 @@ static bool is_check_edit(const struct provisional_entry *e)
     return e->op == CATALOG_CHECK_ADD || e->op == CATALOG_CHECK_REMOVE;
 }
 
+/* True if an entry before e registered the instance or added a check, and has lost. */
+static bool follows_lost_definition(const struct provisional_group *g,
+                                    const struct provisional_entry *e)
+{
+    for (size_t i = 0; g->entries.items[i] != e; i++) {
+        const struct provisional_entry *x = g->entries.items[i];
+        if (x->fate == PROVISIONAL_LOSES &&
+            (x->op == CATALOG_REGISTER || x->op == CATALOG_CHECK_ADD))
+            return true;
+    }
+    return false;
+}
+
 /* True if a later committed write has replaced the maintenance, check or status that the entry
  * sets, in a way that the age of the entry's own key does not show. */
-static bool is_outdated(struct provisional *p, const struct provisional_entry *e,
-                        const struct provisional_body *b)
+static bool is_outdated(struct provisional *p, const struct provisional_group *g,
+                        const struct provisional_entry *e, const struct provisional_body *b)
 {
     if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
         return false;
@@ -100,6 +113,9 @@ static bool is_outdated(struct provisional *p, const struct provisional_entry *e
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
         return h.deregistered || provisional_was_edited(&h, id);
+    /* A new check has its initial status without a write to the health key. */
+    if (h.deregistered || (provisional_was_edited(&h, id) && follows_lost_definition(g, e)))
+        return true;
     const struct catalog_check *c = provisional_find_check(&h.record, id);
     return h.health_changed && c && c->since_ms > provisional_entry_wall_ms(p, e);
 }
@@ -145,7 +161,7 @@ static bool decide(struct provisional *p, struct provisional_group *g, bool merg
         struct provisional_body b = provisional_body(p, e);
         struct span key = provisional_key_for_op(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
-        if (merging && (is_stale_update(p, g, e, &b, registered) || is_outdated(p, e, &b))) {
+        if (merging && (is_stale_update(p, g, e, &b, registered) || is_outdated(p, g, e, &b))) {
             e->fate = PROVISIONAL_LOSES;
             continue;
         }
