@@ -356,7 +356,7 @@ static void rotate_ca_ring(struct node *n, const struct ring *r, struct secret_k
 {
     uint8_t key[CIPHER_KEY];
     bool full = keys->n >= SECRET_KEYS_MAX;
-    if (full || n->machine.level < MACHINE_LEVEL_FAILOVER ||
+    if (full || n->machine.level < MACHINE_LEVEL_CA_RING ||
         !machine_regions_upgraded(&n->machine)) {
         slog(SLOG_WARN, "the key that encrypts CA keys was not rotated", "reason=%s",
              slog_quote(full ? "too many versions" : "the upgrade is not complete"));
