@@ -28,7 +28,7 @@ struct watch_stream {
     bool asked;           /* at least one request has arrived */
     bool ends;            /* end the stream once the current batches are delivered */
     enum err ends_with;
-    /* The client's revision if it is newer than the store's, and the read barrier requested then. */
+    /* The client's revision if it is newer than the store's, and a read barrier from then. */
     int64_t ahead;
     uint64_t ahead_barrier;
     struct delayed_progress progress;
