@@ -121,6 +121,7 @@ class UnresolvedReferenceTest(Rest):
 
             for line in ("config set lib/key ${secret:secret/team/db#password}",
                          "config set app/key ${lib/key}",
+                         "put confman/config/default/app/dir ${HOME}/cache",
                          "role grant app app/ --environment default --verbs read",
                          "user add app:app-password", "user grant-role app app",
                          "user add root:root-password", "user grant-role root root",
@@ -129,6 +130,9 @@ class UnresolvedReferenceTest(Rest):
             done = confman("run --user app:app-password --prefix app/ -- printenv KEY")
             self.assertEqual((done.returncode, done.stdout), (1, ""), done.stderr)
             self.assertIn("app/key may refer to a secret", done.stderr)
+            done = confman("run --user app:app-password --prefix app/ --map app/key= "
+                           "-- printenv DIR")
+            self.assertEqual((done.returncode, done.stdout), (0, "${HOME}/cache\n"), done.stderr)
 
     def test_a_list_resolves_more_references_than_one_config_may_have(self):
         values = {"c%03d" % i: "${many-base}" * 3 for i in range(400)}

@@ -216,6 +216,12 @@ static void miss(const struct option_list *options, const struct confman_list *l
     }
 }
 
+void rendered_add_secret_key(struct rendered *r, const char *key)
+{
+    buf_text(&r->secret_keys, key);
+    buf_u8(&r->secret_keys, 0);
+}
+
 static bool held_secret(const struct rendered *r, const char *key)
 {
     const char *keys = (const char *)r->secret_keys.data;
@@ -223,6 +229,14 @@ static bool held_secret(const struct rendered *r, const char *key)
         if (strcmp(keys + at, key) == 0)
             return true;
     return false;
+}
+
+/* The server gives this reason for missing keys too. A name without a slash is therefore taken for
+ * the program's own placeholder, such as ${HOME}. */
+static bool names_unreadable_path(const char *reason)
+{
+    const char *name = strstr(reason, "${");
+    return name && name[strcspn(name, "/:}")] == '/' && strstr(name, "may not be read");
 }
 
 /* A reference that failed is passed as it was written, with a warning. One to a secret is refused,
@@ -250,7 +264,7 @@ static int check_resolved(const struct confman_config *k, const struct rendered 
                                 "that, or leave the config out with --map %s=",
                                 k->key, k->unresolved, k->key);
     /* The server cannot report a secret behind a config that is unreadable or deleted. */
-    if (strstr(k->unresolved, "may not be read") || held_secret(previous, k->key))
+    if (names_unreadable_path(k->unresolved) || held_secret(previous, k->key))
         return cli_complain(EXIT_REFUSED,
                             "run: %s may refer to a secret and cannot be resolved: %s; correct "
                             "that, or leave the config out with --map %s=",
@@ -302,10 +316,8 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
         if (!file && name && !name[0])
             continue;
         status = check_resolved(k, previous, r);
-        if (k->secret && !k->unresolved) {
-            buf_text(&r->secret_keys, k->key);
-            buf_u8(&r->secret_keys, 0);
-        }
+        if (k->secret && !k->unresolved)
+            rendered_add_secret_key(r, k->key);
         r->has_secrets |= k->secret;
         r->staged |= k->staged;
         r->configs_hash = hash_config(k, r->configs_hash);

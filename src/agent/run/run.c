@@ -726,10 +726,22 @@ static bool no_more(void *context)
     return false;
 }
 
+static bool load_encrypted_cache(struct running *r)
+{
+    struct confman_list *list = NULL;
+    if (!last_good_decrypt(&r->cache, &r->now))
+        return false;
+    if (confman_copy_list(r->copy, NULL, &list) == CONFMAN_OK)
+        for (size_t i = 0; i < list->count; i++)
+            if (list->configs[i]->secret)
+                rendered_add_secret_key(&r->now, list->configs[i]->key);
+    confman_list_free(list);
+    return true;
+}
+
 static int supervise(struct running *r)
 {
-    int status =
-        r->offline && last_good_decrypt(&r->cache, &r->now) ? EXIT_DONE : render(r, &r->now);
+    int status = r->offline && load_encrypted_cache(r) ? EXIT_DONE : render(r, &r->now);
     r->revision = r->now.revision;
     r->settle = (struct loop_timer){ .callback = on_settled, .context = r };
     r->rotate = (struct loop_timer){ .callback = on_rotation_due, .context = r };

@@ -37,6 +37,7 @@ int render_check_options(const struct options *o);
  * would be stored on a disk. */
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
                    const struct rendered *previous, struct rendered *r);
+void rendered_add_secret_key(struct rendered *r, const char *key);
 int render_secrets(const struct options *o, struct confman *c, struct rendered *r);
 /* Call this after the other render functions. Prints an error and returns EXIT_USAGE if two
  * variables have the same name. */
