@@ -324,7 +324,8 @@ static bool hosts_are_inseparable(const struct wave_builder *b)
         }
         spans_hosts = spans_hosts || !span_equal(host_or_instance(x), host_or_instance(unit));
     }
-    return spans_hosts && (equal || missing);
+    /* The census covers only this region, and the labels may differ in others. */
+    return spans_hosts && (missing || (equal && b->regions.n <= 1));
 }
 
 /* Adds the waves for configs. Returns an error message if one matches no client, or NULL. */
