@@ -102,7 +102,8 @@ static bool follows_lost_definition(const struct provisional_group *g,
 /* True if a later committed write has replaced the maintenance, check or status that the entry
  * sets, in a way that the age of the entry's own key does not show. */
 static bool is_outdated(struct provisional *p, const struct provisional_group *g,
-                        const struct provisional_entry *e, const struct provisional_body *b)
+                        const struct provisional_entry *e, const struct provisional_body *b,
+                        bool registered)
 {
     if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
         return false;
@@ -114,7 +115,8 @@ static bool is_outdated(struct provisional *p, const struct provisional_group *g
     if (is_check_edit(e))
         return h.deregistered || provisional_was_edited(&h, id);
     /* A new check has its initial status without a write to the health key. */
-    if (h.deregistered || (provisional_was_edited(&h, id) && follows_lost_definition(g, e)))
+    if ((h.deregistered && !registered) ||
+        (provisional_was_edited(&h, id) && follows_lost_definition(g, e)))
         return true;
     const struct catalog_check *c = provisional_find_check(&h.record, id);
     return h.health_changed && c && c->since_ms > provisional_entry_wall_ms(p, e);
@@ -161,7 +163,8 @@ static bool decide(struct provisional *p, struct provisional_group *g, bool merg
         struct provisional_body b = provisional_body(p, e);
         struct span key = provisional_key_for_op(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
-        if (merging && (is_stale_update(p, g, e, &b, registered) || is_outdated(p, g, e, &b))) {
+        if (merging &&
+            (is_stale_update(p, g, e, &b, registered) || is_outdated(p, g, e, &b, registered))) {
             e->fate = PROVISIONAL_LOSES;
             continue;
         }
