@@ -106,7 +106,7 @@ struct provisional_edit {
     struct span check; /* ID of a check that was added, removed or redefined */
     const struct provisional_edit *next;
 };
-/* What was committed for an instance after an entry was accepted, judged by timestamps. */
+/* The committed changes to an instance whose timestamps are later than a journal entry's. */
 struct provisional_history {
     struct catalog_record record; /* as committed now, with statuses; empty if there is none */
     const struct provisional_edit *edits;

@@ -302,8 +302,8 @@ static struct span host_or_instance(const struct rollout_client *x)
     return x->host.len ? x->host : x->instance;
 }
 
-/* True if the first wave has a size, but the labels in "by" do not tell the hosts apart: they are
- * equal on all clients, or missing on all. */
+/* True if the first wave has a size, but the labels in "by" do not distinguish the hosts: they are
+ * missing on all clients, or equal on all clients of the only region. */
 static bool hosts_are_inseparable(const struct wave_builder *b)
 {
     const struct rollout_plan *p = b->asked;
