@@ -18,6 +18,9 @@ BROKEN = {
     "indirect": "${no-secret/broken}",
     "behind-another": "${absent}:${secret:secret/team/db#password}",
     "cycle": "${cycle/broken}",
+    "indirect-behind-another": "${absent}:${password}",
+    "indirect-before-another": "${password}:${absent}",
+    "indirect-behind-cycle": "${cycle/broken}:${password}",
 }
 WITHOUT_SECRET = ("no-config", "cycle")
 
@@ -31,6 +34,7 @@ class UnresolvedReferenceTest(Rest):
 
     def setUp(self):
         self.call("PUT", "/v1/secrets/team/db", body={"data": {"password": "hunter2"}})
+        self.store("password", "${secret:secret/team/db#password}")
         for application, value in BROKEN.items():
             self.store(application + "/port", "80")
             self.store(application + "/broken", value)

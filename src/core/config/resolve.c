@@ -17,6 +17,7 @@ struct frame {
     struct span key, environment;
     const struct frame *outer;
     unsigned depth;
+    struct span *first_secret; /* set only by report_hidden_secret, which receives the reference */
 };
 
 static bool expand_value(struct resolving *r, const struct frame *at, struct found in,
@@ -199,7 +200,7 @@ static bool resolve_config(struct resolving *r, const struct frame *at, struct s
         return fail_reference(r, ERR_REFERENCE_UNKNOWN, why_missing(environment), reference);
     if (is_cycle(r, at, full, environment))
         return false;
-    struct frame place = { full, environment, at, at->depth + 1 };
+    struct frame place = { full, environment, at, at->depth + 1, at->first_secret };
     if (place.depth > RESOLVE_DEPTH_MAX)
         return fail_reference(r, ERR_REFERENCE_LIMIT, "leads too deep", reference);
     if (found.type == KV_JSON && resolve_has_references(found.value) &&
@@ -284,8 +285,8 @@ static bool resolve_external(struct resolving *r, struct reference *ref, struct 
 
 /* ---- text ---- */
 
-static bool resolve_reference(struct resolving *r, const struct frame *at, struct span text,
-                              struct found *out)
+static bool resolve_target(struct resolving *r, const struct frame *at, struct span text,
+                           struct found *out)
 {
     struct reference ref;
     bool good = reference_read(text, &ref);
@@ -300,12 +301,26 @@ static bool resolve_reference(struct resolving *r, const struct frame *at, struc
             "is none of ${key}, ${environment:key}, ${secret:namespace/path#member}; "
             "$${ stands for ${ itself",
             text);
+    bool external =
+        !ref.secret && r->world->provides && r->world->provides(r->world->context, ref.environment);
+    if (at->first_secret && !at->first_secret->len && (ref.secret || external))
+        *at->first_secret = arena_copy(r->arena, text);
     if (ref.secret)
         return resolve_secret(r, &ref, out);
-    if (r->world->provides && r->world->provides(r->world->context, ref.environment))
+    if (external)
         return resolve_external(r, &ref, out);
     return resolve_config(r, at, ref.environment.len ? ref.environment : at->environment, ref.key,
                           text, out);
+}
+
+/* A search for a secret continues past references that fail, within the limits. */
+static bool resolve_reference(struct resolving *r, const struct frame *at, struct span text,
+                              struct found *out)
+{
+    if (resolve_target(r, at, text, out))
+        return true;
+    *out = (struct found){ SPAN(""), KV_STRING };
+    return at->first_secret && r->err != ERR_REFERENCE_LIMIT;
 }
 
 /* Extracts the reference at the start of text, without its braces. */
@@ -471,6 +486,25 @@ static bool expand_value(struct resolving *r, const struct frame *at, struct fou
     return good;
 }
 
+/* An error names only the reference that failed. If another one leads to a secret, this adds it to
+ * the detail, so that clients do not pass the unresolved text to a program as a password. */
+static void report_hidden_secret(struct resolving *r, struct frame at, struct found in)
+{
+    struct span secret = SPAN_NONE;
+    struct resolving search = *r;
+    search.secrets = false;
+    search.on_secret = NULL;
+    at.first_secret = &secret;
+    expand_value(&search, &at, in, &in);
+    r->n = search.n;
+    r->bytes = search.bytes;
+    r->parsed = search.parsed;
+    if (secret.len && !memmem(r->detail, strlen(r->detail), secret.data, secret.len))
+        r->detail =
+            arena_text(r->arena, ARENA_JOIN(r->arena, span_text(r->detail),
+                                            SPAN("; the value also uses ${"), secret, SPAN("}")));
+}
+
 enum err resolve(struct resolving *r, struct span key, struct span environment, struct span value,
                  uint8_t type, struct span *out)
 {
@@ -481,6 +515,9 @@ enum err resolve(struct resolving *r, struct span key, struct span environment, 
     r->needs_secret = false;
     bool good = expand_value(r, &at, found, &found);
     CHECK(good == (r->err == ERR_OK));
+    bool secret_failed = !good && r->needs_secret && strstr(r->detail, "${secret:");
+    if (!good && r->secrets && !secret_failed && r->err != ERR_REFERENCE_LIMIT)
+        report_hidden_secret(r, at, (struct found){ value, type });
     *out = found.value;
     return r->err;
 }
