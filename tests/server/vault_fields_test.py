@@ -187,6 +187,10 @@ class VaultFieldsTest(unittest.TestCase):
         self.root.write("auth/period/role/r", token_period=0, token_ttl="2h", token_max_ttl="20h")
         self.assertEqual(renewed(token), 7200)
         self.assertIn(renewed(token, increment="100h"), range(36001, 72001))
+        token = self.nobody.login("period/login", **self.root.approle(
+            "later", "period", token_policies="p", token_ttl="10h"))
+        self.root.write("auth/period/role/later", token_period="1h")
+        self.assertEqual(renewed(token), 3600)
         self.root.write("auth/token/roles/period", token_period="10h", allowed_policies="p")
         token = self.root.login("token/create/period")
         self.root.write("auth/token/roles/period", token_explicit_max_ttl="1h")

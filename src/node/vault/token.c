@@ -328,10 +328,10 @@ static void apply_current_limits(struct vault_work *w, json_t *role, struct bear
         max_ms = bearer_sooner(max_ms, 1000 * vault_mount_ttl_s(&mount, true));
     }
     t->ttl_ms = bearer_sooner(t->ttl_ms, 1000 * jsonr_get_integer(role, "token_ttl"));
-    if (t->period_ms)
-        t->period_ms = bearer_sooner(t->period_ms, bearer_sooner(period_ms, max_ms));
-    else if (max_ms)
+    if (!t->period_ms && max_ms)
         t->max_ms = bearer_sooner(t->max_ms, t->created_ms + max_ms);
+    if (t->period_ms || period_ms)
+        t->period_ms = bearer_sooner(t->period_ms, bearer_sooner(period_ms, max_ms));
     if (explicit_ms && span_starts(t->path, SPAN("auth/token/")))
         t->max_ms = bearer_sooner(t->max_ms, t->created_ms + explicit_ms);
 }
