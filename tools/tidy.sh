@@ -191,7 +191,7 @@ grep -E '^src/node/.*\.c$' "$work/src" |
             if (split(line, w, " ") >= 2 && line !~ /^#/) allowed["src/node/" w[1] " " w[2]] = w[1]
         steps = "machine_permits|auth_(may|admin|login)|limit_take"
         steps = steps "|admit_(request|key_access|check_rate_limit)"
-        steps = "(" steps "|call_propose|call_propose_txn)\\("
+        steps = "(" steps "|call_propose)\\("
     }
     { seen[FILENAME] = 1 }
     /^[ \t]/ && match($0, steps) { found(substr($0, RSTART, RLENGTH - 1)) }

@@ -3,12 +3,15 @@ request to who asks, and goes on by itself."""
 import concurrent.futures
 import itertools
 import json
+import pathlib
 import re
 import subprocess
+import tempfile
 import unittest
 
 from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.pipelined import pipelined
+from lib.protocols import Exchange
 from lib.rest import Rest
 
 MANY = 1000
@@ -107,7 +110,10 @@ class BatchTest(Batches):
         self.assertEqual(len(self.names()), state["changed"])
         self.assertEqual(state["changed"] + state["left"], MANY * 9)
         self.call("DELETE", "/v1/schemas/" + place)
-        self.assertEqual(self.call("POST", one + ":resume").json["state"], "running")
+        sent = [Exchange(self.node.port, "POST", one + ":resume", None, {}, 60) for _ in range(8)]
+        answers = [exchange.read() for exchange in sent]
+        self.assertEqual({answer.status for answer in answers}, {200})
+        self.assertIn("running", [answer.json["state"] for answer in answers])
         wait_until(lambda: self.call("GET", one).json["state"] == "done", 20, "it ends")
         self.assertEqual(len(self.names()), MANY * 9)
 
@@ -154,6 +160,21 @@ class BatchTest(Batches):
         self.problem(self.call("POST", "/v1/rollback", body=dict(batch=1, key="a")), 400)
         self.problem(self.call("POST", "/v1/rollback", body=dict(batch=99999)), 404,
                      "batch_not_found")
+
+
+@confman_only
+class QuotaTest(unittest.TestCase):
+    def test_a_write_over_the_backend_quota_is_refused_and_audited(self):
+        many = {"k%d" % i: "x" * 3000 for i in range(MANY)}
+        for method, path, body in (("POST", "/v1/import?format=json", many),
+                                   ("PUT", "/v1/keys/large", bytes(900000)),
+                                   ("POST", "/v3/kv/put", dict(key="AAAA", value="AAAA" * 300000))):
+            log = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()), "audit.log")
+            with Node(args=["--quota-backend-bytes", "800000", "--audit-log", str(log)]) as node:
+                answer = Exchange(node.port, method, path, body, {}, 60).read()
+                self.assertIn(b"database space exceeded", answer.body[:500], path)
+                wait_until(lambda: '"result":"nospace"' in log.read_text(), 20,
+                           "the refusal of %s is audited" % path)
 
 
 @confman_only

@@ -174,9 +174,6 @@ static inline struct span call_request_id(struct call *call)
 void call_dispatch(struct call *call, struct request *r, struct span message);
 /* Proposes a write. The call is answered when the write is applied. */
 void call_propose(struct call *call, const struct request *r);
-/* Proposes a transaction with the caller's permissions or, if by_node is set, with the server's
- * own. The call's top work item receives the reply, unless an error ends the call first. */
-void call_propose_txn(struct call *call, const struct txn *t, bool by_node);
 /* Ends a dry run (waiter.dry_run) that has passed its checks. `unchecked` names what a real run
  * would check besides, and `detail` describes the outcome; both may be NULL. */
 void call_answer_dry_run(struct call *call, const char *unchecked, const char *detail);

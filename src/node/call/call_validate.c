@@ -3,7 +3,6 @@
 #include "base/check.h"
 #include "core/config/prerequisites.h"
 #include "core/region/era.h"
-#include "core/txn/txn.h"
 #include "node/call/admit.h"
 #include "node/call/call_int.h"
 
@@ -259,16 +258,4 @@ bool call_retry_if_stale(struct call *call, const struct reply *reply)
     else if (call_validate_write(call))
         call_propose(call, &rest->request);
     return true;
-}
-
-void call_propose_txn(struct call *call, const struct txn *t, bool by_node)
-{
-    struct request r = txn_to_request(t, by_node);
-    enum err e = by_node ? ERR_OK : login_set_request_author(call, &r);
-    if (e == ERR_OK)
-        e = request_check(&r, &call->node->turn);
-    if (e == ERR_OK)
-        call_propose(call, &r);
-    else
-        call_end(call, e);
 }

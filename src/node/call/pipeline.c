@@ -232,22 +232,30 @@ static void on_alarm_raised(struct call *call, const struct reply *reply)
     call_end(call, ERR_NOSPACE);
 }
 
-/* As in etcd's v3rpc/quota.go, a write that does not fit raises the alarm and is refused after that
- * has been applied. True if the write does not fit. */
-static bool refuse_over_quota(struct call *call, const struct request *r)
+/* Counts a write that exceeds the backend quota. True if the alarm was proposed because of it. */
+static bool raise_quota_alarm(struct call *call)
 {
-    static const struct work_ops raising = { .replied = on_alarm_raised };
     struct node *n = call->node;
-    if (!replica_is_over_quota(n, r))
-        return false;
     struct alarm which = { n->header.member_id, ALARM_NOSPACE };
     struct request raise = { .type = REQUEST_ALARM,
                              .author = SPAN("quota"),
                              .auth_revision = REQUEST_BY_NODE,
                              .alarm = { .which = which } };
     n->metrics.quota_refused++;
-    if (!alarm_is(&n->machine.alarms, which) &&
-        replica_propose(n, &raise, &call->waiter, 0) == ERR_OK)
+    bool proposed = !alarm_is(&n->machine.alarms, which) &&
+                    replica_propose(n, &raise, &call->waiter, 0) == ERR_OK;
+    call->audited = false; /* The alarm's record does not describe the refused write. */
+    return proposed;
+}
+
+/* As in etcd's v3rpc/quota.go, a write that does not fit raises the alarm and is refused after that
+ * has been applied. True if the write does not fit. */
+static bool refuse_over_quota(struct call *call, const struct request *r)
+{
+    static const struct work_ops raising = { .replied = on_alarm_raised };
+    if (!replica_is_over_quota(call->node, r))
+        return false;
+    if (raise_quota_alarm(call))
         work_push(call, ARENA_NEW(&call->arena, struct work), &raising);
     else
         call_end(call, ERR_NOSPACE);
@@ -316,7 +324,7 @@ void call_commit(struct call_request *request, const struct request *r)
     CHECK(request->stage == CALL_RUNNING && call->work == &request->work);
     if (r->auth_revision != REQUEST_BY_NODE)
         write.auth_revision = request->auth_revision;
-    if (r->auth_revision != REQUEST_BY_NODE || request->user.len)
+    if (r->auth_revision != REQUEST_BY_NODE || (request->user.len && !request->keeps_author))
         write.author = request->user;
     if (r->type == REQUEST_TXN && r->txn.n_compares && !request->queue_next)
         request->queue = hash_bytes(r->txn.compares[0].key, 0);
@@ -330,6 +338,25 @@ void call_commit(struct call_request *request, const struct request *r)
         e = propose(call, &write);
     if (e != ERR_OK)
         call_refuse(request, e);
+}
+
+enum err call_commit_step(struct call_request *request, const struct kv_txn *txn)
+{
+    struct call *call = request->call;
+    CHECK(call->work != &request->work);
+    call->audited = false;
+    enum err e = authenticate(request);
+    if (e != ERR_OK)
+        return e;
+    struct request r = {
+        .type = REQUEST_TXN, .author = request->user, .auth_revision = REQUEST_BY_NODE, .txn = *txn
+    };
+    if (replica_is_over_quota(call->node, &r)) {
+        raise_quota_alarm(call);
+        return ERR_NOSPACE;
+    }
+    e = replica_dry_run(call->node, &r);
+    return e == ERR_OK ? replica_propose(call->node, &r, &call->waiter, 0) : e;
 }
 
 /* Each attempt takes memory of the call and space in the log, so large writes get fewer. */
@@ -398,6 +425,12 @@ static bool is_rest_write(const struct call *call)
     const struct rest_call *rest = call->rest;
     return rest && rest->route >= 0 && rest_request_modifies_state(rest, &call->http) &&
            !rest->dry_run && !rest->push && !span_is(call->http.path, "/v1/login");
+}
+
+static bool is_etcd_write(const struct call *call, const struct request *r)
+{
+    return !call->rest && !call->waiter.dry_run && r->type != REQUEST_AUTHENTICATE &&
+           request_writes(r);
 }
 
 void call_audit_refusal(struct call *call, enum err e)
@@ -761,6 +794,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     if (r->type == REQUEST_NONE)
         return;
     slow_log_note_key(call, r);
+    call->writes |= is_etcd_write(call, r);
     enum err e = call_apply_consistency(call, r);
     if (e == ERR_OK)
         e = store_is_ready(n, r) ? store_check_stalled(call, r) : ERR_UNHEALTHY;

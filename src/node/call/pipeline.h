@@ -118,6 +118,7 @@ struct call_request {
      * call_admit. */
     bool unmetered;
     bool credential_optional; /* An invalid credential makes the caller anonymous. */
+    bool keeps_author;        /* call_commit keeps the author of a REQUEST_BY_NODE write. */
 
     /* The pipeline sets these before it calls ops. */
     struct call *call;
@@ -160,6 +161,10 @@ void call_refuse(struct call_request *request, enum err e);
  * caller's name and authorized again, key by key, when it is applied. If r->auth_revision is
  * REQUEST_BY_NODE the node makes it for the caller, and only the resources were authorized. */
 void call_commit(struct call_request *request, const struct request *r);
+/* Proposes one of many transactions that the node makes for an authorized request. Several may be
+ * in flight. The work item above the request receives the replies, and must answer the call if
+ * this function fails. */
+enum err call_commit_step(struct call_request *request, const struct kv_txn *txn) MUST_CHECK;
 
 /* Waits for a read index in a request that started without one, for example before it reports that
  * something does not exist. Returns true if the state is recent enough to continue. On false the

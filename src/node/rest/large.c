@@ -266,16 +266,7 @@ static void validate_some(struct large *x)
 
 static bool propose(struct large *x, struct kv_txn *txn)
 {
-    struct node *n = x->node;
-    struct request who = { .type = REQUEST_NONE };
-    enum err e = login_set_request_author(x->call, &who);
-    struct request r = {
-        .type = REQUEST_TXN, .author = who.author, .auth_revision = REQUEST_BY_NODE, .txn = *txn
-    };
-    if (e == ERR_OK)
-        e = replica_dry_run(n, &r);
-    if (e == ERR_OK)
-        e = replica_propose(n, &r, &x->call->waiter, 0);
+    enum err e = call_commit_step((struct call_request *)x->work.below, txn);
     if (e != ERR_OK) {
         refuse(x, e, NULL);
         return false;
@@ -588,8 +579,7 @@ static enum err not_found_error(const struct call_request *request, int64_t id)
     return e == ERR_OK ? ERR_BATCH_NOT_FOUND : e;
 }
 
-/* The batch keeps its author, whose permissions the leader checks for each step. call_commit would
- * make the caller the author. */
+/* The batch keeps its author, whose permissions the leader checks for each step. */
 static void resume(struct call_request *request, const struct batch *b)
 {
     struct call *call = request->call;
@@ -600,8 +590,14 @@ static void resume(struct call_request *request, const struct batch *b)
     next.state = BATCH_RUNNING;
     next.why = SPAN_NONE;
     batch_build_put_head_txn(&next, &call->arena, &r.txn);
+    request->keeps_author = true;
+    call_commit(request, &r);
+}
+
+static void on_resumed(struct call_request *request, const struct reply *reply)
+{
     call_leave(request);
-    call_propose(call, &r);
+    call_answer(request->call, reply);
 }
 
 static void run_batches(struct call_request *request)
@@ -633,7 +629,7 @@ static void run_batches(struct call_request *request)
 
 void batches_handle_rest(struct call *call)
 {
-    static const struct call_ops ops = { .run = run_batches };
+    static const struct call_ops ops = { .run = run_batches, .committed = on_resumed };
     static const struct call_resource any_user = { .verb = CALL_USER };
     bool resumes = call->rest->batch->verb == BATCHES_RESUME;
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);

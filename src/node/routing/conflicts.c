@@ -183,29 +183,46 @@ static void list(struct call *call)
 
 /* ---- restoring and discarding ---- */
 
-static void on_discarded(struct call *call, const struct reply *reply)
+static enum err authorize_discard(struct call_request *request)
 {
-    struct json_answer a;
-    if (reply->err != ERR_OK) {
-        call_end(call, reply->err);
-        return;
-    }
-    struct jsonw *w = json_response_begin(call, &a);
-    json_add_text(w, "key", ((struct conflict *)call->work)->of.key);
-    json_add_number(w, "revision", reply->revision);
-    respond(call, &a);
+    const struct conflict *c = request->context;
+    return authorize(request->call, &c->of, true);
 }
 
-static const struct work_ops discarding = { .replied = on_discarded };
-
-static void discard(struct call *call, struct conflict *c)
+static void run_discard(struct call_request *request)
 {
-    struct txn t = { .arena = &call->arena };
-    if (!conflict_keep_keys(call, &c->of, &t))
+    const struct conflict *c = request->context;
+    struct txn t = { .arena = &request->call->arena };
+    if (!conflict_keep_keys(request->call, &c->of, &t))
         return;
     txn_delete(&t, c->name, SPAN_NONE);
-    c->work.ops = &discarding;
-    call_propose_txn(call, &t, true);
+    struct request r = txn_to_request(&t, true);
+    call_commit(request, &r);
+}
+
+static void on_discarded(struct call_request *request, const struct reply *reply)
+{
+    const struct conflict *c = request->context;
+    struct json_answer a;
+    call_leave(request);
+    struct jsonw *w = json_response_begin(request->call, &a);
+    json_add_text(w, "key", c->of.key);
+    json_add_number(w, "revision", reply->revision);
+    respond(request->call, &a);
+}
+
+/* The state machine does not authorize the node's writes, so the request is strict: a follower
+ * must know of every revoked permission first. */
+static void discard(struct call *call, struct conflict *c)
+{
+    static const struct call_ops ops = { .describe = authorize_discard,
+                                         .run = run_discard,
+                                         .committed = on_discarded };
+    struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
+    *request = (struct call_request){
+        .ops = &ops, .context = c, .consistency = CALL_STRICT, .writes = true, .keeps_author = true
+    };
+    call_submit(call, request);
 }
 
 static void refuse_superseded(struct call *call)

@@ -97,9 +97,8 @@ void rest_answer_batch(const struct rest_call *call, const struct kv *kv, const 
                        struct arena *arena, struct http_answer *out)
 {
     struct batch b;
-    if (!reply->txn.succeeded)
-        http_build_error(ERR_CONFLICT, NULL, arena, out);
-    else if (!batch_find(kv, call->batch->id, arena, &b))
+    (void)reply;
+    if (!batch_find(kv, call->batch->id, arena, &b))
         http_build_error(ERR_BATCH_NOT_FOUND, NULL, arena, out);
     else
         rest_respond_batches(&b, 1, false, 0, kv, arena, out);
