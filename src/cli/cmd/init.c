@@ -305,8 +305,7 @@ static int restore_backup(const struct init *x)
     buf_open(&verify_log, &cli_heap);
     if (verified != EXIT_DONE)
         (void)door_file(log, &verify_log);
-    struct span unusable = arena_copy(x->arena, buf_all(&verify_log));
-    buf_close(&verify_log);
+    struct span unusable = arena_take(x->arena, &verify_log);
     (void)unlink(log);
     if (run_child(x, restore) != EXIT_DONE)
         return report_log(x, "the backup cannot be restored");

@@ -4,23 +4,17 @@
 #include "base/check.h"
 #include "core/auth/auth_int.h"
 
-static void save_bytes(struct buf *out, struct span s)
-{
-    buf_varint(out, s.len);
-    buf_span(out, s);
-}
-
 static void save_role(struct tree_node *n, void *context)
 {
     const struct role *r = (const struct role *)(void *)n;
     struct buf *out = context;
-    save_bytes(out, r->name);
+    buf_sized(out, r->name);
     buf_varint(out, r->permissions.n);
     for (size_t i = 0; i < r->permissions.n; i++) {
         const struct auth_permission *p = &r->permissions.items[i];
         buf_u8(out, (uint8_t)p->right);
-        save_bytes(out, p->key);
-        save_bytes(out, p->range_end);
+        buf_sized(out, p->key);
+        buf_sized(out, p->range_end);
     }
 }
 
@@ -28,12 +22,12 @@ static void save_user(struct tree_node *n, void *context)
 {
     const struct user *u = (const struct user *)(void *)n;
     struct buf *out = context;
-    save_bytes(out, u->name);
-    save_bytes(out, u->hash);
+    buf_sized(out, u->name);
+    buf_sized(out, u->hash);
     buf_u8(out, u->no_password);
     buf_varint(out, u->roles.n);
     for (size_t i = 0; i < u->roles.n; i++)
-        save_bytes(out, u->roles.items[i]);
+        buf_sized(out, u->roles.items[i]);
 }
 
 void auth_save(const struct auth *a, struct buf *out)

@@ -2,6 +2,7 @@
 #include <arpa/inet.h>
 #include "base/check.h"
 #include "base/number.h"
+#include "base/text.h"
 
 enum {
     TOKEN_FORMAT = 1,
@@ -335,10 +336,7 @@ static struct span hash_key(struct span root, const uint8_t hash[BEARER_HASH], s
     const size_t head = root.len;
     uint8_t *p = arena_alloc(arena, head + 2 * BEARER_HASH);
     memcpy(p, root.data, head);
-    for (size_t i = 0; i < BEARER_HASH; i++) {
-        p[head + 2 * i] = (uint8_t)digits[hash[i] >> 4];
-        p[head + 2 * i + 1] = (uint8_t)digits[hash[i] & 15];
-    }
+    hex_encode(span_of(hash, BEARER_HASH), p + head);
     return span_of(p, head + 2 * BEARER_HASH);
 }
 

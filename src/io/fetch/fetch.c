@@ -10,7 +10,6 @@
 #include <strings.h>
 #include "base/check.h"
 #include "base/redact.h"
-#include "base/text.h"
 #include "base/version.h"
 #include "io/library/library.h"
 
@@ -264,9 +263,4 @@ enum err fetch_do(struct fetch *f)
     snprintf(f->why, FETCH_WHY_MAX, "%.250s", error[0] ? error : lib.curl_easy_strerror(e));
     redact_urls(f->why);
     return ERR_IO;
-}
-
-void fetch_escape(struct span text, struct buf *out)
-{
-    percent_encode(text, "~", out);
 }

@@ -45,6 +45,3 @@ bool fetch_allows(const char *url);
  * why; nothing of form, json or headers is in it. */
 enum err fetch_do(struct fetch *f) MUST_CHECK;
 void fetch_close(struct fetch *f);
-
-/* Appends what may stand in a URL or a form as it is, the rest escaped (RFC 3986 2.1). */
-void fetch_escape(struct span text, struct buf *out);

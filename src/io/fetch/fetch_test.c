@@ -20,14 +20,3 @@ TEST(fetch_asks_only_where_it_is_safe)
     EXPECT(!fetch_allows("https://a:65536") && !fetch_allows("https://a:x/"));
     EXPECT(!fetch_allows("https://a/b c") && !fetch_allows("https://a/\r\n"));
 }
-
-TEST(fetch_escapes)
-{
-    struct alloc heap;
-    struct buf b;
-    alloc_heap(&heap);
-    buf_open(&b, &heap);
-    fetch_escape(SPAN("a-Z~ &=%\0\xff"), &b);
-    EXPECT(span_is(buf_all(&b), "a-Z~%20%26%3D%25%00%FF"));
-    buf_close(&b);
-}

@@ -3,12 +3,6 @@
 #include "link/etcdfile/etcdfile_int.h"
 #include "wire/protobuf/etcdfile_pb.h"
 
-static void put_bytes(struct buf *out, struct span s)
-{
-    buf_varint(out, s.len);
-    buf_span(out, s);
-}
-
 /* Permissions that hold nothing are left out: etcd keeps what ends before it begins. */
 static bool holds(const struct pb_stored_permission *p)
 {
@@ -24,7 +18,7 @@ static enum err take_role(struct span value, struct arena *arena, struct buf *ou
         return ERR_CORRUPT;
     for (size_t i = 0; i < r.n_key_permission; i++)
         n += holds(&r.key_permission[i]);
-    put_bytes(out, r.name);
+    buf_sized(out, r.name);
     buf_varint(out, n);
     for (size_t i = 0; i < r.n_key_permission; i++) {
         const struct pb_stored_permission *p = &r.key_permission[i];
@@ -33,8 +27,8 @@ static enum err take_role(struct span value, struct arena *arena, struct buf *ou
         if (p->perm_type < 0 || p->perm_type >= AUTH_RIGHTS)
             return ERR_CORRUPT;
         buf_u8(out, (uint8_t)p->perm_type);
-        put_bytes(out, p->key);
-        put_bytes(out, p->range_end);
+        buf_sized(out, p->key);
+        buf_sized(out, p->range_end);
     }
     return ERR_OK;
 }
@@ -45,12 +39,12 @@ static enum err take_user(struct span value, struct arena *arena, struct buf *ou
     if (pb_stored_user_decode(value, arena, &u) != ERR_OK)
         return ERR_CORRUPT;
     bool no_password = u.options && u.options->no_password;
-    put_bytes(out, u.name);
-    put_bytes(out, no_password ? SPAN_NONE : u.password);
+    buf_sized(out, u.name);
+    buf_sized(out, no_password ? SPAN_NONE : u.password);
     buf_u8(out, no_password);
     buf_varint(out, u.n_roles);
     for (size_t i = 0; i < u.n_roles; i++)
-        put_bytes(out, u.roles[i]);
+        buf_sized(out, u.roles[i]);
     return ERR_OK;
 }
 

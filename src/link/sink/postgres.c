@@ -239,10 +239,8 @@ static void build_statement(const struct plan *p, const struct feed_change **row
     }
     for (size_t i = 0; i < n; i++)
         put_row(p, columns, rows[i], arena);
-    for (size_t k = 0; k < SINK_COLUMNS_MAX; k++) {
-        out->parameters[k] = arena_copy(arena, buf_all(&columns[k]));
-        buf_close(&columns[k]);
-    }
+    for (size_t k = 0; k < SINK_COLUMNS_MAX; k++)
+        out->parameters[k] = arena_take(arena, &columns[k]);
 }
 
 /* Sets newest[i] if no later change in the batch has the same name. Sets reused[i] if a later

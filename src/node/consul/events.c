@@ -17,9 +17,7 @@ static struct span event_prefix(struct consul_query *q, struct span name)
     buf_text(&b, CONSUL_EVENTS);
     buf_span(&b, name);
     buf_text(&b, name.len ? "/" : "");
-    struct span out = arena_copy(&q->owner->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(&q->owner->arena, &b);
 }
 
 /* Reads the events under a prefix, newest first. */
@@ -125,8 +123,7 @@ void consul_fire_event(struct consul_query *q)
     struct buf b;
     buf_open(&b, &n->alloc);
     consul_encode_event(consul_generate_uuid(&n->turn), q->call.name, call->http.body, &b);
-    q->event = arena_copy(&call->arena, buf_all(&b));
-    buf_close(&b);
+    q->event = arena_take(&call->arena, &b);
     struct span key = free_slot(q, root, &listed);
     const struct kv_version *was = kv_get(n->machine.kv, key, 0);
     struct kv_compare same = { .key = key,

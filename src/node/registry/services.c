@@ -130,9 +130,7 @@ static struct span heartbeat_of(struct call *call)
     buf_open(&b, &call->node->alloc);
     buf_text(&b, "service:");
     buf_span(&b, s->id);
-    struct span id = arena_copy(&call->arena, buf_all(&b));
-    buf_close(&b);
-    return id;
+    return arena_take(&call->arena, &b);
 }
 
 /* A registration drops the checks that it does not name, except in maintenance mode, because that

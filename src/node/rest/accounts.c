@@ -58,8 +58,7 @@ static void commit(struct call_request *request, const struct account *a, int64_
         buf_open(&b, n->turn.alloc);
         account_write(a, &b);
         *write = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = place } };
-        write->put.value = arena_copy(&n->turn, buf_all(&b));
-        buf_close(&b);
+        write->put.value = arena_take(&n->turn, &b);
     }
     size_t n_writes = 1 + plan_marker(n, ask, &write[1]);
     struct request r = { .type = REQUEST_TXN, .txn = { compare, write, NULL, 1, n_writes, 0 } };

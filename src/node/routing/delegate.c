@@ -14,9 +14,7 @@ struct span delegate_encode_write(struct call *call, const struct request *r)
     struct buf b;
     buf_open(&b, &call->node->alloc);
     machine_command(r, loop_wall_ms(call->node->loop), 1, &b);
-    struct span bytes = arena_copy(&call->arena, buf_all(&b));
-    buf_close(&b);
-    return bytes;
+    return arena_take(&call->arena, &b);
 }
 
 /* ---- in the region that runs the call ---- */

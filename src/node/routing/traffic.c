@@ -47,8 +47,7 @@ void traffic_handle_explain(struct call *call)
     json_add_text(w, "region", best.fit < CATALOG_FIT_EMPTY ? best.region : SPAN_NONE);
     json_add_number(w, "line", geo_find_source_line(map, address));
     json_add_number(w, "scope", found.bits - (geo_is_ipv4(address) ? GEO_IPV4_BITS : 0));
-    jsonw_name(w, "candidates");
-    jsonw_array(w);
+    jsonw_put_array(w, "candidates");
     for (size_t i = 0; i < found.n; i++) {
         jsonw_object(w);
         json_add_text(w, "region", found.regions[i]);

@@ -16,10 +16,7 @@
 #include "core/region/table.h"
 #include "node/secrets/secret_int.h"
 
-enum {
-    REWRAP_SCAN_MAX = 10000, /* records examined per tick */
-    REWRAP_BYTES = 4 << 20,  /* bytes written per tick */
-};
+enum { REWRAP_BYTES = 4 << 20 }; /* bytes written per tick */
 
 struct rewrap_pass {
     struct node *n;

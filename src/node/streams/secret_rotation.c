@@ -1,3 +1,4 @@
+/* Finds the subscribers and watches that use a changed secret, and notifies them. */
 #include "node/streams/secret_rotation.h"
 #include <stdlib.h>
 #include "base/format.h"
