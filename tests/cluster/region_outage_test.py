@@ -211,6 +211,25 @@ class WithoutFailover(ThreeRegions):
         self.assertEqual([name for name in flags if is_on(ap, name, "child")], [])
         self.assertEqual(refusals, [503, 503])
 
+    def test_a_kill_that_serves_on_races_a_local_disable(self):
+        eu, ap = self.eu, self.ap
+        launched = dict(variants=ON["variants"], defaultVariant="on")
+        names = [f"raced{i}" for i in range(16)]
+        for name in names:
+            eu.do("PUT", "flags/" + name, launched)
+        self.all.settle()
+        self.cut(eu, self.us, ap)
+        eventually(lambda: "home_away" in alarms(ap))
+        with ThreadPoolExecutor(8) as pool:
+            answers = [pool.submit(ap.ask, "PUT", "flags/" + name, launched | switch)
+                       for name in names for switch in (dict(state="DISABLED"), dict(kill=True))]
+        statuses = [answer.result().status for answer in answers]
+        self.heal()
+        eventually(lambda: "flag_override" not in alarms(ap))
+        self.assertEqual(set(statuses[::2]), {202})
+        self.assertLessEqual(set(statuses[1::2]), {202, 503})
+        self.assertEqual([name for name in names if is_on(ap, name)], [])
+
     @pytest.mark.soak
     def test_a_local_kill_switch_ends_the_rollout_of_a_flag_that_is_stored_as_off(self):
         eu, ap = self.eu, self.ap

@@ -110,12 +110,45 @@ enum err flag_override_check(struct call *call, const struct request *r)
     return count > FLAG_OVERRIDES_MAX ? refusal(call, ERR_FLAG_OVERRIDES_FULL) : ERR_OK;
 }
 
+static void append_compare(struct kv_txn *txn, struct kv_compare compare, struct arena *arena)
+{
+    struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, txn->n_compares + 1);
+    for (size_t i = 0; i < txn->n_compares; i++)
+        all[i] = txn->compares[i];
+    all[txn->n_compares++] = compare;
+    txn->compares = all;
+}
+
+/* A kill that still serves a variant was checked only against the overrides that this member has
+ * applied. If another one is committed first, the write fails and is checked again. */
+static enum err require_unchanged_overrides(struct call *call, struct kv_txn *txn)
+{
+    bool serves = false;
+    for (const struct kv_op *op = txn->success; op < txn->success + txn->n_success; op++)
+        serves = serves || (is_put_below(op, KEYS_FLAG) &&
+                            !flagset_is_inert(op->put.value, &call->node->turn));
+    if (!serves)
+        return ERR_OK;
+    if (txn->n_compares >= KV_OPS_MAX)
+        return refusal(call, ERR_FLAG_OVERRIDE);
+    struct kv_compare unchanged = { .key = ROLLOUT_OVERRIDES,
+                                    .range_end = kv_prefix_end(ROLLOUT_OVERRIDES, &call->arena),
+                                    .target = KV_IF_MOD,
+                                    .result = KV_IF_LESS,
+                                    .number = kv_revision(call->node->machine.kv) + 1 };
+    append_compare(txn, unchanged, &call->arena);
+    append_compare(&call->rest->guards, unchanged, &call->arena);
+    return ERR_OK;
+}
+
 enum err flag_override_redirect(struct call *call, struct request *r)
 {
     struct keys_buffer buffer;
     enum err e = call_reauthorize_store(call, r);
     if (e == ERR_OK)
         e = flag_override_check(call, r);
+    if (e == ERR_OK)
+        e = require_unchanged_overrides(call, &r->txn);
     if (e != ERR_OK)
         return e;
     struct kv_op *ops = ARENA_ARRAY(&call->arena, struct kv_op, r->txn.n_success);
