@@ -98,7 +98,6 @@ export const VIEWS = {
     group: "Govern",
     letter: "u",
     open: access,
-    may: () => mayBelow("read", "confman/account/"),
   },
 };
 

@@ -151,8 +151,10 @@ module.exports = {
     const offered = (name) => page.getByRole("link", { name, exact: true }).count();
     assert.deepStrictEqual(
       await Promise.all(["Configs", "Quotas and rates", "Audit", "Users and roles"].map(offered)),
-      [1, 0, 0, 0],
+      [1, 0, 0, 1],
     );
+    await page.getByRole("link", { name: "Users and roles", exact: true }).click();
+    await page.see("Check a permission");
     await close(page);
   },
 };
