@@ -140,6 +140,42 @@ class ReachTest(CommandTest):
             self.put(200, "shop/tags", [2], environment)
         self.put(200, "shop/db", {"other": 1}, "base")
 
+    def test_spring_keeps_a_shadowed_scalar(self):
+        self.put(200, "shop/db", "1")
+        self.put(200, "shop/db", {"host": "p"}, "prod")
+        self.guard("shop/", approvals=1)
+        self.expect(409, "PUT", "/v1/environments/prod", {})
+        self.expect(409, "DELETE", "/v1/environments/prod")
+        self.put(409, "shop/db", 1)
+
+    def test_spring_depends_on_the_order_of_ancestors(self):
+        def inherit(status, near, far):
+            self.expect(status, "POST", "/v1/txn", {"changes": [
+                dict(kind="environment", key=name, value={"parent": parent})
+                for name, parent in (("prod", near), (near, far), (far, "default"))]})
+
+        inherit(200, "a", "b")
+        for name in "a", "b":
+            self.put(200, "shop/", {"port": name}, name)
+        self.put(200, "shop/", {"host": "p"}, "prod")
+        self.guard("shop/", approvals=1)
+        inherit(409, "b", "a")
+
+    def test_a_new_parent_brings_no_invalid_value(self):
+        self.put(200, "app/port", "old", "base")
+        self.put(200, "app/port", "older", "other")
+        self.expect(200, "PUT", "/v1/environments/stage", {"parent": "other"})
+        self.expect(200, "PUT", "/v1/schemas/app/", {"type": "integer"})
+        for name in "prod", "new", "stage":
+            refusal = self.expect(422, "PUT", "/v1/environments/" + name, {"parent": "base"})
+            self.assertEqual(refusal["errors"][0]["key"], "app/port")
+        self.put(200, "app/port", 1, "prod")
+        self.expect(200, "PUT", "/v1/environments/prod", {"parent": "base"})
+
+    def test_an_error_in_a_plan_has_its_pointer_once(self):
+        refusal = self.expect(422, "PUT", "/v1/guards/app/", {"rollout": {"bake": 4}})
+        self.assertEqual(str(refusal["errors"]).count("/rollout/bake"), 1)
+
     def test_spring_merges_the_root_objects_of_all_ancestors(self):
         self.expect(200, "PUT", "/v1/environments/base", {"parent": "default"})
         for key in "host", "port":
@@ -233,7 +269,8 @@ class ReachTest(CommandTest):
             self.put(409, key, {"db": {}})
         for key in ("app/dbx", "app/x/db", "size/a", "pay/a", "application/x", "application/dbx"):
             self.put(200, key, {"db": {}})
-        self.put(200, "shop", "no object")
+        for key in "shop", "shop/db":
+            self.put(409, key, "no object")
         self.put(200, "application/db/a", 1, "dev")
         self.guard("cart/", refuse_raw=True)
         self.assertIn("guard", str(curl(self.node.url + "/v3/kv/put", body=json.dumps(
@@ -268,8 +305,9 @@ class ReachTest(CommandTest):
         self.put(422, "n", "too long")
         self.put(422, "n", "too long", "prod")
         self.put(200, "m", "still too long")
-        self.expect(200, "PUT", "/v1/environments/dev", {"parent": "default"})
+        self.expect(422, "PUT", "/v1/environments/dev", {"parent": "default"})
         self.put(200, "m", "ok")
+        self.expect(200, "PUT", "/v1/environments/dev", {"parent": "default"})
 
     def test_flags(self):
         self.expect(200, "PUT", "/v1/flags/base", FLAG)

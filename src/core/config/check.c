@@ -422,20 +422,16 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
            is_invalid(c, schema, value);
 }
 
-/* True if the value was invalid before the write: in its environment or, if that had no value, in
- * the environment from which it is now inherited. */
+/* True if the environment already had this config or an equal one, and it was invalid. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
-    struct span source = v->source[IMPACT_BEFORE], environment, name;
-    if (source.len)
-        return violates(c, schema, IMPACT_BEFORE, source, v->environment->name,
-                        v->stored[IMPACT_BEFORE]);
-    source = v->source[IMPACT_AFTER];
-    const struct kv_version *old = kv_get(c->kv, source, 0);
-    config_split_key(source, &environment, &name);
-    return old && violates(c, schema, IMPACT_BEFORE, source, environment,
-                           (struct found){ kv_value(old), old->type });
+    struct span source = v->source[IMPACT_BEFORE];
+    bool same = span_equal(source, v->source[IMPACT_AFTER]) ||
+                span_equal(v->stored[IMPACT_BEFORE].value, v->stored[IMPACT_AFTER].value);
+    return source.len && same &&
+           violates(c, schema, IMPACT_BEFORE, source, v->environment->name,
+                    v->stored[IMPACT_BEFORE]);
 }
 
 /* A batch was validated as a whole, and a value can be invalid between two of its steps. So a step

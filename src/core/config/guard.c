@@ -84,6 +84,17 @@ static void parse_environments(struct guard_parser *r, const struct jdoc *v, str
             report_error(r, &v->items[i], ENVIRONMENT_RULE);
 }
 
+/* A plan's error starts with a JSON Pointer to the field, or to a part of it. */
+static void report_plan_error(struct guard_parser *r, const struct jdoc *field, const char *why)
+{
+    struct buf b;
+    buf_open(&b, r->arena->alloc);
+    jdoc_pointer(field, &b);
+    buf_text(&b, ": ");
+    report_error(r, field, span_starts(span_text(why), buf_all(&b)) ? why + b.len : why);
+    buf_close(&b);
+}
+
 static void parse_rollout(struct guard_parser *r, const struct jdoc *v, struct guard *out)
 {
     struct rollout_plan plan;
@@ -95,7 +106,7 @@ static void parse_rollout(struct guard_parser *r, const struct jdoc *v, struct g
     for (uint32_t i = 0; v->type == JDOC_OBJECT && i < v->n; i++) {
         const char *why = rollout_plan_parse_field(&plan, &v->items[i], r->arena);
         if (why)
-            report_error(r, &v->items[i], why);
+            report_plan_error(r, &v->items[i], why);
     }
     out->names_reporters = plan.reporters != NULL;
 }
@@ -230,7 +241,7 @@ static bool is_below(struct span name, struct span parent)
 enum overlap {
     OVERLAP_NONE,
     OVERLAP_FIELD,  /* the config is below the guarded key, and sets one of its fields */
-    OVERLAP_OBJECT, /* the config is above the guarded keys, and can have them as JSON fields */
+    OVERLAP_OBJECT, /* the config is above the guarded keys, and sets them or conflicts with them */
     OVERLAP_SHARED, /* the config is Spring's shared value of a guarded property */
 };
 
@@ -328,8 +339,6 @@ bool guard_covers(struct impact *m, const struct guard *g, struct span name,
     if (v->kind != LINK_CONFIG || !guard_restricts_changes(g))
         return false;
     enum overlap overlap = find_overlap(name, v->name);
-    if (overlap == OVERLAP_OBJECT)
-        return v->stored[IMPACT_BEFORE].type == KV_JSON || v->stored[IMPACT_AFTER].type == KV_JSON;
     /* The guard "pay" of flags usually stands beside a different guard of the configs "pay/". */
     if (overlap == OVERLAP_FIELD && g->flags)
         return reads_config(m, v->environment, name, scratch);

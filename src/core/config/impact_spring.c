@@ -168,13 +168,14 @@ static struct found read_value(struct impact *m, const struct impact_value *v,
     return value;
 }
 
-/* Returns the value, as a string if it is not JSON. */
+/* Returns the value, as a string if it is not JSON, a number or a boolean. */
 static const struct jdoc *parse_value(struct impact *m, struct found value, struct arena *arena)
 {
     struct jdoc_fault fault;
     struct jdoc *tree;
     impact_charge(m, 8 * value.value.len);
-    if (value.type == KV_JSON && jdoc_read(value.value, arena, &tree, &fault) == ERR_OK)
+    bool typed = value.type == KV_JSON || value.type == KV_NUMBER || value.type == KV_BOOLEAN;
+    if (typed && jdoc_read(value.value, arena, &tree, &fault) == ERR_OK)
         return tree;
     tree = ARENA_NEW(arena, struct jdoc);
     *tree = (struct jdoc){ .type = JDOC_STRING, .text = value.value };
@@ -305,15 +306,29 @@ static void load_own_value(struct impact *m, struct impact_value *v, enum impact
         v->source[side] = arena_copy(m->arena, key);
 }
 
+/* True if ancestor i is missing on the other side, or there precedes one that it follows here. */
+static bool ancestor_moves(const struct impact_environment *e, enum impact_side side,
+                           enum impact_side other, size_t i)
+{
+    bool found = false;
+    for (size_t k = 1; k < e->levels[other]; k++) {
+        for (size_t near = 1; near < i && found; near++)
+            if (e->chain[other][k] == e->chain[side][near])
+                return true;
+        found = found || e->chain[other][k] == e->chain[side][i];
+    }
+    return !found;
+}
+
 /* Checks the values that the unchanged `v` overrides on one side of the transaction: those of
- * ancestors that it has only on this side, and those that refer to a changed value. */
+ * ancestors that it gains, loses or reorders, and those that refer to a changed value. */
 static void visit_overridden(struct impact *m, const struct impact_value *v, enum impact_side side)
 {
     const struct impact_environment *e = v->environment;
     enum impact_side other = side == IMPACT_AFTER ? IMPACT_BEFORE : IMPACT_AFTER;
     for (size_t i = 1; i < e->levels[side]; i++) {
         struct impact_environment *level = e->chain[side][i];
-        bool moves = !has_ancestor(e, other, level);
+        bool moves = ancestor_moves(e, side, other, i);
         if (!moves && !v->hidden_dependencies)
             continue;
         struct impact_value *own =
