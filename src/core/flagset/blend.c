@@ -181,6 +181,49 @@ static bool variants_write(const struct side *sides, struct buf *out)
     return true;
 }
 
+/* False if each result of the rule is known to be null or one of the variants. */
+static bool may_leave_variants(const struct fval *rule, const struct fval *variants)
+{
+    if (rule->type != FVAL_OBJECT || rule->n != 1)
+        return rule->type != FVAL_NULL && !fval_find(variants, fval_span(rule));
+    const struct fval *args = &rule->members[0].value;
+    bool splits = span_is(rule->members[0].name, "fractional");
+    if (args->type != FVAL_LIST || (!splits && !span_is(rule->members[0].name, "if")))
+        return true;
+    for (uint32_t i = 0; i < args->n; i++) {
+        const struct fval *arg = &args->items[i];
+        bool weighted = splits && arg->type == FVAL_LIST && arg->n;
+        bool is_result = splits ? weighted || i : i % 2 || i + 1 == args->n;
+        if (is_result && may_leave_variants(weighted ? arg->items : arg, variants))
+            return true;
+    }
+    return false;
+}
+
+/* The merged flag has the variants of both sides. A rule that computes the name of a variant which
+ * only the other side has must still fail. */
+static void exclude_foreign_variants(struct side *s, const struct side *other, struct arena *arena)
+{
+    const struct fval *rule = fval_find(&s->plain, SPAN("targeting"));
+    struct buf b;
+    if (!s->rule.len || !may_leave_variants(rule, s->variants))
+        return;
+    buf_open(&b, arena->alloc);
+    for (uint32_t i = 0; i < other->variants->n; i++) {
+        struct span name = other->variants->members[i].name;
+        if (!name.len || fval_find(s->variants, name))
+            continue;
+        buf_u8(&b, b.len ? ',' : '[');
+        fval_write(&(struct fval){ .type = FVAL_TEXT, .n = (uint32_t)name.len, .text = name.data },
+                   &b);
+    }
+    if (b.len)
+        s->rule = ARENA_JOIN(arena, SPAN("{\"if\":[{\"in\":[{\"cat\":["), s->rule, SPAN("]},"),
+                             buf_all(&b), SPAN("]]},{\"cat\":[\"(no such variant)\"]},"), s->rule,
+                             SPAN("]}"));
+    buf_close(&b);
+}
+
 /* Writes the rule of the old or the new definition, with a fallback to its own default variant if
  * that differs from the merged flag's default. The operator "or" cannot be used if a variant is
  * named "false", because a rule can select that variant by returning the boolean false. */
@@ -238,6 +281,8 @@ const char *flagset_blend(struct span before, struct span after, struct span con
     copy_member(new_splits ? new : old, "bucketing", out);
     buf_text(out, ",\"targeting\":{\"if\":[");
     buf_span(out, condition);
+    exclude_foreign_variants(new, old, arena);
+    exclude_foreign_variants(old, new, arena);
     side_write(new, common, out);
     side_write(old, common, out);
     buf_text(out, "]}}");
