@@ -227,7 +227,7 @@ class GuardedEnvironmentsTest(Base):
             for program in fleets[dev]:     # only prod cannot work with the value
                 program.on_change = lambda p=program: p.values.update({"app/a": "fine"})
             self.start("bad", bake_s=None)
-            self.until("undone", len(guarded))      # if dev is guarded, it has the first wave
+            self.until("undone", 1)
             self.assertEqual(sum("bad" in str(p.history) for p in fleets[prod]), 1)
         self.start("new", bake_s=None)
         self.until("done")
@@ -261,9 +261,7 @@ class GuardedEnvironmentsTest(Base):
         names, _ = self.pair("; passive=true")
         self.guard(names, bake_s=600)
         self.start(bake_s=None)
-        self.until("going", 1, lambda r: r.get("bake_left_ms"))    # the canary hashes to dev
-        self.do("next")
-        told = self.until("going", 2, lambda r: r.get("bake_left_ms"))
+        told = self.until("going", 1, lambda r: r.get("bake_left_ms"))
         self.assertEqual(told["clients"]["silent"], 1)
 
 
@@ -293,9 +291,14 @@ class FirstWaveTest(Base):
         check(by=["client"])
         check("guard_rollout", by=["client", "hostname"])
 
-        self.assertIn("with reporters", check("guard_rollout", reporters=["root"])["detail"])
-        check(reporters=["root"], user="root")
-        check(reporters=["root"], waves=[dict(where=dict(zone="a"))])
+        reporter = self.program(self.env + "; host=m1", user="writer")
+        check("guard_rollout", by=["hostname"], reporters=["writer"])
+        self.start(user="writer", reporters=["writer"], waves=[dict(percent=10)], bake_s=600)
+        self.assertEqual(self.until("going", 1)["clients"]["units"], 1)
+        self.having([reporter], "new", 1)
+        values = [self.get(who="other; host=o%d" % i)["value"] for i in range(50)]
+        self.assertIn(values.count("new"), range(1, 11))
+        self.do("abort")
 
         self.call("PUT", "/v1/guards/app/", dict(rollout=dict(by=["hostname"])))
         check("guard_rollout")
@@ -762,6 +765,23 @@ class RegionsTest(Base):
         cls.addClassCleanup(cls.federation.close)
         cls.eu, cls.us = cls.federation.join()
         cls.node = cls.eu.door
+
+    def test_labels_that_differ_only_between_regions(self):
+        self.call("PUT", "/v1/guards/app/", dict(environments=[self.env], rollout=True))
+        self.addCleanup(self.call, "DELETE", "/v1/guards/app/")
+        here = self.fleet(2, "; site=paris")
+        self.federation.settle()
+        self.node = self.us.door
+        there = self.fleet(2, "; site=ohio")
+        self.node = self.eu.door
+        plan = dict(waves=[dict(count=1)], bake_s=600)
+        self.start(by=["hostname"], code="guard_rollout", **plan)
+        for label in "site", "region":
+            self.start(label, by=[label], **plan)
+            told = self.until("going", 1, lambda r: r.get("bake_left_ms"))
+            self.assertEqual(told["regions"][0]["in"], 0)
+            self.assertEqual(self.having(here + there, label, 2), here)
+            self.do("abort")
 
     def test_waves_by_region_and_the_local_brake(self):
         here = self.fleet(2)

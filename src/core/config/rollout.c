@@ -278,12 +278,6 @@ static const char *check_staged(const struct rollout_plan *p)
     if (p->n_waves && !guard_wave_is_small(p->waves))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
-    /* Sizes are computed from the reporters' clients, so they do not limit the other clients. */
-    if (p->reporters &&
-        !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)) &&
-        rollout_plan_has_change_kind(p, false))
-        return "a guard requires a rollout in stages: with reporters, begin with a wave that "
-               "selects by label, or have a user with the verb approve start it";
     if (p->bake_s < GUARD_BAKE_MIN_S && !p->n_gates)
         return "a guard requires a rollout in stages: bake for at least 10 seconds, add a gate, or "
                "have a user with the verb approve start it";

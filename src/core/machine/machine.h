@@ -32,7 +32,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 19
+#define MACHINE_LEVEL 20
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -84,6 +84,7 @@ enum {
     MACHINE_LEVEL_RAW_FENCE = 17,     /* a command may carry a struct request_fence */
     MACHINE_LEVEL_FAILOVER = 18,      /* see region_set_failover_rules */
     MACHINE_LEVEL_CA_RING = 19,       /* the key that encrypts CA keys can have several versions */
+    MACHINE_LEVEL_WAVE_LIMITS = 20,   /* see struct rollout_selection */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

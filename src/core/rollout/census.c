@@ -136,6 +136,14 @@ void rollout_census_sort(struct rollout_census *c, struct arena *arena)
         other = from;
     }
     drop_superseded(c);
+    c->all = other;
+    c->n_all = c->n;
+    c->n = 0;
+    for (size_t i = 0; i < c->n_all; i++) {
+        other[i] = c->clients[i];
+        if (!(other[i].flags & ROLLOUT_UNCOUNTED))
+            c->clients[c->n++] = other[i];
+    }
 }
 
 /* ---- units ---- */
@@ -284,7 +292,7 @@ void rollout_count_units_per_wave(const struct rollout_plan *p, const struct rol
     if (end.n_waves)
         end.bounds[end.n_waves - 1] = end.final_goal ? end.final_goal : end.goal;
     for (; end.n_waves < p->n_waves; end.n_waves++)
-        end.bounds[end.n_waves] = rollout_compute_wave_bound(p, &end, c);
+        end.bounds[end.n_waves] = rollout_select_wave(p, &end, c);
     for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
         size_t wave = rollout_first_wave_reaching(&end, u.place);
         if (wave)

@@ -186,14 +186,24 @@ static bool continue_wave(struct step_context *x)
     return true;
 }
 
+/* Takes the next wave's units from a region's report. Returns their bound, or 0 if it has none. */
+static int64_t adopt_wave(struct step_context *x, const struct rollout_region_report *report)
+{
+    if (report->wave != (int64_t)x->s->n_waves || report->bound != rollout_current_wave_bound(x->s))
+        return 0;
+    if (report->goal && report->selection && x->f->census->limits)
+        x->s->selection = *report->selection;
+    return report->goal;
+}
+
 static bool open_wave(struct step_context *x)
 {
     const struct rollout_plan *p = &x->r->plan;
     struct rollout_state *s = x->s;
     const struct rollout_wave *w = &p->waves[s->n_waves];
-    int64_t goal = rollout_compute_wave_bound(p, s, x->f->census);
+    int64_t goal = rollout_select_wave(p, s, x->f->census);
     for (size_t i = 0; i < x->f->n_regions && !goal; i++)
-        goal = x->f->regions[i].goal;
+        goal = adopt_wave(x, &x->f->regions[i]);
     if (!goal && !s->skip)
         return rollout_hold_for_gate(s, "wave", SPAN("no connected client matches the next wave"),
                                      x->f->wall_ms);
@@ -205,12 +215,20 @@ static bool open_wave(struct step_context *x)
     return true;
 }
 
-/* Returns the bound that the current wave would get if it opened now. */
-static int64_t recompute_goal(const struct step_context *x)
+/* Sets *grown to the state in which the current wave also has the units that it would get if it
+ * opened now. Returns false if that adds none. */
+static bool reselect_wave(const struct step_context *x, struct rollout_state *grown)
 {
-    struct rollout_state before = *x->s;
-    before.n_waves--;
-    return rollout_compute_wave_bound(&x->r->plan, &before, x->f->census);
+    int64_t bound = rollout_current_wave_bound(x->s);
+    *grown = *x->s;
+    grown->n_waves--;
+    grown->goal = rollout_select_wave(&x->r->plan, grown, x->f->census);
+    /* Timers, guards and regions notice that a wave grows by its bound, so that must rise. */
+    if (grown->goal <= bound)
+        grown->goal = bound + 1;
+    grown->bounds[grown->n_waves++] = grown->goal;
+    return grown->goal <= ROLLOUT_BOUND_ALL &&
+           rollout_count_units(grown, x->f->census).in > x->k->in;
 }
 
 /* A wave without units has shown nothing. If they have shut down in an orderly way, it grows to
@@ -218,11 +236,12 @@ static int64_t recompute_goal(const struct step_context *x)
 static bool refill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
-    int64_t goal = recompute_goal(x);
-    if (!s->roster.vacated || goal <= rollout_current_wave_bound(s))
+    struct rollout_state grown;
+    if (!s->roster.vacated || !reselect_wave(x, &grown))
         return rollout_hold_for_gate(s, "wave", SPAN("no unit of this wave is left"),
                                      x->f->wall_ms);
-    set_goal(x, goal);
+    s->selection = grown.selection;
+    set_goal(x, grown.goal);
     return fill_wave(x);
 }
 
@@ -248,11 +267,10 @@ static bool replace_departed_pollers(struct step_context *x)
 {
     if (!x->k->wave_untried || is_blocked_besides_silence(x))
         return false;
-    struct rollout_state grown = *x->s;
-    grown.goal = grown.bounds[grown.n_waves - 1] = recompute_goal(x);
-    if (grown.goal <= rollout_current_wave_bound(x->s) ||
-        rollout_count_units(&grown, x->f->census).wave_silent)
+    struct rollout_state grown;
+    if (!reselect_wave(x, &grown) || rollout_count_units(&grown, x->f->census).wave_silent)
         return false;
+    x->s->selection = grown.selection;
     set_goal(x, grown.goal);
     return true;
 }

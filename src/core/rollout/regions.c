@@ -34,6 +34,9 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
         .why = jdoc_get_text(o, "why"),
         .roster = rollout_roster_read(o, arena),
     };
+    struct rollout_selection *selection = ARENA_NEW(arena, struct rollout_selection);
+    if (rollout_selection_read(o, selection) && selection->limited)
+        s.selection = selection;
     for (enum rollout_verdict i = 0; i < ROLLOUT_BREAKS; i++)
         if (span_is(jdoc_get_text(o, "verdict"), rollout_verdict_name(i)))
             s.verdict = i;
@@ -112,8 +115,9 @@ struct span rollout_build_region_report(const struct rollout *shared,
     jsonw_put_number_if_set(&w, "units_then", s->units);
     jsonw_put_number_if_set(&w, "others_then", s->others);
     if (s->n_waves < r->plan.n_waves)
-        jsonw_put_number_if_set(&w, "next_goal",
-                                rollout_compute_wave_bound(&r->plan, s, f->census));
+        jsonw_put_number_if_set(&w, "next_goal", rollout_select_wave(&r->plan, s, f->census));
+    if (s->selection.limited >> s->n_waves & 1)
+        rollout_selection_write(&w, &s->selection);
     jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
     rollout_write_field_if_true(&w, "stop", worst.verdict == ROLLOUT_BREAKS);

@@ -15,7 +15,8 @@
  *
  * A unit is a group of clients that switch together: by default, the instances of one application
  * on one host. Its bucket is a hash of its labels. A unit has the new values if a started wave
- * matches it and its bucket is below that wave's bound.
+ * matches it and its bucket is below that wave's bound. A wave with a size also has a limit
+ * (struct rollout_selection).
  *
  * Invariants: bounds never decrease; a rollout is in effect only while all its keys still have the
  * values that the plan was made for; a unit gets all configs of a rollout or none.
@@ -59,6 +60,7 @@ enum {
     ROLLOUT_PENDING_MAX_MS = 30000,
     /* Time for the clients of a failed member to reconnect elsewhere. */
     ROLLOUT_RECONNECT_MS = 10000,
+    ROLLOUT_PICKS_MAX = 256,  /* units that the waves include individually */
     ROLLOUT_ROSTER_MAX = 250, /* processes that a rollout tracks individually */
     /* A crash loop is this many restarts, each within ROLLOUT_CRASH_LOOP_MS of the previous one. */
     ROLLOUT_CRASH_LOOP_RESTARTS = 3,
@@ -216,10 +218,22 @@ struct rollout_roster {
     bool vacated;     /* a process has shut down since then */
 };
 
+/* A bound that includes the few counted units of a wave can include most other readers too. So from
+ * its limit on, a wave includes only the buckets that it has picked. */
+struct rollout_selection {
+    uint64_t limited; /* a bit for each wave that has a limit */
+    int64_t limits[ROLLOUT_ALL_WAVES_MAX];
+    struct rollout_pick {
+        uint32_t wave, bucket; /* the first wave is 0 */
+    } picks[ROLLOUT_PICKS_MAX];
+    size_t n_picks;
+};
+
 struct rollout_state {
     enum rollout_phase phase;
     size_t n_waves; /* waves started so far */
     int64_t bounds[ROLLOUT_ALL_WAVES_MAX];
+    struct rollout_selection selection;
     /* Target for the current wave's hash bound. The bound rises to it gradually if clients restart
      * to apply the new values. */
     int64_t goal;
@@ -434,6 +448,8 @@ enum rollout_client_flag {
     /* These are sent only for a plan that lists environments. */
     ROLLOUT_HAS_ENVIRONMENT = 1 << 25, /* the field environment is sent */
     ROLLOUT_UNGUARDED = 1 << 26,       /* it reads in none of them, and so is not a unit */
+    /* Its user is not a reporter. Sent only before the start, from MACHINE_LEVEL_WAVE_LIMITS on. */
+    ROLLOUT_UNCOUNTED = 1 << 27,
 };
 struct rollout_client {
     struct span client, instance, host, error;
@@ -460,6 +476,9 @@ struct rollout_census {
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
     uint32_t only;      /* if not 0, units consist only of the clients of this environment */
+    bool limits;        /* the cluster version allows waves with limits */
+    const struct rollout_client *all; /* once sorted: `clients` and the uncounted clients */
+    size_t n_all;
 };
 /* Decodes clients written by rollout_encode_census_client and adds copies. Returns false on
  * malformed input. */
@@ -611,6 +630,7 @@ struct rollout_region_report {
     int64_t units, others;
     /* Hash bound that the next wave needs in that region; 0 if the wave matches no client there. */
     int64_t goal;
+    const struct rollout_selection *selection; /* belongs to `goal`; NULL without a limit */
     enum rollout_verdict verdict;
     struct span why;
     struct rollout_roster roster;

@@ -68,12 +68,20 @@ void rollout_roster_grow(struct rollout_state *s, const struct rollout_inputs *f
 int64_t rollout_roster_count(const struct rollout_roster *r, const struct rollout_census *c,
                              struct rollout_counts *k);
 
+/* ---- selection.c ---- */
+
+/* True if the wave includes the client once its bound is high enough. */
+bool rollout_wave_selects(const struct rollout_state *s, size_t wave, struct rollout_place place);
+/* Read and write the fields "limits" and "picks" of a JSON object. */
+bool rollout_selection_read(const struct jdoc *parent, struct rollout_selection *out);
+void rollout_selection_write(struct jsonw *w, const struct rollout_selection *s);
+
 /* ---- waves.c ---- */
 
-/* Returns the hash bound below which the next wave has its planned number of client groups, or 0 if
- * no client matches the wave. */
-int64_t rollout_compute_wave_bound(const struct rollout_plan *p, const struct rollout_state *s,
-                                   const struct rollout_census *c);
+/* Selects the units of the next wave in s->selection. Returns the hash bound at which the wave has
+ * all of them, or 0 if no client matches the wave. */
+int64_t rollout_select_wave(const struct rollout_plan *p, struct rollout_state *s,
+                            const struct rollout_census *c);
 /* Returns the bound at which the current wave must stop and bake, because an environment then has
  * the size of an earlier wave that it has missed. Returns ROLLOUT_BOUND_ALL if there is none. */
 int64_t rollout_find_catch_up_bound(const struct rollout_plan *p, const struct rollout_state *s,

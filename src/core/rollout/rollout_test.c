@@ -30,7 +30,7 @@ static void setup(const char *members, int units)
     arena_open(&arena, &heap);
     r = (struct rollout){ .id = 1 };
     memory = (struct rollout_leader_state){ 0 };
-    census = (struct rollout_census){ 0 };
+    census = (struct rollout_census){ .limits = true };
     facts = (struct rollout_inputs){ .census = &census, .now_ms = 1, .wall_ms = MONDAY_MS };
     const char *text =
         arena_format(&arena, "{\"seed\":\"s\",\"changes\":[{\"key\":\"config/p/a\"}],%s}", members);
@@ -97,6 +97,71 @@ TEST(rollout_a_wave_grows_until_somebody_acknowledges)
     census.clients[0].flags |= ROLLOUT_IS_SILENT;
     step(1);
     EXPECT(r.state.units == 2);
+}
+
+/* Returns how many of 1,000 evenly spread readers outside the census have the new values. */
+static int count_other_readers(void)
+{
+    int n = 0;
+    for (uint32_t i = 1; i <= 1000; i++) {
+        struct rollout_place place = { i * (UINT32_MAX / 1000), UINT64_MAX };
+        n += rollout_first_wave_reaching(&r.state, place) > 0;
+    }
+    return n;
+}
+
+#define STAGES "\"waves\":[{\"count\":1},{\"percent\":10},{}],\"bake_s\":0"
+
+TEST(rollout_a_single_counted_unit_does_not_size_the_wave_of_other_readers)
+{
+    for (uint32_t i = 0; i < 16; i++) {
+        setup(STAGES, 1);
+        census.clients[0].place.bucket = i << 28;
+        step(1);
+        EXPECT(r.state.units == 1 && count_other_readers() == 0);
+        step(1);
+        EXPECT(r.state.n_waves == 2 && count_other_readers() == 100);
+    }
+}
+
+TEST(rollout_a_wave_skips_the_silent_units_before_its_subscriber)
+{
+    setup(STAGES, 100);
+    for (size_t i = 0; i < 99; i++)
+        census.clients[i].flags |= ROLLOUT_IS_SILENT;
+    step(1);
+    EXPECT(r.state.units == 2);
+    step(1);
+    EXPECT(r.state.units == 11 && count_other_readers() <= 100);
+}
+
+TEST(rollout_a_count_can_exceed_the_room_for_picks)
+{
+    setup("\"waves\":[{\"count\":300},{}]", 400);
+    step(1);
+    EXPECT(r.state.units == 300);
+}
+
+TEST(rollout_a_refill_finds_a_new_unit_below_the_bound)
+{
+    setup("\"waves\":[{\"count\":1},{}]", 2);
+    facts.tracks = true;
+    census.clients[0].flags = 0;
+    step(1);
+    census.clients[0].flags = ROLLOUT_IS_UNIT;
+    census.clients[1].flags = ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE | ROLLOUT_LEFT;
+    for (int i = 0; i < 3; i++)
+        step(ROLLOUT_RECONNECT_MS);
+    EXPECT(r.state.n_waves == 1 && census.clients[0].flags & ROLLOUT_DELIVERED);
+    EXPECT(count_other_readers() == 0);
+}
+
+TEST(rollout_a_wave_has_no_limit_during_an_upgrade)
+{
+    setup(HALF, 10);
+    census.limits = false;
+    step(1);
+    EXPECT(r.state.units == 5 && !r.state.selection.limited);
 }
 
 TEST(rollout_hours)
@@ -242,6 +307,9 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
     static const char *const flags[] = {
         "{\"enabled\":true}",
         "{\"enabled\":false}",
+        "{\"variants\":{\"u1\":true,\"u2\":true,\"u3\":true},\"defaultVariant\":\"u1\"}",
+        "{" ON_OFF ",\"defaultVariant\":\"on\",\"targeting\":{\"var\":\"targetingKey\"}}",
+        "{" ON_OFF ",\"defaultVariant\":\"on\",\"targeting\":{\"var\":\"absent\"}}",
         "{\"percentage\":30,\"target_users\":[\"u3\"]}",
         "{\"percentage\":60,\"defaultVariant\":null}",
         "{\"percentage\":50,\"variants\":{\"on\":true}}",
@@ -360,7 +428,7 @@ TEST(rollout_a_wave_of_departed_pollers_grows_unless_they_read_the_values)
         EXPECT(step(1) == ROLLOUT_HELD && rollout_count_units(&r.state, &census).in == 1);
         census.silent = SPAN_NONE;
         EXPECT(step(1) == (read ? ROLLOUT_HELD : ROLLOUT_GOING));
-        EXPECT(r.state.n_waves == 1 && rollout_count_units(&r.state, &census).in == (read ? 1 : 3));
+        EXPECT(r.state.n_waves == 1 && rollout_count_units(&r.state, &census).in == (read ? 1 : 2));
     }
 }
 

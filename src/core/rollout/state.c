@@ -55,7 +55,8 @@ bool rollout_state_read(struct span text, struct arena *arena, struct rollout_st
     return out->phase < ROLLOUT_PHASES && out->goal <= ROLLOUT_BOUND_ALL &&
            out->final_goal <= ROLLOUT_BOUND_ALL &&
            (!out->final_goal || rollout_get_list(o, "bounds")->n) && out->units <= INT32_MAX &&
-           out->others <= INT32_MAX && read_lists(o, out);
+           out->others <= INT32_MAX && read_lists(o, out) &&
+           rollout_selection_read(o, &out->selection);
 }
 
 struct span rollout_state_encode(const struct rollout_state *s, struct arena *arena)
@@ -71,6 +72,7 @@ struct span rollout_state_encode(const struct rollout_state *s, struct arena *ar
     for (size_t i = 0; i < s->n_waves; i++)
         jsonw_number(&w, s->bounds[i]);
     jsonw_array_end(&w);
+    rollout_selection_write(&w, &s->selection);
     jsonw_put_number_if_set(&w, "goal", s->goal);
     jsonw_put_number_if_set(&w, "final_goal", s->final_goal);
     jsonw_put_number_if_set(&w, "units", s->units);

@@ -63,7 +63,7 @@ struct rollout_place rollout_place(const struct rollout_plan *p, struct span lab
 size_t rollout_first_wave_reaching(const struct rollout_state *s, struct rollout_place place)
 {
     for (size_t i = 0; i < s->n_waves; i++)
-        if (place.waves >> i & 1 && place.bucket < s->bounds[i])
+        if (place.bucket < s->bounds[i] && rollout_wave_selects(s, i, place))
             return i + 1;
     return 0;
 }

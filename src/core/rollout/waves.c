@@ -55,8 +55,8 @@ static int64_t bound_for_units(const struct rollout_plan *p, const struct rollou
 
 /* ---- guarded environments ----
  *
- * All environments share one bound. A wave takes the lowest bound that any of them needs, so that
- * none gets ahead of the plan. The others catch up in steps during later waves. */
+ * All environments share one bound and one limit, which let none get ahead of the plan. An
+ * environment that a wave leaves behind catches up in steps during later waves. */
 
 /* Restricts the census to its next environment. Returns false after the last one. */
 static bool next_environment(struct rollout_census *c)
@@ -71,8 +71,8 @@ static bool next_environment(struct rollout_census *c)
     return next != 0;
 }
 
-int64_t rollout_compute_wave_bound(const struct rollout_plan *p, const struct rollout_state *s,
-                                   const struct rollout_census *c)
+static int64_t lowest_bound(const struct rollout_plan *p, const struct rollout_state *s,
+                            const struct rollout_census *c)
 {
     int64_t lowest = 0;
     for (struct rollout_census one = *c; next_environment(&one);) {
@@ -81,6 +81,88 @@ int64_t rollout_compute_wave_bound(const struct rollout_plan *p, const struct ro
             lowest = bound;
     }
     return lowest ? lowest : bound_for_units(p, s, c);
+}
+
+/* Returns the highest limit below which the next wave has no more than its planned units. */
+static int64_t limit_for_units(const struct rollout_wave *w, const struct rollout_state *s,
+                               const struct rollout_census *c)
+{
+    int64_t want = planned_units(w, count_matching_units(c, s->n_waves));
+    struct rollout_unit u;
+    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);)
+        if (u.place.waves >> s->n_waves & 1 && !want--)
+            return u.place.bucket;
+    return ROLLOUT_BOUND_ALL;
+}
+
+/* Picks the planned units of the next wave, and its first unit that sends acknowledgements. A
+ * quarter of the room is reserved for the latter. Returns false if a unit found no room. */
+static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
+                       const struct rollout_census *c)
+{
+    struct rollout_selection *x = &s->selection;
+    int64_t want = planned_units(w, count_matching_units(c, s->n_waves));
+    struct rollout_unit u;
+    bool speaks = false;
+    bool fits = true;
+    for (size_t at = 0; (want > 0 || !speaks) && rollout_census_next_unit(s, c, &at, &u);) {
+        if (!(u.place.waves >> s->n_waves & 1))
+            continue;
+        bool canary = u.speaks && !speaks;
+        bool planned = want-- > 0;
+        speaks = speaks || u.speaks;
+        if ((!planned && !canary) || rollout_wave_selects(s, s->n_waves, u.place))
+            continue;
+        if (x->n_picks < (canary ? ROLLOUT_PICKS_MAX : ROLLOUT_PICKS_MAX / 4 * 3))
+            x->picks[x->n_picks++] = (struct rollout_pick){ (uint32_t)s->n_waves, u.place.bucket };
+        else
+            fits = false;
+    }
+    return fits;
+}
+
+/* Raises the next wave's limit to at most `limit`, and picks the units that each environment needs
+ * beyond it. Returns false if a unit found no room. */
+static bool select_units(const struct rollout_wave *w, struct rollout_state *s,
+                         const struct rollout_census *c, int64_t limit)
+{
+    struct rollout_census one = *c;
+    bool fits = true;
+    next_environment(&one);
+    do {
+        int64_t own = limit_for_units(w, s, &one);
+        limit = own < limit ? own : limit;
+    } while (next_environment(&one));
+    s->selection.limited |= UINT64_C(1) << s->n_waves;
+    if (limit > s->selection.limits[s->n_waves])
+        s->selection.limits[s->n_waves] = limit;
+    next_environment(&one);
+    do {
+        fits = pick_units(w, s, &one) && fits;
+    } while (next_environment(&one));
+    return fits;
+}
+
+int64_t rollout_select_wave(const struct rollout_plan *p, struct rollout_state *s,
+                            const struct rollout_census *c)
+{
+    const struct rollout_wave *w = &p->waves[s->n_waves];
+    struct rollout_selection *x = &s->selection;
+    if (!c->limits || w->flags || rollout_wave_covers_all(w) || (!w->count && !w->share) ||
+        !count_matching_units(c, s->n_waves))
+        return lowest_bound(p, s, c);
+    if (!(x->limited >> s->n_waves & 1)) /* a wave that began without a limit keeps its clients */
+        x->limits[s->n_waves] = s->bounds[s->n_waves];
+    size_t n_picks = x->n_picks;
+    if (!select_units(w, s, c, ROLLOUT_BOUND_ALL * w->share / ROLLOUT_SHARE_SCALE) && w->count) {
+        x->n_picks = n_picks; /* the count is too large to list its units */
+        select_units(w, s, c, ROLLOUT_BOUND_ALL);
+    }
+    int64_t bound = x->limits[s->n_waves];
+    for (size_t i = 0; i < x->n_picks; i++)
+        if (x->picks[i].wave == s->n_waves && x->picks[i].bucket >= bound)
+            bound = (int64_t)x->picks[i].bucket + 1;
+    return bound;
 }
 
 /* Returns the bound at which the current wave has brought the new values to `want` of the units
@@ -100,7 +182,7 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
         }
     speaks = speaks || !any_speaks;
     for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
-        if (u.in || !(u.place.waves >> (s->n_waves - 1) & 1))
+        if (u.in || !rollout_wave_selects(s, s->n_waves - 1, u.place))
             continue;
         if (want <= 0 && speaks)
             return bound ? bound : ROLLOUT_BOUND_ALL;
@@ -174,7 +256,7 @@ int64_t rollout_limit_bound_by_restarts(const struct rollout_plan *p, const stru
     for (size_t i = 0; i < c->n && c->clients[i].place.bucket < bound; i++) {
         const struct rollout_client *x = &c->clients[i];
         struct application *g = application_of(&programs, x, arena);
-        if (!g || !(x->place.waves >> (s->n_waves - 1) & 1) ||
+        if (!g || !rollout_wave_selects(s, s->n_waves - 1, x->place) ||
             rollout_first_wave_reaching(s, x->place))
             continue;
         count_once(&g->down, &g->last_down, x);
@@ -304,7 +386,8 @@ static struct span host_or_instance(const struct rollout_client *x)
 
 /* True if the first wave has a size, but the labels in "by" do not distinguish the hosts: they are
  * missing on all clients, or equal on all clients of the only region. */
-static bool hosts_are_inseparable(const struct wave_builder *b)
+static bool hosts_are_inseparable(const struct wave_builder *b,
+                                  const struct rollout_client *clients, size_t n)
 {
     const struct rollout_plan *p = b->asked;
     const struct rollout_wave *w = p->waves;
@@ -313,8 +396,8 @@ static bool hosts_are_inseparable(const struct wave_builder *b)
         return false;
     const struct rollout_client *unit = NULL;
     bool spans_hosts = false, equal = true, missing = true;
-    for (size_t i = 0; i < b->census->n; i++) {
-        const struct rollout_client *x = &b->census->clients[i];
+    for (size_t i = 0; i < n; i++) {
+        const struct rollout_client *x = &clients[i];
         if (!rollout_is_participant(x))
             continue;
         if (!unit || x->place.bucket != unit->place.bucket) {
@@ -388,7 +471,8 @@ enum err rollout_waves_expand(struct rollout_plan *p, const struct rollout_censu
     *why = rollout_plan_has_change_kind(p, false) ? add_for_configs(&x) : NULL;
     if (*why)
         return ERR_ROLLOUT_REACHES_NOBODY;
-    if (p->guarded && hosts_are_inseparable(&x)) {
+    if (p->guarded && (hosts_are_inseparable(&x, c->clients, c->n) ||
+                       hosts_are_inseparable(&x, c->all, c->n_all))) {
         *why =
             "a guard requires a rollout in stages, but the labels in \"by\" are missing or equal "
             "on all clients, so all hosts would change at once";

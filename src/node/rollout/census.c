@@ -101,6 +101,7 @@ struct census *census_open(struct node *n, int64_t id, struct span plan,
                           .done = done,
                           .context = context };
     all->censuses = c;
+    c->clients.limits = n->machine.level >= MACHINE_LEVEL_WAVE_LIMITS;
     arena_open(&c->arena, &n->alloc);
     buf_open(&c->cursor, &n->alloc);
     c->plan = arena_copy(&c->arena, plan);

@@ -251,6 +251,7 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
         .place = rollout_place(&x->plan, row->waves, x->region),
         .flags = (row->connected || x->polls ? 0U : ROLLOUT_IS_GONE) |
                  (restarts ? ROLLOUT_RESTARTS : 0U) |
+                 (rollout_accepts_reports_from(&x->plan, row->user) ? 0U : ROLLOUT_UNCOUNTED) |
                  (x->plan.n_environments ? ROLLOUT_UNGUARDED : 0U),
     };
     if (x->tracks)
@@ -282,6 +283,13 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
     return client_error_tag(row->error, key, s->kind != DELIVERY_KEY, &x->arena);
 }
 
+/* The start of a rollout checks the labels of all clients, including those that it will ignore. */
+static bool is_listed(const struct client_scan *x, struct span user)
+{
+    return rollout_accepts_reports_from(&x->plan, user) ||
+           (!x->rollout && x->node->machine.level >= MACHINE_LEVEL_WAVE_LIMITS);
+}
+
 static void visit(void *context, const struct delivery_row *row)
 {
     struct client_scan *x = context;
@@ -289,7 +297,7 @@ static void visit(void *context, const struct delivery_row *row)
     bool flags = row->scope->kind == DELIVERY_FLAGS;
     if (row->first)
         finish_client(x);
-    if (!rollout_accepts_reports_from(&x->plan, row->user) || !is_affected(x, row))
+    if (!is_listed(x, row->user) || !is_affected(x, row))
         return;
     if (!x->concerned)
         begin_client(x, row);
