@@ -85,6 +85,7 @@ enum {
     MACHINE_LEVEL_FAILOVER = 18,      /* see region_set_failover_rules */
     MACHINE_LEVEL_CA_RING = 19,       /* the key that encrypts CA keys can have several versions */
     MACHINE_LEVEL_WAVE_LIMITS = 20,   /* see struct rollout_selection */
+    MACHINE_LEVEL_ERAS = 20,          /* transit key versions jump; see region_set_era_rules */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
