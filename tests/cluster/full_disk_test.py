@@ -3,6 +3,7 @@ import json
 import os
 import shutil
 import subprocess
+import tempfile
 import time
 import unittest
 
@@ -46,7 +47,7 @@ def await_metric(members, name, value):
 
 @confman_only
 class SmallStore(unittest.TestCase):
-    def test_the_log_in_memory_is_not_part_of_the_store(self):
+    def test_the_limit_excludes_the_log_and_applies_at_once(self):
         with Cluster(2, args=("--store-bytes-max", "4MiB")) as cluster:
             api = cluster.leader().api()
             self.addCleanup(api.close)
@@ -55,6 +56,12 @@ class SmallStore(unittest.TestCase):
                 api.Compact(pb.CompactionRequest(revision=put.header.revision, physical=True),
                             timeout=SECONDS)
             self.assertLess(cluster.leader().status(SECONDS).dbSize, 2 << 20)
+            for _ in range(10):
+                last = ask(cluster.leader(), "PUT", "/v1/keys/k", bytes(1 << 19))
+            self.assertEqual(last.status, 507)
+            for m in cluster.members.values():
+                ask(m, "GET", "/v1/config?consistency=linearizable")
+                self.assertEqual(m.metrics()["confman_nospace"], 1)
 
 
 @confman_only
@@ -165,6 +172,8 @@ class FullDisks(unittest.TestCase):
         applied = [m.status(SECONDS).raftAppliedIndex for m in (leader, full)]
         self.assertIn("lag: %d\n" % (applied[0] - applied[1]), page)
         self.assertEqual(full.metrics()["confman_stalled"], 1)
+        self.assertEqual(ask(full, "POST", "/v3/kv/deleterange", dict(key="aw==")).status, 503)
+        self.assertEqual(ask(leader, "GET", "/v1/keys/k").status, 200)
         for answer in (evaluate(full), *(ask(full, "GET", path) for path in (
                 "/v1/flags/checkout", "/v1/config", "/v1/config?consistency=linearizable",
                 "/spring/shop/default", "/v1/watch?prefix=shop/", "/readyz", "/health"))):
@@ -204,6 +213,22 @@ class FullDisks(unittest.TestCase):
             self.assertIn("unhealthy cluster", done.stderr)
         self.assertIn("(%s) is stalled" % full.name, done.stderr)
         self.assertLess(ask(leader, "PUT", "/v1/keys/k", b"v").status, 300)
+        other.kill()
+        await_metric([leader], "confman_nospace", 1)
+        other.start()
+
+    @isolated
+    def test_the_audit_log_keeps_only_whole_lines(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4k", "tmpfs", folder], check=True)
+        self.addCleanup(subprocess.run, ["umount", folder], check=True)
+        with Cluster(1, args=("--audit-log", folder + "/log")) as cluster:
+            member = cluster.leader()
+            await_event(lambda: ask(member, "PUT", "/v1/keys/k", b"v").status < 300
+                        and member.metrics()["confman_audit_dropped_total"], "the disk is full")
+            member.stop()
+        with open(folder + "/log", encoding="utf-8") as log:
+            self.assertTrue([json.loads(line) for line in log])
 
     @isolated
     def test_full_disks(self):

@@ -82,6 +82,7 @@ class Reserve(CommandTest):
 
     def prepare_the_rest(self):
         self.cli("mesh", "init")
+        self.draft = self.ok("rest", "POST", "/v1/drafts", dict(changes=[dict(key="d", value=1)]))
         self.cli("secret", "put", "db", "password=x")
         self.ok("rest", "PUT", "/v1/config/old", dict(value=1))
         self.ok("rest", "PUT", "/v1/users/root", dict(roles=["root"]))
@@ -97,6 +98,7 @@ class Reserve(CommandTest):
                              dict(ttl="1h")).json["auth"]["client_token"]
 
     def check_the_rest(self):
+        self.ok("rest", "POST", "/v1/drafts/%d:reject" % self.draft.json["id"], {})
         self.assertTrue(self.ok("consul", "PUT", "/v1/kv/lock0?release=" + self.sessions[0]).json)
         self.ok("consul", "PUT", "/v1/session/destroy/" + self.sessions[1])
         for key in ("lock0", "lock1"):

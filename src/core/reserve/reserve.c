@@ -139,6 +139,18 @@ static bool ends_rollout(const struct write *w)
     return false;
 }
 
+/* Rejecting a draft writes its state and one event. */
+static bool rejects_draft(const struct write *w)
+{
+    for (size_t i = 0; i < w->txn->n_success; i++) {
+        const struct kv_op *op = &w->txn->success[i];
+        if (op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(KEYS_DRAFT)) &&
+            span_is(op->put.value, "{\"state\":\"rejected\"}"))
+            return true;
+    }
+    return false;
+}
+
 /* The first row that fits a put decides. A row marked `bounded` adds a limited amount for each
  * object that already exists, so the quotas of prefixes need not refuse it. */
 static const struct rule {
@@ -152,6 +164,7 @@ static const struct rule {
     { KEYS_PENDING, always, RESERVE_EMERGENCY, true },
     { KEYS_ROLLOUT_STATE, ends_rollout, RESERVE_EMERGENCY, true },
     { KEYS_DRAFT, ends_rollout, RESERVE_EMERGENCY, true },
+    { KEYS_DRAFT, rejects_draft, RESERVE_LOGIN, false },
     { KEYS_REVOKED, always, RESERVE_EMERGENCY, true },
     { KEYS_ACCOUNT, changes_a_field, RESERVE_EMERGENCY, true },
     { KEYS_SECRET, adds_no_version, RESERVE_EMERGENCY, false },

@@ -4,6 +4,7 @@
 #include "api/rest/config/export.h"
 #include <stdio.h>
 #include <time.h>
+#include <unistd.h>
 #include "base/check.h"
 #include "io/file/file.h"
 #include "io/tcp/tcp.h"
@@ -507,10 +508,13 @@ static enum err write_lines(struct audit *a)
     enum err e = a->file ? file_size(a->file, &a->size) : open_file(a);
     if (e == ERR_OK && a->size && a->size + a->writing.len > a->bytes_max)
         e = rotate(a);
-    if (e == ERR_OK)
-        e = file_write(a->file, a->size, buf_all(&a->writing));
+    if (e != ERR_OK)
+        return e;
+    e = file_write(a->file, a->size, buf_all(&a->writing));
     if (e == ERR_OK)
         a->size += a->writing.len;
+    else if (file_is_at(a->file, a->path)) /* a full disk may have accepted part of a line */
+        (void)!truncate(a->path, (off_t)a->size);
     return e;
 }
 

@@ -254,6 +254,7 @@ void apply_committed_entries(struct node *n)
     int64_t start_us = loop_clock_us();
     if (!machine_at_work(&n->machine) || !continue_long_entry(n))
         apply_committed(n);
+    space_check_store(n);
     raft_state_bytes(n->state.replica->raft, n->mem.store->used);
     if (n->machine.applied_index > before)
         raft_applied(n->state.replica->raft, n->machine.applied_index);

@@ -45,6 +45,9 @@ static enum err check_admission(struct node *n, const struct request *r, bool as
         e = space_admit(n, r);
     if (e != ERR_OK)
         return e;
+    /* The leader would commit the write, but this member could not apply it and respond. */
+    if (asked && n->state.replica->space.log_blocked && !replica_is_leader(n))
+        return ERR_UNHEALTHY;
     bool urgent = !asked || r->type == REQUEST_LEASE_REVOKE;
     return replica_is_overloaded(n, urgent) ? ERR_TOO_MANY_REQUESTS : ERR_OK;
 }

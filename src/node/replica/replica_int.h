@@ -246,6 +246,7 @@ void replica_check_for_stall(struct node *n);  /* called every second */
 /* ---- space.c ---- */
 
 /* Measures the disk and the store. lacks_segment: no spare log segment could be allocated. */
+void space_check_store(struct node *n); /* called after entries were applied */
 void space_update(struct node *n, bool lacks_segment);
 /* Call this after each append to the log. */
 void space_count_log_bytes(struct node *n, size_t bytes);

@@ -143,6 +143,14 @@ void space_count_log_bytes(struct node *n, size_t bytes)
         s->disk_low = true;
 }
 
+/* A fast writer would otherwise go far beyond the limit before the next periodic check. */
+void space_check_store(struct node *n)
+{
+    if (n->machine.applied_index > replica_last_index_at_startup(n) &&
+        counted_bytes(n) > replica_store_bytes_max(n))
+        space_of(n)->store_full = true;
+}
+
 /* Both conditions clear only with some margin (hysteresis). */
 void space_update(struct node *n, bool lacks_segment)
 {

@@ -142,13 +142,14 @@ bool replica_member_is_stalled(const struct node *n, uint64_t id)
 bool vitals_quorum_lacks_disk(const struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
-    size_t voters = 0, low = 0;
+    size_t voters = 0, low = 0, down = 0;
     for (const struct member *m = c->members; m < c->members + c->n; m++) {
         const struct member_vitals *v = answer_of(n, m->id, FITNESS_VALID_MS);
         voters += (m->votes & RAFT_VOTER) != 0;
         low += is_other_voter(n, m) && v && v->disk_low;
+        down += is_other_voter(n, m) && !(v && v->disk_low) && !peers_connected(n, m->id);
     }
-    return low && voters - low <= voters / 2;
+    return low && voters - low - down <= voters / 2;
 }
 
 /* A member of an older release does not report its fitness. It takes over only from a leader that
