@@ -137,7 +137,8 @@ static void conflict_cells(struct table *t, const json_t *c)
 {
     const json_t *lost = json_object_get(c, "lost"), *won = json_object_get(c, "won");
     table_cell(t, "%s", jsonr_get_string(lost, "time"));
-    table_cell(t, "%s", jsonr_get_string(lost, "region"));
+    const char *region = jsonr_get_string(lost, "region");
+    table_cell(t, "%s", region[0] ? region : "(unknown)");
     table_cell(t, "%s", jsonr_get_string(lost, "author"));
     struct buf *value = table_buffer(t);
     buf_text(value, jsonr_get_bool(c, "deleted") ? "a deletion" : "");

@@ -53,11 +53,23 @@ static void print_progress(int64_t revision, bool json)
 
 enum { AT_NEXT_MEMBER = -1 }; /* not an exit status: the connection has moved, so watch again */
 
-static bool lacks_login(const struct pb_watch_response *r)
+static bool has_reason(const struct pb_watch_response *r, enum err e)
 {
-    const char *text = err_text(ERR_AUTH_TOKEN);
+    const char *text = err_text(e);
     return r->cancel_reason.len &&
            memmem(r->cancel_reason.data, r->cancel_reason.len, text, strlen(text));
+}
+
+static int report_cancel(const struct options *o, const struct pb_watch_response *r, int64_t next)
+{
+    if (r->compact_revision)
+        return cli_complain(EXIT_REFUSED,
+                            "revision %lld is compacted; the oldest that can be watched is %lld",
+                            (long long)next, (long long)r->compact_revision);
+    if (!r->created && has_reason(r, ERR_USER_EMPTY))
+        return cli_complain(EXIT_REFUSED, "the watch has ended, because its credential was revoked "
+                                          "or authentication was enabled; log in again");
+    return refusal_report(o, EXIT_REFUSED, r->cancel_reason);
 }
 
 /* Prints what one connection brings; *next is the revision to go on from. */
@@ -74,17 +86,13 @@ static int follow(const struct options *o, struct client *c, int64_t *next)
             status = EXIT_UNREACHABLE;
             break;
         }
-        if (r.canceled && r.created && lacks_login(&r) && client_try_next_member(c)) {
+        if (r.canceled && r.created && has_reason(&r, ERR_AUTH_TOKEN) &&
+            client_try_next_member(c)) {
             status = AT_NEXT_MEMBER;
             break;
         }
         if (r.canceled) {
-            status = r.compact_revision
-                         ? cli_complain(EXIT_REFUSED,
-                                        "revision %lld is compacted; the oldest that "
-                                        "can be watched is %lld",
-                                        (long long)*next, (long long)r.compact_revision)
-                         : refusal_report(o, EXIT_REFUSED, r.cancel_reason);
+            status = report_cancel(o, &r, *next);
             break;
         }
         for (size_t i = 0; i < r.n_events; i++)

@@ -25,6 +25,8 @@ static void on_reply(struct waiter *w, const struct reply *reply)
         return; /* the request was withdrawn, and the file may be another one's */
     if (reply->err == ERR_REGION_ELSEWHERE)
         refuse(n, "users are changed in the home region; run this on one of its members");
+    else if (reply->err == ERR_USER_NOT_FOUND)
+        refuse(n, "the user root does not exist; create it with confman user add root");
     else if (reply->err != ERR_OK)
         slog(SLOG_ERROR, "root's password cannot be reset", "error=%s",
              slog_quote(err_text(reply->err)));

@@ -105,7 +105,7 @@ static void raise_seal_alarm(struct region *r, const struct remote *x)
     struct span self = regions_own_name(r->n->machine.regions);
     if (seal_is_unsealed(r->n))
         alarms_raise(r, TROUBLE_SEAL, x->name, "%s has another seal key", x->channel.name);
-    else
+    else if (replica_is_leader(r->n)) /* a sealed follower cannot tell which region that is */
         alarms_raise(r, TROUBLE_SEAL, self,
                      "The leader of %.*s is sealed: it lacks the current seal key", SPAN_ARG(self));
 }

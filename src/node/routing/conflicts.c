@@ -92,13 +92,18 @@ static const char *would_keep(const struct region_rest_request *a, const struct 
                                                  : "neither";
 }
 
-/* Describes a value that is ciphertext, for people who review the conflict. */
+/* Describes a value that is binary, for people who review the conflict. */
 static void write_summary(struct call *call, struct jsonw *w, struct span key, struct span value)
 {
     if (span_starts(key, keys_prefix(KEYS_TRANSIT))) {
         json_add_text(w, "summary", SPAN("an encrypted transit key"));
         return;
     }
+    if (span_starts(key, SPAN(SECRET_SEAL "/")))
+        json_add_text(w, "summary", SPAN("the encrypted keys of a namespace"));
+    if (span_starts(key, keys_prefix(KEYS_MESH_CA)) ||
+        span_starts(key, keys_prefix(KEYS_CLUSTER_REGION)))
+        json_add_text(w, "summary", SPAN("a region's internal record of its certificates"));
     if (!span_starts(key, keys_prefix(KEYS_SECRET)))
         return;
     struct secret s;
