@@ -109,6 +109,7 @@ class Production(unittest.TestCase):
         self.follow(new, manual.commands(*REPLACING, "--replace"))
         self.assert_healthy(new, new, *survivors)
         self.assert_has_secret(new)
+        self.assertRegex(new.run("confman timeline").stdout, "host2 removed(?!.*host4)")
 
     def rotate_ca(self, host, *others):
         former = shutil.copy(host.member / "tls/ca.pem", host.home / "former.pem")

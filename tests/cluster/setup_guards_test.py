@@ -72,6 +72,10 @@ class SetupGuards(unittest.TestCase):
         for name, value in (("auto-join", "true"), ("listen-metrics", "http://" + client),
                             ("vault-listen", client), ("listen-consul", "nonsense"),
                             ("log-level", "loud"), ("log-format", "xml"), ("tls-min-version", "9"),
+                            ("auth-token", "jwt"), ("trusted-proxies", "x"), ("metrics", "all"),
+                            ("client-cert-user", "x"),
+                            ("rollout-hooks", "x"), ("peer-cert-allowed-cn", "x"),
+                            ("listen-dns", "unix:/x"),
                             ("listen", other), ("listen", "http://" + client),
                             ("listen-peers", other), ("listen-http", other),
                             ("initial-root-password-file", machine.site.password_file),
@@ -136,6 +140,8 @@ class SetupGuards(unittest.TestCase):
         check = ["openssl", "x509", "-checkend", "3600", "-in", b.path("tls/member.pem")]
         wait_until(lambda: subprocess.run(check, capture_output=True, check=False).returncode,
                    SECONDS, "a certificate within the TTL")
+        wait_until(lambda: "expires in" not in a.root("doctor", status=None).stdout,
+                   SECONDS, "a short certificate that renews itself causes no warning")
         key = b.read("seal.key")
 
         def reports(machine):
@@ -151,11 +157,60 @@ class SetupGuards(unittest.TestCase):
         os.remove(b.path("seal.key"))
         wait_until(lambda: reports(a) and reports(b), SECONDS, "both members report it")
 
-    def test_doctor_reports_a_deleted_root_key(self):
+    def test_join_tries_its_own_seal_before_it_uses_the_token(self):
+        site = self.enterContext(Site())
+
+        def setting(name, file, text):
+            path = os.path.join(site.folder, file)
+            with open(path, "wb", opener=lambda path, flags: os.open(path, flags, 0o700)) as f:
+                f.write(text)
+            return "--set", name + "=" + path
+        keys = [setting("seal-key-file", name, os.urandom(32)) for name in ("key", "other")]
+        kms = setting("seal-command", "kms", b"#!/bin/sh\nexec tr A-Za-z N-ZA-Mn-za-m")
+        other_kms = setting("seal-command", "cat", b"#!/bin/sh\nexec cat")
+        for right in keys[0], kms:
+            a, b = map(site.machine, "ab")
+            token = a.init(*right)
+            a.start()
+            for wrong in keys[1], other_kms:
+                self.assertIn("cluster's seal", b.join(token, *wrong, status=2).stderr)
+                self.assertFalse(os.path.exists(b.dir))
+            b.join(token, *right)
+            self.assertEqual(a.metric("confman_joins_total"), 1)
+
+    def test_a_watch_reports_that_its_key_was_revoked(self):
+        a = self.enterContext(Site()).machine("a")
+        a.init()
+        a.start().root("service-account", "set", "ci", "--roles", "root")
+        rotate = "service-account", "key", "rotate", "ci"
+        key = a.root(*rotate).stdout.strip()
+        a.root("put", "k", "v")
+        watch = self.enterContext(subprocess.Popen(
+            [confman_bin(), "watch", "k", "--revision", "1", "--token", key], env=a.env(),
+            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True))
+        self.addCleanup(watch.kill)
+        self.assertTrue(watch.stdout.readline())
+        a.root(*rotate)
+        self.assertIn("credential was revoked", watch.communicate(timeout=SECONDS)[1])
+
+    def test_reset_root_reports_a_deleted_root(self):
+        a = self.enterContext(Site()).machine("a")
+        a.init()
+        a.start().root("auth", "disable")
+        a.root("user", "delete", "root")
+        self.assertIn("does not exist", a.run("reset-root", "--dir", a.dir, status=1).stderr)
+
+    def test_doctor_reports_deleted_encryption_keys(self):
         a = self.enterContext(Site()).machine("a")
         a.init()
         a.start()
         self.assertNotIn("root key", a.root("doctor", status=None).stdout)
+        for namespace in "a", "a-b", "b":
+            a.root("secret", "put", "--namespace", namespace, "db", "k=v")
+        for key in "confman/seal/b", "confman/mesh/ring/authority":
+            a.root("del", key)
+            a.root("secret", "put", "--namespace", "b", "new", "k=v", status=1)
+            self.assertIn("(%s) is missing" % key, a.root("doctor", status=1).stdout)
         a.root("del", "confman/seal")
         for words in ("secret", "put", "--namespace", "fresh", "db", "k=v"), ("secret", "rotate"):
             self.assertIn("damaged", a.root(*words, status=None).stderr)

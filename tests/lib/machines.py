@@ -32,7 +32,7 @@ class Machine:
         env = {k: v for k, v in os.environ.items() if not k.startswith(("XDG_", "CONFMAN_"))}
         if self.timeout:
             env["CONFMAN_TIMEOUT"] = self.timeout
-        return dict(env, HOME=self.home)
+        return dict(env, HOME=self.home, **self.site.variables)
 
     def run(self, *words, status=0, text=""):
         done = subprocess.run([confman_bin(), *map(str, words)], cwd=self.home, env=self.env(),
@@ -118,6 +118,7 @@ class Site:
     def __enter__(self):
         self.temporary = tempfile.TemporaryDirectory(prefix="confman-site-")
         self.folder, self.machines = self.temporary.name, []
+        self.variables = {}     # for all commands and servers
         self.password_file = os.path.join(self.folder, "password")
         with open(self.password_file, "w", encoding="utf-8") as f:
             f.write(PASSWORD + "\n")

@@ -363,7 +363,8 @@ static int try_listeners(const struct setup *s, const struct setting *one, struc
     for (char *item; held->n < LISTENERS_MAX && (item = strsep(&rest, ", ")) != NULL;) {
         if (!item[0])
             continue;
-        if (tcp_parse(item, &a, NULL) != ERR_OK)
+        if (tcp_parse(item, &a, NULL) != ERR_OK ||
+            (!a.port[0] && strcmp(one->name, "listen-dns") == 0))
             return cli_complain(EXIT_USAGE, "%s: %s is not HOST:PORT", one->name, item);
         /* The service may get a socket's directory or a privileged port that this command lacks. */
         if (strtol(a.port, NULL, 10) < UNPRIVILEGED_PORT_MIN)
@@ -431,19 +432,40 @@ static int write_settings(const struct setup *s)
     return setup_write(s, SETTINGS_FILE ".new", arena_take(s->arena, &b));
 }
 
-static int check_settings(const struct setup *s)
+/* Returns the message and the details of the log's first line, or NULL. */
+static const char *describe_logged_problem(const char *log, struct arena *arena)
+{
+    char why[JSONR_WHY_MAX];
+    const char *name;
+    json_t *line, *value;
+    if (jsonr_read(span_of(log, strcspn(log, "\n")), &line, why) != ERR_OK)
+        return NULL;
+    const char *text = arena_format(arena, "%s", jsonr_get_string(line, "msg"));
+    json_object_foreach(line, name, value)
+    {
+        if (json_is_string(value) && !word_is_listed("level ts caller msg", name))
+            text = arena_format(arena, "%s: %s", text, json_string_value(value));
+    }
+    json_decref(line);
+    return text;
+}
+
+int setup_check_settings(const struct setup *s, struct span seal)
 {
     const char *const argv[] = { "confman", "__check-settings", "--config-file",
                                  setup_path(s, SETTINGS_FILE ".new"), NULL };
     struct buf output;
     struct process_filter f = { .path = PROCESS_SELF,
                                 .argv = argv,
+                                .input = seal,
                                 .output = &output,
                                 .output_max = 4096,
                                 .timeout_ms = CHECK_TIMEOUT_MS };
     buf_open(&output, &cli_heap);
     enum err e = process_filter(&f);
-    buf_close(&output);
+    const char *logged = describe_logged_problem(arena_take_text(s->arena, &output), s->arena);
+    if (e != ERR_OK && logged)
+        return cli_complain(EXIT_USAGE, "--set: %s", logged);
     const char *line = strstr(f.why, ".new:"), *problem = line ? strchr(line, ' ') : NULL;
     return e == ERR_OK ? EXIT_DONE
                        : cli_complain(EXIT_USAGE, "--set: %s", problem ? problem + 1 : f.why);
@@ -576,7 +598,8 @@ static int prepare_directory(struct setup *s)
     int status = write_settings(s);
     if (status == EXIT_DONE && file_make_dir(setup_path(s, "tls")) != ERR_OK)
         return cli_complain(EXIT_REFUSED, "%s", file_why());
-    return status == EXIT_DONE && option_given(s->o, "set") ? check_settings(s) : status;
+    return status == EXIT_DONE && option_given(s->o, "set") ? setup_check_settings(s, SPAN_NONE)
+                                                            : status;
 }
 
 int setup_begin(struct setup *s, const struct options *o, struct arena *arena)

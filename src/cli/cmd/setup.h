@@ -42,6 +42,8 @@ int setup_begin(struct setup *s, const struct options *o, struct arena *arena);
 void setup_set(struct setup *s, const char *name, const char *value);
 const char *setup_path(const struct setup *s, const char *file);
 int setup_write(const struct setup *s, const char *file, struct span text); /* with mode 0600 */
+/* Runs the server's validation. `seal` is the cluster's description of its seal, or empty. */
+int setup_check_settings(const struct setup *s, struct span seal);
 /* Writes the settings file, which completes the setup. */
 int setup_commit(struct setup *s);
 /* Releases the directory. Unless the status is EXIT_DONE, removes what was written, except the

@@ -75,7 +75,8 @@ struct serve {
     struct call *answering;
     bool secret_withheld;
     bool told_ready;
-    int64_t slow_requests; /* since the last tick */
+    bool checks_only, awaits_certificate; /* see listen.h */
+    int64_t slow_requests;                /* since the last tick */
     struct net_date_header date;
     int64_t age_ms; /* the value that `age` holds as text */
     char age[24];

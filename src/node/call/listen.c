@@ -1,5 +1,6 @@
 /* Client listeners: their addresses, the protocols that each serves, and their TLS
  * configuration. */
+#include "node/call/listen.h"
 #include <stdio.h>
 #include "base/check.h"
 #include "base/redact.h"
@@ -125,7 +126,7 @@ static bool check_public_listener(const struct node *n, const char *text, bool t
     /* A member that joins with a token gets the users only after it has started. Until then, *asks
      * makes the listener refuse requests. */
     bool users = replica_auth_enabled_on_disk(n) || p->initial_root_password_file[0] ||
-                 (p->managed_tls_dir[0] && p->join[0]);
+                 (p->managed_tls_dir[0] && p->join[0]) || n->state.serve->checks_only;
     *asks = tls && !certificates && users && !p->allow_insecure_listen;
     if (tls && (certificates || users))
         return true;
@@ -212,6 +213,8 @@ static bool open_listener(struct node *n, const char *text, unsigned serves,
         n->state.serve->access.hosts = "*"; /* the server's public host names are unknown */
     if (exposes_api && !check_public_listener(n, text, l.tls, &l.asks))
         return false;
+    if (n->state.serve->checks_only)
+        return true;
     n->state.serve->auth_needed = n->state.serve->auth_needed || l.asks;
     struct listener *kept = share_existing_listener(n, &l);
     if (!kept)
@@ -264,4 +267,15 @@ void listen_close(struct node *n)
         mem_free(&n->alloc, l, sizeof(*l));
     }
     n->state.serve->listeners.n = 0;
+}
+
+bool listen_check_settings(struct node *n)
+{
+    n->state.serve->checks_only = true;
+    return listen_open(n);
+}
+
+void listen_set_awaits_certificate(struct node *n, bool awaits)
+{
+    n->state.serve->awaits_certificate = awaits;
 }

@@ -40,6 +40,7 @@ bool status_is_ready(const struct node *n, const char **why)
            : cluster_lacks_required_auth(n)         ? "authentication is not enabled yet"
            : !cluster_can_serve_reads(n)            ? "it has not received any data yet"
            : why_behind(n)                          ? why_behind(n)
+           : n->state.serve->awaits_certificate     ? "its certificate lacks its new address"
            : awaits_vote(n)                         ? "it was added and has no vote yet"
            : !replica_cluster_version_is_settled(n) ? "the level is being raised"
                                                     : "";

@@ -11,7 +11,9 @@
 #include "io/x509/x509.h"
 #include "node/call/pipeline.h"
 #include "node/doctor/facts.h"
+#include "node/enroll/enroll.h"
 #include "node/replication/replication.h"
+#include "node/secrets/check.h"
 #include "node/secrets/secrets.h"
 
 enum {
@@ -297,13 +299,20 @@ static int64_t find_chain_end_s(struct span chain, struct arena *arena)
     return end_s;
 }
 
-static bool is_root_key_missing(const struct kv *kv, struct arena *arena)
+/* Returns the store key of an encryption key that other records need, or an empty span. */
+static struct span find_missing_key(struct node *n)
 {
+    const struct kv *kv = n->machine.kv;
     const struct span rings[] = { SPAN(SECRET_SEAL "/"), SPAN(SECRET_TRANSIT), SPAN(SECRET_MESH) };
+    const struct span ca_ring = SPAN(SECRET_MESH "authority");
     for (size_t i = 0; i < sizeof(rings) / sizeof(rings[0]); i++)
-        if (kv_count(kv, rings[i], kv_prefix_end(rings[i], arena)))
-            return !kv_get(kv, SPAN(SECRET_SEAL), 0);
-    return false;
+        if (kv_count(kv, rings[i], kv_prefix_end(rings[i], &n->turn)) &&
+            !kv_get(kv, SPAN(SECRET_SEAL), 0))
+            return SPAN(SECRET_SEAL);
+    if (enroll_ca_key_is_lost(n) || (kv_get(kv, keys_prefix(KEYS_MESH_ROOT), 0) &&
+                                     !kv_get(kv, ca_ring, 0) && !keyring_read(n, ca_ring).n))
+        return ca_ring;
+    return secrets_find_missing_ring(n);
 }
 
 static void add_ca_and_root_key(struct doctor_cluster *c, struct node *n)
@@ -315,8 +324,9 @@ static void add_ca_and_root_key(struct doctor_cluster *c, struct node *n)
     bool joins = cluster_awaits_region(n) || regions_is_joining(n->machine.regions, 1);
     c->region_removed = regions_removal_reason(n->machine.regions) != 0;
     c->needs_ca = n->params.managed_tls_dir[0] && (c->region_removed || !joins);
-    c->root_key_missing =
-        !joins && !c->region_removed && is_root_key_missing(n->machine.kv, &n->turn);
+    c->missing_key = joins || c->region_removed ? SPAN_NONE : find_missing_key(n);
+    for (struct doctor_member *m = c->members; m < c->members + c->n_members; m++)
+        m->managed_end_s = enroll_reported_expiry_s(n, m->id);
     c->ca_rotating = c->has_ca && ca.previous.len;
     c->ca_end_s = c->has_ca ? find_chain_end_s(ca.certificate, &n->turn) : 0;
     c->former_ca_end_s = c->ca_rotating ? find_chain_end_s(ca.previous, &n->turn) : 0;

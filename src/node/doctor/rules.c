@@ -344,6 +344,13 @@ static const char *advise_on_certificate(struct doctor_report *r, const struct d
                         x->option);
 }
 
+/* Another member may have a shorter --managed-tls-ttl. It reports a renewal that fails. */
+static bool will_renew(const struct doctor_cluster *c, const struct doctor_member *m, int64_t end_s)
+{
+    return m != c->self && end_s == m->managed_end_s && end_s < m->facts.peer_ca_end_s &&
+           end_s < c->ca_end_s && !m->tls_fault.renewal && !m->facts.sealed;
+}
+
 static void check_certificates(struct doctor_report *r, const struct doctor_member *m)
 {
     struct doctor_certificate all[DOCTOR_CERTIFICATE_KINDS];
@@ -361,6 +368,8 @@ static void check_certificates(struct doctor_report *r, const struct doctor_memb
         if (!doctor_certificate_expires_soon(&m->facts, x->end_s, now_s, r->cluster->managed_ttl_s))
             continue;
         bool expired = x->end_s <= now_s;
+        if (!expired && will_renew(r->cluster, m, x->end_s))
+            continue;
         add(r, DOCTOR_CERTIFICATES, expired ? DOCTOR_ERROR : DOCTOR_WARNING, m,
             expired ? "The %s of %s expired %s ago" : "The %s of %s expires in %s", x->name,
             m->name, format_duration(r, llabs(x->end_s - now_s) * 1000))
@@ -443,9 +452,12 @@ static void check_load(struct doctor_report *r, const struct doctor_member *m)
 static void check_seal(struct doctor_report *r, const struct doctor_member *m)
 {
     const char *client = m->client[0] ? m->client : "HOST:PORT"; /* not yet published */
-    if (m == r->cluster->self && r->cluster->root_key_missing)
-        add(r, DOCTOR_SEAL, DOCTOR_ERROR, NULL, "The root key (confman/seal) is missing")->action =
-            "Secrets and CA keys cannot be decrypted. Restore the key before "
+    struct span missing = r->cluster->missing_key;
+    if (m == r->cluster->self && missing.len)
+        add(r, DOCTOR_SEAL, DOCTOR_ERROR, NULL, "The %s key (%.*s) is missing",
+            span_is(missing, "confman/seal") ? "root" : "encryption", SPAN_ARG(missing))
+            ->action =
+            "The secrets or CA keys that need it cannot be decrypted. Restore the key before "
             "the next compaction; see docs/runbooks/sealed.md.";
     if (m->bad_seal_file)
         add(r, DOCTOR_SEAL, DOCTOR_ERROR, m, "%s has an unreadable or wrong seal key file", m->name)

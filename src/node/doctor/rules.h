@@ -48,9 +48,10 @@ struct doctor_member {
     int64_t silent_ms; /* known only to the leader, else 0 */
     bool tracked;      /* the answering member leads, and knows match_index */
     uint64_t match_index;
-    bool stalled;  /* it has a leader, but does not keep up with it */
-    bool fallback; /* the answering member reaches it, but not at `peer` */
-    bool reported; /* the remaining fields are set */
+    bool stalled;          /* it has a leader, but does not keep up with it */
+    int64_t managed_end_s; /* expiry of the certificate that it renews by itself, or 0 */
+    bool fallback;         /* the answering member reaches it, but not at `peer` */
+    bool reported;         /* the remaining fields are set */
     struct peer_facts facts;
     struct peer_tls_fault tls_fault;
     bool bad_seal_file;
@@ -78,6 +79,7 @@ struct doctor_cluster {
     bool self_refuses_writes;         /* for lack of space */
     bool quorum_confirmed;            /* a read index has arrived since the request began */
     bool change_pending;              /* the newest membership is not committed */
+    struct span missing_key;          /* a deleted encryption key that records still need */
     int64_t managed_ttl_s;            /* lifetime of certificates that renew themselves, or 0 */
     unsigned version;
     int64_t revision;
@@ -87,7 +89,6 @@ struct doctor_cluster {
     bool has_ca, ca_rotating; /* the CA that `confman init` creates */
     bool needs_ca;            /* the answering member renews its certificate with that CA */
     bool region_removed;      /* the cluster was removed as a region, which deletes that CA */
-    bool root_key_missing;    /* but keys that it encrypts exist */
     bool copy;                /* the cluster was restored with --copy */
     bool standby;             /* the cluster does not count as its region */
     bool forced;              /* the answering member has --force-new-cluster */

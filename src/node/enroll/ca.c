@@ -123,6 +123,17 @@ void enroll_verify_ca_key(struct node *n, struct secrets_tally *tally)
     secrets_verify_prefix(n, keys_prefix(KEYS_CLUSTER_CA), verify_record, tally);
 }
 
+bool enroll_ca_key_is_lost(struct node *n)
+{
+    struct enroll_ca ca;
+    struct buf key;
+    buf_open(&key, &n->alloc);
+    bool lost = enroll_read_ca(n, &ca) == ERR_OK &&
+                lockbox_decrypt(n, KEY_AAD, ca.sealed_key, &key) == ERR_CORRUPT;
+    buf_close_wiped(&key);
+    return lost;
+}
+
 const char *enroll_try_stored_ca(struct node *n)
 {
     struct enroll_ca ca;

@@ -1,6 +1,8 @@
 /* The subsystem, and its helpers for keys and files. */
 #include "io/file/file.h"
+#include "node/call/listen.h"
 #include "node/enroll/enroll_int.h"
+#include "node/secrets/check.h"
 
 enum { FILE_BYTES_MAX = 1 << 20 };
 
@@ -18,6 +20,13 @@ struct span enroll_member_key(struct node *n, uint64_t id)
 {
     return enroll_key(n, KEYS_CLUSTER_MEMBER,
                       arena_format_span(&n->turn, "%llx", (unsigned long long)id));
+}
+
+int64_t enroll_reported_expiry_s(struct node *n, uint64_t member)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, enroll_member_key(n, member), 0);
+    struct enroll_certificate reported;
+    return v && enroll_decode_certificate(kv_value(v), &reported) ? reported.until_s : 0;
 }
 
 struct kv_range_result enroll_list(struct node *n, enum keys_name prefix)
@@ -61,8 +70,22 @@ static bool on_open(struct node *n)
     return true;
 }
 
+static bool certificate_lacks_address(struct node *n)
+{
+    struct span file = enroll_read_file(n, ENROLL_MEMBER_FILE, &n->turn);
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    enroll_add_hosts(span_text(n->params.advertise_peer), &n->turn, &b);
+    enroll_add_hosts(span_text(n->params.advertise_client), &n->turn, &b);
+    const char *hosts = arena_take_text(&n->turn, &b);
+    bool lacks = file.len && !x509_covers_hosts(file, hosts);
+    cipher_wipe((void *)(uintptr_t)file.data, file.len);
+    return lacks;
+}
+
 static bool on_begin(struct node *n)
 {
+    listen_set_awaits_certificate(n, n->params.managed_tls_dir[0] && certificate_lacks_address(n));
     replica_set_member_admission(n, enroll_admit_member);
     return true;
 }
@@ -91,6 +114,10 @@ static void on_tick(struct node *n)
     if (!n->params.managed_tls_dir[0])
         return;
     enroll_renew_if_due(n);
+    /* The listeners reload later in this tick. A failure that needs an operator, such as missing
+     * shares, must not block the start of the service. */
+    if (n->state.enroll->current && !seal_awaits_key_service(n))
+        listen_set_awaits_certificate(n, false);
     enroll_reset_root_if_requested(n);
 }
 

@@ -5,6 +5,8 @@
  * join only records an admission; the membership changes when the new server first connects. See
  * docs/internals/formats/enrollment.md. */
 #pragma once
+#include <stdbool.h>
+#include <stdint.h>
 
 struct call;
 struct node;
@@ -19,3 +21,7 @@ void enroll_verify_ca_key(struct node *n, struct secrets_tally *tally);
 /* Returns why TLS rejects the certificates of the stored CA. Returns NULL if it accepts them, or
  * if there is no CA whose key can be decrypted. */
 const char *enroll_try_stored_ca(struct node *n);
+/* True if the seal is open, but no stored key decrypts the CA's key. */
+bool enroll_ca_key_is_lost(struct node *n);
+/* Returns when the managed certificate that this member has reported expires, or 0. */
+int64_t enroll_reported_expiry_s(struct node *n, uint64_t member);

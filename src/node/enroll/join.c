@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include "io/cipher/cipher.h"
 #include "node/enroll/enroll_int.h"
+#include "node/secrets/check.h"
 
 bool enroll_read_admission(const struct node *n, const struct kv_version *v,
                            struct enroll_admission *out)
@@ -216,6 +217,10 @@ static enum err write_response(struct enroll_call *c, const struct enroll_admiss
     const char *hosts = arena_format(&c->arena, "%.*s", SPAN_ARG(c->args->host));
     struct enroll_ca ca;
     struct span certificate;
+    if (c->args->check_seal) {
+        jsonw_put_text(&c->w, "seal", seal_describe(c->node));
+        return ERR_OK;
+    }
     enum err e = enroll_read_ca(c->node, &ca);
     if (e == ERR_OK)
         e = enroll_issue(c->node, &ca, c->args->csr, hosts, &c->arena, &certificate);
@@ -279,7 +284,7 @@ enum err enroll_join(struct enroll_call *c)
                              : check_members(c, peer, admission.replaces);
     if (e == ERR_OK)
         e = write_response(c, &admission);
-    if (e != ERR_OK)
+    if (e != ERR_OK || r->check_seal)
         return e;
     token.used += !repeated;
     txn_if_unchanged(&t, n->machine.kv, keys_prefix(KEYS_CLUSTER_CA));
@@ -369,7 +374,7 @@ const char *enroll_admit_member(struct node *n, struct span peer_url)
     r.type = removes ? REQUEST_MEMBER_REMOVE : REQUEST_MEMBER_ADD;
     r.member.id = removes ? a.replaces : 0;
     r.member.name = a.name;
-    r.member.peer_url = peer_url;
+    r.member.peer_url = removes ? SPAN_NONE : peer_url;
     const char *refusal = leads ? leader_refusal(n, &r) : NULL;
     if (refusal)
         return refusal;

@@ -247,6 +247,8 @@ static enum err open_listener(struct peers *p, const char *text, char *why)
             "certificates; give peer-cert-file, peer-key-file and peer-trusted-ca-file, "
             "or allow-insecure-listen",
             text);
+    if (!p->o.member && !p->o.auto_join)
+        return ERR_OK; /* it listens once it has joined */
     enum err e = listen_at(p, &at, tcp_why);
     if (e == ERR_NOT_FOUND && p->o.waits_for_name && !strchr(a->listen_peers, ','))
         wait_for_own_name(p, &at, tcp_why);
@@ -286,7 +288,7 @@ enum err peers_open(struct node *n, const struct peers_options *o, char *why)
     buf_open(&p->clear, &n->alloc);
     n->state.replica->peers = p;
     enum err e = open_tls(p, why);
-    if (e == ERR_OK && (o->member || o->auto_join))
+    if (e == ERR_OK && (o->member || o->auto_join || n->params.listen_peers[0]))
         e = open_listeners(p, why);
     if (e != ERR_OK)
         peers_close(n);

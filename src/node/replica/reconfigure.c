@@ -111,11 +111,35 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
     return ERR_OK;
 }
 
+static bool parse_url(struct span url, struct tcp_address *out)
+{
+    char text[PEER_URL_MAX + 1];
+    snprintf(text, sizeof(text), "%.*s", SPAN_ARG(url));
+    text[strcspn(text, ",")] = 0;
+    return tcp_parse(text, out, NULL) == ERR_OK;
+}
+
+/* A member would be cut off at a wildcard address, or at another member's client address. */
+static bool can_move_to(const struct node *n, uint64_t id, struct span url)
+{
+    const struct cluster *c = &n->state.replica->cluster;
+    struct tcp_address a, client;
+    if (!url_is_valid(url) || !parse_url(url, &a))
+        return false;
+    if (a.port[0] && (!a.host[strspn(a.host, "0.:")] || !a.port[strspn(a.port, "0")]))
+        return false;
+    for (const struct member *m = c->members; m < c->members + c->n; m++)
+        if (m->id != id && m->info.client_url.len && parse_url(m->info.client_url, &client) &&
+            strcmp(a.host, client.host) == 0 && strcmp(a.port, client.port) == 0)
+            return false;
+    return true;
+}
+
 static enum err build_with_changed(struct node *n, struct reconfigure *x, struct wanted *w)
 {
     const struct request *r = &x->request;
     const struct member *old = cluster_find_member(n, r->member.id);
-    if (r->type == REQUEST_MEMBER_UPDATE && !url_is_valid(r->member.peer_url))
+    if (r->type == REQUEST_MEMBER_UPDATE && !can_move_to(n, r->member.id, r->member.peer_url))
         return ERR_MEMBER_BAD_URLS;
     if (!old)
         return ERR_MEMBER_NOT_FOUND;

@@ -6,7 +6,7 @@ static bool open(struct node *n)
     n->state.rollouts = mem_zero(&n->alloc, sizeof(*n->state.rollouts));
     n->state.rollouts->gate_workers =
         thread_pool_open(&n->alloc, n->loop, "gate", THREAD_NORMAL, GATE_WORKERS);
-    return true;
+    return gate_validate_configured_urls(n);
 }
 
 static void end(struct node *n)
@@ -71,7 +71,6 @@ static void measure(struct node *n, struct gauges *g)
 
 const struct subsystem rollouts_subsystem = { .name = "rollouts",
                                               .open = open,
-                                              .begin = gate_validate_configured_urls,
                                               .end = end,
                                               .close = close,
                                               .changed = on_keys_changed,

@@ -1,5 +1,6 @@
 /* The key hierarchy. The seal key encrypts the root keys ("confman/seal"), and a root key encrypts
  * the keys of each namespace. Only the seal key stays in memory as plaintext. */
+#include "node/secrets/check.h"
 #include "node/secrets/secret_int.h"
 
 /* ---- encrypting and decrypting ---- */
@@ -401,6 +402,8 @@ enum err ring_add_key(struct call *call, const struct ring *r, bool by_node)
     struct txn t = { .arena = &n->turn };
     uint8_t root[CIPHER_KEY], key[CIPHER_KEY];
     enum err e = seal_read_ring(n, r->at, &keys);
+    if (r->purpose == SECRET_OF_NAMESPACE && secrets_namespace_lacks_keys(n, r->name))
+        e = ERR_CORRUPT; /* a new key would hide the deletion, and reuse a deleted key's number */
     if (e == ERR_OK && keys.n == SECRET_KEYS_MAX)
         e = ERR_SECRET_FULL;
     if (e == ERR_OK)

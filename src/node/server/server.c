@@ -243,7 +243,7 @@ static void on_banned(struct node *n)
     server_stop(n);
 }
 
-struct node *node_open(const struct params *p, uint32_t segment_bytes)
+struct node *server_open_subsystems(const struct params *p)
 {
     struct alloc heap;
     alloc_heap(&heap);
@@ -254,7 +254,13 @@ struct node *node_open(const struct params *p, uint32_t segment_bytes)
     open_basics(n);
     open_store(n);
     server_register_subsystems(n);
-    if (!subsystems_open(n))
+    return subsystems_open(n) ? n : NULL;
+}
+
+struct node *node_open(const struct params *p, uint32_t segment_bytes)
+{
+    struct node *n = server_open_subsystems(p);
+    if (!n)
         return NULL;
     replica_configure(n, segment_bytes, on_banned);
     return start_node(n) ? n : NULL;
@@ -336,6 +342,12 @@ static bool print_help(int argc, char **argv)
     return false;
 }
 
+static bool check_metrics(const struct params *p, char *why)
+{
+    snprintf(why, PARAM_WHY_MAX, "metrics must be basic or extensive");
+    return metric_is_valid_detail_level(p->metrics);
+}
+
 int node_run(int argc, char **argv)
 {
     static struct params params;
@@ -346,10 +358,8 @@ int node_run(int argc, char **argv)
     bool good = param_read(&params, argc, argv, why) == ERR_OK && open_log(&params, why);
     if (good)
         log_setting_warnings(&params);
-    if (good && metric_is_valid_detail_level(params.metrics))
+    if (good && check_metrics(&params, why))
         return run(&params);
-    if (good)
-        snprintf(why, sizeof(why), "metrics must be basic or extensive");
     redact_urls(why);
     fprintf(stderr, "confman server: %s\n", why);
     return 2;
@@ -379,8 +389,9 @@ int node_check_settings(int argc, char **argv)
     static struct params params;
     char why[PARAM_WHY_MAX];
     if (param_read(&params, argc, argv, why) == ERR_OK && set_log_level(&params, why) &&
-        slog_open(params.log_format, "stderr", why) && check_tls_settings(&params, why))
-        return 0;
+        slog_open(params.log_format, "stderr", why) && check_tls_settings(&params, why) &&
+        check_metrics(&params, why))
+        _exit(server_rehearse_start(&params) ? 0 : 2); /* an unstarted node cannot be closed */
     redact_urls(why);
     fprintf(stderr, "%s\n", why);
     return 2;

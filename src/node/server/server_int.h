@@ -28,3 +28,7 @@ extern const struct http_api server_http_apis[];
 
 void server_register_subsystems(struct node *n);
 void server_shutdown_tick(struct node *n); /* called every second during shutdown */
+/* Creates a node that has neither data nor sockets. Logs an invalid setting, and returns NULL. */
+struct node *server_open_subsystems(const struct params *p);
+/* Returns false if the member would not start or unseal. The process must exit afterwards. */
+bool server_rehearse_start(struct params *p);

@@ -1,0 +1,109 @@
+/* Tests a joining machine's seal settings, and finds namespaces whose keys were deleted. */
+#include "node/secrets/check.h"
+#include "base/text.h"
+#include "node/secrets/secret_int.h"
+
+struct span seal_describe(struct node *n)
+{
+    const struct kv_version *config = seal_find_config(n);
+    struct secret_keys roots;
+    struct buf b;
+    if (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK || !roots.n)
+        return SPAN_NONE;
+    struct span id = span_of(roots.items[roots.n - 1].by, CIPHER_ID);
+    buf_open(&b, &n->alloc);
+    base64_encode(config ? ARENA_JOIN(&n->turn, id, kv_value(config)) : id, false, &b);
+    return arena_take(&n->turn, &b);
+}
+
+static const char *try_key_service(struct node *n, const struct secret_seal *config)
+{
+    if (!seal_type_is_configured(&n->params, config->type))
+        return config->type == SECRET_SEAL_KMS ? "it needs seal-command or the seal-pkcs11 settings"
+                                               : "it needs the seal-transit settings";
+    struct seal_job *j = transit_decrypt_and_wait(n, config);
+    bool matches = key_has_id(j->key, config->id);
+    cipher_wipe(j->key, sizeof(j->key));
+    if (j->err != ERR_OK)
+        return j->why;
+    return matches ? NULL : "the key service returned another key";
+}
+
+const char *seal_try_description(struct node *n, struct span description)
+{
+    const struct seal *s = seal_of(n);
+    struct secret_seal config;
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    bool decoded = base64_decode(description, false, &b);
+    struct span all = arena_take(&n->turn, &b);
+    if (!decoded || all.len < CIPHER_ID)
+        return "its description cannot be decoded";
+    for (size_t i = 0; i < s->n_keys; i++)
+        if (memcmp(s->ids[i], all.data, CIPHER_ID) == 0)
+            return NULL;
+    if (all.len == CIPHER_ID)
+        return "seal-key-file must have the cluster's current seal key; copy it from a member";
+    if (secret_seal_read(span_from(all, CIPHER_ID), &config) != ERR_OK)
+        return "its settings cannot be decoded";
+    return config.type == SECRET_SEAL_SHAMIR ? NULL : try_key_service(n, &config);
+}
+
+bool seal_awaits_key_service(struct node *n)
+{
+    struct secret_seal config;
+    return !seal_is_unsealed(n) && seal_read_config(n, &config) == ERR_OK &&
+           seal_type_is_configured(&n->params, config.type);
+}
+
+static struct kv_range_result list(struct node *n, struct span from, struct span prefix,
+                                   int64_t limit)
+{
+    struct kv_range range = { .key = from,
+                              .range_end = kv_prefix_end(prefix, &n->turn),
+                              .limit = limit };
+    struct kv_range_result found;
+    enum err e = kv_range(n->machine.kv, &range, &n->turn, &found);
+    CHECK(e == ERR_OK);
+    return found;
+}
+
+bool secrets_namespace_lacks_keys(struct node *n, struct span name)
+{
+    struct span at = secret_seal_key(name, &n->turn);
+    struct secret s;
+    if (secrets_store_get(n, at) || keyring_read(n, at).n)
+        return false;
+    struct span prefix = ARENA_JOIN(&n->turn, SPAN(SECRET_ROOT), name, SPAN("/"));
+    struct kv_range_result found = list(n, prefix, prefix, SECRET_LIST_MAX);
+    for (size_t i = 0; i < found.n; i++) {
+        if (secret_read(kv_value(found.items[i]), &s) != ERR_OK)
+            continue;
+        for (size_t k = 0; k < s.n; k++)
+            if (!s.versions[k].destroyed)
+                return true;
+    }
+    return false;
+}
+
+struct span secrets_find_missing_ring(struct node *n)
+{
+    const struct span root = SPAN(SECRET_ROOT);
+    struct span from = root;
+    for (int i = 0; i < SECRET_NAMESPACES_MAX; i++) {
+        struct kv_range_result next = list(n, from, root, 1);
+        if (!next.n)
+            break;
+        struct span key = kv_key(next.items[0]), name = span_from(key, root.len);
+        const uint8_t *slash = name.len ? memchr(name.data, '/', name.len) : NULL;
+        if (!slash) {
+            from = ARENA_JOIN(&n->turn, key, span_of("", 1));
+            continue;
+        }
+        name.len = (size_t)(slash - name.data);
+        if (secrets_namespace_lacks_keys(n, name))
+            return secret_seal_key(name, &n->turn);
+        from = kv_prefix_end(span_of(key.data, root.len + name.len + 1), &n->turn);
+    }
+    return SPAN_NONE;
+}

@@ -1,0 +1,128 @@
+/* Runs the server's startup validation for `confman init` and `confman join`, without data or
+ * sockets. Standard input may describe the cluster's seal, which the settings must then open.
+ * Problems are logged to standard output as JSON. */
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+#include "io/process/process.h"
+#include "io/tls/tls.h"
+#include "node/call/listen.h"
+#include "node/params/slog.h"
+#include "node/secrets/check.h"
+#include "node/server/server_int.h"
+
+/* True if the setting names a missing file in the member's directory, or one that systemd provides
+ * only to the running service. */
+static bool appears_later(const struct params *p, const char *value)
+{
+    const char *slash = strrchr(p->managed_tls_dir, '/');
+    size_t dir_len = slash ? (size_t)(slash - p->managed_tls_dir) + 1 : 0;
+    return access(value, R_OK) != 0 &&
+           (strstr(value, "/run/credentials/") ||
+            (dir_len && memmem(value, strlen(value), p->managed_tls_dir, dir_len)));
+}
+
+static void replace_if_later(const struct params *p, char *value, const char *substitute)
+{
+    if (appears_later(p, value))
+        snprintf(value, PARAM_TEXT_MAX, "%s", substitute);
+}
+
+static void replace_later_files(struct params *p, const char *cert, const char *key)
+{
+    char *pairs[][2] = { { p->cert_file, p->key_file },
+                         { p->peer_cert_file, p->peer_key_file },
+                         { p->peer_client_cert_file, p->peer_client_key_file } };
+    char *optional[] = { p->seal_key_file,
+                         p->seal_key_file_previous,
+                         p->client_crl_file,
+                         p->peer_crl_file,
+                         p->oidc_issuers_file,
+                         p->oidc_client_secret_file,
+                         p->oidc_ca_file,
+                         p->sinks,
+                         p->rollout_metrics_headers_file };
+    for (size_t i = 0; i < sizeof(pairs) / sizeof(*pairs); i++) {
+        /* The managed key is generated, so no certificate that exists now can match it. */
+        if (appears_later(p, pairs[i][1]) && !strstr(pairs[i][1], p->managed_tls_dir))
+            snprintf(pairs[i][0], PARAM_TEXT_MAX, "%s", cert);
+        if (appears_later(p, pairs[i][0]) && !strstr(pairs[i][0], p->managed_tls_dir))
+            snprintf(pairs[i][1], PARAM_TEXT_MAX, "%s", key);
+        replace_if_later(p, pairs[i][0], cert);
+        replace_if_later(p, pairs[i][1], key);
+    }
+    for (size_t i = 0; i < sizeof(optional) / sizeof(*optional); i++)
+        replace_if_later(p, optional[i], "");
+    replace_if_later(p, p->trusted_ca_file, cert);
+    replace_if_later(p, p->peer_trusted_ca_file, cert);
+    replace_if_later(p, p->auth_token, "simple");
+    if (appears_later(p, p->geo_map) || appears_later(p, p->geo_database))
+        p->geo_map[0] = p->geo_database[0] = 0;
+}
+
+static bool has_seal_files(const struct params *p)
+{
+    const char *files[] = { p->seal_key_file, p->seal_key_file_previous, p->seal_command,
+                            p->seal_pkcs11_pin_file, p->seal_transit_ca_file };
+    const char *logins[] = { p->seal_transit_token_file, p->seal_transit_secret_id_file };
+    for (size_t i = 0; i < sizeof(files) / sizeof(*files); i++)
+        if (appears_later(p, files[i]))
+            return false;
+    for (size_t i = 0; i < sizeof(logins) / sizeof(*logins); i++)
+        if (logins[i][0] && access(logins[i], R_OK) != 0)
+            return false;
+    return true;
+}
+
+static bool fail(const char *message, const char *why)
+{
+    slog(SLOG_ERROR, message, "error=%s", slog_quote(why));
+    return false;
+}
+
+static bool check_peers(struct node *n)
+{
+    static const struct peers_events no_events;
+    struct peers_options o = { .peer_url = n->params.advertise_peer, .events = &no_events };
+    char why[PEERS_WHY_MAX];
+    return peers_open(n, &o, why) == ERR_OK || fail("cannot listen for other members", why);
+}
+
+static bool check_seal(struct node *n)
+{
+    char text[PROCESS_INPUT_MAX];
+    size_t len = fread(text, 1, sizeof(text), stdin);
+    const char *why = len ? seal_try_description(n, span_of(text, len)) : NULL;
+    return !why || fail("this member could not open the cluster's seal", why);
+}
+
+/* Otherwise the member would start, but refuse all other members. */
+static bool allows_managed_certificates(const struct params *p)
+{
+    char list[PARAM_TEXT_MAX + 2];
+    snprintf(list, sizeof(list), ",%s,", p->peer_cert_allowed_cn);
+    return !p->peer_cert_allowed_cn[0] || !strstr(p->peer_cert_file, p->managed_tls_dir) ||
+           strstr(list, "," TLS_MEMBER_NAME ",") ||
+           fail("peer-cert-allowed-cn", "it must include " TLS_MEMBER_NAME);
+}
+
+bool server_rehearse_start(struct params *p)
+{
+    char cert[PARAM_TEXT_MAX], key[PARAM_TEXT_MAX], why[TLS_WHY_MAX + SLOG_WHY_MAX];
+    const char *host = "localhost";
+    bool can_unseal = has_seal_files(p);
+    slog_set_level(SLOG_ERROR);
+    if (!slog_open("json", "stdout", why) || !p->managed_tls_dir[0] ||
+        !allows_managed_certificates(p))
+        return false;
+    snprintf(cert, sizeof(cert), "%.4000s/check.pem", p->managed_tls_dir);
+    snprintf(key, sizeof(key), "%.4000s/check.key", p->managed_tls_dir);
+    if (tls_self_signed(cert, key, &host, 1, 1, why) != ERR_OK)
+        return fail("a temporary certificate cannot be written", why);
+    replace_later_files(p, cert, key);
+    struct node *n = server_open_subsystems(p);
+    bool good = n && listen_check_settings(n) && check_peers(n) && (!can_unseal || check_seal(n));
+    (void)unlink(cert);
+    (void)unlink(key);
+    return good;
+}
