@@ -97,6 +97,10 @@ enum err provisional_load_entries(struct provisional *p, struct span in, int64_t
 void provisional_record_accept_time(struct provisional *p, enum catalog_op op,
                                     const struct catalog_key_parts *at, int64_t accepted_ms,
                                     struct buf *out);
+/* The same for an update of a TTL check. */
+void provisional_record_status_time(struct provisional *p, const struct catalog_write *w,
+                                    const struct catalog_key_parts *at, int64_t accepted_ms,
+                                    struct buf *out);
 /* Selects the next batch of pending writes to merge. Appends a request that asks other members for
  * the ages of the committed versions that those writes conflict with. */
 void provisional_request_write_ages(struct provisional *p, struct buf *out);

@@ -37,6 +37,45 @@ struct provisional_arrival provisional_arrival(const struct provisional *p, stru
     return get_arrival(p, version_id(key, revision));
 }
 
+/* ---- updates of TTL checks, which leave no version if they repeat the status ---- */
+
+static uint64_t status_id(const struct catalog_key_parts *at, struct span check, int status)
+{
+    uint64_t host = catalog_hash(at->agent, version_id(at->ns, -1 - status) + at->ns.len);
+    return catalog_hash(check, host + at->agent.len);
+}
+
+bool provisional_has_later_status(const struct provisional *p, const struct provisional_entry *e,
+                                  const struct provisional_body *b)
+{
+    int64_t newest_ms = e->accepted_ms;
+    bool differs = false;
+    for (int status = 0; status <= CATALOG_CRITICAL; status++) {
+        int64_t at_ms = get_arrival(p, status_id(&b->place, b->write.check_id, status)).at_ms;
+        if (at_ms > newest_ms) {
+            newest_ms = at_ms;
+            differs = status != (int)b->write.status;
+        }
+    }
+    return differs;
+}
+
+static void forget_removed_checks(struct provisional *p, const struct kv_version *replaced,
+                                  const struct catalog_key_parts *at)
+{
+    const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at->ns, at->agent);
+    struct catalog_record r;
+    size_t index;
+    if (!replaced || !catalog_record_read(kv_value(replaced), &p->scratch, &r))
+        return;
+    for (size_t k = 0; k < r.n_checks; k++) {
+        if (a && catalog_find_check(p->catalog, a, r.checks[k].id, &index, &p->scratch))
+            continue;
+        for (int status = 0; status <= CATALOG_CRITICAL; status++)
+            map_remove(&p->arrivals, status_id(at, r.checks[k].id, status));
+    }
+}
+
 /* ---- exchanging ages between members ---- */
 
 static void write_age(const struct provisional *p, uint64_t id, struct buf *out)
@@ -57,6 +96,16 @@ void provisional_record_accept_time(struct provisional *p, enum catalog_op op,
         return;
     struct span key = provisional_key_for_op(op, at, &p->scratch);
     uint64_t id = version_id(key, provisional_committed_revision(p, key));
+    note_arrival(p, id, (struct provisional_arrival){ accepted_ms, true });
+    if (out)
+        write_age(p, id, out);
+}
+
+void provisional_record_status_time(struct provisional *p, const struct catalog_write *w,
+                                    const struct catalog_key_parts *at, int64_t accepted_ms,
+                                    struct buf *out)
+{
+    uint64_t id = status_id(at, w->check_id, (int)w->status);
     note_arrival(p, id, (struct provisional_arrival){ accepted_ms, true });
     if (out)
         write_age(p, id, out);
@@ -83,6 +132,8 @@ void provisional_request_write_ages(struct provisional *p, struct buf *out)
             struct provisional_body b = provisional_body(p, g->entries.items[i]);
             request_age(p, CATALOG_REGISTER, &b.place, out);
             request_age(p, CATALOG_MAINTAIN, &b.place, out);
+            for (int s = 0; b.write.op == CATALOG_CHECK_UPDATE && s <= CATALOG_CRITICAL; s++)
+                buf_u64(out, status_id(&b.place, b.write.check_id, s));
             struct span gone = catalog_last_tombstone_key(p->catalog, &b.place);
             if (i == 0 && gone.len)
                 buf_u64(out, version_id(gone, provisional_committed_revision(p, gone)));
@@ -213,6 +264,8 @@ void provisional_on_kv_changes(struct provisional *p, const struct kv_change *ch
             rebase_check_updates(p, g, changes[i].now, &at);
         if (kind != CATALOG_KEY_HEALTH)
             on_new_version(p, g, &changes[i], kind == CATALOG_KEY_RECORD, fresh, ages);
+        if (kind == CATALOG_KEY_RECORD && p->now.kv)
+            forget_removed_checks(p, changes[i].replaced, &at);
         if (kind == CATALOG_KEY_RECORD && changes[i].now->tombstone)
             map_remove(&p->arrivals,
                        version_id(provisional_key_for_op(CATALOG_MAINTAIN, &at, &p->scratch), 0));

@@ -57,7 +57,8 @@ struct provisional {
     struct provisional_stats stats;
     struct tree groups;
     struct provisional_entry *last;
-    /* For each committed version, when the client write behind it was accepted. */
+    /* For each committed version, when the client write behind it was accepted. For each TTL check
+     * and status, when a client last reported it. */
     struct map arrivals;
     struct buf round; /* names of the groups (one per instance) in the current batch of merges */
     size_t round_at;
@@ -97,6 +98,9 @@ struct provisional_arrival {
 };
 struct provisional_arrival provisional_arrival(const struct provisional *p, struct span key,
                                                int64_t revision);
+/* True if the newest known update of the entry's check reported another status than the entry. */
+bool provisional_has_later_status(const struct provisional *p, const struct provisional_entry *e,
+                                  const struct provisional_body *b);
 /* True if version v of a record only edits the checks of `before`, which may be NULL. */
 bool provisional_is_check_edit(struct provisional *p, const struct kv_version *before,
                                const struct kv_version *v);

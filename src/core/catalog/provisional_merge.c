@@ -139,7 +139,8 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_group 
     return c && age_ms < c->ttl_ms && age_ms < CATALOG_TOMBSTONE_MS;
 }
 
-/* A check update needs unchanged health, or an earlier registration that has won. */
+/* True if a check update loses to a later update, or is too old. If the health has changed, a later
+ * registration may have reset the status; is_outdated covers the other changes. */
 static bool is_stale_update(struct provisional *p, const struct provisional_group *g,
                             const struct provisional_entry *e, const struct provisional_body *b,
                             bool registered)
@@ -147,9 +148,14 @@ static bool is_stale_update(struct provisional *p, const struct provisional_grou
     if (e->op != CATALOG_CHECK_UPDATE)
         return false;
     struct span key = provisional_key_for_op(e->op, &b->place, &p->scratch);
-    bool current = provisional_committed_revision(p, key) == e->seen &&
-                   (!e->estimated || is_within_ttl(p, g, e, b));
-    return e->verdict || !(registered || current);
+    if (e->verdict || provisional_has_later_status(p, e, b))
+        return true;
+    if (registered)
+        return false;
+    if (provisional_committed_revision(p, key) == e->seen)
+        return e->estimated && !is_within_ttl(p, g, e, b);
+    struct span record = provisional_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
+    return !is_within_ttl(p, g, e, b) || was_written_later(p, record, e);
 }
 
 /* Decides for each entry whether it wins against the committed state, and returns true if the group

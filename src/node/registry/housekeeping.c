@@ -1,6 +1,6 @@
 /* The leader's registry maintenance, run each second: hides and then removes instances that have
  * been critical for too long, deletes old tombstones, and writes the hashes of service lists. */
-#include "node/registry/registry_int.h"
+#include "node/registry/partition.h"
 
 enum {
     HOUSEKEEPING_SCANS = 5000, /* instances scanned per tick */
@@ -71,10 +71,14 @@ void registry_run_housekeeping(struct node *n)
                                   .now_ms = loop_wall_ms(n->loop),
                                   .arena = &n->turn } };
     struct txn t;
+    /* Without its tombstone, a deregistration would lose to an older provisional registration. */
+    bool keeps_tombstones = partition_may_have_unmerged_writes(n);
     d->lists_due = true;
     if (!replica_clock_is_trusted(n))
         return;
     catalog_visit_instances(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
+    if (keeps_tombstones)
+        return;
     catalog_purge_tombstones(&r.scope, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "old tombstones of services stay for now", "count=%zu", t.n_ops);

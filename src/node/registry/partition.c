@@ -7,6 +7,8 @@ enum {
     QUEUE_BYTES = 1 << 20,  /* nothing more is sent to a member with this backlog */
     /* Half-life, in seconds, of the counts of healthy and unhealthy signals from instances. */
     HALF_LIFE_S = 10,
+    ABSENT_MS = 5000,          /* A member that is silent for this long counts as absent. */
+    MERGE_MS = 10 * 60 * 1000, /* time for a member that has returned to merge its journal */
 };
 
 static struct partition *state(const struct node *n)
@@ -188,6 +190,45 @@ void partition_record_quorum_write(struct node *n, enum catalog_op op,
     provisional_record_accept_time(partition_get_entries(n), op, at, accepted_ms,
                                    repeat ? &state(n)->ages : NULL);
     send_ages(n);
+}
+
+static bool lacks_a_member(struct node *n)
+{
+    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
+        uint64_t id = replica_cluster(n)->members[i].id;
+        if (id != n->header.member_id && !peers_connected(n, id))
+            return true;
+    }
+    return false;
+}
+
+/* A merge asks for these times. That of a failure is also sent ahead, in case this member stops.
+ * That of a pass is not: in a delayed frame, it would look newer than a later failure. */
+void partition_record_check_update(struct node *n, const struct catalog_write *w,
+                                   const struct catalog_key_parts *at, int64_t accepted_ms)
+{
+    bool shares = w->status != CATALOG_PASSING && lacks_a_member(n);
+    provisional_record_status_time(partition_get_entries(n), w, at, accepted_ms,
+                                   shares ? &state(n)->ages : NULL);
+    send_ages(n);
+}
+
+bool partition_may_have_unmerged_writes(struct node *n)
+{
+    struct partition *p = state(n);
+    int64_t now = loop_lasting_ms();
+    bool complete = p->complete_term == n->header.term;
+    for (size_t i = 0; complete && i < replica_cluster(n)->n; i++) {
+        uint64_t id = replica_cluster(n)->members[i].id;
+        struct raft_progress progress;
+        complete = id == n->header.member_id ||
+                   (replica_get_follower_progress(n, id, &progress) && !progress.snapshot &&
+                    now - progress.heard_ms < ABSENT_MS);
+    }
+    p->complete_term = n->header.term;
+    if (!complete)
+        p->complete_ms = now;
+    return partition_allows_provisional(n) && now - p->complete_ms < MERGE_MS;
 }
 
 /* ---- health by this member's own probes ---- */

@@ -77,6 +77,9 @@ struct partition {
     int64_t no_leader_ms; /* when this member last had no leader */
     int64_t no_quorum_ms; /* when a write last became provisional for lack of a quorum */
     uint64_t good, bad;   /* recent healthy and unhealthy signals from instances */
+    /* At the leader: since when all members have been in contact, and in which term. */
+    int64_t complete_ms;
+    uint64_t complete_term;
     unsigned sweeps;
     bool commit_due;
 };
@@ -99,3 +102,8 @@ void partition_broadcast(struct node *n, const struct peer_frame *f);
 void partition_record_quorum_write(struct node *n, enum catalog_op op,
                                    const struct catalog_key_parts *at, int64_t accepted_ms,
                                    bool unchanged);
+/* The same for an update of a TTL check that is not in the journal. */
+void partition_record_check_update(struct node *n, const struct catalog_write *w,
+                                   const struct catalog_key_parts *at, int64_t accepted_ms);
+/* True if a member may still have provisional writes to merge. The leader calls it each second. */
+bool partition_may_have_unmerged_writes(struct node *n);

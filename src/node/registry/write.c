@@ -100,8 +100,13 @@ static void cancel_waits(struct call_request *request)
 static void finish(struct registry_work *w, enum err e)
 {
     call_leave(w->request);
-    if (e == ERR_OK && !w->call->waiter.dry_run)
-        record_heartbeat(w->call->node, &w->ask);
+    if (e == ERR_OK && !w->call->waiter.dry_run) {
+        struct node *n = w->call->node;
+        record_heartbeat(n, &w->ask);
+        if (w->ask.op == CATALOG_CHECK_UPDATE && !w->stored.stored &&
+            partition_allows_provisional(n))
+            partition_record_check_update(n, &w->ask, &w->place, w->accepted_ms);
+    }
     w->done(w->call, e);
 }
 
@@ -162,6 +167,23 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
     return e == ERR_OK ? machine_would(&n->machine, &r, &n->turn) : e;
 }
 
+/* True if a check update that repeats the local status goes into the journal. Such updates must not
+ * fill it, and a pass with a short TTL is sent again soon. */
+static bool journals_repeat(const struct registry_work *w)
+{
+    enum { LONG_TTL_MS = 60000, SHARE = 10 };
+    struct node *n = w->call->node;
+    const struct provisional_stats *used = provisional_stats(partition_get_entries(n));
+    size_t at = 0;
+    const struct catalog_instance *i =
+        catalog_find_write_target(registry_catalog(n), &w->ask, &at, &n->turn);
+    const struct catalog_ttl *t = catalog_find_timer(i, at);
+    if (used->entries >= PROVISIONAL_ENTRIES_MAX / SHARE ||
+        used->bytes >= PROVISIONAL_BYTES_MAX / SHARE)
+        return false;
+    return w->ask.status != CATALOG_PASSING || (t && t->ttl_ms > LONG_TTL_MS);
+}
+
 /* Even a write that changes nothing here is journaled, since the other side of the partition may
  * have changed the instance. */
 static void run_provisional(struct call_request *request)
@@ -182,7 +204,7 @@ static void run_provisional(struct call_request *request)
         e = ERR_NO_LEADER;
     if (e != ERR_OK)
         call_refuse(request, e);
-    else if (t.n_ops || w->ask.op != CATALOG_CHECK_UPDATE)
+    else if (t.n_ops || w->ask.op != CATALOG_CHECK_UPDATE || journals_repeat(w))
         add_to_journal(w);
     else
         finish(w, ERR_OK);
@@ -328,6 +350,13 @@ static bool plan_output(struct registry_work *w, struct txn *out)
            catalog_set_check_output(&x, w->ask.check_id, w->ask.text, out) == ERR_OK && out->n_ops;
 }
 
+/* With a quorum, a repeat adds no entry, which would only delay the end of the merge. */
+static bool needs_journal(const struct registry_work *w, bool repeats_status)
+{
+    bool no_quorum = w->commit.barrier_skipped || registry_is_cut_off(w->call->node);
+    return (!repeats_status || (no_quorum && journals_repeat(w))) && must_be_provisional(w);
+}
+
 static void run(struct call_request *request)
 {
     struct registry_work *w = request->context;
@@ -338,7 +367,7 @@ static void run(struct call_request *request)
         return;
     enum err e = plan(w, &t);
     bool repeats_status = heartbeat && e == ERR_OK && !t.n_ops;
-    if (!repeats_status && must_be_provisional(w)) {
+    if (needs_journal(w, repeats_status)) {
         accept_provisionally(w);
         return;
     }

@@ -24,6 +24,7 @@ void leave(int m, int instance);
 void maintain(int m, int instance, bool on);
 bool try_leave(int m, int instance); /* false: the member does not know it */
 bool beat(int m, int instance);      /* false: the member does not know it */
+void report_status(int m, int instance, bool passing);
 void beat_for(int m, int instance, int seconds);
 bool was_provisional(void); /* the last answer */
 

@@ -248,6 +248,11 @@ bool beat(int m, int instance)
     return post_about(m, "heartbeat", instance, "");
 }
 
+void report_status(int m, int instance, bool passing)
+{
+    EXPECT(post_about(m, "heartbeat", instance, passing ? "" : ",\"status\":\"critical\""));
+}
+
 void beat_for(int m, int instance, int seconds)
 {
     for (int i = 0; i < seconds; i++) {

@@ -1,5 +1,6 @@
 /* Histories of cuts, and what must hold in each. */
 #include "partition.h"
+#include "node/registry/registry.h"
 #include "node/replica/replica.h"
 
 enum { NO_CHECK = 0, TTL = 4, LONG_TTL = 86400 };
@@ -307,6 +308,59 @@ static void own_probes(void)
     EXPECT(index_at(2) == index_at(0));
 }
 
+/* The last update of a TTL check wins, also if it repeats the status that its member has. */
+static void repeated_status(void)
+{
+    for (int i = 1; i <= 4; i++) {
+        enter(0, i, i, 3600);
+        report_status(0, i, i == 2);
+    }
+    settle();
+    isolate(2);
+    pass(5 * SECOND);
+    report_status(0, 4, false);
+    pass(SECOND);
+    for (int i = 1; i <= 4; i++)
+        report_status(2, i, i != 2);
+    pass(SECOND);
+    for (int i = 1; i <= 3; i++)
+        report_status(i % 2, i, i == 2);
+    pass(SECOND);
+    report_status(2, 3, true);
+    settle();
+    EXPECT(port_at(0, 1) == OUT && port_at(0, 2) == 2);
+    EXPECT(port_at(0, 3) == 3 && port_at(0, 4) == 4);
+}
+
+static void count_tombstone(void *count, const struct catalog_key_parts *at,
+                            const struct kv_version *tombstone)
+{
+    (void)at;
+    (void)tombstone;
+    ++*(int *)count;
+}
+
+static void deregistered_an_hour_ago(void)
+{
+    int tombstones = 0;
+    member(1)->wall_us = member(2)->wall_us = member(0)->wall_us; /* Purging needs that. */
+    isolate(2);
+    pass(5 * SECOND);
+    enter(2, 1, 1, NO_CHECK);
+    pass(SECOND);
+    for (int i = 1; i <= 2; i++) { /* The newest tombstone is never purged. */
+        enter(0, i, i, NO_CHECK);
+        leave(0, i);
+    }
+    pass(3700 * SECOND);
+    settle();
+    EXPECT(port_at(0, 1) == ABSENT);
+    pass(700 * SECOND);
+    catalog_visit_deregistered_since(registry_catalog(member(0)->node), SPAN("default"), 0,
+                                     count_tombstone, &tombstones);
+    EXPECT(tombstones == 1);
+}
+
 /* Whatever is cut when, the last acknowledged write of each instance holds. A restart forgets ages:
  * after one, that is promised only for instances with a single write. */
 static void at_random(void)
@@ -354,6 +408,8 @@ const struct story stories[] = {
     STORY(lone_survivor),
     STORY(copied_before_disk_is_lost),
     STORY(own_probes),
+    STORY(repeated_status),
+    STORY(deregistered_an_hour_ago),
     STORY(at_random),
     STORY(heard_by_minority),
     { NULL, NULL }
