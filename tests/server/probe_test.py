@@ -154,6 +154,18 @@ class ProbeTest(unittest.TestCase):
                           HTTP="http://127.0.0.1:%d/" % port)
             self.assertIn("no answer in time", self.until("mute", "critical"))
 
+    def test_a_hung_service_turns_critical_although_its_tags_keep_changing(self):
+        def retag_and_look():
+            curl(self.node.consul + "agent/service/register", "-X", "PUT", body=json.dumps({
+                "Name": "hung", "Tags": [os.urandom(4).hex()], "Check": {
+                    "HTTP": "http://127.0.0.1:%d" % hung.getsockname()[1], "Status": "passing",
+                    "Interval": "200ms", "Timeout": "500ms", "FailuresBeforeCritical": 2},
+            }).encode())
+            return self.check("hung")[0] == "critical"
+
+        with socket.create_server(("127.0.0.1", 0)) as hung:
+            wait_until(retag_and_look, SOON, "the second timeout")
+
     def test_asks_nobody_else(self):
         member = self.node.consul_port
         for name, target, why in (

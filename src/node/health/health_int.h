@@ -89,7 +89,8 @@ struct health_checks {
     struct catalog *catalog; /* the registry's; it holds the timers of all checks */
     struct heartbeats heartbeats;
     struct probers probers;
-    struct probe *probes; /* list of running probes */
+    struct map probes_by_check; /* the newest running probe of each check */
+    struct probe *probes;       /* list of running probes */
     size_t n_probes;
     struct catalog_guard *guard;
     /* Indexed by [any_protocol][skip_verify]; each is NULL until first needed. */

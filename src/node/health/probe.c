@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"
+#include "base/hash.h"
 #include "base/redact.h"
 
 enum {
@@ -41,6 +42,8 @@ static void close_probe(struct probe *p)
     if (p->next)
         p->next->prev = p->prev;
     d->n_probes--;
+    if (map_get(&p->node->state.health->probes_by_check, p->check_hash) == p)
+        map_remove(&p->node->state.health->probes_by_check, p->check_hash);
     arena_close(&p->arena);
     mem_free(&n->alloc, p, sizeof(*p));
 }
@@ -97,6 +100,46 @@ static void write_output_prefix(struct probe *p, struct buf *out)
     buf_text(out, ": ");
 }
 
+/* Encodes the parts of a registration on which the result of one check depends. */
+static struct span encode_inputs(const struct catalog_record *r, struct catalog_check check,
+                                 struct arena *arena)
+{
+    struct catalog_record inputs = {
+        .address = r->address, .port = r->port, .checks = &check, .n_checks = 1
+    };
+    struct buf b;
+    check.name = check.notes = SPAN_NONE;
+    buf_open(&b, arena->alloc);
+    catalog_record_write(&inputs, &b);
+    return arena_take(arena, &b);
+}
+
+/* Makes the probe count for the instance's current registration, unless that has changed the check
+ * or the address. Returns false if the probe is outdated. */
+static bool follow_registration(struct probe *p)
+{
+    const struct catalog *c = registry_catalog(p->node);
+    struct arena *turn = &p->node->turn;
+    struct catalog_key_parts place;
+    struct catalog_record r;
+    CHECK(catalog_key_read(p->found.key, CATALOG_SERVICES, &place));
+    const struct catalog_instance *i = c ? catalog_find_by_key(c, &place) : NULL;
+    if (!i || !i->record)
+        return false;
+    if (catalog_mod_revision(i) == p->found.revision)
+        return true;
+    CHECK(catalog_record_read(kv_value(i->record), turn, &r));
+    struct span inputs = encode_inputs(&p->record, *p->check, turn);
+    for (size_t k = 0; k < r.n_checks; k++) {
+        if (span_equal(inputs, encode_inputs(&r, r.checks[k], turn))) {
+            p->found.at = k;
+            p->found.revision = catalog_mod_revision(i);
+            return true;
+        }
+    }
+    return false;
+}
+
 void probe_finish(struct probe *p, enum catalog_status status, bool silent, struct span says)
 {
     struct node *n = p->node;
@@ -108,6 +151,7 @@ void probe_finish(struct probe *p, enum catalog_status status, bool silent, stru
     p->found.status = status;
     p->found.silent = silent && status == CATALOG_CRITICAL;
     p->found.output = buf_all(&b);
+    (void)follow_registration(p);
     probers_on_result(n, &p->found);
     buf_close(&b);
     close_probe(p);
@@ -287,6 +331,12 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
     CHECK(d->n_probes < PROBES_MAX);
     if (node_is_copy(n))
         return false;
+    struct catalog_record r;
+    catalog_read_instance(i, &n->turn, &r);
+    uint64_t hash = hash_bytes(r.checks[at].id, hash_bytes(kv_key(i->record), 0));
+    struct probe *running = look ? NULL : map_get(&d->probes_by_check, hash);
+    if (running && follow_registration(running) && running->found.at == at)
+        return true;
     struct probe *p = mem_zero(&n->alloc, sizeof(*p));
     arena_open_small(&p->arena, &n->alloc);
     p->node = n;
@@ -299,8 +349,9 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
         p->next->prev = p;
     d->probes = p;
     d->n_probes++;
-    struct catalog_record r;
-    catalog_read_instance(i, &n->turn, &r);
+    p->check_hash = hash;
+    if (!look)
+        map_set(&d->probes_by_check, hash, p);
     int64_t timeout = look                      ? PROBE_PORT_TIMEOUT_MS
                       : r.checks[at].timeout_ms ? r.checks[at].timeout_ms
                                                 : PROBE_TIMEOUT_MS;

@@ -21,6 +21,7 @@ struct probe_owner {
 struct probe {
     struct node *node;
     struct probe *next, *prev;
+    uint64_t check_hash;         /* its key in probes_by_check */
     struct catalog_report found; /* the result; its spans live in the arena */
     struct catalog_record record;
     const struct catalog_check *check;

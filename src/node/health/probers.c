@@ -200,7 +200,7 @@ void probers_on_result(struct node *n, struct catalog_report *f)
         t->busy = false;
     if (!i || f->at >= i->n_checks)
         return;
-    /* The registration has changed during the probe, for example by one more check. */
+    /* The check or its instance's address has changed during the probe. */
     bool outdated = catalog_mod_revision(i) != f->revision;
     if (!outdated && registry_on_probe_result(n, i, f))
         return;
@@ -401,6 +401,7 @@ void probers_open(struct node *n)
     struct health_checks *d = n->state.health;
     d->probers.timer = (struct loop_timer){ .callback = health_wake_loop };
     d->guard = catalog_failure_guard_open(&n->alloc);
+    map_open(&d->probes_by_check, &n->alloc);
     buf_open(&d->probers.found, &n->alloc);
     buf_open(&d->probers.taken_to, &n->alloc);
 }
@@ -411,6 +412,7 @@ void probers_close(struct node *n)
     loop_timer_clear(n->loop, &d->probers.timer);
     probe_close_tls(n);
     catalog_failure_guard_close(d->guard);
+    map_close(&d->probes_by_check);
     buf_close(&d->probers.found);
     buf_close(&d->probers.taken_to);
 }
