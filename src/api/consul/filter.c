@@ -32,7 +32,8 @@ struct filter {
     int64_t number; /* the parsed value for a NUMBER field */
     bool truth;     /* the parsed value for a BOOL field */
     const pcre2_code *pattern;
-    size_t item_steps; /* budget steps charged for trying one item of the regular expression */
+    size_t class_weight; /* A class is searched linearly for a character beyond ASCII. */
+    size_t item_steps;   /* budget steps charged for trying one item of the regular expression */
     /* How many bytes one item of the regular expression may compare before it fails. */
     size_t item_reach;
 };
@@ -459,7 +460,7 @@ struct type_checker {
     struct arena *arena;
     const char *why;
     pcre2_general_context *patterns;
-    size_t pattern_bytes;
+    size_t pattern_bytes, wide_ranges;
 };
 
 static void *pattern_alloc(size_t size, void *context)
@@ -561,11 +562,45 @@ static void estimate_cost(struct filter *f)
     }
 }
 
+/* True if the text may start with a character above U+FFFF, or with an escape for one. */
+static bool may_be_supplementary(struct span s)
+{
+    size_t len = strlen("\\x{ffff}");
+    if (span_starts(s, SPAN("\\x{")))
+        return s.len > len && !memchr(s.data, '}', len);
+    return s.data[0] >= 0xf0 || span_starts(s, SPAN("\\o{")) || span_starts(s, SPAN("\\N{"));
+}
+
+/* Returns false if the pattern could take too long to compile. With the flag (?i), PCRE2 visits
+ * each character of a range. The counts here are upper bounds. */
+static bool charge_wide_characters(struct type_checker *m, struct filter *f)
+{
+    enum { WIDE_RANGES_MAX = 16, WIDE_PER_STEP = 8 };
+    size_t wide = 0, dashes = 0, cost = 1;
+    bool has_flags = false;
+    uint8_t before = 0;
+    for (size_t i = 0; i < f->value.len; i++) {
+        uint8_t c = f->value.data[i];
+        wide += c >= 0xc0 || (before == '\\' && (c == 'x' || c == 'o' || c == 'N'));
+        if (may_be_supplementary(span_from(f->value, i)))
+            cost = WIDE_RANGES_MAX / 2;
+        dashes += c == '-';
+        has_flags = has_flags || (before == '(' && c == '?');
+        before = c;
+    }
+    f->class_weight = 1 + wide / WIDE_PER_STEP;
+    if (has_flags)
+        m->wide_ranges += cost * (wide < dashes ? wide : dashes);
+    return m->wide_ranges <= WIDE_RANGES_MAX;
+}
+
 static bool compile_pattern(struct type_checker *m, struct filter *f)
 {
     int code;
     size_t place;
     char reason[120];
+    if (!charge_wide_characters(m, f))
+        return set_error(m, "the patterns of the filter have too many ranges beyond ASCII");
     if (!m->patterns)
         m->patterns = pcre2_general_context_create(pattern_alloc, pattern_free, m);
     pcre2_compile_context *c = m->patterns ? pcre2_compile_context_create(m->patterns) : NULL;
@@ -573,8 +608,8 @@ static bool compile_pattern(struct type_checker *m, struct filter *f)
         return set_error(m, "the patterns of the filter take too much memory");
     pcre2_set_parens_nest_limit(c, FILTER_DEPTH_MAX);
     f->pattern = pcre2_compile(f->value.len ? f->value.data : (const uint8_t *)"", f->value.len,
-                               PCRE2_NEVER_BACKSLASH_C | PCRE2_NEVER_UTF | PCRE2_NEVER_UCP |
-                                   PCRE2_DOLLAR_ENDONLY | PCRE2_AUTO_CALLOUT,
+                               PCRE2_NEVER_BACKSLASH_C | PCRE2_UTF | PCRE2_MATCH_INVALID_UTF |
+                                   PCRE2_NEVER_UCP | PCRE2_DOLLAR_ENDONLY | PCRE2_AUTO_CALLOUT,
                                &code, &place, c);
     if (f->pattern) {
         estimate_cost(f);
@@ -706,7 +741,7 @@ struct filter_matcher {
     pcre2_general_context *memory;
     pcre2_match_context *context;
     pcre2_match_data *data;
-    size_t item_steps, position; /* state of the current match */
+    size_t item_steps, class_weight, position; /* state of the current match */
 };
 
 bool filter_charge_budget(struct filter_run *run, size_t steps)
@@ -722,7 +757,7 @@ static int count_item(pcre2_callout_block *block, void *context)
     struct filter_matcher *m = run->matcher;
     size_t at = block->current_position, read = at > m->position ? at - m->position : 0;
     m->position = at;
-    return filter_charge_budget(run, m->item_steps + read / SCAN_BYTES_PER_STEP)
+    return filter_charge_budget(run, (m->item_steps + read / SCAN_BYTES_PER_STEP) * m->class_weight)
                ? 0
                : PCRE2_ERROR_CALLOUT;
 }
@@ -773,6 +808,7 @@ static bool matches_pattern(const struct filter *f, struct span text, struct fil
     struct filter_matcher *m = matcher_of(run);
     size_t reach = f->item_reach < text.len ? f->item_reach : text.len;
     m->item_steps = f->item_steps + reach / SCAN_BYTES_PER_STEP;
+    m->class_weight = f->class_weight;
     m->position = 0;
     if (!filter_charge_budget(run, MATCH_STEPS))
         return false;
