@@ -34,18 +34,22 @@ class QuorumTest(unittest.TestCase):
             blocking = "kv/a?index=%d" % ask("kv/a").json[0]["ModifyIndex"]
             self.assertEqual(ask(blocking + "&wait=10ms").status, 200)
             waiting = pool.submit(ask, blocking + "&wait=3s")
+            for path in ("catalog/services?leader", blocking + "&wait=10ms&max_stale=1ns"):
+                self.assertEqual(ask(path).status, 200, path)
             ask("kv/a")
             for member in cluster.members.values():
                 if member is not alone:
                     member.kill()
             strict = {path: pool.submit(ask, path)
                       for path in ("kv/a", "kv/missing", "kv/?keys", "kv/a?index=1", "session/list",
+                                   "catalog/services?leader", "catalog/services?max_stale=1ns",
                                    blocking + "&wait=10ms", "session/info/" + session)}
             strict["renew"] = pool.submit(ask, "session/renew/" + session, "PUT")
             strict["waiting"] = waiting
             for path, answer in strict.items():
                 self.assertEqual(answer.result().status, 500, path)
             for path in ("kv/a?stale", blocking + "&stale&wait=10ms", "session/list?stale",
+                         "kv/a?max_stale=1h", "catalog/services?max_stale=1h",
                          "catalog/services", "health/service/consul", "event/list"):
                 self.assertEqual(ask(path).status, 200, path)
             self.check_that_a_check_cannot_move(ask)
@@ -139,6 +143,40 @@ class QuorumTest(unittest.TestCase):
             wait_until(lambda: shows(a="critical", b="passing", c="warning") and merged(), 30,
                        "the updates")
             self.assertTrue(shows(a="critical", b="passing", c="warning"))
+
+    def test_check_updates_outlast_earlier_ones_at_the_majority(self):
+        cluster = Cluster(3, proxied=True)
+        for member in cluster.members.values():
+            member.consul_port = free_port()
+            member.args = ["--listen-consul", "127.0.0.1:%d" % member.consul_port]
+
+        def ask(member, method, path, body=None):
+            return curl("http://127.0.0.1:%d/v1/%s" % (member.consul_port, path), "-X", method,
+                        body=body)
+
+        def wait_for(member, *statuses):
+            def shows():
+                answer = ask(member, "GET", "health/checks/web?consistent")
+                return (answer.status == 200 and statuses == tuple(c["Status"] for c in answer.json)
+                        and not member.metrics()["confman_service_provisional_entries"])
+            wait_until(shows, 60, str(statuses))
+
+        with cluster:
+            leader, alone = cluster.leader(), cluster.followers()[0]
+            ask(leader, "PUT", "agent/service/register", b"""{"Name": "web", "Checks": [
+                {"CheckID": "a", "TTL": "1h"},
+                {"CheckID": "b", "TTL": "1h", "Status": "passing"},
+                {"CheckID": "c", "TTL": "1h", "Status": "passing"}]}""")
+            wait_for(alone, "critical", "passing", "passing")
+            cluster.separate([i for i, m in cluster.members.items() if m is alone],
+                             [i for i, m in cluster.members.items() if m is not alone])
+            ask(leader, "PUT", "agent/check/pass/a")
+            ask(leader, "PUT", "agent/check/fail/c")
+            wait_for(leader, "passing", "passing", "critical")
+            for update in ("fail/b", "fail/a", "pass/c"):
+                self.assertEqual(ask(alone, "PUT", "agent/check/" + update).status, 200)
+            cluster.proxy.tell("heal")
+            wait_for(leader, "critical", "critical", "passing")
 
     @pytest.mark.soak
     def test_the_index_rises_when_a_client_leaves_provisional_writes_behind(self):

@@ -4,11 +4,12 @@ import http.server
 import select
 import shutil
 import socket
+import subprocess
 import threading
 
 from lib.agent import Agent
 from lib.discovery import SECONDS, DiscoveryTest
-from lib.node import wait_until
+from lib.node import confman_bin, wait_until
 
 
 class Recorder(http.server.BaseHTTPRequestHandler):
@@ -71,6 +72,69 @@ class DriftTest(DiscoveryTest):
         shutil.copytree(backup, self.node.data)
         self.node.start()
         wait_until(repaired, SECONDS, "the new definitions")
+
+    def test_maintenance_outlasts_a_restore(self):
+        def snapshot(*args):
+            subprocess.run([confman_bin(), "snapshot", *args], check=True, timeout=SECONDS)
+
+        def restore(*args):
+            self.node.stop()
+            shutil.rmtree(self.node.data)
+            snapshot("restore", backup, "--data-dir", self.node.data, *args)
+            self.node.start()
+
+        def wait_for_marks():
+            wait_until(lambda: [c["Type"] for c in self.instance()["Checks"]].count(
+                "maintenance") == 2, SECONDS, "both marks")
+
+        agent = Agent("127.0.0.1:%d" % self.node.consul_port, args=["--sync-interval", "1s"])
+        self.addCleanup(agent.close)
+        agent.args += ["--data-dir", agent.folder + "/data"]
+        agent.start().must("PUT", "agent/service/register", {"Name": "web"})
+        backup = agent.folder + "/backup"
+        snapshot("save", backup, "--endpoint", "127.0.0.1:%d" % self.node.port)
+        for path in ("service/maintenance/web", "maintenance"):
+            agent.must("PUT", "agent/%s?enable=true" % path)
+        agent.stop()
+        restore("--bump-revision", "1000", "--mark-compacted")
+        agent.start()
+        wait_for_marks()
+        restore()
+        wait_for_marks()
+
+    def test_readers_see_definitions_that_the_catalog_lacks(self):
+        self.enable_auth()
+        nobody = self.add_reader("nobody", "x")
+        agent = Agent("127.0.0.1:%d" % self.node.consul_port, files={"a.json": {"services": [
+            {"name": name, "id": name + "/,", "token": "bad", "check": {"ttl": "1h"}}
+            for name in ("Web", "aWeb")]}})
+        self.addCleanup(agent.close)
+        agent.args += ["--token-file", agent.write("token", self.root)]
+        agent.start()
+        visible = {nobody: [], self.root: ["Web/,", "aWeb/,"],
+                   self.add_reader("web", "confman/service/default/web/"): ["Web/,"],
+                   self.add_reader("aweb", "confman/service/default/aweb/host-a/"): ["aWeb/,"]}
+
+        def compare():
+            for token, ids in visible.items():
+                self.assertEqual(sorted(agent.must("GET", "agent/services", token=token)), ids)
+                self.assertEqual(len(agent.must("GET", "agent/checks", token=token)), len(ids))
+                self.assertEqual(agent.call("GET", "agent/health/service/id/Web/,", token=token)[0],
+                                 503 if "Web/," in ids else 404)
+
+        compare()
+        self.node.kill()
+        compare()
+
+    def test_the_cache_respects_max_stale_and_leader(self):
+        def statuses():
+            return [agent.call("GET", "catalog/services?" + query)[0]
+                    for query in ("max_stale=1h", "max_stale=1ms", "leader")]
+
+        agent = self.agent()
+        self.assertEqual(statuses(), [200] * 3)
+        self.node.kill()
+        wait_until(lambda: statuses() == [200, 500, 500], SECONDS, "the cached answers age")
 
     def test_only_overridden_tags_outlast_a_write_to_the_catalog(self):
         def state():

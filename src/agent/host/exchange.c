@@ -163,7 +163,7 @@ static void send_request(struct exchange *x)
     format_server(&x->agent->servers.items[x->server], server);
     buf_open(&b, &cli_heap);
     buf_put(&b, request.data, target_end);
-    if (x->sent && x->wait_end_ms) /* Of two values, a member takes the last. */
+    if (x->wait_end_ms)
         buf_format(&b, "&wait=%lldms", (long long)(left_ms > 0 ? left_ms : 1));
     buf_format(&b, " HTTP/1.1\r\nhost: %s\r\n", server);
     buf_span(&b, span_from(request, line));

@@ -140,10 +140,14 @@ void agent_dns_close(struct agent *a);
 
 /* `members_answer` is the body of a member's answer to the same request without a filter, in JSON.
  * It may be empty if the token owns all entries. If it is `current`, its maintenance state counts
- * instead of the agent's copy; otherwise only the copy counts. */
+ * instead of the agent's copy; otherwise only the copy counts. `readable` is the answer's
+ * CONSUL_READABLE_HEADER. */
 void local_answer(struct agent *a, const struct consul_call *c, struct span token,
-                  struct span members_answer, bool current, struct arena *arena,
-                  struct http_answer *out);
+                  struct span members_answer, struct span readable, bool current,
+                  struct arena *arena, struct http_answer *out);
+/* Returns the header line that asks a member which entries the token may read. */
+struct span local_readable_header(const struct agent *a, const struct consul_call *c,
+                                  struct span token, struct arena *arena);
 bool local_is_all_owned(const struct agent *a, struct span token);
 
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
@@ -210,7 +214,10 @@ struct jdoc;
 struct agent_entry *maintenance_of(const struct agent *a, struct span service_id);
 bool maintenance_is_in_cluster(const struct agent *a); /* of the node or any service */
 /* Takes the answer to health/node. Call maintenance_settle_services afterwards. */
-void maintenance_compare_node(struct agent *a, const struct jdoc *checks);
+void maintenance_compare_node(struct agent *a, const struct http1_response *r,
+                              const struct jdoc *checks);
+/* True if the response shows that the cluster was restored since the last comparison. */
+bool maintenance_sees_restore(const struct agent *a, const struct http1_response *r);
 /* An unlisted mark has ended if its service is in `services`, and was lost with it otherwise. NULL
  * stands for all services. Skips the services whose list is due. */
 void maintenance_settle_services(struct agent *a, const struct jdoc *services);
@@ -252,6 +259,11 @@ enum sync_step {
     STEP_NONE,
 };
 
+/* A point in a cluster's history. A field is 0 if it is unknown. */
+struct agent_history {
+    uint64_t cluster_id, revision;
+};
+
 struct agent_sync {
     struct exchange exchange, heartbeat;
     struct arena arena; /* of the request in flight */
@@ -267,10 +279,11 @@ struct agent_sync {
     bool node_refused;    /* The last comparison failed for a reason that time does not cure. */
     int lock_fd;          /* keeps other agents of this host off the node; may be -1 */
     uint64_t lock_key;
-    uint64_t marks_version; /* Rises with each update of the marks, to date cached answers. */
-    bool renamed;           /* A file has renamed a service since the last comparison began. */
-    bool paused;            /* until the next comparison */
-    bool clients_turn;      /* Clients' writes and the agent's own alternate. */
+    struct agent_history history; /* when the marks were last compared */
+    uint64_t marks_version;       /* Rises with each update of the marks, to date cached answers. */
+    bool renamed;      /* A file has renamed a service since the last comparison began. */
+    bool paused;       /* until the next comparison */
+    bool clients_turn; /* Clients' writes and the agent's own alternate. */
     enum consul_definition_kind kind; /* of the entry in flight */
     struct span id;
     bool removes;

@@ -48,7 +48,7 @@ void agent_respond_with(struct agent_client *c, const struct http1_response *r)
         struct span name = r->headers[i].name;
         if (!span_is(name, "connection") && !span_is(name, "keep-alive") &&
             !span_is(name, "content-length") && !span_is(name, "transfer-encoding") &&
-            !span_is(name, CONSUL_QUORUM_HEADER))
+            !span_is(name, CONSUL_QUORUM_HEADER) && !span_is(name, CONSUL_HISTORY_HEADER))
             headers[n++] = r->headers[i];
     }
     respond(c, r->status, headers, n, r->body);
@@ -76,9 +76,10 @@ static bool is_result(const struct http1_response *r)
     return r->status == 200 || r->status == 404 || http1_response_header(r, "x-consul-reason").len;
 }
 
-static const char *const kept_headers[] = { "content-type", "x-consul-index",
-                                            "x-consul-contenthash", "x-consul-reason" };
-enum { KEPT_INDEX = 1, KEPT_HASH, KEPT_REASON, KEPT_HEADERS };
+static const char *const kept_headers[] = { "content-type",         "x-consul-index",
+                                            "x-consul-contenthash", "x-consul-reason",
+                                            CONSUL_READABLE_HEADER, "x-consul-lastcontact" };
+enum { KEPT_INDEX = 1, KEPT_HASH, KEPT_REASON, KEPT_READABLE, KEPT_LAG, KEPT_HEADERS };
 
 static bool is_cacheable(const struct api_request *q)
 {
@@ -156,15 +157,17 @@ static void free_request(void *context)
     mem_free(&cli_heap, q, sizeof(*q));
 }
 
-static void respond_locally(struct api_request *q, struct span members_answer, bool current)
+static void respond_locally(struct api_request *q, struct span members_answer, struct span readable,
+                            bool current)
 {
     struct http_answer out;
-    local_answer(q->client->agent, &q->call, q->token, members_answer, current, &q->arena, &out);
+    local_answer(q->client->agent, &q->call, q->token, members_answer, readable, current, &q->arena,
+                 &out);
     respond(q->client, out.status, out.headers, out.header_count, out.body);
     free_request(q);
 }
 
-static void send_to_member(struct api_request *q, struct span more);
+static void send_to_member(struct api_request *q);
 
 static bool respond_from_cache(struct api_request *q);
 
@@ -172,10 +175,8 @@ static void end_hold(void *context)
 {
     struct api_request *q = context;
     struct agent *a = q->client->agent;
-    int64_t left_ms = q->deadline_ms - loop_now_ms(a->loop);
-    if (a->reachable || !respond_from_cache(q)) /* Of two values, a member takes the last. */
-        send_to_member(q, arena_format_span(&q->arena, "&wait=%lldms",
-                                            (long long)(left_ms > 0 ? left_ms : 1)));
+    if (a->reachable || !respond_from_cache(q))
+        send_to_member(q);
 }
 
 /* Raises a cached index as a member would. Returns false if the client has seen a newer answer. */
@@ -188,6 +189,16 @@ static bool adapt_index(struct api_request *q, struct span *text, uint64_t *inde
         *index = consul_index_for_client(*index, q->call.index);
     *text = arena_format_span(&q->arena, "%llu", (unsigned long long)*index);
     return !consul_index_is_behind(*index, q->call.index);
+}
+
+/* Adds the time in the cache to the member's lag. Returns false if the sum exceeds ?max_stale. */
+static bool adapt_lag(struct api_request *q, struct span *text, int64_t age_ms)
+{
+    uint64_t lag_ms = 0;
+    (void)number_digits(*text, &lag_ms);
+    lag_ms += (uint64_t)age_ms;
+    *text = arena_format_span(&q->arena, "%llu", (unsigned long long)lag_ms);
+    return !q->call.max_stale_ms || lag_ms <= (uint64_t)q->call.max_stale_ms;
 }
 
 /* Returns true if the request is answered, or is a blocking query that now waits for a member. */
@@ -205,10 +216,11 @@ static bool respond_from_cache(struct api_request *q)
         if (!span_sized(&body, SIZE_MAX, &kept[i]))
             return false;
     if (q->local) {
-        respond_locally(q, body, status != 404 && marks_version == a->sync.marks_version);
+        respond_locally(q, body, kept[KEPT_READABLE],
+                        status != 404 && marks_version == a->sync.marks_version);
         return true;
     }
-    if (!adapt_index(q, &kept[KEPT_INDEX], &index))
+    if (!adapt_index(q, &kept[KEPT_INDEX], &index) || !adapt_lag(q, &kept[KEPT_LAG], age_ms))
         return false;
     bool unchanged = (index && index == q->call.index) ||
                      (q->call.hash.len && span_equal(q->call.hash, kept[KEPT_HASH]));
@@ -216,15 +228,14 @@ static bool respond_from_cache(struct api_request *q)
         agent_set_timer(a, &q->hold, HOLD_STEP_MS, end_hold, q);
         return true;
     }
-    for (size_t i = 0; i < KEPT_HEADERS; i++)
+    for (size_t i = 0; i <= KEPT_REASON; i++)
         if (kept[i].len)
             http_answer_add_header(&out, kept_headers[i], kept[i]);
     http_answer_add_header(&out, "x-cache", SPAN("HIT"));
     http_answer_add_header(&out, "age",
                            arena_format_span(&q->arena, "%lld", (long long)age_ms / 1000));
     http_answer_add_header(&out, "x-consul-knownleader", SPAN("false"));
-    http_answer_add_header(&out, "x-consul-lastcontact",
-                           arena_format_span(&q->arena, "%lld", (long long)age_ms));
+    http_answer_add_header(&out, "x-consul-lastcontact", kept[KEPT_LAG]);
     http_answer_add_header(&out, "x-consul-effective-consistency", SPAN("stale"));
     a->metrics.cached_answers++;
     respond(q->client, out.status, out.headers, out.header_count, body);
@@ -239,7 +250,7 @@ static bool respond_without_member(struct api_request *q)
         return true;
     if (!q->local || !local_is_all_owned(q->client->agent, q->token))
         return false;
-    respond_locally(q, SPAN_NONE, false);
+    respond_locally(q, SPAN_NONE, SPAN_NONE, false);
     return true;
 }
 
@@ -251,7 +262,8 @@ static void on_response(struct exchange *x, const struct http1_response *r)
     if (r)
         remember(q, r);
     if (r && q->local && is_result(r)) {
-        respond_locally(q, r->body, r->status != 404);
+        respond_locally(q, r->body, http1_response_header(r, CONSUL_READABLE_HEADER),
+                        r->status != 404);
         return;
     }
     if (r) {
@@ -264,13 +276,16 @@ static void on_response(struct exchange *x, const struct http1_response *r)
     free_request(q);
 }
 
-static void send_to_member(struct api_request *q, struct span more)
+static void send_to_member(struct api_request *q)
 {
     const struct http_request *http = &q->http;
-    exchange_start(q->client->agent, &q->exchange, http->method,
-                   ARENA_JOIN(&q->arena, http->path, http->query.len ? SPAN("?") : SPAN_NONE,
-                              http->query, more),
-                   q->headers, http->body);
+    struct span readable =
+        q->local ? local_readable_header(q->client->agent, &q->call, q->token, &q->arena)
+                 : SPAN_NONE;
+    exchange_start(
+        q->client->agent, &q->exchange, http->method,
+        ARENA_JOIN(&q->arena, http->path, http->query.len ? SPAN("?") : SPAN_NONE, http->query),
+        ARENA_JOIN(&q->arena, q->headers, readable), http->body);
 }
 
 static struct span headers_for_member(struct api_request *q)
@@ -314,6 +329,21 @@ static bool make_local(struct api_request *q)
     return ok;
 }
 
+/* The exchange adds the remaining wait to each attempt. */
+static struct span without_wait(struct span query, struct arena *arena)
+{
+    struct buf b;
+    bool skips = false;
+    buf_open(&b, &cli_heap);
+    for (size_t i = 0; i < query.len; i++) {
+        if (!i || query.data[i - 1] == '&')
+            skips = span_starts(span_from(query, i), SPAN("wait="));
+        if (!skips)
+            buf_u8(&b, query.data[i]);
+    }
+    return arena_take(arena, &b);
+}
+
 static void pass_on(struct api_request *q, bool understood)
 {
     struct agent *a = q->client->agent;
@@ -329,10 +359,12 @@ static void pass_on(struct api_request *q, bool understood)
                                      .timeout_ms = AGENT_REQUEST_MS + wait_ms + wait_ms / 16,
                                      .repeatable = reads || c->op == CONSUL_SESSION_RENEW,
                                      .wait_end_ms = understood && wait_ms ? q->deadline_ms : 0 };
+    if (q->exchange.wait_end_ms)
+        q->http.query = without_wait(q->http.query, &q->arena);
     q->client->pending = q;
     q->client->cancel = free_request;
     if (a->reachable || !respond_without_member(q))
-        send_to_member(q, SPAN_NONE);
+        send_to_member(q);
 }
 
 /* ---- requests ---- */

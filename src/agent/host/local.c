@@ -1,8 +1,9 @@
 /* Answers reads of this host's services and checks from the agent's entries, which are newer than
  * the catalog. Only a member can evaluate permissions, so its answer to the same request tells what
- * the caller may see. That answer also has what an operator has set in the cluster: maintenance,
- * and tags that a service allows to be overridden. */
+ * the caller may see, also of entries that the catalog lacks. That answer also has what an
+ * operator has set in the cluster: maintenance, and overridden tags. */
 #include "agent/host/host_int.h"
+#include "base/format.h"
 #include "wire/jdoc/jdoc.h"
 
 struct local_read {
@@ -27,12 +28,69 @@ bool local_is_all_owned(const struct agent *a, struct span token)
     return true;
 }
 
-static void add_entries(struct local_read *l, struct span token)
+/* ---- permissions ---- */
+
+#define NODE_ITEM "/,"
+
+static struct span item_of(const struct agent_entry *service, struct arena *arena)
 {
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    percent_encode(service->is.service.name, "", &b);
+    buf_text(&b, "/");
+    percent_encode(service->is.id, "", &b);
+    buf_text(&b, ",");
+    return arena_take(arena, &b);
+}
+
+/* If the header cannot hold all services, those with a lower rank are preferred. */
+static int rank_of(const struct agent_entry *e, const struct consul_call *c)
+{
+    if (span_equal(c->name, e->is.id) || span_equal(c->name, e->is.service.name))
+        return 0;
+    return e->unsent || e->complained ? 1 : e->seen ? 3 : 2;
+}
+
+struct span local_readable_header(const struct agent *a, const struct consul_call *c,
+                                  struct span token, struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, CONSUL_READABLE_HEADER ": " NODE_ITEM);
+    for (int rank = 0; rank <= 3; rank++) {
+        for (size_t i = 0; i < a->entries.n; i++) {
+            const struct agent_entry *e = a->entries.items[i];
+            if (e->gone || e->is.kind != CONSUL_IS_SERVICE || is_owned(e, token) ||
+                rank_of(e, c) != rank)
+                continue;
+            struct span item = item_of(e, arena);
+            if (b.len + item.len <= CONSUL_READABLE_BYTES_MAX)
+                buf_span(&b, item);
+        }
+    }
+    buf_text(&b, "\r\n");
+    return arena_take(arena, &b);
+}
+
+static bool is_readable(struct span list, struct span item)
+{
+    for (size_t i = 0; i < list.len; i++)
+        if ((!i || list.data[i - 1] == ',') && span_starts(span_from(list, i), item))
+            return true;
+    return span_is(list, "*");
+}
+
+/* ---- the agent's entries ---- */
+
+static void add_entries(struct local_read *l, struct span token, struct span readable)
+{
+    l->node_visible = is_readable(readable, SPAN(NODE_ITEM));
     for (size_t i = 0; i < l->agent->entries.n; i++) {
         const struct agent_entry *e = l->agent->entries.items[i];
         struct consul_host_item item = { &e->is, e->status, buf_all(&e->output),
                                          is_owned(e, token) };
+        if (e->is.kind == CONSUL_IS_SERVICE && !item.visible)
+            item.visible = is_readable(readable, item_of(e, l->arena));
         if (e->is.kind != CONSUL_IS_CHECK)
             item.status = e->is.kind == CONSUL_IS_SERVICE ? CATALOG_PASSING : CATALOG_MAINTENANCE;
         if (!e->gone && !(l->current && e->is.kind == CONSUL_IS_MAINTENANCE && !e->unsent))
@@ -134,12 +192,12 @@ static void reveal_checks(struct local_read *l)
 }
 
 void local_answer(struct agent *a, const struct consul_call *c, struct span token,
-                  struct span members_answer, bool current, struct arena *arena,
-                  struct http_answer *out)
+                  struct span members_answer, struct span readable, bool current,
+                  struct arena *arena, struct http_answer *out)
 {
     struct local_read l = { .agent = a, .arena = arena, .current = current };
     struct buf body, pretty;
-    add_entries(&l, token);
+    add_entries(&l, token, readable);
     take_answer(&l, c->op, members_answer);
     reveal_checks(&l);
     struct consul_host host = { a->node, span_text(a->address), a->datacenter, l.items.items,

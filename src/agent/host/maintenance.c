@@ -1,7 +1,10 @@
 /* The cluster owns the maintenance state of the node and its services. The agent's marks are a copy
- * of it, and are sent only if the cluster has lost the node or service that they belong to. */
+ * of it, and are sent only if the cluster was restored, or has lost their node or service. */
+#include <errno.h>
 #include "agent/host/host_int.h"
 #include "base/format.h"
+#include "base/number.h"
+#include "cli/user_file.h"
 #include "wire/jdoc/jdoc.h"
 
 struct agent_entry *maintenance_of(const struct agent *a, struct span service_id)
@@ -47,9 +50,62 @@ static bool is_mark(const struct jdoc *check)
     return span_is(jdoc_get_text(check, "Type"), "maintenance");
 }
 
-void maintenance_compare_node(struct agent *a, const struct jdoc *checks)
+static struct agent_history parse_history(struct span text)
 {
-    bool known = false;
+    struct agent_history h = { 0 };
+    size_t len = number_digits(text, &h.cluster_id);
+    if (len < text.len)
+        (void)number_digits(span_from(text, len + 1), &h.revision);
+    return h;
+}
+
+bool maintenance_sees_restore(const struct agent *a, const struct http1_response *r)
+{
+    struct agent_history was = a->sync.history;
+    struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
+    return was.cluster_id && now.cluster_id &&
+           (now.cluster_id != was.cluster_id || (now.revision && now.revision < was.revision));
+}
+
+static const char *history_path(struct agent *a)
+{
+    return arena_format(&a->sync.arena, "%s.cluster", a->saved_path);
+}
+
+/* Returns true if the cluster was restored, which may have happened while the agent was down. */
+static bool advance_history(struct agent *a, const struct http1_response *r)
+{
+    struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
+    struct span saved;
+    if (!a->sync.history.cluster_id && a->saved_path &&
+        agent_read_file(history_path(a), &a->sync.arena, &saved))
+        a->sync.history = parse_history(saved);
+    bool restored = maintenance_sees_restore(a, r);
+    if (restored || now.revision || !a->sync.history.cluster_id)
+        a->sync.history = now;
+    return restored;
+}
+
+/* The file names a point at which the cluster had all marks. */
+static void save_history(struct agent *a)
+{
+    if (!a->saved_path || !maintenance_is_in_cluster(a))
+        return;
+    for (size_t i = 0; i < a->entries.n; i++)
+        if (a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE && a->entries.items[i]->unsent)
+            return;
+    struct span text = arena_format_span(&a->sync.arena, "%llu/%llu",
+                                         (unsigned long long)a->sync.history.cluster_id,
+                                         (unsigned long long)a->sync.history.revision);
+    const char *path = history_path(a);
+    if (!cli_replace_file(path, text))
+        AGENT_LOG("cannot write %s: %s", path, strerror(errno));
+}
+
+void maintenance_compare_node(struct agent *a, const struct http1_response *r,
+                              const struct jdoc *checks)
+{
+    bool known = false, restored = advance_history(a, r);
     a->sync.marks_version++;
     for (uint32_t i = 0; i < checks->n; i++)
         known = known || span_is(jdoc_get_text(&checks->items[i], "CheckID"), CONSUL_HOST_CHECK);
@@ -57,7 +113,7 @@ void maintenance_compare_node(struct agent *a, const struct jdoc *checks)
         struct agent_entry *e = a->entries.items[i];
         if (e->is.kind != CONSUL_IS_MAINTENANCE)
             continue;
-        e->unsent = e->unsent || !known;
+        e->unsent = e->unsent || !known || restored;
         e->unlisted = true;
     }
     for (uint32_t i = 0; i < checks->n; i++)
@@ -66,6 +122,7 @@ void maintenance_compare_node(struct agent *a, const struct jdoc *checks)
     struct agent_entry *own = maintenance_of(a, SPAN_NONE);
     if (own && own->unlisted && !own->unsent)
         entry_free(own);
+    save_history(a);
 }
 
 void maintenance_settle_services(struct agent *a, const struct jdoc *services)

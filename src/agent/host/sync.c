@@ -168,7 +168,7 @@ static void on_heartbeat(struct exchange *x, const struct http1_response *r)
         servers_pass_over(&a->servers, x->server);
     }
     a->sync.node_unsent = a->sync.node_unsent || write_is_unknown(r);
-    if (r->status != 200)
+    if (r->status != 200 || maintenance_sees_restore(a, r))
         sync_compare_in(a, 0);
 }
 
@@ -400,7 +400,7 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
     if (s->step <= STEP_SELF)
         return s->step == STEP_SELF ? read_self(a, doc) : read_address(a, doc);
     if (s->step == STEP_MAINTENANCE)
-        maintenance_compare_node(a, doc);
+        maintenance_compare_node(a, r, doc);
     else
         compare_list(a, doc, s->step == STEP_SERVICES);
     return NULL;
@@ -733,7 +733,7 @@ static void on_last_checks(struct exchange *x, const struct http1_response *r)
         bool hidden = e->is.kind == CONSUL_IS_SERVICE && !e->seen && e->is.token.len;
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
-    maintenance_compare_node(a, checks);
+    maintenance_compare_node(a, r, checks);
     maintenance_settle_services(a, NULL);
     sync_wake(a);
 }

@@ -44,7 +44,8 @@ bool consul_parse_bool(struct span s, bool *out)
 
 /* ---- the query ---- */
 
-/* Handles the parameters that are plain flags or whose value is stored unparsed. */
+/* Handles the parameters that are plain flags or whose value is stored unparsed. As in Consul, the
+ * first of several values counts. */
 static void read_plain_parameter(struct reading *r, struct span name, struct span value)
 {
     struct consul_call *c = r->call;
@@ -76,10 +77,16 @@ static void read_plain_parameter(struct reading *r, struct span name, struct spa
         { "name", NULL, &c->event },
         { "limit", NULL, &r->limit },
         { "connect", NULL, &r->connect },
+        { "wait", NULL, &r->wait },
+        { "leader", &r->leader, NULL },
+        { "max_stale", NULL, &r->max_stale },
+        { "format", NULL, &r->format },
+        { "replace-existing-checks", &r->has_replace, &r->replace },
     };
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
-        if (!span_is(name, rows[i].name))
+        if (!span_is(name, rows[i].name) || (r->seen >> i & 1))
             continue;
+        r->seen |= UINT64_C(1) << i;
         if (rows[i].given)
             *rows[i].given = true;
         if (rows[i].value)
@@ -150,10 +157,7 @@ static enum err read_parameter(void *context, struct span name, struct span valu
     name = resolve_alias(name);
     read_plain_parameter(r, name, value);
     note_unsupported(r, name, value);
-    if (span_is(name, "wait")) {
-        r->wait = value;
-        r->has_wait = value.len > 0;
-    } else if (span_is(name, "tag")) {
+    if (span_is(name, "tag")) {
         if (c->n_tags == CONSUL_TAGS_MAX)
             return ERR_TOO_MANY_OPS;
         r->tags[c->n_tags++] = value;
@@ -161,14 +165,10 @@ static enum err read_parameter(void *context, struct span name, struct span valu
         if (c->n_node_meta == CONSUL_TAGS_MAX)
             return ERR_TOO_MANY_OPS;
         read_node_meta(r, value);
-    } else if (span_is(name, "dc") && value.len) {
+    } else if (span_is(name, "dc") && !c->datacenter.len) {
         c->datacenter = value;
     } else if (span_is(name, "ns") && !c->name_space.len) {
         c->name_space = value;
-    } else if (span_is(name, "format")) {
-        c->text = span_is(value, "text");
-    } else if (span_is(name, "replace-existing-checks")) {
-        c->replaces_checks = !span_is(value, "false") && !span_is(value, "0");
     }
     return ERR_OK; /* Unknown parameters are ignored, as in Consul. */
 }
@@ -181,7 +181,7 @@ static bool read_blocking_parameters(struct reading *r)
     if (r->has_index && r->index.len && !read_whole(r->index, &c->index))
         return refuse(r, 400, "Invalid index");
     c->blocks = c->index > 0;
-    if (!r->has_wait)
+    if (!r->wait.len)
         return true;
     if (!consul_duration_read(r->wait, &ns))
         return refuse(r, 400, "Invalid wait time");
@@ -218,6 +218,27 @@ static bool read_scope(struct reading *r)
            refuse(r, 400, "Invalid namespace: \"*\" is not offered here; name one namespace");
 }
 
+static bool read_consistency(struct reading *r)
+{
+    struct consul_call *c = r->call;
+    int64_t ns = 0;
+    if (r->stale && r->consistent)
+        return refuse(r, 400, "Cannot specify ?stale with ?consistent, conflicting semantics.");
+    c->consistency = r->stale ? CONSUL_STALE : r->consistent ? CONSUL_CONSISTENT : CONSUL_DEFAULT;
+    if (r->consistent || c->kind == CONSUL_LOCAL || c->kind == CONSUL_WRITE)
+        return true;
+    if (r->max_stale.len && !consul_duration_read(r->max_stale, &ns))
+        return refuse(r, 400, "Invalid max_stale value \"%.*s\"", SPAN_ARG(r->max_stale));
+    if (ns > 0) {
+        c->consistency = CONSUL_STALE;
+        c->max_stale_ms = (ns - 1) / 1000000 + 1;
+    } else if (r->leader && !r->stale) {
+        c->consistency = CONSUL_CONSISTENT;
+        c->leader = true;
+    }
+    return true;
+}
+
 static bool read_query(struct reading *r)
 {
     struct consul_call *c = r->call;
@@ -233,11 +254,11 @@ static bool read_query(struct reading *r)
     struct catalog_pair *pairs = ARENA_ARRAY(r->arena, struct catalog_pair, c->n_node_meta + 1);
     memcpy(pairs, r->node_meta, c->n_node_meta * sizeof(*pairs));
     c->node_meta = pairs;
-    if (!read_scope(r) || !read_blocking_parameters(r))
+    c->text = span_is(r->format, "text");
+    c->replaces_checks =
+        r->has_replace && !span_is(r->replace, "false") && !span_is(r->replace, "0");
+    if (!read_scope(r) || !read_blocking_parameters(r) || !read_consistency(r))
         return false;
-    if (r->stale && r->consistent)
-        return refuse(r, 400, "Cannot specify ?stale with ?consistent, conflicting semantics.");
-    c->consistency = r->stale ? CONSUL_STALE : r->consistent ? CONSUL_CONSISTENT : CONSUL_DEFAULT;
     if (!r->has_passing)
         return true;
     c->passing = true;

@@ -73,6 +73,12 @@ struct consul_entry {
  * the response header whether it reaches a quorum: "true" or "false". */
 #define CONSUL_NODE_HEADER "x-confman-node"
 #define CONSUL_QUORUM_HEADER "x-confman-quorum"
+/* In responses to an agent: "CLUSTER_ID/REVISION". The revision is 0 if it may be stale. */
+#define CONSUL_HISTORY_HEADER "x-confman-history"
+/* An agent lists instances as "SERVICE/ID,", with both parts percent-encoded, and its node as "/,".
+ * The response repeats those that the caller may read, registered or not, or has "*" for all. */
+#define CONSUL_READABLE_HEADER "x-confman-readable"
+enum { CONSUL_READABLE_BYTES_MAX = 3000 };
 /* The node check that an agent's heartbeats keep passing. On other hosts it cannot fail. */
 #define CONSUL_HOST_CHECK "serfHealth"
 /* True if the name can be stored in keys without escaping. */
@@ -89,6 +95,8 @@ struct consul_call {
     uint64_t index;
     int64_t wait_ms;
     enum consul_consistency consistency;
+    bool leader;             /* The read is consistent only because of ?leader. */
+    int64_t max_stale_ms;    /* the greatest age of a stale read; 0 for any */
     const struct span *tags; /* instances must have all these tags, ignoring case */
     size_t n_tags;
     const struct catalog_pair *node_meta; /* nodes must have all these pairs */

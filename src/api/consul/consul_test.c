@@ -22,7 +22,8 @@ static bool teardown(void)
 static const char entry[] =
     "{\"Node\":{\"ID\":\"\",\"Node\":\"n1\",\"Meta\":{}},"
     "\"Service\":{\"ID\":\"web-1\",\"Service\":\"web\",\"Tags\":[\"v1\",\"a.b\"],\"Port\":80,"
-    "\"Address\":\"10.0.0.5\",\"Meta\":{\"ver\":\"1\",\"x-y\":\"2\"},\"EnableTagOverride\":false,"
+    "\"Address\":\"10.0.0.5\",\"Meta\":{\"ver\":\"1\",\"x-y\":\"2\",\"u\":\"É\"},"
+    "\"EnableTagOverride\":false,"
     "\"TaggedAddresses\":{\"wan\":{\"Address\":\"1.2.3.4\",\"Port\":81}},"
     "\"Weights\":{\"Passing\":1,\"Warning\":2}},"
     "\"Checks\":[{\"Status\":\"passing\",\"ServiceTags\":[]},"
@@ -78,6 +79,10 @@ TEST(consul_filter_selects)
         { "Checks.Status==critical", 1 },
         { "Checks.Status==warning", 0 },
         { "Checks.ServiceTags contains t", 1 },
+        { "Service.Meta.u matches `^.$`", 1 },
+        { "Service.Meta.u matches `(?i)é`", 1 },
+        { "Service.Meta.u matches `\\x{c9}`", 1 },
+        { "Service.Meta.u matches `[é]|\\w`", 0 },
         { "Service.Address matches `^10[.]`", 1 },
         { "Service.Address not matches \"^10[.]\"", 0 },
         { "Service.Address contains \"0.0\"", 1 },
@@ -124,6 +129,8 @@ TEST(consul_filter_says_what_is_wrong)
           "Invalid match operator \"Is Empty\" for selector \"Service.Port\"" },
         { "Service == 1", "Invalid match operator \"Equal\" for selector \"Service\"" },
         { "Service.Tags != 1", "Invalid match operator \"Not Equal\" for selector" },
+        { "Service.ID matches `(?i)[a-\\x{10ffff}a-\\x{10ffff}a-\\x{10ffff}]`",
+          "the patterns of the filter have too many ranges" },
         { "Service.Service matches \"(\"", "Failed to compile regular expression \"(\": " },
         { "a.b.c.d.e.f.g.h.i == 1", "1:16 (15): the selector has too many parts" },
     };
@@ -292,6 +299,9 @@ TEST(consul_call_reads_queries)
     EXPECT(call.op == CONSUL_HEALTH_SERVICE && span_is(call.name, "a/b") && call.passing);
     EXPECT(call.blocks && call.index == 7 && call.wait_ms == 90000 && call.n_tags == 2);
     EXPECT(call.consistency == CONSUL_STALE && span_is(call.tags[1], "b"));
+    EXPECT(parse_request("GET /v1/kv/a?index=1&index=2&wait=1s&wait=x&dc=a&dc=b", ""));
+    EXPECT(call.index == 1 && call.wait_ms == 1000 && span_is(call.datacenter, "a"));
+    EXPECT(!parse_request("GET /v1/catalog/services?max_stale=1", ""));
     EXPECT(parse_request("GET /v1/catalog/services?index=0&wait=1h", ""));
     EXPECT(!call.blocks && call.wait_ms == CONSUL_WAIT_MAX_MS);
     EXPECT(parse_request("GET /v1/agent/check/pass/service:web:1?note=fine", ""));

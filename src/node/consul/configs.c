@@ -199,7 +199,8 @@ bool consul_configs_take_read(struct consul_query *q)
         !is_below_prefix(q->owner->node, asked->name, asked->recurse || asked->keys))
         return false;
     struct config_query *c = ARENA_NEW(&q->owner->arena, struct config_query);
-    c->poll.request.consistency = asked->consistency == CONSUL_STALE ? CALL_LOCAL : CALL_STRICT;
+    c->poll.request.consistency =
+        asked->consistency == CONSUL_STALE && !asked->max_stale_ms ? CALL_LOCAL : CALL_STRICT;
     c->poll.without_secrets = true;
     c->poll.wait_ms = asked->blocks ? asked->wait_ms : 0;
     c->poll.respond = respond;

@@ -4,9 +4,22 @@
 #include <stdio.h>
 #include "api/gateway/gateway.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "core/account/consul_token.h"
 #include "core/region/table.h"
 #include "io/cipher/cipher.h"
+
+static void add_agent_headers(struct call *call, struct http_answer *a)
+{
+    struct node *n = call->node;
+    http_answer_add_header(a, CONSUL_QUORUM_HEADER,
+                           replica_leader_id(n) && !registry_is_cut_off(n) ? SPAN("true")
+                                                                           : SPAN("false"));
+    http_answer_add_header(
+        a, CONSUL_HISTORY_HEADER,
+        arena_format_span(&call->arena, "%llu/%lld", (unsigned long long)n->header.cluster_id,
+                          call->current ? (long long)kv_revision(n->machine.kv) : 0));
+}
 
 void consul_respond(struct call *call, const struct http_answer *a)
 {
@@ -14,10 +27,7 @@ void consul_respond(struct call *call, const struct http_answer *a)
     struct buf b;
     call->node->metrics.requests_refused += a->status >= 400;
     if (consul_of(call)->agent_node.len)
-        http_answer_add_header(&pretty, CONSUL_QUORUM_HEADER,
-                               replica_leader_id(call->node) && !registry_is_cut_off(call->node)
-                                   ? SPAN("true")
-                                   : SPAN("false"));
+        add_agent_headers(call, &pretty);
     buf_open(&b, &call->node->alloc);
     if (consul_of(call)->call.pretty && a->body.len &&
         span_is(a->headers[0].value, "application/json")) {
@@ -86,7 +96,7 @@ static bool datacenter_is_reachable(const struct consul_query *q)
     const struct node *n = q->owner->node;
     struct span name = datacenter_of(q);
     if (is_remote(q))
-        return copy_can_answer(&q->call);
+        return copy_can_answer(&q->call) && !q->call.max_stale_ms && !q->call.leader;
     return span_is(name, n->params.datacenter) || span_equal(name, registry_datacenter(n));
 }
 
@@ -150,14 +160,18 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
 {
     static const char *const words[] = { "leader", "stale", "consistent" };
     struct node *n = q->owner->node;
-    int64_t age_ms = region_of(q) ? region_of(q)->age_ms : replica_staleness_ms(n);
+    int64_t age_ms = region_of(q)   ? region_of(q)->age_ms
+                     : q->too_stale ? 0
+                                    : replica_staleness_ms(n);
+    enum consul_consistency mode =
+        q->call.leader || q->too_stale ? CONSUL_DEFAULT : q->call.consistency;
     http_answer_add_header(a, "x-consul-index", decimal(q->owner, index));
     http_answer_add_header(a, "x-consul-knownleader",
                            replica_leader_id(n) ? SPAN("true") : SPAN("false"));
     http_answer_add_header(a, "x-consul-lastcontact", decimal(q->owner, (uint64_t)age_ms));
     if (q->call.kind == CONSUL_STATE) /* another region's catalog is a copy */
         http_answer_add_header(a, "x-consul-effective-consistency",
-                               span_text(words[is_remote(q) ? CONSUL_STALE : q->call.consistency]));
+                               span_text(words[is_remote(q) ? CONSUL_STALE : mode]));
 }
 
 static uint64_t index_for_client(const struct consul_query *q, const struct catalog *c)
@@ -235,12 +249,50 @@ static struct span header_of(const struct http_answer *a, const char *name)
     return SPAN_NONE;
 }
 
+/* `item` is "SERVICE/ID". As for a registered instance, a permission on its record is enough. */
+static bool may_read_item(struct consul_query *q, struct span item)
+{
+    struct arena *turn = &q->owner->node->turn;
+    const uint8_t *slash = memchr(item.data, '/', item.len);
+    struct span service, id;
+    if (!slash)
+        return false;
+    size_t len = (size_t)(slash - item.data);
+    return http_decode(span_of(item.data, len), false, turn, &service) == ERR_OK &&
+           http_decode(span_from(item, len + 1), false, turn, &id) == ERR_OK &&
+           may_read_record(
+               q, registry_instance_resource(SPAN(CATALOG_NS), service, q->agent, id, turn).key);
+}
+
+/* Returns the response's CONSUL_READABLE_HEADER. */
+static struct span select_readable(struct consul_query *q, struct span list)
+{
+    struct arena *arena = &q->owner->arena;
+    struct buf b;
+    if (!q->request.auth_enabled ||
+        call_allows(&q->request,
+                    call_prefix(CALL_READ, SPAN(CATALOG_SERVICES CATALOG_NS "/"), arena)))
+        return SPAN("*");
+    buf_open(&b, arena->alloc);
+    for (size_t i = 0, start = 0; i < list.len && i < CONSUL_READABLE_BYTES_MAX; i++) {
+        if (list.data[i] != ',')
+            continue;
+        if (may_read_item(q, span_of(list.data + start, i - start)))
+            buf_put(&b, list.data + start, i + 1 - start);
+        start = i + 1;
+    }
+    return arena_take(arena, &b);
+}
+
 static void read_agent(struct consul_query *q, const struct catalog *c)
 {
     struct http_answer a;
     struct buf body;
     buf_open(&body, &q->owner->node->alloc);
     consul_encode_catalog(q, c, &body, &a);
+    struct span list;
+    if (q->agent_node.len && http_header_find(&q->owner->http, CONSUL_READABLE_HEADER, &list))
+        http_answer_add_header(&a, CONSUL_READABLE_HEADER, select_readable(q, list));
     struct span hash = header_of(&a, "x-consul-contenthash");
     if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
         wait_for_change(q, consul_remaining_wait_ms(q));
@@ -282,10 +334,30 @@ static void look_at_catalog(struct consul_query *q)
 
 /* ---- calls ---- */
 
+/* Returns false if the read exceeds ?max_stale, and has to wait for a quorum or has failed. */
+static bool is_fresh_enough(struct consul_query *q)
+{
+    if (q->confirming || !q->call.max_stale_ms || q->request.consistency != CALL_LOCAL) {
+        q->confirming = false;
+        return true;
+    }
+    q->too_stale = replica_staleness_ms(q->owner->node) > q->call.max_stale_ms;
+    if (!q->too_stale)
+        return true;
+    q->owner->current = false;
+    q->confirming = true;
+    if (!call_read_barrier(&q->request, CALL_STRICT))
+        return false;
+    q->confirming = false;
+    return true;
+}
+
 static void run(struct call_request *request)
 {
     struct consul_query *q = request->context;
     consul_stop_waiting(q);
+    if (!is_fresh_enough(q))
+        return;
     if (q->call.entry)
         consul_handle_catalog_write(q->owner);
     else if (q->call.kind == CONSUL_WRITE)
@@ -493,6 +565,8 @@ static void decode(struct call *call)
     }
     if (q->call.kind != CONSUL_STATE && !call->from->relayed)
         q->agent = registry_caller_host(call, &call->http);
+    else if (q->call.op == CONSUL_HEALTH_NODE) /* An agent reads its maintenance state here. */
+        (void)http_header_find(&call->http, CONSUL_NODE_HEADER, &q->agent_node);
     if (q->agent.len && !adopt_agent_node(q))
         return;
     if (passes_origin_check(call))

@@ -42,6 +42,8 @@ struct consul_query {
     int64_t prefix_revision; /* a change below the prefix that the query waited on; 0 if none */
     int unready_ms;          /* time spent waiting for the catalog to be built */
     int64_t deadline_ms;     /* see consul_remaining_wait_ms; 0 before the first wait */
+    bool too_stale;          /* The read has exceeded ?max_stale, and now needs a quorum. */
+    bool confirming;         /* It waits for that quorum. */
     bool zips;               /* the client accepts gzip */
     /* auth_permissions_stamp of the caller when it began to wait, and at the last check. */
     uint64_t first_permissions, last_permissions;
