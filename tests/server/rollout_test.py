@@ -783,6 +783,24 @@ class RegionsTest(Base):
             self.assertEqual(self.having(here + there, label, 2), here)
             self.do("abort")
 
+    def test_one_subscriber_among_pollers(self):
+        self.fleet(1)
+        self.federation.settle()
+        self.node = self.us.door
+        there = self.program("far; host=s1")
+
+        def poll():
+            return [self.get(who="poller; instance=p%d" % i)["value"] for i in range(50)]
+
+        poll()
+        self.node = self.eu.door
+        self.start(waves=[dict(percent=10)], bake_s=600)
+        self.until("going", 1, lambda r: r.get("bake_left_ms"))
+        self.having([there], "new", 1)
+        self.node = self.us.door
+        self.assertIn(poll().count("new"), range(1, 11))
+        self.node = self.eu.door
+
     def test_waves_by_region_and_the_local_brake(self):
         here = self.fleet(2)
         self.federation.settle()

@@ -196,6 +196,22 @@ static int64_t adopt_wave(struct step_context *x, const struct rollout_region_re
     return report->goal;
 }
 
+/* Picks the units that other regions need to confirm the next wave. Returns the raised goal. */
+static int64_t pick_remote_canaries(struct step_context *x, int64_t goal)
+{
+    struct rollout_selection *all = &x->s->selection;
+    size_t wave = x->s->n_waves;
+    for (size_t i = 0; i < x->f->n_regions && all->limits[wave]; i++) {
+        const struct rollout_region_report *report = &x->f->regions[i];
+        if (report->wave != (int64_t)wave || !report->canary || all->n_picks == ROLLOUT_PICKS_MAX)
+            continue;
+        all->picks[all->n_picks++] =
+            (struct rollout_pick){ (uint32_t)wave, (uint32_t)(report->canary - 1) };
+        goal = report->canary > goal ? report->canary : goal;
+    }
+    return goal;
+}
+
 static bool open_wave(struct step_context *x)
 {
     const struct rollout_plan *p = &x->r->plan;
@@ -207,6 +223,7 @@ static bool open_wave(struct step_context *x)
     if (!goal && !s->skip)
         return rollout_hold_for_gate(s, "wave", SPAN("no connected client matches the next wave"),
                                      x->f->wall_ms);
+    goal = pick_remote_canaries(x, goal);
     s->bounds[s->n_waves++] = 0;
     set_goal(x, goal ? goal : ROLLOUT_BOUND_ALL * rollout_wave_share(w) / ROLLOUT_SHARE_SCALE);
     s->n_approvals = 0;

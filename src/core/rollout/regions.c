@@ -29,6 +29,7 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
         .wave = count_in(o, "wave"),
         .bound = rollout_get_number(o, "bound"),
         .goal = rollout_get_number(o, "next_goal") % (ROLLOUT_BOUND_ALL + 1),
+        .canary = rollout_get_number(o, "next_canary") % (ROLLOUT_BOUND_ALL + 1),
         .units = count_in(o, "units_then"),
         .others = count_in(o, "others_then"),
         .why = jdoc_get_text(o, "why"),
@@ -69,6 +70,22 @@ void rollout_keep_worse_result(struct rollout_gate_result *a, struct rollout_gat
 {
     if (severity(by.verdict) > severity(a->verdict))
         *a = by;
+}
+
+/* A wave that reaches only silent units of this region would be held. If that can happen, returns
+ * the bucket + 1 of the next wave's first unit that sends acknowledgements. Otherwise returns 0. */
+static int64_t find_canary(const struct rollout_state *s, const struct rollout_census *c)
+{
+    struct rollout_unit u;
+    bool silent = false;
+    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
+        if (!(u.place.waves >> s->n_waves & 1))
+            continue;
+        if (u.speaks)
+            return silent ? (int64_t)u.place.bucket + 1 : 0;
+        silent = true;
+    }
+    return 0;
 }
 
 struct span rollout_build_region_report(const struct rollout *shared,
@@ -116,8 +133,10 @@ struct span rollout_build_region_report(const struct rollout *shared,
     jsonw_put_number_if_set(&w, "others_then", s->others);
     if (s->n_waves < r->plan.n_waves)
         jsonw_put_number_if_set(&w, "next_goal", rollout_select_wave(&r->plan, s, f->census));
-    if (s->selection.limited >> s->n_waves & 1)
+    if (s->selection.limited >> s->n_waves & 1) {
         rollout_selection_write(&w, &s->selection);
+        jsonw_put_number_if_set(&w, "next_canary", find_canary(s, f->census));
+    }
     jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
     rollout_write_field_if_true(&w, "stop", worst.verdict == ROLLOUT_BREAKS);

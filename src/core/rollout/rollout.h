@@ -631,6 +631,7 @@ struct rollout_region_report {
     /* Hash bound that the next wave needs in that region; 0 if the wave matches no client there. */
     int64_t goal;
     const struct rollout_selection *selection; /* belongs to `goal`; NULL without a limit */
+    int64_t canary; /* bucket + 1 of a unit that the next wave must include there, or 0 */
     enum rollout_verdict verdict;
     struct span why;
     struct rollout_roster roster;
