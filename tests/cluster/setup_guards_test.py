@@ -73,7 +73,7 @@ class SetupGuards(unittest.TestCase):
                             ("vault-listen", client), ("listen-consul", "nonsense"),
                             ("log-level", "loud"), ("log-format", "xml"), ("tls-min-version", "9"),
                             ("auth-token", "jwt"), ("trusted-proxies", "x"), ("metrics", "all"),
-                            ("client-cert-user", "x"),
+                            ("client-cert-user", "x"), ("consul-config-prefix", "/x"),
                             ("rollout-hooks", "x"), ("peer-cert-allowed-cn", "x"),
                             ("listen-dns", "unix:/x"),
                             ("listen", other), ("listen", "http://" + client),

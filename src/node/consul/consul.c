@@ -654,13 +654,13 @@ static bool open(struct node *n)
     consul_waits_open(n, &d->waits);
     consul_session_checks_open(n, &d->session_checks);
     n->state.consul = d;
-    return true;
+    return consul_configs_check_prefix(n);
 }
 
 static bool begin(struct node *n)
 {
     consul_reset_change_history(n);
-    return consul_configs_check_prefix(n);
+    return true;
 }
 
 static void close(struct node *n)
