@@ -67,7 +67,9 @@ class OutsideTheHome(unittest.TestCase):
         eventually(lambda: put().status == 200)
         eventually(lambda: services("&consistent").headers.get(
             "x-consul-effective-consistency") == "stale")
+        eventually(lambda: services("&leader").status == services("&max_stale=1s").status == 200)
         with self.all.without(self.eu):
             eventually(lambda: services("&consistent").status == 500)
             self.assertEqual(services("").status, 200)
+            self.assertEqual(services("&max_stale=1ms").status, 500)
             self.assertIn(put().status, (503, 504))
