@@ -1,5 +1,6 @@
 #include "io/loop/loop.h"
 #include <errno.h>
+#include <poll.h>
 #include <signal.h>
 #include <string.h>
 #include <sys/epoll.h>
@@ -11,7 +12,7 @@
 #include "base/check.h"
 #include "base/vec.h"
 
-enum { READY_MAX = 512, OUT_AGAIN_MS = 100 };
+enum { READY_MAX = 512, URGENT_MAX = 64, OUT_AGAIN_MS = 100 };
 
 struct watch {
     void (*callback)(void *context, int fd, int events);
@@ -20,7 +21,7 @@ struct watch {
     bool patient;
     bool waits; /* an event of it is among the late ones */
     bool out;   /* the system has no room to watch it yet */
-    int events; /* when it is out: what it will be watched for */
+    int events; /* what it is watched for, or will be once it is no longer out */
 };
 
 struct loop {
@@ -116,13 +117,19 @@ void loop_close(struct loop *loop)
 
 /* ---- descriptors ---- */
 
-/* False: no room, which only EPOLL_CTL_ADD needs. */
-static bool control(struct loop *loop, int operation, int fd, int events)
+static struct epoll_event wanted_event(const struct loop *loop, int fd, int events)
 {
     struct epoll_event e = { 0 };
     e.events = (events & LOOP_READ ? (uint32_t)EPOLLIN : 0u) |
                (events & LOOP_WRITE ? (uint32_t)EPOLLOUT : 0u);
     e.data.u64 = (uint64_t)loop->watches.items[fd].generation << 32 | (uint32_t)fd;
+    return e;
+}
+
+/* False: no room, which only EPOLL_CTL_ADD needs. */
+static bool control(struct loop *loop, int operation, int fd, int events)
+{
+    struct epoll_event e = wanted_event(loop, fd, events);
     if (epoll_ctl(loop->epoll, operation, fd, &e) == 0)
         return true;
     CHECK(operation == EPOLL_CTL_ADD && (errno == ENOSPC || errno == ENOMEM));
@@ -338,6 +345,45 @@ static struct watch *watch_of(const struct loop *loop, const struct epoll_event 
     return w->callback && w->generation == (uint32_t)(e->data.u64 >> 32) ? w : NULL;
 }
 
+static bool is_listed(const struct epoll_event *ready, int n, const struct epoll_event *e)
+{
+    for (int i = 0; i < n; i++)
+        if (ready[i].data.u64 == e->data.u64)
+            return true;
+    return false;
+}
+
+static int count_patient(const struct loop *loop, const struct epoll_event *ready, int n)
+{
+    int count = 0;
+    for (int i = 0; i < n; i++) {
+        const struct watch *w = watch_of(loop, &ready[i]);
+        count += w && w->patient;
+    }
+    return count;
+}
+
+/* epoll returns ready descriptors round-robin, so thousands of clients would hide a Raft heartbeat
+ * for many iterations. If patient descriptors have filled the list, this polls the others and adds
+ * up to URGENT_MAX of them. Returns the new length. poll and epoll use the same event bits. */
+static int add_urgent(const struct loop *loop, struct epoll_event *ready, int n)
+{
+    if (n < READY_MAX || count_patient(loop, ready, n) < n / 2)
+        return n;
+    for (int fd = 0; (size_t)fd < loop->watches.n && n < READY_MAX + URGENT_MAX; fd++) {
+        const struct watch *w = &loop->watches.items[fd];
+        if (!w->callback || w->patient)
+            continue;
+        struct epoll_event e = wanted_event(loop, fd, w->events);
+        struct pollfd p = { .fd = fd, .events = (short)e.events };
+        if (poll(&p, 1, 0) != 1 || is_listed(ready, n, &e))
+            continue;
+        e.events = (uint16_t)p.revents;
+        ready[n++] = e;
+    }
+    return n;
+}
+
 static void call_ready(struct loop *loop, const struct epoll_event *e)
 {
     const struct watch *w = watch_of(loop, e);
@@ -381,8 +427,9 @@ static void call_patient(struct loop *loop, const struct epoll_event *ready, int
 static bool do_turn(struct loop *loop, bool (*turn)(void *), void *context, int timeout_ms,
                     int64_t spin_us)
 {
-    struct epoll_event ready[READY_MAX];
+    struct epoll_event ready[READY_MAX + URGENT_MAX];
     int n = wait_ready(loop, ready, timeout_ms, spin_us), patient = 0;
+    n = add_urgent(loop, ready, n);
     look_at_clock(loop);
     try_again(loop);
     for (int i = 0; i < n; i++) {

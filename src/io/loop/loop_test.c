@@ -301,3 +301,32 @@ TEST(loop_patient_ones_take_turns)
     loop_close(loop);
     EXPECT(heap.used == 0);
 }
+
+static void ignore_event(void *context, int fd, int events)
+{
+    (void)context, (void)fd, (void)events;
+}
+
+TEST(loop_calls_urgent_descriptor_once_per_turn_among_many_ready_ones)
+{
+    enum { MANY = 800, TURNS = 8 }; /* more than one epoll_wait returns */
+    int pair[2], many[MANY];
+    begin();
+    quick_calls = 0;
+    EXPECT(pipe(pair) == 0 && write(pair[1], "x", 1) == 1);
+    for (int i = 0; i < MANY; i++) {
+        many[i] = dup(pair[0]);
+        loop_watch_patient(loop, many[i], LOOP_READ, ignore_event, NULL);
+    }
+    loop_watch(loop, pair[0], LOOP_READ, count_quick, NULL);
+    run(TURNS);
+    EXPECT(quick_calls == TURNS);
+    loop_change(loop, pair[0], 0);
+    run(TURNS);
+    EXPECT(quick_calls == TURNS);
+    loop_close(loop);
+    for (int i = 0; i < MANY; i++)
+        close(many[i]);
+    close(pair[0]);
+    close(pair[1]);
+}

@@ -7,6 +7,10 @@
 /* First byte of a TLS handshake (RFC 8446 5.1), but of no HTTP method. */
 enum { TLS_HANDSHAKE = 22 };
 
+/* A send takes about 20 us. Without a limit per loop iteration, a ping or an event for every
+ * connection would delay Raft's heartbeats until the members hold an election. */
+enum { SMALL_SENDS_MAX = 1024 };
+
 static void on_ready(void *context, int fd, int events);
 
 /* ---- opening and closing ---- */
@@ -370,17 +374,18 @@ static void wipe_shared(struct net_loop *l)
     mem_wipe(l->output_spare.data, l->output_spare.cap);
 }
 
-/* Serves every connection with little output. Connections with more output, and closing ones, run
- * round-robin within the time budget; those left over go first next time. */
+/* Serves up to SMALL_SENDS_MAX connections with little output. Connections with more output, and
+ * closing ones, run round-robin within the time budget. Those left over go first next time. */
 bool transports_flush(struct net_loop *l)
 {
     struct transport *late = NULL, **late_end = &late;
     bool spends = false;
     l->sent_in_turn = 0;
     l->again = false;
-    while (l->dirty) {
+    for (int small = 0; l->dirty && small < SMALL_SENDS_MAX;) {
         struct transport *t = next_dirty(l);
         bool long_one = t->large || t->gone;
+        small += !long_one;
         if (long_one && spends && !loop_left(l->loop)) {
             t->dirty = true;
             *late_end = t;
@@ -395,13 +400,12 @@ bool transports_flush(struct net_loop *l)
         else
             flush(t);
     }
-    *late_end = NULL;
+    *late_end = l->dirty;
     if (l->secrets_came)
         wipe_shared(l);
-    if (late) {
-        l->dirty = late;
+    if (late && !l->dirty)
         l->dirty_end = late_end;
-    }
+    l->dirty = late;
     return late || l->again;
 }
 
