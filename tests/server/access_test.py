@@ -199,6 +199,21 @@ class AccessTest(unittest.TestCase):
         denied(streams[2:])
         self.assertEqual([next(s) for s in others], ["put", "changes"])
 
+    def test_a_stream_ends_when_its_key_expires(self):
+        """The key's account does not change. A new role makes the server recheck the streams."""
+        account = "service-accounts/expiring"
+        self.ask("PUT", account, {"roles": ["dev"]})
+        self.addCleanup(self.ask, "DELETE", account)
+        key = "Bearer " + self.ask("POST", account + "?action=key", {})["key"]
+        events = self.stream("watch?prefix=app/expiring&environment=test", key)
+        self.assertEqual(next(events), "ready")
+        self.ask("POST", account + "?action=rotate", {"grace_s": 1})
+        wait_until(lambda: curl(self.node.url + "/v1/config?prefix=app/&environment=test", "-H",
+                                "authorization: " + key).status == 401, 5, "the key has expired")
+        self.ask("PUT", "roles/expiring", {})
+        self.addCleanup(self.ask, "DELETE", "roles/expiring")
+        self.assertEqual(next(events), "denied")
+
     def test_nobody_sends_much(self):
         """Nothing large is read of whom nobody knows, at no door of HTTP."""
         much = {"value": "x" * 100000}

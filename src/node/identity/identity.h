@@ -83,6 +83,13 @@ struct caller_ops {
     void (*refuse_http)(struct call *call, enum err e, const char *detail);
 };
 
+/* A service account key that was found in its account. */
+struct verified_key {
+    int64_t account_revision; /* 0 if no key was verified */
+    int64_t expires_ms;       /* 0: never */
+    uint8_t token_hash[32];
+};
+
 /* The authentication state of one call. */
 struct caller {
     const struct caller_ops *ops;
@@ -108,6 +115,7 @@ struct caller {
     bool ticket;      /* authenticated by a signed URL parameter (ticket.h) */
     bool informed;    /* the issuer's userinfo endpoint has been queried */
     struct span said; /* the credential, in the call's arena; kept if it may be rechecked */
+    struct verified_key verified;
     /* The read index request that the call waits for because its service account key, or the
      * password of its signed token, is unknown here; 0 if none. */
     uint64_t fence;

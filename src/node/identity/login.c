@@ -823,7 +823,7 @@ bool login_credential_is_revoked(struct call *call, struct span user)
     else if (!c->basic && span_starts(c->said, SPAN(BEARER_PREFIX)))
         c->lost = client_token_authenticate(n, c->said, &part, &index) != ERR_OK;
     else if (!c->basic && account_token_has_key_prefix(c->said))
-        c->lost = !account_key_is_valid(n, c->said);
+        c->lost = !account_key_is_still_valid(call);
     else if (c->basic || token_parse_simple(c->said, &part, &index))
         c->lost = user.len && span_equal(n->state.identity->logins.changed, user);
     else
