@@ -76,7 +76,9 @@ static void *work(void *context)
         push(&w->finished_end, job);
         if (--w->n_unfinished == 0)
             pthread_cond_signal(&w->idle);
+        pthread_mutex_unlock(&w->lock); /* or the woken thread would block on the lock at once */
         loop_wake(w->loop);
+        pthread_mutex_lock(&w->lock);
     }
     pthread_mutex_unlock(&w->lock);
     return NULL;
@@ -161,8 +163,8 @@ void thread_submit(struct worker *w, struct job *job)
     CHECK(!w->closing);
     push(&w->waiting_end, job);
     bool all_busy = ++w->n_unfinished > w->n_threads;
-    pthread_cond_signal(&w->has_work);
     pthread_mutex_unlock(&w->lock);
+    pthread_cond_signal(&w->has_work);
     if (all_busy && w->n_threads < w->threads_max)
         add_thread(w);
 }
