@@ -15,6 +15,7 @@ import argparse
 import collections
 import http.client
 import json
+import re
 import statistics
 import time
 
@@ -44,7 +45,9 @@ def restart(member, runs):
         rss = member.memory_kib()
         member.kill()
     start_s, cpu_s = map(statistics.median, zip(*took))
-    return {"start_s": start_s, "cpu_s": cpu_s, "rss_mb": rss >> 10}
+    with open(member.log_path, encoding="utf-8") as log:
+        replayed = re.findall(r"log_entries=(\d+)", log.read())[-1]
+    return {"start_s": start_s, "cpu_s": cpu_s, "rss_mb": rss >> 10, "replayed": replayed}
 
 
 def keys(member, options):
