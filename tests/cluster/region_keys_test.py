@@ -16,6 +16,21 @@ class TwoHomes(Readable):
         self.all = self.enterContext(Federation(eu=1, us=1))
         self.eu, self.us = self.all.join()
 
+    def check_versions_are_distinct(self, texts):
+        us = self.us
+        self.assertEqual(len({(key, text.split(":")[1]) for key, text in texts}), len(texts))
+        for path in "keys/signer", "export/public-key/signer":
+            self.assertEqual(len(vault(us, "transit/" + path, "GET").json["data"]["keys"]), 3)
+        for name, gaps in ("old", True), ("new", False):
+            transit(us, "keys/%s/config" % name, exportable=True, allow_plaintext_backup=True)
+            backup = vault(us, "transit/backup/" + name, "GET").json
+            self.assertEqual(bool(backup["warnings"]), gaps)
+            transit(us, "restore/copy-" + name, backup=backup["data"]["backup"])
+        for key, text in [t for t in texts if t[0] == "old"] + texts[-1:]:
+            self.assertTrue(decrypts(us, "copy-" + key, text))
+        refusal = vault(us, "transit/restore/signer", backup=backup["data"]["backup"], force=True)
+        self.assertIn(b"make the key exportable", refusal.body)
+
     def test_all_that_either_home_encrypted_stays_readable(self):
         eu, us = self.eu, self.us
         secrets, texts, proofs = [put(eu, "before")], [encrypt(eu, "old")], []
@@ -52,6 +67,8 @@ class TwoHomes(Readable):
         for proof in proofs:
             self.assertTrue(transit(us, "verify/signer", input=TEXT, **proof)["valid"])
             self.assertFalse(transit(us, "verify/signer", input="", **proof)["valid"])
+
+        self.check_versions_are_distinct(texts)
 
         # The other type of "new" is a lost setting, which must not replace the winner's key.
         self.assertIn("left for review: confman/transit/new",

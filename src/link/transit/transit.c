@@ -71,7 +71,7 @@ static int64_t read_version(struct span s)
         return 0;
     s = span_from(s, sizeof("vault:v") - 1);
     size_t digits = number_digits(s, &number);
-    return digits <= 9 && digits + 1 < s.len && s.data[digits] == ':' ? (int64_t)number : 0;
+    return digits <= 16 && digits + 1 < s.len && s.data[digits] == ':' ? (int64_t)number : 0;
 }
 
 bool transit_ciphertext_good(struct span text)

@@ -41,7 +41,8 @@ TEST(transit_names)
     EXPECT(!transit_ciphertext_good(SPAN("vault:v0:abc")));
     EXPECT(!transit_ciphertext_good(SPAN("vault:v1:")));
     EXPECT(!transit_ciphertext_good(SPAN("vault:vx:abc")));
-    EXPECT(!transit_ciphertext_good(SPAN("vault:v12345678901:abc")));
+    EXPECT(transit_version(SPAN("vault:v12345678901:abc")) == 12345678901);
+    EXPECT(!transit_ciphertext_good(SPAN("vault:v12345678901234567:abc")));
     EXPECT(!transit_ciphertext_good(SPAN("vault:v1:a\nb")));
 }
 

@@ -11,13 +11,24 @@ static bool is_of_revoked_key(const struct region_conflict *c)
            (span_is(c->why, "revoked") || (c->won.deleted && c->won.number));
 }
 
+static int64_t min_available_version(const struct secret_keys *keys)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *settings;
+    if (!keys->settings.len || jsonr_read(keys->settings, &settings, why) != ERR_OK)
+        return 0;
+    int64_t version = jsonr_get_integer(settings, "min_available_version");
+    json_decref(settings);
+    return version;
+}
+
 static bool was_trimmed(struct call *call, const struct region_conflict *c, struct span current)
 {
     struct secret_keys lost, now;
     return keyring_is_transit(c->key) &&
            secret_keys_read(c->value, &call->arena, &lost) == ERR_OK &&
            secret_keys_read(current, &call->arena, &now) == ERR_OK &&
-           lost.items[0].number < now.items[0].number;
+           lost.items[0].number < min_available_version(&now);
 }
 
 static struct keyring_loss loss_of(struct call *call, const struct region_conflict *c)

@@ -55,6 +55,7 @@ bool vault_on_key_export(struct vault_work *w)
         return vault_fail_not_found(w);
     if (!check_exportable(w, &k))
         return false;
+    vault_key_include_kept(w, &k);
     json_t *keys = vault_copy_json(w, NULL);
     for (const struct secret_key *v = k.versions.items; v < k.versions.items + k.versions.n; v++) {
         const char *number = VAULT_TEXT(w, "%lld", (long long)v->number);
@@ -116,18 +117,31 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
     return (const char *)vault_keep(w->arena, &b).data;
 }
 
+static bool has_gaps(const struct vault_key *k)
+{
+    return k->latest - k->versions.items[0].number >= (int64_t)k->versions.n;
+}
+
+/* Vault's archive is an array that is indexed by version. If versions have jumped, it is an object
+ * instead, which Vault refuses before it stores anything. */
 static struct span encode_backup(struct vault_work *w, const struct vault_key *k)
 {
     json_t *policy =
         vault_autorelease(w, vault_fields_show(SHARED_SETTINGS " backup_info:o", k->settings));
     int64_t first = jsonr_get_integer(k->settings, "min_available_version");
+    bool gaps = has_gaps(k);
     struct buf b, archive;
+    if (!gaps && k->versions.items[0].number > 1)
+        first = k->versions.items[0].number;
+    int64_t oldest = k->oldest > first ? k->oldest : first;
+    const char *comma = "";
+    vault_set_number(policy, "min_available_version", first);
     vault_set(policy, "name", k->name);
     vault_set_number(policy, "type", k->type->number);
     vault_set_number(policy, "kdf", jsonr_get_bool(policy, "derived") ? KDF_HKDF : 0);
     vault_set_number(policy, "convergent_version",
                      jsonr_get_bool(policy, "convergent_encryption") ? -1 : 0);
-    vault_set_number(policy, "min_decryption_version", k->oldest);
+    vault_set_number(policy, "min_decryption_version", oldest);
     vault_set_number(policy, "latest_version", k->latest);
     vault_set_number(policy, "archive_version", k->latest);
     vault_set_number(policy, "archive_min_version", first);
@@ -137,17 +151,20 @@ static struct span encode_backup(struct vault_work *w, const struct vault_key *k
     buf_open(&archive, w->arena->alloc);
     buf_text(&b, "{\"policy\":{\"keys\":{");
     /* The archive starts at version 0 until the key is trimmed. */
-    buf_text(&archive, first ? "" : "{}");
+    buf_text(&archive, first || gaps ? "" : "{}");
     for (const struct secret_key *v = k->versions.items; v < k->versions.items + k->versions.n;
          v++) {
         const char *entry = encode_version(w, k, v);
-        buf_format(&archive, "%s%s", archive.len ? "," : "", entry);
-        if (v->number >= k->oldest)
-            buf_format(&b, "%s\"%lld\":%s", v->number > k->oldest ? "," : "", (long long)v->number,
-                       entry);
+        const char *name = VAULT_TEXT(w, "\"%lld\":", (long long)v->number);
+        buf_format(&archive, "%s%s%s", archive.len ? "," : "", gaps ? name : "", entry);
+        if (v->number < oldest)
+            continue;
+        buf_format(&b, "%s%s%s", comma, name, entry);
+        comma = ",";
     }
-    buf_format(&b, "},%s,\"archived_keys\":{\"keys\":[%s]}}", vault_encode_json(w, policy).data + 1,
-               vault_keep(w->arena, &archive).data);
+    buf_format(&b, "},%s,\"archived_keys\":{\"keys\":%c%s%c}}",
+               vault_encode_json(w, policy).data + 1, gaps ? '{' : '[',
+               vault_keep(w->arena, &archive).data, gaps ? '}' : ']');
     return vault_keep(w->arena, &b);
 }
 
@@ -166,8 +183,14 @@ bool vault_on_key_backup(struct vault_work *w)
     json_object_set_new(k.settings, "backup_info",
                         json_pack("{sssI}", "time", vault_format_time(w, vault_now_ms(w)),
                                   "version", (json_int_t)k.latest));
+    struct vault_key all = k;
+    vault_key_include_kept(w, &all);
+    all.latest = all.versions.items[all.versions.n - 1].number;
+    if (has_gaps(&all))
+        vault_warn(
+            w, "This key's version numbers have gaps, so only confman can restore this backup.");
     vault_respond_data(
-        w, json_pack("{ss}", "backup", vault_encode_base64(w, encode_backup(w, &k), false)));
+        w, json_pack("{ss}", "backup", vault_encode_base64(w, encode_backup(w, &all), false)));
     audit(w, "transit_backup", &k);
     return vault_key_save(w, &k);
 }
@@ -244,6 +267,37 @@ static bool restore_settings(struct vault_work *w, struct vault_key *k, json_t *
     return vault_key_init_settings(w, k, settings);
 }
 
+static bool restore_versions_with_gaps(struct vault_work *w, struct vault_key *k, json_t *archive)
+{
+    const char *name;
+    json_t *entry;
+    int64_t number, last = 0;
+    json_object_foreach(archive, name, entry)
+    {
+        if (!number_read(span_text(name), &number) || number <= last || number >> 53)
+            return VAULT_BAD(w, "the backup's versions must be ascending numbers below 2^53");
+        if (!restore_version(w, k, number, entry))
+            return false;
+        last = number;
+    }
+    return true;
+}
+
+static bool restore_versions(struct vault_work *w, struct vault_key *k, json_t *policy,
+                             json_t *archive)
+{
+    if (json_is_object(archive))
+        return restore_versions_with_gaps(w, k, archive);
+    int64_t first = jsonr_get_integer(k->settings, "min_available_version");
+    for (int64_t v = first + !first; v <= jsonr_get_integer(policy, "latest_version"); v++) {
+        json_t *entry =
+            json_object_get(json_object_get(policy, "keys"), VAULT_TEXT(w, "%lld", (long long)v));
+        if (!restore_version(w, k, v, entry ? entry : json_array_get(archive, (size_t)(v - first))))
+            return false;
+    }
+    return true;
+}
+
 bool vault_on_key_restore(struct vault_work *w)
 {
     char unused[JSONR_WHY_MAX];
@@ -262,16 +316,13 @@ bool vault_on_key_restore(struct vault_work *w)
         return false;
     if (k.latest && !jsonr_get_bool(w->in, "force"))
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR("key \"%s\" already exists"), name);
-    if (!restore_settings(w, &k, policy))
+    /* The backup's settings would apply to the kept versions too. */
+    if (k.latest && !jsonr_get_bool(k.settings, "exportable") && vault_key_load_kept(w, &k).n)
+        return VAULT_BAD(w, "the restore would make another region's versions of this key "
+                            "exportable: make the key exportable or delete it first");
+    if (!restore_settings(w, &k, policy) || !restore_versions(w, &k, policy, archive))
         return false;
     int64_t first = jsonr_get_integer(k.settings, "min_available_version");
-    for (int64_t v = first + !first; v <= jsonr_get_integer(policy, "latest_version"); v++) {
-        json_t *entry =
-            json_object_get(json_object_get(policy, "keys"), VAULT_TEXT(w, "%lld", (long long)v));
-        if (!restore_version(w, &k, v,
-                             entry ? entry : json_array_get(archive, (size_t)(v - first))))
-            return false;
-    }
     if (!k.versions.n || k.oldest > k.latest || k.oldest < first)
         return VAULT_BAD(w, "the backup has no usable version");
     return vault_key_save(w, &k);

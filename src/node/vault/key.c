@@ -1,5 +1,6 @@
 /* Transit keys: creation, description, configuration, rotation and usage counting. */
 #include "base/number.h"
+#include "core/region/era.h"
 #include "node/vault/key.h"
 
 /* NIST SP 800-38D 8.3 allows 2^32 encryptions with random nonces under one key. Regions count
@@ -65,6 +66,41 @@ static const struct secret_key *version_of(const struct vault_key *k, int64_t nu
         if (k->versions.items[i].number == number)
             return &k->versions.items[i];
     return NULL;
+}
+
+static bool is_same_kind(const struct vault_key *a, const struct vault_key *b)
+{
+    return a->type == b->type &&
+           jsonr_get_bool(a->settings, "derived") == jsonr_get_bool(b->settings, "derived") &&
+           jsonr_get_bool(a->settings, "convergent_encryption") ==
+               jsonr_get_bool(b->settings, "convergent_encryption");
+}
+
+static void insert_version(struct secret_keys *all, const struct secret_key *v)
+{
+    size_t at = all->n++;
+    for (; at > 0 && all->items[at - 1].number > v->number; at--)
+        all->items[at] = all->items[at - 1];
+    all->items[at] = *v;
+}
+
+void vault_key_include_kept(struct vault_work *w, struct vault_key *k)
+{
+    struct vault_kept kept = vault_key_load_kept(w, k);
+    int64_t first = jsonr_get_integer(k->settings, "min_available_version");
+    size_t room = k->versions.n;
+    if (!kept.n)
+        return;
+    for (size_t i = 0; i < kept.n; i++)
+        room += kept.items[i].versions.n;
+    k->versions.items = memcpy(ARENA_ARRAY(w->arena, struct secret_key, room), k->versions.items,
+                               k->versions.n * sizeof(struct secret_key));
+    for (const struct vault_key *other = kept.items; other < kept.items + kept.n; other++)
+        for (size_t i = 0; i < other->versions.n && is_same_kind(k, other); i++) {
+            const struct secret_key *v = &other->versions.items[i];
+            if (v->number >= first && !version_of(k, v->number))
+                insert_version(&k->versions, v);
+        }
 }
 
 int64_t vault_key_min_encryption_version(const struct vault_key *k)
@@ -186,6 +222,18 @@ static void generate_pair(void *arguments, struct buf *out)
     buf_close(&key);
 }
 
+/* Returns a number that no other home region uses for this key (core/region/era.h). */
+static int64_t next_version(struct vault_work *w, const struct vault_key *k)
+{
+    if (w->node->machine.level < MACHINE_LEVEL_ERAS)
+        return k->latest + 1;
+    int64_t last = regions_version_era(w->node->machine.regions, k->ring.at) * SECRET_ERA_VERSIONS;
+    struct vault_kept kept = vault_key_load_kept(w, k);
+    for (size_t i = 0; i < kept.n; i++)
+        last = kept.items[i].latest > last ? kept.items[i].latest : last;
+    return (k->latest > last ? k->latest : last) + 1;
+}
+
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k)
 {
     struct vault_material m = { .hmac = vault_random_bytes(w, VAULT_HMAC_KEY) };
@@ -205,7 +253,8 @@ bool vault_key_rotate(struct vault_work *w, struct vault_key *k)
         *type = *k->type;
         return vault_job(w, VAULT_LANE_SLOW, generate_pair, type);
     }
-    return vault_key_add_version(w, k, k->latest + 1, vault_now_ms(w), &m) && vault_key_save(w, k);
+    return vault_key_add_version(w, k, next_version(w, k), vault_now_ms(w), &m) &&
+           vault_key_save(w, k);
 }
 
 static bool can_derive(const struct crypto_key_type *type)
@@ -344,7 +393,10 @@ const char *vault_key_encode_public(struct vault_work *w, const struct vault_key
 static json_t *describe_versions(struct vault_work *w, const struct vault_key *k)
 {
     json_t *out = json_object();
-    for (const struct secret_key *v = k->versions.items; v < k->versions.items + k->versions.n; v++)
+    struct vault_key all = *k;
+    vault_key_include_kept(w, &all);
+    const struct secret_key *end = all.versions.items + all.versions.n;
+    for (const struct secret_key *v = all.versions.items; v < end; v++)
         if (v->number >= k->oldest)
             json_object_set_new(out, VAULT_TEXT(w, "%lld", (long long)v->number),
                                 k->type->family == CRYPTO_AEAD
@@ -352,7 +404,7 @@ static json_t *describe_versions(struct vault_work *w, const struct vault_key *k
                                     : json_pack("{ssssssssss}", "name", k->type->algorithm,
                                                 "creation_time",
                                                 vault_format_time(w, v->created_ms), "public_key",
-                                                vault_key_encode_public(w, k, v),
+                                                vault_key_encode_public(w, &all, v),
                                                 "certificate_chain", "", "hybrid_public_key", ""));
     return out;
 }
@@ -449,7 +501,7 @@ bool vault_on_key_config(struct vault_work *w)
     if (encrypts && encrypts < decrypts)
         return VAULT_BAD(w,
                          "min encryption version should not be less than min decryption version");
-    if (decrypts < k.versions.items[0].number)
+    if (decrypts < jsonr_get_integer(k.settings, "min_available_version"))
         return VAULT_BAD(w, "min decryption version should not be less than min available version");
     return check_rotate_period(w, k.settings) && vault_key_save(w, &k) && describe(w, &k);
 }

@@ -40,6 +40,9 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out)
 /* Returns the keys that other home regions have written under k's name, and that have lost to k.
  * Each has its own settings and some versions, which only decrypt and verify. */
 struct vault_kept vault_key_load_kept(struct vault_work *w, const struct vault_key *k);
+/* Adds to k the versions that only other home regions wrote, if they have k's type and unused
+ * numbers. k must not be saved afterwards. */
+void vault_key_include_kept(struct vault_work *w, struct vault_key *k);
 /* Returns the lowest version that may encrypt and sign. It is above the latest version if another
  * home region rotated the key and then retired the older versions. */
 int64_t vault_key_min_encryption_version(const struct vault_key *k);
