@@ -130,6 +130,8 @@ static enum err do_table(struct execution *x)
         reshare_regroup_items(s);
         era_after_new_rule(s, eras, x->now_ms);
     }
+    if (epoch != state_table(s)->epoch)
+        era_resume_in_new_rules(s, x->now_ms);
     return err;
 }
 
@@ -154,12 +156,15 @@ static enum err do_move(struct execution *x)
     struct region_op ops[2] = { { .kind = home ? REGION_OP_HOME : REGION_OP_HAND,
                                   .body = arena_copy(x->arena, buf_all(&s->scratch)) } };
     size_t n = 1;
+    bool starts_eras = m.kind == REGION_MOVE_FORCE && !regions_version_era(s->table, m.prefix);
     if (m.kind == REGION_MOVE_FORCE && regions_upgraded(s->table))
         ops[n++] = era_mark_forced_move(s->table, m.prefix, x->arena);
     struct region_write_info about = { .time_ms = x->now_ms };
     struct region_mark mark = write_record(s, group, write_next_timestamp(s), ops, n, &about);
     for (size_t i = 0; i < n; i++)
         receive_apply_home_op(s, &ops[i], mark);
+    if (starts_eras)
+        era_exceed_stored_versions(s, rule, x->now_ms);
     if (m.kind == REGION_MOVE_TAKE)
         era_start_after_loss(s, rule, earlier_home, x->now_ms);
     revocation_enforce_all(s, NULL);
@@ -229,6 +234,8 @@ static enum err end_comparison(struct execution *x)
     const struct region_table *t = state_table(x->s);
     bool joins = regions_is_joining(x->s->table, x->c->group);
     enum err err = merge_end_comparison(x->s, x->c, x->arena);
+    if (!err && joins)
+        era_resume_in_new_rules(x->s, x->now_ms);
     for (size_t i = 0; !err && joins && i < t->n_rules; i++)
         if (t->rules[i].group == x->c->group)
             era_start_after_loss(x->s, &t->rules[i], SPAN_NONE, x->now_ms);

@@ -7,7 +7,8 @@
 
 enum {
     ERA_RANKS = REGIONS_MAX,
-    ERA_MAX = 90000000, /* keeps versions below 2^53, so that they are exact in JavaScript */
+    ERA_TAKEOVERS_MAX = 1000, /* that one command adds to raise an era */
+    ERA_MAX = 90000000,       /* keeps versions below 2^53, so that they are exact in JavaScript */
 };
 
 /* A prefix of the maximum length is its own marker, so each of its moves counts as forced. */
@@ -180,4 +181,55 @@ void era_after_new_rule(struct region_state *s, struct era_carry carry, int64_t 
     for (uint64_t turn = 1; turn <= carry.takeovers; turn++)
         write_takeover(s, rule->group, takeover_of(r, rule->prefix, turn, &s->out), now_ms);
     start_eras(s, rule, now_ms);
+}
+
+struct version_search {
+    struct span prefix;
+    int64_t highest;
+};
+
+static bool note_version(void *context, struct span key, const struct kv_version *v)
+{
+    struct version_search *x = context;
+    if (!span_starts(key, x->prefix))
+        return false;
+    if (v && kv_version(v) > x->highest)
+        x->highest = kv_version(v);
+    return true;
+}
+
+/* Two homes would both count on from a version that is above their eras. Takeovers are forgotten
+ * while a prefix is local or replicated, so only the keys show how far the eras had risen. */
+void era_exceed_stored_versions(struct region_state *s, const struct region_rule *rule,
+                                int64_t now_ms)
+{
+    const struct regions *r = s->table;
+    struct version_search x = { .prefix = rule->prefix };
+    if (s->era_rules && rule->since)
+        kv_scan(s->kv, rule->prefix, 0, note_version, &x);
+    int64_t used = x.highest / KV_ERA_VERSIONS;
+    if (!used)
+        return;
+    start_eras(s, rule, now_ms);
+    for (int i = 0; i < ERA_TAKEOVERS_MAX && regions_version_era(r, rule->prefix) <= used; i++)
+        write_takeover(s, rule->group,
+                       takeover_of(r, rule->prefix, regions_get_home(r, rule).turn + 1, &s->out),
+                       now_ms);
+}
+
+void era_resume_in_new_rules(struct region_state *s, int64_t now_ms)
+{
+    const struct regions *r = s->table;
+    const struct region_table *t = state_table(s);
+    for (size_t i = 0; s->era_rules && !r->renewing && i < t->n_rules; i++) {
+        const struct region_rule *rule = &t->rules[i];
+        if (rule->kind != REGION_HOME || !table_owes_initial_sync(r, rule) ||
+            regions_is_joining(r, rule->group) || regions_version_era(r, rule->prefix) ||
+            !span_equal(regions_get_home(r, rule).region, regions_own_name(r)))
+            continue;
+        /* The heir replaces a home that was removed, and that may still be writing. */
+        if (span_equal(rule->heir, rule->founder))
+            start_eras(s, rule, now_ms);
+        era_exceed_stored_versions(s, rule, now_ms);
+    }
 }

@@ -11,8 +11,10 @@
  * (parent.h), which the home then deletes. A marker may also hold a restriction of a Vault record
  * (restriction.h), which the home applies. */
 #include "base/format.h"
+#include "core/mount/mount.h"
 #include "core/policy/policy.h"
 #include "core/region/grant.h"
+#include "core/region/mount_marker.h"
 #include "core/region/parent.h"
 #include "core/region/restriction.h"
 
@@ -92,6 +94,19 @@ static void find_markers(const struct region_state *s, uint8_t space, struct spa
         buf_u64(&prefix, *grant);
     non_kv_items_visit(s, REGION_KEY, buf_all(&prefix), collect_item, out);
     buf_close(&prefix);
+}
+
+static void find_markers_for(const struct region_state *s, const struct entry *e, struct items *out)
+{
+    struct arena arena;
+    find_markers(s, e->space, e->key, NULL, out);
+    if (e->space == REGION_USER)
+        find_markers(s, REGION_USER, SPAN_NONE, NULL, out);
+    arena_open_small(&arena, s->alloc);
+    struct span mount = mount_marker_key(s, e, &arena);
+    if (mount.len)
+        find_markers(s, REGION_KEY, mount, NULL, out);
+    arena_close(&arena);
 }
 
 bool revocation_deletes(const struct region_state *s, const struct entry *e)
@@ -177,18 +192,21 @@ static void note_restrictions(struct region_state *s, const struct entry *before
     struct items found = { 0 };
     struct marker m;
     struct restriction_check was = { .entry = before }, is = { .entry = after };
-    find_markers(s, after->space, after->key, NULL, &found);
+    find_markers_for(s, after, &found);
     for (size_t i = 0; i < found.list.n; i++)
         if (marker_read(found.list.items[i], &m) && is_restriction(s, &m) &&
             restriction_is_violated(s, &is, m.replacement) &&
             !restriction_is_violated(s, &was, m.replacement))
-            add_marker(s, &(struct marker){ m.space | REGRANTED, m.key, m.grant, SPAN_NONE });
+            add_marker(s, &(struct marker){ m.space | REGRANTED, after->key, m.grant, SPAN_NONE });
     VEC_CLOSE(&found.list, s->alloc);
     restriction_check_reset(&was);
     restriction_check_reset(&is);
     m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
                          restriction_of_write(s, before, after, arena) };
     if (m.replacement.len)
+        add_marker(s, &m);
+    m.key = mount_marker_key(s, after, arena);
+    if (m.replacement.len && m.key.len && !mount_marker_is_move(before, after))
         add_marker(s, &m);
 }
 
@@ -253,13 +271,6 @@ void revocation_write_record(struct region_state *s, uint64_t hlc, const struct 
 }
 
 /* ---- enforcing markers ---- */
-
-static void find_markers_for(const struct region_state *s, const struct entry *e, struct items *out)
-{
-    find_markers(s, e->space, e->key, NULL, out);
-    if (e->space == REGION_USER)
-        find_markers(s, REGION_USER, SPAN_NONE, NULL, out);
-}
 
 static bool was_regranted(const struct region_state *s, const struct entry *e, uint64_t grant,
                           uint64_t after_hlc)
@@ -533,6 +544,41 @@ static void enforce_on_children(struct region_state *s, struct parent p,
     arena_close(&arena);
 }
 
+static void create_key(struct region_state *s, struct span key, const char *value,
+                       const struct entry *cause)
+{
+    struct entry e = { .key = key, .there = THERE_VALUE, .value = span_text(value) };
+    if (!kv_get(s->kv, key, 0))
+        overwrite(s, &(struct entry){ .key = key }, &e, cause);
+}
+
+/* Repeats the first tuning of a built-in auth method, whose keys were discarded in an expulsion. */
+static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
+{
+    struct entry e = mount_marker_built_in_record(s, key, arena), next = e, cause = { 0 };
+    if (!e.there || !remove_revoked(s, &next, NULL, false, arena, &cause))
+        return;
+    const struct mount *m = mount_decode(e.key, e.value, arena);
+    create_key(s, mount_accessor_key(m, arena), m->store, &cause);
+    overwrite(s, &e, &next, &cause);
+    create_key(s, arena_format_span(arena, MOUNT_STORES "%s", m->store), m->path, &cause);
+}
+
+static void enforce_on_mount(struct region_state *s, struct span key,
+                             const struct region_vector *before)
+{
+    struct children records = { 0 };
+    struct arena arena;
+    arena_open_small(&arena, s->alloc);
+    mount_marker_list_records(s, key, &arena, &records);
+    for (size_t i = 0; i < records.keys.n; i++)
+        enforce_on_entry(s, REGION_KEY, records.keys.items[i], before);
+    if (!records.keys.n)
+        enforce_on_built_in_mount(s, key, &arena);
+    VEC_CLOSE(&records.keys, s->alloc);
+    arena_close(&arena);
+}
+
 /* Removed items stay readable until the next command, so the lists remain valid. */
 static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
                            const struct region_vector *before)
@@ -543,7 +589,9 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
         return;
     if (m.space == REGION_KEY)
         enforce_on_children(s, (struct parent){ m.key, m.grant }, before);
-    if (m.key.len)
+    if (s->era_rules && m.space == REGION_KEY && span_starts(m.key, SPAN(MOUNT_MARKERS)))
+        enforce_on_mount(s, m.key, before);
+    else if (m.key.len)
         enforce_on_entry(s, m.space, m.key, before);
     else
         non_kv_items_visit(s, REGION_USER, SPAN_NONE, collect_item, &users);

@@ -42,6 +42,9 @@ void region_set_rewind_rules(struct region_state *s, bool enabled);
 /* Enables the rules of cluster version 18, which docs/internals/invariants.md lists. Call before
  * each command that may write shared keys. */
 void region_set_failover_rules(struct region_state *s, bool enabled);
+/* The same for cluster version 20: eras survive every change of a prefix's rule, and a mount's
+ * lowered TTLs follow the mount. */
+void region_set_era_rules(struct region_state *s, bool enabled);
 
 /* Returns the user whose deletion the last command learned of by a comparison, or an empty span.
  * If the user was created again, the comparison shows no other trace of the deletion. */

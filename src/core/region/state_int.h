@@ -132,6 +132,7 @@ struct region_state {
     bool vault_rules;      /* see region_set_vault_rules */
     bool rewind_rules;     /* see region_set_rewind_rules */
     bool failover_rules;   /* see region_set_failover_rules */
+    bool era_rules;        /* see region_set_era_rules */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;
@@ -368,6 +369,11 @@ struct era_carry {
 };
 struct era_carry era_before_new_rule(const struct region_state *s, struct arena *arena);
 void era_after_new_rule(struct region_state *s, struct era_carry carry, int64_t now_ms);
+/* Raises the era of this home above the versions that its keys got under earlier rules. */
+void era_exceed_stored_versions(struct region_state *s, const struct region_rule *rule,
+                                int64_t now_ms);
+/* Does that for the prefixes that this region is about to share as their home. */
+void era_resume_in_new_rules(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
 

@@ -133,6 +133,77 @@ static void versions_after_change_of_list(void)
     write_unique(B, "h/k", &used);
 }
 
+static void raise_era_of_key(struct numbers *used)
+{
+    for (int round = 0; round < 12; round++) {
+        HOLDS(!move_home(round % 2 ? A : B, "h/", round % 2 ? A : B));
+        settle();
+    }
+    write_unique(A, "h/k", used);
+    settle();
+}
+
+static void change_policy(uint8_t kind)
+{
+    HOLDS(!change(A, (struct region_change){ .kind = REGION_CHANGE_RULE,
+                                             .prefix = SPAN("h/"),
+                                             .rule_kind = kind,
+                                             .force = true }));
+}
+
+static void versions_after_change_of_policy(void)
+{
+    struct numbers used = { 0 };
+    federate(3);
+    raise_era_of_key(&used);
+    for (uint8_t kind = REGION_REPLICATED; kind >= REGION_HOME; kind--) {
+        change_policy(kind);
+        UNTIL(region_place(site_table(B), SPAN("h/k")).kind == kind);
+        settle();
+    }
+    isolate(A);
+    HOLDS(!move_home(B, "h/", B));
+    write_unique(A, "h/k", &used);
+    write_unique(B, "h/k", &used);
+}
+
+/* The home is cut off when the others have its new rule, but none of its later records. */
+static void lose_home_during_change(struct numbers *used)
+{
+    change_policy(REGION_HOME);
+    UNTIL(regions_proposed_table(site_table(A)) && regions_proposed_table(site_table(A))->cut);
+    world.links[A][B].slow = world.links[A][C].slow = true;
+    UNTIL(regions_current_table(site_table(B))->cut && regions_current_table(site_table(C))->cut);
+    isolate(A);
+    write_unique(A, "h/k", used);
+}
+
+static void versions_after_forced_move_during_change(void)
+{
+    struct numbers used = { 0 };
+    federate(3);
+    raise_era_of_key(&used);
+    lose_home_during_change(&used);
+    isolate(B);
+    for (int i = B; i <= C; i++) {
+        HOLDS(!move_home(i, "h/", i));
+        write_unique(i, "h/k", &used);
+    }
+}
+
+static void versions_of_an_heir(void)
+{
+    struct numbers used = { 0 };
+    federate(3);
+    write_unique(A, "h/k", &used);
+    settle();
+    lose_home_during_change(&used);
+    site_kill(A);
+    HOLDS(!remove_region(B, A, true));
+    UNTIL(region_place(site_table(C), SPAN("h/k")).may == REGION_WRITABLE);
+    write_unique(C, "h/k", &used);
+}
+
 /* The home's disk is rolled back, and it writes before it hears of its earlier writes. */
 static void versions_after_rollback_of_home(void)
 {
@@ -709,6 +780,9 @@ const struct directed directed_homes[] = {
     CASE(versions_without_force),
     CASE(versions_after_forced_moves),
     CASE(versions_after_change_of_list),
+    CASE(versions_after_change_of_policy),
+    CASE(versions_after_forced_move_during_change),
+    CASE(versions_of_an_heir),
     CASE(versions_after_rollback_of_home),
     CASE(versions_after_restore_of_home),
     CASE(rejoin_from_a_backup_keeps_the_alarm),

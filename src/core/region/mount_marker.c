@@ -1,0 +1,78 @@
+/* Maps between the records of Vault mounts and the keys of their markers (mount_marker.h). */
+#include "core/region/mount_marker.h"
+#include "base/format.h"
+#include "core/mount/mount.h"
+
+/* As in node/vault/mount.c. The UUID is the start of the SHA-256 of "auth/TYPE". The built-in
+ * secrets engines issue no leases, so their TTLs restrict nothing. */
+static const struct {
+    const char *type, *uuid, *description;
+} built_in[] = {
+    { "token", "bfb9a6b1-f034-58ad-0d10-0373f67bbd2d", "token based credentials" },
+    { "approle", "d84f4aba-1be1-0e87-395b-6ad15e705250", "" },
+    { "userpass", "54c6dedf-fe89-9cd8-e53b-99181ec418fc", "" },
+};
+
+static bool contains(struct span text, struct span part)
+{
+    return text.len && memmem(text.data, text.len, part.data, part.len);
+}
+
+struct span mount_marker_key(const struct region_state *s, const struct entry *e,
+                             struct arena *arena)
+{
+    if (!s->era_rules || e->space != REGION_KEY || !span_starts(e->key, SPAN(MOUNT_RECORDS)))
+        return SPAN_NONE;
+    struct span uuid = span_text(mount_decode(e->key, e->value, arena)->uuid);
+    return uuid.len ? ARENA_JOIN(arena, SPAN(MOUNT_MARKERS), uuid) : SPAN_NONE;
+}
+
+bool mount_marker_is_move(const struct entry *before, const struct entry *after)
+{
+    return before->there != THERE_VALUE && contains(after->value, SPAN("\"moved_from\":"));
+}
+
+struct search {
+    struct span uuid;
+    struct arena *arena;
+    struct children *found;
+};
+
+static bool visit_record(void *context, struct span key, const struct kv_version *v)
+{
+    struct search *x = context;
+    if (!span_starts(key, SPAN(MOUNT_RECORDS)))
+        return false;
+    if (v && contains(kv_value(v), x->uuid))
+        VEC_PUSH(&x->found->keys, x->arena->alloc, arena_copy(x->arena, key));
+    return true;
+}
+
+void mount_marker_list_records(const struct region_state *s, struct span key, struct arena *arena,
+                               struct children *out)
+{
+    struct search x = { span_from(key, strlen(MOUNT_MARKERS)), arena, out };
+    kv_scan(s->kv, SPAN(MOUNT_RECORDS), 0, visit_record, &x);
+}
+
+struct entry mount_marker_built_in_record(const struct region_state *s, struct span key,
+                                          struct arena *arena)
+{
+    for (size_t i = 0; i < sizeof(built_in) / sizeof(*built_in); i++) {
+        if (!span_is(span_from(key, strlen(MOUNT_MARKERS)), built_in[i].uuid))
+            continue;
+        const char *path = arena_format(arena, "auth/%s", built_in[i].type);
+        const char *store = arena_format(arena, "auth:%s", built_in[i].type);
+        struct mount_table mounts = mount_table_read_records(s->kv, arena);
+        struct entry e = { .key = arena_format_span(arena, MOUNT_RECORDS "%s/", path),
+                           .there = THERE_VALUE };
+        if (entry_find(s, REGION_KEY, e.key).there || mount_overlapping(&mounts, path) ||
+            mount_built_in_is_hidden(&mounts, s->kv, path, store, arena))
+            break;
+        e.value = arena_format_span(
+            arena, "{\"type\":\"%s\",\"store\":\"%s\",\"description\":\"%s\",\"uuid\":\"%s\"}",
+            built_in[i].type, store, built_in[i].description, built_in[i].uuid);
+        return e;
+    }
+    return (struct entry){ 0 };
+}

@@ -1,0 +1,21 @@
+/* mount_marker: finds the records that a restriction of a Vault mount applies to.
+ *
+ * A mount's record is named by its path, which another home may change. So from cluster version 20
+ * on, a restriction (restriction.h) gets a second marker, whose key names the mount's UUID. */
+#pragma once
+#include "core/region/parent.h"
+
+#define MOUNT_MARKERS "confman/mount//"
+
+/* Returns the marker key of a mount's record, or an empty span for any other entry. */
+struct span mount_marker_key(const struct region_state *s, const struct entry *e,
+                             struct arena *arena);
+/* True if the write of a mount's record only moved the mount to this path. */
+bool mount_marker_is_move(const struct entry *before, const struct entry *after);
+/* Appends the keys of the records that may have this marker key. */
+void mount_marker_list_records(const struct region_state *s, struct span key, struct arena *arena,
+                               struct children *out);
+/* If the key names a built-in auth method that is in use without a record, returns the record that
+ * tuning would start from. Otherwise returns an empty entry. */
+struct entry mount_marker_built_in_record(const struct region_state *s, struct span key,
+                                          struct arena *arena);
