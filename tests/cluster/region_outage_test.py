@@ -281,13 +281,12 @@ class WithoutFailover(ThreeRegions):
         self.assertNotIn("--force", alarms(ap)["away"])
         self.assertIn("home of accounts/", alarms(ap)["home_away"])   # and not of confman/
         for options in (), ("--dry-run",):
-            refusal = ap.cli("region", "share", "new/", "replicated", *options, status=1)
+            refusal = ap.cli("region", "share", "new/", "home", "eu", "ap", *options, status=1)
             self.assertIn("eu is reachable only through us", refusal)
-            self.assertIn("change the region table in us", refusal)
             self.assertNotIn("--force", refusal)
         eventually(lambda: "through us" in alarms(eu).get("away", ""))
         self.assertIn("ap is reachable only through us",
-                      eu.cli("region", "home", "confman/", "ap", status=1))
+                      eu.cli("region", "home", "accounts/", "ap", status=1))
         self.assertIn("eu was not compared", ap.cli("region", "repair", status=1))
         ap.cli("region", "repair", "us")
         relayed = us.door.metrics()["confman_region_requests_relayed_total"]

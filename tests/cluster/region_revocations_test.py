@@ -10,6 +10,8 @@ from lib.regions import PATIENCE, Federation, eventually, request
 
 pytestmark = pytest.mark.check
 
+BUILT_IN = "token", "approle", "userpass"
+
 
 def write(region, path, method="POST", **body):
     a = vault(region, path, method, **body)
@@ -39,7 +41,9 @@ def create_key(region, name):
 
 def retire_first_version(region, name):
     transit(region, "keys/%s/rotate" % name)
-    transit(region, "keys/%s/config" % name, min_decryption_version=2, min_encryption_version=2)
+    new = read(region, "transit/keys/" + name)["latest_version"]
+    transit(region, "keys/%s/config" % name, min_decryption_version=new, min_encryption_version=new)
+    return new
 
 
 class Revocations(Readable):
@@ -60,6 +64,7 @@ class Revocations(Readable):
         write_policy(eu, "never", a="deny")
         write(eu, "auth/approle/role/ci", token_policies="ops")
         write(eu, "sys/mounts/team", type="kv-v2")
+        write(eu, "sys/auth/staff", type="userpass")
         for name in "used", "rotated", "late", "leaked", "trimmed":
             create_key(eu, name)
         self.all.settle()
@@ -74,13 +79,15 @@ class Revocations(Readable):
         write(us, "auth/approle/role/ci", token_ttl=30)
         write(eu, "sys/mounts/team/tune", max_lease_ttl=60)
         write(us, "sys/mounts/team/tune", description="ours")
+        for path in "staff", *BUILT_IN:
+            write(eu, "sys/auth/%s/tune" % path, max_lease_ttl=600)
+        write(us, "sys/remount", **{"from": "auth/staff", "to": "auth/people"})
         retire_first_version(eu, "leaked")
         transit(us, "keys/leaked/config", exportable=True)
         transit(us, "keys/rotated/rotate")
         for region, name in (eu, "used"), (eu, "rotated"), (us, "late"):
             write(region, "transit/keys/" + name, "DELETE")
-        retire_first_version(us, "trimmed")
-        transit(us, "keys/trimmed/trim", min_available_version=2)
+        transit(us, "keys/trimmed/trim", min_available_version=retire_first_version(us, "trimmed"))
         return [encrypt(us, "used"), encrypt(us, "rotated"),
                 encrypt(eu, "late"), encrypt(eu, "trimmed")]
 
@@ -105,7 +112,13 @@ class Revocations(Readable):
             self.assertRegex(role["token_bound_cidrs"][0], r"^0\.0\.0\.0(/32)?$")
             mount = read(r, "sys/mounts/team/tune")
             self.assertEqual((mount["max_lease_ttl"], mount["description"]), (60, "ours"))
+            for path in "people", *BUILT_IN:
+                self.assertEqual(read(r, "sys/auth/%s/tune" % path)["max_lease_ttl"], 600, path)
             self.assertEqual([t for t in texts + [leaked] if decrypts(r, *t)], [])
+        write(us, "auth/userpass/users/ann", password="pw")
+        login = write(us, "auth/userpass/login/ann", password="pw").json["auth"]
+        self.assertLessEqual(write(us, "auth/token/lookup", token=login["client_token"])
+                             .json["data"]["ttl"], 600)
         self.assertIn(b"rotate it", vault(us, "transit/encrypt/leaked", plaintext=TEXT).body)
         transit(us, "keys/leaked/rotate")
         newer = [encrypt(us, name) for name in ("leaked", "used", "trimmed")]
@@ -182,3 +195,9 @@ class Revocations(Readable):
         eu.cli("region", "restore-all", "eu", "confman/secret/", "--force")
         self.assertTrue(reads(eu, "db"))
         self.assertEqual(eu.ask("GET", "secrets/db?version=1").status, 404)
+
+        # The alarm outlasts the process that noticed the revert.
+        eventually(lambda: eu.count("confman/failover/lost/"))
+        eu.door.kill()
+        eu.door.start().wait_ready(PATIENCE)
+        eventually(lambda: any(a["kind"] == "lost" for a in eu.get("regions")["alarms"]))

@@ -82,12 +82,15 @@ class Standby(unittest.TestCase):
         self.assertEqual([r.get("conflicts")["items"] for r in (eu, us)], [[], []])
 
     def test_outdated_keys_of_a_backup_are_no_conflicts(self):
-        f = self.enterContext(Federation(eu=1, us=1))
-        eu, us = f.join()
+        f = self.enterContext(Federation(eu=1, us=1, ap=1))
+        eu, us, _ = f.join()
         gone = "own/deleted", "their/k", "count/k", "foreign/k"
         for key in "own/same", "own/changed", "own/standby", *gone:
             eu.do("PUT", "keys/" + key, "old")
         eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        f.regions.pop().door.kill()
+        us.cli("region", "remove", "ap", "--force")
+        f.settle()
         for key in gone:
             eu.do("DELETE", "keys/" + key)
         eu.cli("region", "share", "own/", "replicated")
@@ -104,6 +107,9 @@ class Standby(unittest.TestCase):
             written = "own/standby", "their/standby", "count/standby"
             for key in written:
                 copy.do("PUT", "keys/" + key, "only here")
+            eventually(lambda: copy.count("confman/failover/backup"))
+            copy.door.kill()
+            copy.door.start().wait_ready(PATIENCE)
             eu.door.kill()
             f.proxy.tell("heal")
             copy.cli("region", "rejoin", "--force")

@@ -60,6 +60,12 @@ class Region:
         eventually(lambda: self.ask("GET", "keys/" + key).body == value.encode(),
                    "%s has %s = %s" % (self.name, key, value))
 
+    def count(self, prefix):
+        """Returns the number of keys below the prefix, which may be one of the server's own."""
+        key = prefix.encode()
+        with contextlib.closing(self.door.api()) as api:
+            return api.Range(pb.RangeRequest(key=key, range_end=key + b"\xff"), timeout=60).count
+
     def cli(self, *words, status=0):
         done = subprocess.run([confman_bin(), *words, "--endpoint", self.door.endpoint,
                                "--timeout", str(PATIENCE)], capture_output=True, text=True)

@@ -236,6 +236,18 @@ enum err region_sync_on_beat(struct region_sync *y, struct span from, struct spa
     return in.bad ? ERR_CORRUPT : ERR_OK;
 }
 
+enum err region_sync_on_relayed_beat(struct region_sync *y, struct span from, struct span beat,
+                                     int64_t now_ms)
+{
+    struct peer *p = sync_peer_find(y, from);
+    if (!p)
+        return ERR_OK;
+    int64_t heard_ms = p->heard_ms;
+    enum err err = region_sync_on_beat(y, from, beat, now_ms);
+    p->heard_ms = heard_ms;
+    return err;
+}
+
 void region_sync_set_beat_time(struct region_sync *y, struct span from, int64_t state_ms)
 {
     struct peer *p = sync_peer_find(y, from);

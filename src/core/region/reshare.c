@@ -50,37 +50,62 @@ void region_sync_note_backup(struct region_sync *y)
     const struct region_state *s = *y->state;
     if (!state_in_group(s, AUTH_GROUP) || s->table->renewing || s->table->joining.n)
         return;
-    y->backup.revision = kv_revision(s->kv);
+    y->backup.revision = (uint64_t)kv_revision(s->kv);
     y->backup.epoch = state_table(s)->epoch;
     y->backup.origin = s->table->origin;
 }
 
-/* A region confirms a share only if it has no keys below the prefix, or replicates them itself. If
- * this restore is the only failure since the backup, the region has confirmed every share, and no
- * other region has lost its copy. */
-static bool restore_is_only_failure(const struct region_sync *y)
+static struct backup_note stored_backup(const struct region_state *s)
 {
-    const struct region_table *t = state_table(*y->state);
-    bool found = false;
+    const struct kv_version *v = kv_get(s->kv, SPAN(REGION_BACKUP_KEY), 0);
+    struct span in = v ? kv_value(v) : SPAN_NONE;
+    struct backup_note b;
+    bool good = span_u64(&in, &b.revision) && span_u64(&in, &b.epoch) && span_u64(&in, &b.origin);
+    return good ? b : (struct backup_note){ 0 };
+}
+
+bool region_sync_unsaved_backup(struct region_sync *y, struct buf *out)
+{
+    if (y->backup.revision && stored_backup(*y->state).revision == y->backup.revision)
+        y->backup = (struct backup_note){ 0 };
+    if (!y->backup.revision)
+        return false;
+    buf_u64(out, y->backup.revision);
+    buf_u64(out, y->backup.epoch);
+    buf_u64(out, y->backup.origin);
+    return true;
+}
+
+/* A region confirms a share only if it has no keys below the prefix, or replicates them itself. If
+ * this restore is its only failure since the backup, it has confirmed every share. Another region's
+ * failure matters only after a change of rules, which may have left the only copy there. */
+static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
+                                    const struct region_rule *rule)
+{
+    const struct region_table *t = state_table(s);
+    size_t restores = 0;
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++) {
-        if (e->epoch <= y->backup.epoch)
+        if (e->epoch <= backup.epoch || e->why == REGION_END_RESTAMPED)
             continue;
-        if (e->origin != y->backup.origin || e->why != REGION_END_RESTORED)
+        bool own = span_equal(e->name, regions_own_name(s->table));
+        if (own ? e->why <= REGION_END_EXPELLED : rule->since != 0)
             return false;
-        found = true;
+        restores += own && e->group == AUTH_GROUP;
     }
-    return found;
+    return restores == 1 && !s->table->renewing &&
+           table_origins_same_region(backup.origin, s->table->origin);
 }
 
 bool reshare_is_outdated(const struct region_sync *y, const struct entry *e)
 {
     const struct region_state *s = *y->state;
+    struct backup_note backup = y->backup.revision ? y->backup : stored_backup(s);
     const struct kv_version *v =
-        y->backup.revision && e->space == REGION_KEY ? kv_get(s->kv, e->key, 0) : NULL;
-    if (!v || v->mod_revision > y->backup.revision)
+        backup.revision && e->space == REGION_KEY ? kv_get(s->kv, e->key, 0) : NULL;
+    if (!v || (uint64_t)v->mod_revision > backup.revision)
         return false;
     struct entry here = entry_from_version(s, v);
-    return reshare_was_local(s, &here) && restore_is_only_failure(y);
+    return reshare_was_local(s, &here) && restore_is_only_failure(s, backup, entry_rule(s, &here));
 }
 
 /* ---- commands ---- */

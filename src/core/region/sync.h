@@ -52,6 +52,10 @@ void region_sync_close(struct region_sync *y);
 /* Call if the state is that of a restored backup, before any write. Without this call, the backup's
  * keys below prefixes that were shared later become conflicts. */
 void region_sync_note_backup(struct region_sync *y);
+/* A local key that keeps this note for restarts, and for backups of the restored cluster. */
+#define REGION_BACKUP_KEY "confman/failover/backup"
+/* Fills the empty buffer with the value to store there. Returns false if nothing needs storing. */
+bool region_sync_unsaved_backup(struct region_sync *y, struct buf *out);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
 void region_sync_set_leader(struct region_sync *y, bool is_leader);
 /* Call every 100 ms, and after region_sync_on_applied or region_sync_on_reply. Returns true if it
@@ -67,6 +71,9 @@ void region_sync_on_reply(struct region_sync *y, struct span from, struct span r
 void region_beat_encode(const struct region_state *s, struct span to, struct buf *out);
 enum err region_sync_on_beat(struct region_sync *y, struct span from, struct span beat,
                              int64_t now_ms) MUST_CHECK; /* may return ERR_CORRUPT */
+/* The same for a beat that came through a third region. Its sender still gets no requests. */
+enum err region_sync_on_relayed_beat(struct region_sync *y, struct span from, struct span beat,
+                                     int64_t now_ms) MUST_CHECK;
 /* Call right after region_sync_on_beat if the heartbeat's delay is known. The heartbeat describes
  * the sender's state at state_ms or later. */
 void region_sync_set_beat_time(struct region_sync *y, struct span from, int64_t state_ms);

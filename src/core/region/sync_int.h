@@ -109,10 +109,9 @@ struct region_sync {
     struct region_state *const *state;
     struct region_io io;
     struct region_settings set;
-    struct {
-        int64_t revision;
-        uint64_t epoch, origin;
-    } backup; /* the state at region_sync_note_backup, or zeros */
+    struct backup_note {
+        uint64_t revision, epoch, origin;
+    } backup; /* the state at region_sync_note_backup until it is stored, or zeros */
     struct prng random;
     VEC(struct peer *) peers;
     bool leads;

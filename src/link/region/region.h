@@ -12,9 +12,10 @@
 #include "base/span.h"
 
 enum {
-    FEED_VERSION = 2, /* the newest protocol version that this build supports */
+    FEED_VERSION = 3, /* the newest protocol version that this build supports */
     FEED_VERSION_MIN = 1,
     FEED_VERSION_UPGRADED = 2, /* offered only by a cluster that has cluster version 12 */
+    FEED_VERSION_TABLE_RELAY = 3,
     FEED_NAME_MAX = 63,
     FEED_TEXT_MAX = 512,
     FEED_VECTOR_MAX = 128 << 10, /* limit in bytes for an encoded version vector */

@@ -1,11 +1,11 @@
 /* Raises alarms for current problems between regions. Each is logged when it begins and ends. */
 #include "node/replication/replication_int.h"
+#include "base/format.h"
 #include "core/rollout/rollout.h"
 #include "node/secrets/secrets.h"
 
 enum {
     PENDING_MS = 10000,              /* a table change may be pending this long without an alarm */
-    REMEMBERED_MS = 3600 * 1000,     /* how long a past incident keeps its alarm */
     ONE_WAY_MS = 2 * REGION_AWAY_MS, /* long enough to give up on one member and dial the next */
 };
 
@@ -86,7 +86,7 @@ const struct region_alarm *alarms_list(const struct region *r, struct arena *are
 
 static bool recent(const struct region *r, int64_t at_ms)
 {
-    return at_ms && region_now_ms(r) - at_ms < REMEMBERED_MS;
+    return at_ms && region_now_ms(r) - at_ms < INCIDENT_MS;
 }
 
 static void check_health(struct region *r, struct span name, const struct verdict *v)
@@ -131,13 +131,15 @@ static void check_lost(struct region *r, struct remote *x, const struct region_p
     if (!recent(r, x->lost_ms))
         return;
     if (s->left_behind)
-        alarms_raise(r, TROUBLE_LEFT_BEHIND, x->name,
-                     "At least %llu writes of %s were not replicated before its removal",
-                     (unsigned long long)s->left_behind, x->channel.name);
+        loss_raise(r, LOSS_LEFT_BEHIND, x->name, x->lost_ms,
+                   arena_format(&r->n->turn,
+                                "At least %llu writes of %s were not replicated before its removal",
+                                (unsigned long long)s->left_behind, x->channel.name));
     if (s->lost)
-        alarms_raise(r, TROUBLE_LOST, x->name,
-                     "At least %llu writes of %s reached no other region and are lost",
-                     (unsigned long long)s->lost, x->channel.name);
+        loss_raise(r, LOSS_LOST, x->name, x->lost_ms,
+                   arena_format(&r->n->turn,
+                                "At least %llu writes of %s reached no other region and are lost",
+                                (unsigned long long)s->lost, x->channel.name));
 }
 
 static void check_remote(struct region *r, struct remote *x)
@@ -280,17 +282,17 @@ static void check_self(struct region *r)
         alarms_raise(r, TROUBLE_REPAIRED, self, "Repairs have found %llu entries that differed",
                      (unsigned long long)n->metrics.region_repaired);
     if (recent(r, r->alarms.rolled_back_ms))
-        alarms_raise(r, TROUBLE_ROLLED_BACK, self,
-                     "This cluster lacked records of its region, as after a disk was set back. "
-                     "What it wrote before it noticed may have replaced them without a conflict");
+        loss_raise(r, LOSS_ROLLED_BACK, self, r->alarms.rolled_back_ms,
+                   "This cluster lacked records of its region, as after a disk was set back. "
+                   "What it wrote before it noticed may have replaced them without a conflict");
     else if (recent(r, r->alarms.unverified_ms))
-        alarms_raise(r, TROUBLE_ROLLED_BACK, self,
-                     "This region caught up without verifying another region's history. "
-                     "If a disk was reverted there, writes were replaced: see the conflicts");
+        loss_raise(r, LOSS_ROLLED_BACK, self, r->alarms.unverified_ms,
+                   "This region caught up without verifying another region's history. "
+                   "If a disk was reverted there, writes were replaced: see the conflicts");
     if (recent(r, r->alarms.forgotten_ms))
-        alarms_raise(r, TROUBLE_FORGOTTEN, self,
-                     "A forced rejoin may have undone deletions and revocations that this region "
-                     "made during the split");
+        loss_raise(r, LOSS_FORGOTTEN, self, r->alarms.forgotten_ms,
+                   "A forced rejoin may have undone deletions and revocations that this region "
+                   "made during the split");
     if (recent(r, r->alarms.outbox_ms))
         alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
     if (regions_removal_reason(n->machine.regions))
@@ -320,6 +322,7 @@ void alarms_check(struct region *r)
 {
     if (region_active_table(r) &&
         regions_removal_reason(r->n->machine.regions) != REGION_END_LEFT) {
+        loss_raise_stored(r);
         for (size_t i = 0; i < r->remotes.n; i++)
             check_remote(r, r->remotes.items[i]);
         for (size_t i = 0; i < r->channels.n; i++)

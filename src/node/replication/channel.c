@@ -223,6 +223,9 @@ static bool dispatch_inbound(struct region *r, struct channel *c, const struct f
     case FEED_POLL:
         quorum_on_poll(r, c, &f->poll);
         return true;
+    case FEED_TABLE_RELAY:
+        table_relay_on_frame(r, c, &f->table_relay);
+        return true;
     case FEED_RELAY:
         return forwarded_on_relay(r, c, &f->relay);
     case FEED_REQUEST:

@@ -370,6 +370,7 @@ void heartbeats_send_due(struct region *r)
     if (beats) {
         r->state = (uint8_t)own_state(r);
         r->heartbeat_ms = now + (r->state == FEED_JOINING || is_behind(r) ? TICK_MS : HEARTBEAT_MS);
+        table_relay_send(r);
     }
     if (vectors) {
         r->vectors_due = false;

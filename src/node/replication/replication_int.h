@@ -16,6 +16,7 @@ enum {
     BATCH_MS = 10, /* interval between batches of records, unless BATCH_RECORDS are waiting */
     BATCH_RECORDS = 100,
     DETAIL_BYTES = 800,
+    INCIDENT_MS = 3600 * 1000, /* how long a past incident keeps its alarm */
 };
 
 enum alarm_kind {
@@ -104,7 +105,8 @@ struct remote {
     int64_t opened_ms; /* when we began connecting */
     /* The last heartbeat on our outbound connection, or the end of the last silence if later. */
     int64_t reached_ms;
-    int64_t listed_ms; /* when the table last listed the region */
+    int64_t listed_ms;  /* when the table last listed the region */
+    int64_t relayed_ms; /* when its table last arrived through a third region, or 0 */
     int64_t compared_ms, lost_ms;
     uint64_t lost; /* number of the region's records that no remaining region has */
     bool ever_heard, takes_homes;
@@ -294,6 +296,18 @@ bool heartbeat_drill_is_active(const struct region *r);
 /* Counts the requests that this member has refused for lack of contact with other regions. */
 uint64_t heartbeat_count_refused(const struct region *r);
 
+/* ---- table_relay.c: changing the region table while a link is down ---- */
+
+void table_relay_send(struct region *r); /* call with each round of heartbeats */
+void table_relay_on_frame(struct region *r, const struct channel *c,
+                          const struct feed_table_relay *f);
+/* True if this member hears the region, directly or through a third one. x may be NULL. */
+bool table_relay_hears(const struct region *r, const struct remote *x);
+/* True if the region can take part in the change, which includes exchanging the records of the
+ * change's prefix. */
+bool table_relay_reaches(const struct region *r, const struct remote *x,
+                         const struct region_change *c);
+
 /* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
 
 void home_lease_tick(struct region *r);
@@ -397,6 +411,14 @@ enum err task_check_repair(struct region *r, struct span only, const struct regi
 void task_explain_silent_region(struct region *r, const char *lead, struct span name, char *detail);
 /* True if the change needs force because its list omits a removed region that had the prefix. */
 bool task_explain_omitted_region(struct region *r, const struct region_change *c, char *detail);
+
+/* ---- loss.c: call during alarms_check ---- */
+
+/* Stored: append, never renumber. */
+enum loss { LOSS_LOST, LOSS_LEFT_BEHIND, LOSS_ROLLED_BACK, LOSS_FORGOTTEN, LOSSES };
+void loss_raise(struct region *r, enum loss loss, struct span region, int64_t at_ms,
+                const char *text);
+void loss_raise_stored(struct region *r);
 
 /* ---- alarm.c, status.c ---- */
 

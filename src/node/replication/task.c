@@ -83,7 +83,7 @@ static void await_adoption(struct region *r, struct region_task_run *t)
     bool settled = r->state != FEED_JOINING && !(removes && awaits_new_home(r));
     for (size_t i = 0; region_active_table(r) && i < region_active_table(r)->n_regions; i++) {
         const struct remote *x = remote_find(r, region_active_table(r)->regions[i].name);
-        if (remote_is_alive(r, x) && (x->epoch < epoch_of(r) || x->state == FEED_JOINING)) {
+        if (table_relay_hears(r, x) && (x->epoch < epoch_of(r) || x->state == FEED_JOINING)) {
             EXPLAIN(t, "%s is still catching up", x->channel.name);
             settled = false;
         }
@@ -220,8 +220,9 @@ static const struct remote *find_absent_confirmer(const struct region *r,
 {
     for (size_t i = 0; table && i < table->n_regions; i++) {
         const struct remote *x = remote_find(r, table->regions[i].name);
-        if (x && awaited >> i & 1 && !remote_is_alive(r, x) &&
-            !span_equal(x->name, t->task.change.name))
+        bool heard = t->step == change_begin ? table_relay_reaches(r, x, &t->task.change)
+                                             : table_relay_hears(r, x);
+        if (x && awaited >> i & 1 && !heard && !span_equal(x->name, t->task.change.name))
             return x;
     }
     return NULL;
@@ -712,10 +713,11 @@ static void home_begin(struct region *r, struct region_task_run *t)
     }
     /* Refuse to move the home to an unreachable or drained region, since no region could write
      * afterwards. */
-    if (!here && (!remote_is_alive(r, x) || x->state == FEED_DRAINED)) {
-        if (!remote_is_alive(r, x))
+    bool reached = table_relay_reaches(r, x, &(struct region_change){ .prefix = rule->prefix });
+    if (!here && (!reached || x->state == FEED_DRAINED)) {
+        if (!reached)
             task_explain_silent_region(r, "", t->task.region, t->detail);
-        end_task(t, remote_is_alive(r, x) ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
+        end_task(t, reached ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
         return;
     }
     if (!here && region_peer_lacks_auth(r, x->name)) {

@@ -60,7 +60,7 @@ bool task_explain_last_copy(struct region *r, struct span name, char *detail)
     uint32_t joining = 0;
     for (size_t i = 0; i < table->n_regions; i++) {
         const struct remote *x = remote_find(r, table->regions[i].name);
-        joining |= (uint32_t)(remote_is_alive(r, x) && x->state == FEED_JOINING) << i;
+        joining |= (uint32_t)(table_relay_hears(r, x) && x->state == FEED_JOINING) << i;
     }
     const struct region_rule *rule =
         at < 0 || table->n_regions == 1
@@ -106,9 +106,9 @@ void task_explain_silent_region(struct region *r, const char *lead, struct span 
 {
     const struct remote *via = forwarded_find_relay(r, name, 0);
     if (via)
-        EXPLAIN("%s%.*s is reachable only through %s. Repair the direct link. Until then, "
-                "change the region table in %s, and move a home there first",
-                lead, SPAN_ARG(name), via->channel.name, via->channel.name);
+        EXPLAIN("%s%.*s is reachable only through %s, which cannot relay this. "
+                "Repair the direct link",
+                lead, SPAN_ARG(name), via->channel.name);
     else
         EXPLAIN("%s%.*s is away. Bring it back. If it is lost for good, run: "
                 "confman region remove %.*s --force",
@@ -142,27 +142,31 @@ enum err task_check_repair(struct region *r, struct span only, const struct regi
 
 /* ---- dry runs ---- */
 
-static enum err check_reachable(struct region *r, struct span name, char *detail)
+/* c is the change that a third region may relay, or NULL if the task needs the direct link. */
+static enum err check_reachable(struct region *r, struct span name, const struct region_change *c,
+                                char *detail)
 {
-    if (region_silent_ms(r->n, name) <= REGION_AWAY_MS)
+    if (region_silent_ms(r->n, name) <= REGION_AWAY_MS ||
+        (c && table_relay_reaches(r, remote_find(r, name), c)))
         return ERR_OK;
     task_explain_silent_region(r, "", name, detail);
     return ERR_REGION_UNREACHABLE;
 }
 
-static enum err check_all_reachable(struct region *r, char *detail)
+static enum err check_all_reachable(struct region *r, const struct region_change *c, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     enum err e = ERR_OK;
     for (size_t i = 0; i < table->n_regions && e == ERR_OK; i++)
-        e = check_reachable(r, table->regions[i].name, detail);
+        e = check_reachable(r, table->regions[i].name, c, detail);
     return e;
 }
 
 static enum err check_removal(struct region *r, struct span name, char *detail)
 {
     const struct region_table *table = region_active_table(r);
-    enum err e = check_all_reachable(r, detail);
+    enum err e =
+        check_all_reachable(r, &(struct region_change){ .kind = REGION_CHANGE_REMOVE }, detail);
     if (e != ERR_OK)
         return e;
     if (task_explain_last_copy(r, name, detail))
@@ -177,7 +181,7 @@ static enum err check_rule(struct region *r, const struct region_change *c, bool
 {
     if (task_explain_omitted_region(r, c, detail))
         return ERR_REGION_INSIDE;
-    enum err e = here ? check_all_reachable(r, detail) : ERR_OK;
+    enum err e = here ? check_all_reachable(r, c, detail) : ERR_OK;
     if (e != ERR_OK)
         return e;
     e = region_check_rule_change(r->n->machine.region, c, &r->n->turn);
@@ -212,7 +216,8 @@ static enum err check_home(struct region *r, const struct region_task *task, boo
     struct region_home home = regions_get_home(r->n->machine.regions, rule);
     if (span_equal(home.region, task->region) && !home.handed.len)
         return ERR_REGION_THERE;
-    return here ? check_reachable(r, task->region, detail) : ERR_OK;
+    struct region_change move = { .prefix = rule->prefix };
+    return here ? check_reachable(r, task->region, &move, detail) : ERR_OK;
 }
 
 static enum err check_task(struct region *r, const struct region_task *task, bool here,
@@ -225,10 +230,10 @@ static enum err check_task(struct region *r, const struct region_task *task, boo
     if (task->kind == REGION_TASK_DRAIN && !task->force)
         return task_explain_last_copy(r, task->region, detail) ? ERR_REGION_LAST_COPY : ERR_OK;
     if (task->kind == REGION_TASK_DRILL && here)
-        return check_all_reachable(r, detail);
+        return check_all_reachable(r, NULL, detail);
     if (task->kind != REGION_TASK_REPAIR || !task->region.len)
         return ERR_OK;
-    return remote_find(r, task->region) ? check_reachable(r, task->region, detail)
+    return remote_find(r, task->region) ? check_reachable(r, task->region, NULL, detail)
                                         : ERR_REGION_UNKNOWN;
 }
 

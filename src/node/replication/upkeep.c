@@ -156,6 +156,18 @@ static void scrub_conflicts(struct region *r)
 
 /* ---- the periodic entry point ---- */
 
+static void store_backup_note(struct region *r)
+{
+    struct txn t = { .arena = &r->n->turn };
+    struct buf value;
+    buf_open(&value, &r->n->alloc);
+    if (node_is_copy(r->n) || !replica_leader_id(r->n) ||
+        !region_sync_unsaved_backup(r->sync, &value))
+        return;
+    txn_put(&t, SPAN(REGION_BACKUP_KEY), &value);
+    (void)!replica_propose_txn(r->n, &t); /* repeated every second until it is applied */
+}
+
 static void leader_upkeep(struct region *r, const struct region_table *t)
 {
     uint64_t proof = secrets_compute_seal_proof(r->n, t->federation);
@@ -186,5 +198,6 @@ void region_run_maintenance(struct region *r)
         leader_upkeep(r, region_active_table(r));
     else
         r->proof = 0;
+    store_backup_note(r);
     alarms_check(r);
 }

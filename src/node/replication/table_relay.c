@@ -1,0 +1,105 @@
+/* Passes table gossip and beats between two regions whose link is down.
+ *
+ * A frame goes from the sender's leader to a third region, from there to a member of the receiver,
+ * and on to that member's leader. Gossip may be lost or delayed, so nothing is acknowledged. Only
+ * proposals and confirmations take this path: a new table arrives in the third region's gossip. */
+#include "node/replication/replication_int.h"
+
+static bool can_relay(const struct remote *x)
+{
+    return x && x->channel.current && x->channel.version >= FEED_VERSION_TABLE_RELAY;
+}
+
+static void send_to(struct region *r, struct remote *x, const struct feed_table_relay *f)
+{
+    if (can_relay(x) && region_conn_queued_bytes(x->channel.line) < PEER_QUEUE_BYTES_MAX)
+        channel_send_frame(r, &x->channel,
+                           &(struct feed_frame){ FEED_TABLE_RELAY, .table_relay = *f });
+}
+
+void table_relay_send(struct region *r)
+{
+    if (!r->term || heartbeat_drill_is_active(r) || heartbeat_own_age_ms(r->n) > REGION_AWAY_MS)
+        return;
+    for (size_t i = 0; i < r->remotes.n; i++) {
+        const struct remote *x = r->remotes.items[i];
+        struct remote *via = remote_is_alive(r, x) ? NULL : forwarded_find_relay(r, x->name, 0);
+        if (!via)
+            continue;
+        buf_reset(&r->scratch);
+        regions_gossip_encode(r->n->machine.regions, x->name, &r->scratch);
+        size_t len = r->scratch.len;
+        region_beat_encode(r->n->machine.region, x->name, &r->scratch);
+        send_to(r, via,
+                &(struct feed_table_relay){ region_own_name(r), x->name, r->state,
+                                            span_of(r->scratch.data, len),
+                                            span_from(buf_all(&r->scratch), len) });
+    }
+}
+
+static void receive(struct region *r, const struct feed_table_relay *f)
+{
+    const struct regions *regions = r->n->machine.regions;
+    struct remote *x = remote_find(r, f->from);
+    struct region_table now, next;
+    bool news;
+    if (!x || remote_is_alive(r, x) ||
+        !regions_gossip_tables(f->gossip, &r->n->turn, &now, &next) ||
+        now.epoch != region_active_table(r)->epoch ||
+        region_find_origin(&now, regions_own_origin(regions)) < 0 ||
+        regions_gossip_check(regions, f->gossip, &r->n->turn, &news) != ERR_OK ||
+        region_sync_on_relayed_beat(r->sync, x->name, f->beat, region_now_ms(r)) != ERR_OK)
+        return;
+    x->relayed_ms = region_now_ms(r);
+    x->epoch = now.epoch;
+    x->state = f->state;
+    struct region_command gossip = { .kind = REGION_DO_GOSSIP, .bytes = f->gossip };
+    if (news) /* after a failure, the next frame repeats it */
+        region_propose_with_cluster_id(r, gossip, region_federation_id(r), NULL);
+}
+
+void table_relay_on_frame(struct region *r, const struct channel *c,
+                          const struct feed_table_relay *f)
+{
+    if (!region_active_table(r) || !c->current || !channel_is_trusted(r, c) ||
+        heartbeat_drill_is_active(r))
+        return;
+    bool arrived = span_equal(f->to, region_own_name(r));
+    if (arrived && r->term)
+        receive(r, f);
+    else if (arrived && !c->member)
+        send_to(r, r->leader, f);
+    else if (!c->member && span_is(f->from, c->name))
+        send_to(r, remote_find(r, f->to), f);
+}
+
+bool table_relay_hears(const struct region *r, const struct remote *x)
+{
+    if (!x || remote_is_alive(r, x))
+        return x != NULL;
+    if (!r->term) /* a follower that answers a dry run gets no relayed frames */
+        return can_relay(forwarded_find_relay(r, x->name, 0));
+    return x->relayed_ms && region_now_ms(r) - x->relayed_ms <= REGION_AWAY_MS;
+}
+
+static bool is_listed(const struct region_change *c, struct span name)
+{
+    for (size_t i = 0; i < c->n_names; i++)
+        if (span_equal(c->names[i], name))
+            return true;
+    return !c->n_names;
+}
+
+bool table_relay_reaches(const struct region *r, const struct remote *x,
+                         const struct region_change *c)
+{
+    const struct region_table *t = region_active_table(r);
+    if (remote_is_alive(r, x) || !table_relay_hears(r, x) || !c->prefix.len)
+        return table_relay_hears(r, x);
+    const struct region_rule *rule = region_find_rule(t, c->prefix);
+    uint32_t groups = 0;
+    if (rule && region_in_group(t, x->name, rule->group))
+        groups = UINT32_C(1) << (region_group_find(t, rule->group) - t->groups);
+    const struct remote *via = forwarded_find_relay(r, x->name, groups);
+    return via && (is_listed(c, via->name) || !is_listed(c, x->name));
+}
