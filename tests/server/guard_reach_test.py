@@ -161,16 +161,23 @@ class ReachTest(CommandTest):
         self.guard("shop/", approvals=1)
         inherit(409, "b", "a")
 
-    def test_a_new_parent_brings_no_invalid_value(self):
-        self.put(200, "app/port", "old", "base")
-        self.put(200, "app/port", "older", "other")
-        self.expect(200, "PUT", "/v1/environments/stage", {"parent": "other"})
-        self.expect(200, "PUT", "/v1/schemas/app/", {"type": "integer"})
-        for name in "prod", "new", "stage":
-            refusal = self.expect(422, "PUT", "/v1/environments/" + name, {"parent": "base"})
-            self.assertEqual(refusal["errors"][0]["key"], "app/port")
-        self.put(200, "app/port", 1, "prod")
-        self.expect(200, "PUT", "/v1/environments/prod", {"parent": "base"})
+    def test_a_new_parent_is_refused_only_for_a_new_violation(self):
+        def inherit(status, name, parent):
+            self.expect(status, "PUT", "/v1/environments/" + name, {"parent": parent})
+
+        self.put(200, "app/port", "old", "legacy")
+        self.put(200, "n", 1, "base")
+        self.put(200, "app/port", "${n}", "base")
+        for name in "middle", "own":
+            self.put(200, "n", "text", name)
+        for name in "middle", "valid":
+            inherit(200, name, "base")
+        self.expect(200, "PUT", "/v1/schemas/app/", {"maxLength": 1})
+        inherit(200, "child", "legacy")
+        inherit(200, "grandchild", "middle")
+        inherit(200, "child", "middle")
+        inherit(422, "own", "base")
+        inherit(422, "valid", "legacy")
 
     def test_an_error_in_a_plan_has_its_pointer_once(self):
         refusal = self.expect(422, "PUT", "/v1/guards/app/", {"rollout": {"bake": 4}})
@@ -305,9 +312,8 @@ class ReachTest(CommandTest):
         self.put(422, "n", "too long")
         self.put(422, "n", "too long", "prod")
         self.put(200, "m", "still too long")
-        self.expect(422, "PUT", "/v1/environments/dev", {"parent": "default"})
-        self.put(200, "m", "ok")
         self.expect(200, "PUT", "/v1/environments/dev", {"parent": "default"})
+        self.put(200, "m", "ok")
 
     def test_flags(self):
         self.expect(200, "PUT", "/v1/flags/base", FLAG)

@@ -422,16 +422,20 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
            is_invalid(c, schema, value);
 }
 
-/* True if the environment already had this config or an equal one, and it was invalid. */
+/* True if the value was already invalid here or, if it is new here, in its owner or the parent. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
-    struct span source = v->source[IMPACT_BEFORE];
-    bool same = span_equal(source, v->source[IMPACT_AFTER]) ||
-                span_equal(v->stored[IMPACT_BEFORE].value, v->stored[IMPACT_AFTER].value);
-    return source.len && same &&
-           violates(c, schema, IMPACT_BEFORE, source, v->environment->name,
-                    v->stored[IMPACT_BEFORE]);
+    const struct impact_environment *e = v->environment;
+    struct span source = v->source[IMPACT_BEFORE], parent = e->parent[IMPACT_AFTER], owner, name;
+    if (source.len)
+        return violates(c, schema, IMPACT_BEFORE, source, e->name, v->stored[IMPACT_BEFORE]);
+    source = v->source[IMPACT_AFTER];
+    const struct kv_version *old = kv_get(c->kv, source, 0);
+    struct found value = old ? (struct found){ kv_value(old), old->type } : (struct found){ 0 };
+    config_split_key(source, &owner, &name);
+    return old && (violates(c, schema, IMPACT_BEFORE, source, owner, value) ||
+                   (parent.len && violates(c, schema, IMPACT_BEFORE, source, parent, value)));
 }
 
 /* A batch was validated as a whole, and a value can be invalid between two of its steps. So a step
