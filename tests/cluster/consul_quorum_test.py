@@ -21,7 +21,8 @@ class QuorumTest(unittest.TestCase):
         cluster = Cluster(3)
         for member in cluster.members.values():
             member.consul_port = free_port()
-            member.args = ["--listen-consul", "127.0.0.1:%d" % member.consul_port]
+            member.args = ["--listen-consul", "127.0.0.1:%d" % member.consul_port,
+                           "--consul-config-prefix", "configs"]
         with cluster, ThreadPoolExecutor(16) as pool:
             alone = cluster.followers()[0]
 
@@ -42,6 +43,7 @@ class QuorumTest(unittest.TestCase):
                     member.kill()
             strict = {path: pool.submit(ask, path)
                       for path in ("kv/a", "kv/missing", "kv/?keys", "kv/a?index=1", "session/list",
+                                   "kv/configs/default/a?max_stale=1ns",
                                    "catalog/services?leader", "catalog/services?max_stale=1ns",
                                    blocking + "&wait=10ms", "session/info/" + session)}
             strict["renew"] = pool.submit(ask, "session/renew/" + session, "PUT")
@@ -52,6 +54,7 @@ class QuorumTest(unittest.TestCase):
                          "kv/a?max_stale=1h", "catalog/services?max_stale=1h",
                          "catalog/services", "health/service/consul", "event/list"):
                 self.assertEqual(ask(path).status, 200, path)
+            self.assertEqual(ask("kv/configs/default/a?max_stale=1h").status, 404)
             self.check_that_a_check_cannot_move(ask)
             self.check_that_only_heartbeats_go_to_a_frozen_member(alone)
             self.check_an_agent(cluster, alone, ask)

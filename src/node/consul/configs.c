@@ -192,6 +192,14 @@ static bool parse_key(struct consul_query *q, struct config_query *c)
            (!c->is_document || document_parse_format(format, &c->format));
 }
 
+/* The member's state must still be within ?max_stale at the end of a wait. */
+static bool may_read_locally(const struct consul_query *q)
+{
+    const struct consul_call *c = &q->call;
+    int64_t age_ms = replica_staleness_ms(q->owner->node) + (c->blocks ? c->wait_ms : 0);
+    return c->consistency == CONSUL_STALE && (!c->max_stale_ms || age_ms <= c->max_stale_ms);
+}
+
 bool consul_configs_take_read(struct consul_query *q)
 {
     const struct consul_call *asked = &q->call;
@@ -199,8 +207,7 @@ bool consul_configs_take_read(struct consul_query *q)
         !is_below_prefix(q->owner->node, asked->name, asked->recurse || asked->keys))
         return false;
     struct config_query *c = ARENA_NEW(&q->owner->arena, struct config_query);
-    c->poll.request.consistency =
-        asked->consistency == CONSUL_STALE && !asked->max_stale_ms ? CALL_LOCAL : CALL_STRICT;
+    c->poll.request.consistency = may_read_locally(q) ? CALL_LOCAL : CALL_STRICT;
     c->poll.without_secrets = true;
     c->poll.wait_ms = asked->blocks ? asked->wait_ms : 0;
     c->poll.respond = respond;
