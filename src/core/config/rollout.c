@@ -273,11 +273,16 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
 }
 
 /* Returns an error message if a requested plan amounts to a direct write, or NULL. */
-static const char *check_staged(const struct rollout_plan *p)
+static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
 {
     if (p->n_waves && !guard_wave_is_small(p->waves))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
+    /* Without a limit, a wave that is sized for the reporters' clients can reach all others. */
+    if (!wave_limits && p->reporters && rollout_plan_has_change_kind(p, false) &&
+        !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
+        return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
+               "with reporters must begin with a wave that selects by label";
     if (p->bake_s < GUARD_BAKE_MIN_S && !p->n_gates)
         return "a guard requires a rollout in stages: bake for at least 10 seconds, add a gate, or "
                "have a user with the verb approve start it";
@@ -307,7 +312,7 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
         return refuse(out, ERR_LEVEL, NULL);
     if (why)
         return refuse(out, ERR_BAD_REQUEST, why);
-    why = p->guarded && !fixed ? check_staged(p) : NULL;
+    why = p->guarded && !fixed ? check_staged(p, s->wave_limits) : NULL;
     if (!why)
         return true;
     struct guard_demands demands = guard_find_demands(s->set, kv, GUARD_ROLLOUT, arena);
@@ -584,7 +589,8 @@ static const char *check_reached_plans(const struct rollout *r, const struct cha
         if (!has_gate(&r->plan, &wanted->gates[i]))
             return "it now reaches a guard whose gates it lacks: abort it, and start it again";
     if (fixed ? r->plan.n_waves < required_waves(wanted) || r->plan.bake_s < wanted->bake_s
-              : check_staged(&r->plan) && !may_skip_stages(c->world, &demands))
+              : check_staged(&r->plan, !r->state.n_waves || r->state.selection.limited) &&
+                    !may_skip_stages(c->world, &demands))
         return "it now reaches a guard that requires more waves or a longer bake time: abort it, "
                "and start it again";
     return NULL;

@@ -13,6 +13,7 @@ struct rollout_start {
     const struct jdoc *body; /* the request body */
     int64_t draft;           /* id of the draft to roll out, or 0 */
     int64_t draft_edit;      /* required edit number of the draft; 0 for any */
+    bool wave_limits;        /* the cluster version allows waves with limits */
     struct rollout rollout;  /* output: the rollout to be started */
     size_t n_guard_gates;    /* output: this many of its gates, the first ones, come from guards */
 };
