@@ -157,7 +157,7 @@ class SetupGuards(unittest.TestCase):
         os.remove(b.path("seal.key"))
         wait_until(lambda: reports(a) and reports(b), SECONDS, "both members report it")
 
-    def test_join_tries_its_own_seal_before_it_uses_the_token(self):
+    def test_join_tries_its_own_seal_and_can_be_repeated(self):
         site = self.enterContext(Site())
 
         def setting(name, file, text):
@@ -169,14 +169,14 @@ class SetupGuards(unittest.TestCase):
         kms = setting("seal-command", "kms", b"#!/bin/sh\nexec tr A-Za-z N-ZA-Mn-za-m")
         other_kms = setting("seal-command", "cat", b"#!/bin/sh\nexec cat")
         for right in keys[0], kms:
-            a, b = map(site.machine, "ab")
-            token = a.init(*right)
-            a.start()
+            a, b, c = map(site.machine, "abc")
+            a.init(*right)
+            token = a.start().token()
             for wrong in keys[1], other_kms:
                 self.assertIn("cluster's seal", b.join(token, *wrong, status=2).stderr)
-                self.assertFalse(os.path.exists(b.dir))
+                self.assertFalse(os.path.exists(b.path("confman.yaml")))
+            self.assertIn("already been used", c.join(token, *right, status=1).stderr)
             b.join(token, *right)
-            self.assertEqual(a.metric("confman_joins_total"), 1)
 
     def test_a_watch_reports_that_its_key_was_revoked(self):
         a = self.enterContext(Site()).machine("a")

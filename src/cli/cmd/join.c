@@ -123,7 +123,7 @@ static int fetch_pinned_ca(struct join *j, const char *endpoint)
     return setup_write(&j->setup, "tls/" ENROLL_TRUST_FILE, ca);
 }
 
-static struct span build_request(const struct join *j, bool check_seal)
+static struct span build_request(const struct join *j)
 {
     const struct setup *s = &j->setup;
     struct buf b;
@@ -138,14 +138,12 @@ static struct span build_request(const struct join *j, bool check_seal)
     jsonw_put_number(&w, "peer_port", s->peer_port);
     jsonw_put_string_if_set(&w, "replace", option_text(s->o, "replace"));
     jsonw_put_bool(&w, "own_seal", s->own_seal);
-    if (check_seal)
-        jsonw_put_bool(&w, "check_seal", true);
     jsonw_object_end(&w);
     return arena_take(j->arena, &b);
 }
 
 /* Returns EXIT_UNREACHABLE if another member may give a better answer. */
-static int send_request(struct join *j, const char *endpoint, bool check_seal)
+static int send_request(struct join *j, const char *endpoint)
 {
     char why[JSONR_WHY_MAX];
     struct options o = connection(j, endpoint);
@@ -156,37 +154,23 @@ static int send_request(struct join *j, const char *endpoint, bool check_seal)
     struct client *c = client_open(&o);
     if (!c)
         return EXIT_UNREACHABLE;
-    int status = client_http(c, "POST", "/v1/cluster/join", build_request(j, check_seal), &body);
+    int status = client_http(c, "POST", "/v1/cluster/join", build_request(j), &body);
     if (status != EXIT_UNREACHABLE && jsonr_read(body, &answer, why) != ERR_OK) {
         answer = NULL;
         status = cli_complain(EXIT_UNREACHABLE, "%s: the response cannot be decoded", endpoint);
     }
     client_close(c);
-    if (check_seal && strstr(jsonr_get_string(answer, "detail"), "takes no \"check_seal\""))
-        status = EXIT_DONE; /* an older release cannot describe its seal */
     if (status == EXIT_REFUSED) {
         bool final = jsonr_get_integer(answer, "status") < 500;
         j->was_refused = true;
         status = cli_complain(final ? EXIT_REFUSED : EXIT_UNREACHABLE, "join: %s: %s", endpoint,
                               jsonr_get_string(answer, "detail"));
     }
-    j->may_be_recorded = j->may_be_recorded || (!check_seal && status != EXIT_REFUSED);
+    j->may_be_recorded = j->may_be_recorded || status != EXIT_REFUSED;
     if (status == EXIT_DONE)
         j->answer = answer;
     else
         json_decref(answer);
-    return status;
-}
-
-/* Tries this machine's own seal settings before the token is used. */
-static int check_own_seal(struct join *j, const char *endpoint)
-{
-    int status = send_request(j, endpoint, true);
-    struct span seal = jsonr_get_text(j->answer, "seal");
-    if (status == EXIT_DONE && seal.len && seal.len <= PROCESS_INPUT_MAX)
-        status = setup_check_settings(&j->setup, seal);
-    json_decref(j->answer);
-    j->answer = NULL;
     return status;
 }
 
@@ -197,10 +181,8 @@ static int ask_cluster(struct join *j)
     for (const char *rest = j->endpoints;
          status == EXIT_UNREACHABLE && endpoints_next(&rest, one);) {
         status = fetch_pinned_ca(j, one);
-        if (status == EXIT_DONE && j->setup.own_seal)
-            status = check_own_seal(j, one);
         if (status == EXIT_DONE)
-            status = send_request(j, one, false);
+            status = send_request(j, one);
     }
     if (status != EXIT_UNREACHABLE)
         return status;
@@ -222,6 +204,19 @@ static const char *list_members(const struct join *j, const char *field)
             buf_format(&b, "%s%.*s", b.len ? "," : "", (int)strcspn(urls, ","), urls);
     }
     return arena_take_text(j->arena, &b);
+}
+
+/* The description has the encrypted seal key, so the cluster sends it only with an admission. */
+static int check_own_seal(const struct join *j)
+{
+    struct span seal = jsonr_get_text(j->answer, "seal");
+    if (!seal.len || seal.len > PROCESS_INPUT_MAX)
+        return EXIT_DONE;
+    int status = setup_check_settings(&j->setup, seal);
+    if (status == EXIT_DONE)
+        return status;
+    return cli_complain(status, "join: correct the settings, and run join again with the same "
+                                "token and --dir");
 }
 
 static int store_answer(struct join *j)
@@ -303,6 +298,8 @@ static int run_join(const struct options *o, struct arena *arena)
     status = load_identity(&j);
     if (status == EXIT_DONE)
         status = ask_cluster(&j);
+    if (status == EXIT_DONE)
+        status = check_own_seal(&j);
     if (status == EXIT_DONE)
         status = store_answer(&j);
     setup_end(&j.setup, status, j.may_be_recorded);

@@ -165,8 +165,10 @@ static enum err write_seal(struct enroll_call *c)
     };
     uint8_t *key = arena_alloc(&c->arena, CIPHER_KEY);
     char *digits = arena_zero(&c->arena, 2 * CIPHER_KEY + 1);
-    if (c->args->own_seal)
+    if (c->args->own_seal) {
+        jsonw_put_text(&c->w, "seal", seal_describe(c->node));
         return ERR_OK;
+    }
     enum seal_source source = seal_copy_file_key(c->node, key);
     if (source == SEAL_SOURCE_SHARES)
         return ERR_OK;
@@ -217,10 +219,6 @@ static enum err write_response(struct enroll_call *c, const struct enroll_admiss
     const char *hosts = arena_format(&c->arena, "%.*s", SPAN_ARG(c->args->host));
     struct enroll_ca ca;
     struct span certificate;
-    if (c->args->check_seal) {
-        jsonw_put_text(&c->w, "seal", seal_describe(c->node));
-        return ERR_OK;
-    }
     enum err e = enroll_read_ca(c->node, &ca);
     if (e == ERR_OK)
         e = enroll_issue(c->node, &ca, c->args->csr, hosts, &c->arena, &certificate);
@@ -284,7 +282,7 @@ enum err enroll_join(struct enroll_call *c)
                              : check_members(c, peer, admission.replaces);
     if (e == ERR_OK)
         e = write_response(c, &admission);
-    if (e != ERR_OK || r->check_seal)
+    if (e != ERR_OK)
         return e;
     token.used += !repeated;
     txn_if_unchanged(&t, n->machine.kv, keys_prefix(KEYS_CLUSTER_CA));

@@ -38,7 +38,7 @@ static void record_join(struct enroll_call *c, enum err e)
 static void respond(struct enroll_call *c, enum err e)
 {
     struct http_answer a = { .status = 200 };
-    if (c->args->verb == ENROLL_JOIN && (e != ERR_OK || !c->args->check_seal))
+    if (c->args->verb == ENROLL_JOIN)
         record_join(c, e);
     if (e != ERR_OK) {
         call_refuse_http(c->request.call, e, c->detail);

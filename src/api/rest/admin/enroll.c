@@ -30,7 +30,6 @@ static const struct field {
     { AT(host), JDOC_STRING, VERB(JOIN), ENROLL_HOST_MAX },
     { AT(replace), JDOC_STRING, VERB(JOIN), ENROLL_HOST_MAX },
     { AT(peer_port), JDOC_NUMBER, VERB(JOIN), UINT16_MAX },
-    { AT(check_seal), JDOC_BOOL, VERB(JOIN), 0 },
     { AT(own_seal), JDOC_BOOL, VERB(JOIN), 0 },
 };
 

@@ -26,6 +26,5 @@ struct enroll_request {
     struct span region, this_region; /* for a token that admits a region */
     struct span token, csr, name, host, replace;
     int64_t peer_port;
-    bool own_seal;   /* the joining machine has its own seal settings, and needs no key */
-    bool check_seal; /* only describe the seal, and admit nobody */
+    bool own_seal; /* the joining machine has its own seal settings, and needs no key */
 };
