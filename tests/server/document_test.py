@@ -95,6 +95,14 @@ class SharedServerTest(Case):
         cls.node = start_node()
         cls.addClassCleanup(cls.node.close)
 
+    def test_long_field_names_are_valid_yaml(self):
+        fields = {"k" * 1024: 1, "k" * 1025: {"a": 1}, "é" * 1023: [1], "\x85" * 200: "x"}
+        self.put("a", [fields])
+        for path in (f"/v1/document?prefix={self.app}/&format=yaml",
+                     f"/v1/export?prefix={self.app}/&format=yaml",
+                     f"/spring/{self.app}-default.yml"):
+            self.assertEqual(yaml.safe_load(curl(self.node.url + path).body)["a"], [fields], path)
+
     def test_nesting(self):
         self.assertEqual(self.document().json, {})
         self.assertEqual(yaml.safe_load(self.document("format=yaml").body), {})

@@ -155,9 +155,27 @@ static bool is_word(struct span s)
     return false;
 }
 
-static void yaml_name(struct buf *out, struct span s)
+void export_end_yaml_key(struct buf *out, size_t start, int spaces)
 {
-    struct jsonw w = { out, false };
+    enum { IMPLICIT_KEY_MAX = 1024 }; /* characters; YAML 1.2.2, section 8.2.2 */
+    size_t len = out->len - start, characters = 0;
+    for (size_t i = start; i < out->len; i++)
+        characters += (out->data[i] & 0xc0) != 0x80;
+    if (characters > IMPLICIT_KEY_MAX) {
+        buf_text(out, "  "); /* room for the indicator */
+        memmove(out->data + start + 2, out->data + start, len);
+        out->data[start] = '?';
+        out->data[start + 1] = ' ';
+        buf_format(out, "\n%*s", spaces, "");
+    }
+    buf_u8(out, ':');
+}
+
+static void escape_yaml(struct span text, struct buf *out);
+
+static void yaml_name(struct buf *out, struct span s, int depth)
+{
+    size_t start = out->len;
     bool plain = s.len > 0 && !is_word(s);
     for (size_t i = 0; i < s.len; i++) {
         uint8_t c = s.data[i], low = c | 0x20;
@@ -165,10 +183,16 @@ static void yaml_name(struct buf *out, struct span s)
         plain = plain && (letter || (i && ((c >= '0' && c <= '9') || c == '/' || c == '_' ||
                                            c == '.' || c == '-')));
     }
-    if (plain)
+    if (plain) {
         buf_span(out, s);
-    else
-        jsonw_text(&w, s);
+    } else {
+        struct buf quoted;
+        buf_open(&quoted, out->alloc);
+        jsonw_text(&(struct jsonw){ &quoted, false }, s);
+        escape_yaml(buf_all(&quoted), out); /* escapes count towards the key's length */
+        buf_close(&quoted);
+    }
+    export_end_yaml_key(out, start, 2 * depth);
 }
 
 static void yaml_value(struct buf *out, const struct jdoc *v, int depth);
@@ -184,12 +208,10 @@ static void yaml_children(struct buf *out, const struct jdoc *v, int depth)
 {
     for (uint32_t i = 0; i < v->n; i++) {
         indent(out, depth);
-        if (v->type == JDOC_OBJECT) {
-            yaml_name(out, v->items[i].name);
-            buf_u8(out, ':');
-        } else {
+        if (v->type == JDOC_OBJECT)
+            yaml_name(out, v->items[i].name, depth);
+        else
             buf_u8(out, '-');
-        }
         yaml_value(out, &v->items[i], depth + 1);
     }
 }
@@ -212,8 +234,7 @@ static void write_yaml(const struct rest_call *c, const struct kv_version *v, st
     struct jsonw w = { out, false };
     struct jdoc_fault fault;
     struct jdoc *tree;
-    yaml_name(out, name_of(c, v));
-    buf_u8(out, ':');
+    yaml_name(out, name_of(c, v), 0);
     if (v->type == KV_JSON && jdoc_read(kv_value(v), arena, &tree, &fault) == ERR_OK) {
         bool wrapped = file_value_needs_wrapper(tree);
         if (wrapped)

@@ -1,8 +1,11 @@
-/* export_int: the writers of export.c that document.c uses too. */
+/* export_int: the writers of export.c that document.c and spring_file.c use too. */
 #pragma once
 #include "api/rest/rest_int.h"
 
 /* Appends a JSON object as a YAML file. */
 void export_write_yaml_object(const struct jdoc *object, struct buf *out);
+/* Appends the colon after the YAML key at offset start, which is indented by this many spaces.
+ * A key that is too long for "key:" becomes "? key", with the colon on the next line. */
+void export_end_yaml_key(struct buf *out, size_t start, int spaces);
 /* Returns the name of the environment variable for a key. */
 struct span export_env_name(struct span key, struct arena *arena);

@@ -1,6 +1,7 @@
 /* Merges property sources into one file, as EnvironmentController in spring-cloud-config-server
  * does. A value is kept as a jansson string whose first byte is its enum spring_kind, so that
  * numbers keep their digits. */
+#include "api/rest/config/export_int.h"
 #include "api/rest/config/spring_int.h"
 #include "base/format.h"
 #include "base/number.h"
@@ -415,8 +416,9 @@ static void write_yaml(struct merging *m, json_t *v, int indent)
     }
     for (void *at = json_object_iter(v); at && charge(m, 0); at = json_object_iter_next(v, at)) {
         buf_format(out, "%*s", indent, "");
+        size_t start = out->len;
         write_yaml_text(out, name_at(at));
-        buf_u8(out, ':');
+        export_end_yaml_key(out, start, indent);
         write_yaml_child(m, json_object_iter_value(at), indent);
     }
 }
