@@ -79,6 +79,32 @@ class GuardAuthorityTest(unittest.TestCase):
         change.update({"key": key} if key else {})
         return self.call(user, "POST", "/v1/txn" + query, {"changes": [change]}, status)
 
+    def start_before_guard(self, *changes, **plan):
+        """A writer starts a flag's rollout, which a guard then requires. Returns both."""
+        writer = self.user("writer", {self.prod: "write"})
+        self.write("root", self.prod, "f", OFF, kind="flag")
+        flag = {"kind": "flag", "key": "f", "value": dict(OFF, defaultVariant="on")}
+        started = self.call(writer, "POST", "/v1/rollouts?environment=" + self.prod,
+                            dict(plan, changes=[flag, *changes], bake_s=3600))
+        path = "/v1/rollouts/%d" % started["id"]
+        self.addCleanup(self.call, "root", "POST", path + ":abort", {})
+        wait_until(lambda: self.call(writer, "GET", path)["wave"], SECONDS, "the first wave")
+        self.guard(rollout=True)
+        return writer, path
+
+    def test_next_needs_approve_under_a_later_guard(self):
+        writer, path = self.start_before_guard()
+        self.call(writer, "POST", path + ":next", {}, 403)
+        self.grant(writer, self.prod, "approve")
+        self.call(writer, "POST", path + ":next", {})
+
+    def test_a_later_guard_checks_the_first_wave_of_flags(self):
+        program = Program([self.node.endpoint], self.prod, "a; instance=1; zone=a", user="root")
+        self.addCleanup(program.close)
+        _, path = self.start_before_guard({"key": "c", "value": 1},
+                                          waves=[{"where": {"zone": "a"}}, {"percent": 90}])
+        self.assertIn("more waves", str(self.call("root", "POST", path + ":next", {}, 409)))
+
     def define_in_prod(self):
         self.write("root", self.prod, "hid", OFF, kind="flag")
         self.write("root", self.prod, None, RULES, kind="flagset")

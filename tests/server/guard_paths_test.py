@@ -404,6 +404,29 @@ class PathsTest(Base):
                     for i in range(12)]
         self.assertEqual(together(self.node, *harmless), [200] * 12)
 
+    def test_a_rollout_start_races_a_deleted_override(self):
+        off = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+        names = [f"raced{i}" for i in range(7)]
+        self.call("PUT", "/v1/environments/middle", {"parent": "top"})
+        self.call("PUT", "/v1/environments/live", {"parent": "middle"})
+        self.put_raw([(f"flag/{e}/{n}", json.dumps(off)) for e in ("top", "middle") for n in names])
+        self.call("PUT", "/v1/guards/raced", {"flags": True, "environments": ["live"],
+                                              "rollout": {"waves": [{"percent": 1}]}})
+        self.addCleanup(self.call, "DELETE", "/v1/guards/raced")
+        for i, name in enumerate(names):
+            change = {"kind": "flag", "key": name, "value": dict(off, defaultVariant="on")}
+            plan = {"waves": [{"percent": 99}], "changes": [change]}
+            # A start first counts clients. Conflicting writes delay the deletion by varying times.
+            delays = [("PUT", f"/v1/environments/delay{k}", {"parent": ("top", "middle")[i % 2]})
+                      for k in range(i)]
+            started, *_, deleted = together(
+                self.node, ("POST", "/v1/rollouts?environment=top", plan), *delays,
+                ("DELETE", f"/v1/flags/{name}?environment=middle", None))
+            for r in self.call("GET", "/v1/rollouts?state=active")["items"]:
+                if r["changes"][0]["key"] == name:
+                    self.call("POST", "/v1/rollouts/%d:abort" % r["id"], {})
+            self.assertEqual((started == 201) + (deleted == 200), 1, (i, started, deleted))
+
     def test_a_write_that_changes_nothing_takes_no_revision(self):
         self.guard(max_value_bytes=100)
         revision = self.call("POST", "/v3/kv/range", {"key": "AA=="})["header"]["revision"]

@@ -1,7 +1,7 @@
 """A guard's rollout plan holds for rollouts that are running and for drafts that are scheduled."""
 import unittest
 
-from lib.fleet import QUICK, SECONDS, ask
+from lib.fleet import QUICK, SECONDS, Program, ask
 from lib.node import Node, confman_only, wait_until
 
 FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
@@ -53,6 +53,28 @@ class LateGuardTest(unittest.TestCase):
                 self.assertIn(answer[0], (200, 409), answer)
                 self.assertNotIn("next step is refused", str(answer))
                 self.until(path, lambda r, wave=wave: r["wave"] > wave)
+
+    def start_with_config(self, name, query="", **plan):
+        program = Program([self.node.endpoint], "default", name + "; instance=1; tier=canary")
+        self.addCleanup(program.close)
+        changes = [{"kind": "flag", "key": name, "value": ON}, {"key": "c" + name, "value": 1}]
+        return self.call("POST", "rollouts" + query, dict(plan, changes=changes))
+
+    def test_flags_beside_configs_keep_a_small_first_wave(self):
+        plan = {"waves": [{"where": {"tier": "canary"}}, {"percent": 90}]}
+        self.call("PUT", "flags/mixed", FLAG)
+        self.call("PUT", "guards/mixed", {"flags": True, "rollout": plan})
+        waves = self.start_with_config("mixed", "?dry_run=true")["waves"]
+        self.assertEqual([w["name"] for w in waves[3:]],
+                         ["1% of users", "90% of users", "all users"])
+
+    def test_the_waves_of_configs_and_flags_count_separately(self):
+        self.call("PUT", "flags/sum", FLAG)
+        path = "rollouts/%d" % self.start_with_config("sum", **dict(PLAN, waves=[{}]))["id"]
+        self.call("PUT", "guards/sum", {"flags": True, "rollout": PLAN})
+        self.call("POST", path + ":approve", {})
+        held = self.until(path, lambda r: r["wave"] or "more waves" in r.get("why", ""))
+        self.assertEqual(held["wave"], 0)
 
     def test_conflicting_plans_hold_the_next_wave(self):
         self.call("PUT", "environments/child", {"parent": "top"})

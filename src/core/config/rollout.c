@@ -185,7 +185,7 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
                 : "permission denied: advancing a rollout needs the verb write on all of its keys, "
                   "or put on those that it sets and delete on those that it deletes",
             detail);
-    bool guarded = r->plan.guarded || demands.indirect;
+    bool guarded = r->plan.guarded || demands.guarded;
     if (verb == ROLLOUT_NEXT && guarded && !may_skip_stages(world, &demands))
         return explain_denial(ERR_PERMISSION_DENIED,
                               "permission denied: a guard requires this rollout, so skipping ahead "
@@ -272,10 +272,21 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
     return true;
 }
 
+/* Returns the number of waves for configs, or for flags if the plan has none for configs. */
+static size_t count_leading_waves(const struct rollout_plan *p)
+{
+    size_t n = 0;
+    while (n < p->n_waves && p->waves[n].flags == p->waves[0].flags)
+        n++;
+    return n;
+}
+
 /* Returns an error message if a requested plan amounts to a direct write, or NULL. */
 static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
 {
-    if (p->n_waves && !guard_wave_is_small(p->waves))
+    size_t flags_from = count_leading_waves(p);
+    if ((p->n_waves && !guard_wave_is_small(p->waves)) ||
+        (flags_from < p->n_waves && !guard_wave_is_small(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
     /* Without a limit, a wave that is sized for the reporters' clients can reach all others. */
@@ -335,6 +346,22 @@ static void check_free_slot(const struct config_callbacks *world, struct outcome
             "the remaining slots are kept for other users: finish or abort one of your rollouts");
 }
 
+/* Sets the compares of the start transaction, to which validation adds its own. The changed keys
+ * need none, because a concurrent write to one of them voids the rollout anyway. */
+static void set_start_compares(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, c->n_guards + 2);
+    memcpy(compares, c->guards, c->n_guards * sizeof(*compares));
+    compares[c->n_guards + 1] = config_prefix_unchanged(kv, KEYS_ENV);
+    compares[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
+                                                 .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
+                                                 .target = KV_IF_CREATE,
+                                                 .result = KV_IF_LESS,
+                                                 .number = kv_revision(kv) + 1 };
+    c->txn.compares = compares;
+    c->txn.n_compares = c->n_guards + 2;
+}
+
 void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv,
                                     struct arena *arena, struct outcome *out)
 {
@@ -349,6 +376,7 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
     if (!read_items(s, kv, arena, out) || !plan_changes(s, arena, out) ||
         !plan_settings(s, kv, arena, out))
         return;
+    set_start_compares(c, kv, arena);
     out->err = config_validate_txn(c->world, c->consent, kv, &c->txn, arena, &guards, &out->faults);
     if (out->err != ERR_OK)
         out->kind = OUTCOME_RULE_VIOLATED;
@@ -480,8 +508,6 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
     return why ? why : check_shared_rules(p, mixes, kv, arena);
 }
 
-/* The transaction has no compares on the changed keys, because a concurrent write to one of them
- * voids the rollout anyway. */
 const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv,
                                     struct arena *arena, struct kv_txn *out)
 {
@@ -506,15 +532,7 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
                                 config_rule_count(kv, KEYS_SCHEMA, arena)))
         ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
     CHECK(n <= KV_OPS_MAX);
-    struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, c->n_guards + 2);
-    memcpy(compares, c->guards, c->n_guards * sizeof(*compares));
-    compares[c->n_guards + 1] = config_prefix_unchanged(kv, KEYS_ENV);
-    compares[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
-                                                 .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
-                                                 .target = KV_IF_CREATE,
-                                                 .result = KV_IF_LESS,
-                                                 .number = kv_revision(kv) + 1 };
-    *out = (struct kv_txn){ compares, ops, NULL, c->n_guards + 2, n, 0 };
+    *out = (struct kv_txn){ c->txn.compares, ops, NULL, c->txn.n_compares, n, 0 };
     return check_mixes(s, kv, arena);
 }
 
@@ -588,7 +606,8 @@ static const char *check_reached_plans(const struct rollout *r, const struct cha
     for (size_t i = 0; i < wanted->n_gates; i++)
         if (!has_gate(&r->plan, &wanted->gates[i]))
             return "it now reaches a guard whose gates it lacks: abort it, and start it again";
-    if (fixed ? r->plan.n_waves < required_waves(wanted) || r->plan.bake_s < wanted->bake_s
+    if (fixed ? count_leading_waves(&r->plan) < required_waves(wanted) ||
+                    r->plan.bake_s < wanted->bake_s
               : check_staged(&r->plan, !r->state.n_waves || r->state.selection.limited) &&
                     !may_skip_stages(c->world, &demands))
         return "it now reaches a guard that requires more waves or a longer bake time: abort it, "

@@ -449,8 +449,12 @@ static const char *add_for_flags(struct wave_builder *x)
         const struct rollout_wave *w = &x->asked->waves[i];
         if (w->each.len && !first)
             return "the users of a flag cannot be listed: use where instead of each";
-        if (!rollout_wave_covers_all(w) && !w->each.len && !(first && w->where))
-            add_wave(x, *w);
+        if (rollout_wave_covers_all(w) || w->each.len || (first && w->where))
+            continue;
+        /* A required rollout must not begin with a size that was meant for a later wave. */
+        if (x->asked->guarded && i && x->n == first && w->share > ROLLOUT_SHARE_SCALE / 100)
+            add_wave(x, (struct rollout_wave){ .share = ROLLOUT_SHARE_SCALE / 100 });
+        add_wave(x, *w);
     }
     bool at_once = x->asked->n_waves && rollout_wave_covers_all(x->asked->waves);
     if (x->n == first && !at_once)
