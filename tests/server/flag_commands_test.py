@@ -1,6 +1,7 @@
 """History, diff, rollback and export of flags, and the refusal of rules with a missing variant."""
 import json
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 from lib.node import ServerTest, confman_bin, confman_only
 from lib.web import curl
@@ -63,6 +64,14 @@ class FlagCommandsTest(ServerTest):
         for verb in "disable", "enable":
             self.assertEqual(json.loads(self.cli("flag", verb, "f", "-e", "json", "--json"))[
                 "changed"], 1)
+
+    def test_concurrent_disables_all_succeed(self):
+        with ThreadPoolExecutor(12) as pool:
+            for _ in range(5):
+                self.put("race", "f", {"percentage": 1})
+                outputs = pool.map(lambda _: self.cli("flag", "disable", "f", "-e", "race"),
+                                   range(12))
+                self.assertEqual(set(outputs), {"OK\n"})
 
     def test_long_history(self):
         for i in range(102):

@@ -508,12 +508,18 @@ static int lift_switches(const struct options *o, const json_t *flag, json_t *de
     return EXIT_DONE;
 }
 
-static int set_state(const struct options *o, struct arena *arena, const char *state)
+/* An inherited flag has no version in this environment yet. */
+static int64_t own_version(const json_t *flag)
 {
-    json_t *f, *answer = NULL;
-    int status = read_stored(o, arena, &f);
+    return json_object_get(flag, "from") ? 0 : jsonr_get_integer(flag, "version");
+}
+
+static int set_state(const struct options *o, struct arena *arena, json_t *f, const char *state)
+{
+    json_t *answer = NULL;
+    int status = EXIT_DONE;
     json_t *definition = json_object_get(f, "definition");
-    if (status == EXIT_DONE && !json_is_object(definition))
+    if (!json_is_object(definition))
         status = cli_complain(
             EXIT_REFUSED, "flag: its definition is damaged; write it again with confman flag set");
     if (status == EXIT_DONE && strcmp(state, "ENABLED") == 0)
@@ -521,10 +527,7 @@ static int set_state(const struct options *o, struct arena *arena, const char *s
     if (status == EXIT_DONE) {
         json_object_set_new(definition, "state", json_string(state));
         json_t *changes = json_array(), *change = change_of("flag", o->args[1], definition);
-        if (json_object_get(f, "from")) /* inherited: it gets one of its own */
-            json_object_set_new(change, "if_version", json_integer(0));
-        else
-            json_object_set(change, "if_version", json_object_get(f, "version"));
+        json_object_set_new(change, "if_version", json_integer(own_version(f)));
         json_array_append_new(changes, change);
         region_session_drop_implicit(o);
         status = send_changes(o, arena, changes, false, &answer);
@@ -537,18 +540,38 @@ static int set_state(const struct options *o, struct arena *arena, const char *s
         puts("OK");
     }
     json_decref(answer);
-    json_decref(f);
     return status;
 }
 
 static int run_enable(const struct options *o, struct arena *arena)
 {
-    return set_state(o, arena, "ENABLED");
+    json_t *flag;
+    int status = read_stored(o, arena, &flag);
+    if (status == EXIT_DONE)
+        status = set_state(o, arena, flag, "ENABLED");
+    json_decref(flag);
+    return status;
 }
 
+/* Retries after a concurrent change. "enable" does not, because that change may be a kill. */
 static int run_disable(const struct options *o, struct arena *arena)
 {
-    return set_state(o, arena, "DISABLED");
+    enum { ATTEMPTS_MAX = 20 };
+    json_t *flag;
+    int status = read_stored(o, arena, &flag);
+    bool again = status == EXIT_DONE;
+    for (int attempt = 1; again; attempt++) {
+        int64_t version = own_version(flag);
+        status = set_state(o, arena, flag, "DISABLED");
+        if (status != EXIT_REFUSED || attempt == ATTEMPTS_MAX)
+            break;
+        json_decref(flag);
+        again = read_stored(o, arena, &flag) == EXIT_DONE && own_version(flag) != version;
+        if (again)
+            cli_complain(EXIT_DONE, "flag disable: the flag has just changed; trying again");
+    }
+    json_decref(flag);
+    return status;
 }
 
 /* ---- confman flag ---- */
