@@ -161,8 +161,15 @@ class SharedServerTest(Case):
 
     def test_numbers_stay_numbers(self):
         self.put("rate", 1e-05)
-        self.put("list", [1e+30, {"n": -1.5e-07}, 2, 0.5])
-        self.assertEqual(yaml.safe_load(self.document("format=yaml").body), self.document().json)
+        self.put("list", [1e+30, {"n": -1.5e-07}, 2, 0.5, True])
+        query = f"?prefix={self.app}/&format=yaml"
+        for path in "/v1/document" + query, "/v1/export" + query, f"/spring/{self.app}-default.yml":
+            self.assertEqual(yaml.safe_load(curl(self.node.url + path).body), self.document().json)
+        before = self.document().body
+        imported = curl(self.node.url + "/v1/import" + query, "-X", "POST",
+                        "-H", "Content-Type: application/yaml",
+                        body=curl(self.node.url + "/v1/export" + query).body)
+        self.assertEqual((imported.status, self.document().body), (200, before), imported)
 
     def test_collisions_name_both_configs(self):
         self.put("a.b", 1)

@@ -163,25 +163,6 @@ static size_t count_values(const struct jdoc *v)
     return n;
 }
 
-/* Readers of YAML 1.1, such as PyYAML, take 1e5 for a string. 1.0e+5 is a number for all. */
-static void respell_exponents(struct jdoc *v, struct arena *arena)
-{
-    for (uint32_t i = 0; v->type >= JDOC_ARRAY && i < v->n; i++)
-        respell_exponents(&v->items[i], arena);
-    if (v->type != JDOC_NUMBER)
-        return;
-    size_t e = 0;
-    while (e < v->text.len && (v->text.data[e] | 0x20) != 'e')
-        e++;
-    if (e == v->text.len)
-        return;
-    struct span digits = span_of(v->text.data, e), exponent = span_from(v->text, e + 1);
-    bool has_sign = exponent.data[0] == '+' || exponent.data[0] == '-';
-    v->text = arena_format_span(arena, "%.*s%se%s%.*s", SPAN_ARG(digits),
-                                memchr(digits.data, '.', e) ? "" : ".0", has_sign ? "" : "+",
-                                SPAN_ARG(exponent));
-}
-
 /* Returns NULL after an error. Binary values are written as in a JSON export. */
 static struct jdoc *parse_value(struct writer *w, const struct document_config *c)
 {
@@ -204,7 +185,7 @@ static struct jdoc *parse_value(struct writer *w, const struct document_config *
     else if ((w->values += count_values(v)) > JDOC_VALUES_MAX)
         w->err = ERR_VIEW_TOO_LARGE;
     else if (w->document->format == DOCUMENT_YAML)
-        respell_exponents(v, w->arena);
+        export_respell_exponents(v, w->arena);
     return w->err == ERR_OK ? v : NULL;
 }
 

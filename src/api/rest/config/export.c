@@ -171,6 +171,40 @@ void export_end_yaml_key(struct buf *out, size_t start, int spaces)
     buf_u8(out, ':');
 }
 
+/* Returns the offset of the "e" of a number's exponent, or 0. */
+static size_t find_exponent(struct span s)
+{
+    for (size_t i = 1; i + 1 < s.len; i++)
+        if ((s.data[i] | 0x20) == 'e')
+            return i;
+    return 0;
+}
+
+void export_write_yaml_literal(struct span text, struct buf *out)
+{
+    size_t e = find_exponent(text);
+    if (e) {
+        buf_put(out, text.data, e);
+        buf_text(out, memchr(text.data, '.', e) ? "e" : ".0e");
+        text = span_from(text, e + 1);
+        if (text.data[0] != '+' && text.data[0] != '-')
+            buf_u8(out, '+');
+    }
+    buf_span(out, text);
+}
+
+void export_respell_exponents(struct jdoc *v, struct arena *arena)
+{
+    for (uint32_t i = 0; v->type >= JDOC_ARRAY && i < v->n; i++)
+        export_respell_exponents(&v->items[i], arena);
+    if (v->type != JDOC_NUMBER || !find_exponent(v->text))
+        return;
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    export_write_yaml_literal(v->text, &b);
+    v->text = arena_take(arena, &b);
+}
+
 static void escape_yaml(struct span text, struct buf *out);
 
 static void yaml_name(struct buf *out, struct span s, int depth)
@@ -239,7 +273,11 @@ static void write_yaml(const struct rest_call *c, const struct kv_version *v, st
         bool wrapped = file_value_needs_wrapper(tree);
         if (wrapped)
             buf_text(out, "\n  \"$json\":");
+        export_respell_exponents(tree, arena);
         yaml_value(out, tree, wrapped ? 2 : 1);
+    } else if (v->type == KV_NUMBER) {
+        buf_u8(out, ' ');
+        export_write_yaml_literal(kv_value(v), out);
     } else if (v->type == KV_BYTES && !utf8_valid(kv_value(v))) {
         buf_text(out, " !!binary ");
         base64_encode(kv_value(v), false, out);

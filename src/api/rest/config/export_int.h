@@ -7,5 +7,10 @@ void export_write_yaml_object(const struct jdoc *object, struct buf *out);
 /* Appends the colon after the YAML key at offset start, which is indented by this many spaces.
  * A key that is too long for "key:" becomes "? key", with the colon on the next line. */
 void export_end_yaml_key(struct buf *out, size_t start, int spaces);
+/* Readers of YAML 1.1, such as PyYAML, take 1e5 for a string, so this appends it as 1.0e+5.
+ * Other JSON numbers and booleans are appended unchanged. */
+void export_write_yaml_literal(struct span text, struct buf *out);
+/* Rewrites each number of the tree in the same way. */
+void export_respell_exponents(struct jdoc *v, struct arena *arena);
 /* Returns the name of the environment variable for a key. */
 struct span export_env_name(struct span key, struct arena *arena);

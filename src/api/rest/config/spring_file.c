@@ -403,7 +403,7 @@ static void write_yaml_child(struct merging *m, json_t *v, int indent)
     else if (jsonr_span(v).data[0] == SPRING_TEXT)
         write_yaml_text(out, text_of(v));
     else
-        buf_span(out, text_of(v));
+        export_write_yaml_literal(text_of(v), out);
     buf_u8(out, '\n');
 }
 
