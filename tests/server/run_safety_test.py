@@ -67,6 +67,26 @@ class RunSafetyTest(SecretsCase):
         self.assertEqual(self.once(*cache, "--map", self.id_ + "/password=", offline=True)[:2],
                          (0, "new -"))
 
+    def test_a_cached_secret_is_kept_when_the_config_that_leads_to_it_is_deleted(self):
+        options = ("--cache-file", os.path.join(self.folder, "cache"),
+                   "--cache-key-file", make_key(self.folder))
+        self.rotate("hunter2")
+        self.call("PUT", "/v1/config/link", {"value": self.reference()})
+        self.config("password", "${link}")
+        self.assertEqual(self.once(*options)[:2], (0, "- hunter2"))
+        self.call("DELETE", "/v1/config/link?force=true")
+        self.node.stop()
+        try:
+            process = self.start(*options, "--timeout", "1")
+            self.await_line("start app - hunter2")
+        finally:
+            self.node.start()
+        message = next(line for line in process.stderr if "cannot be resolved" in line)
+        self.assertIn("password may refer to a secret", message)
+        self.call("PUT", "/v1/config/link", {"value": "repaired"})
+        self.await_line("start app - repaired")
+        self.assertNotIn("start app - ${link}", read_lines(self.log))
+
     def test_a_failed_write_changes_nothing(self):
         first, folder = os.path.join(self.folder, "first"), os.path.join(self.folder, "etc")
         os.mkdir(folder)
