@@ -83,9 +83,9 @@ class DriftTest(DiscoveryTest):
             snapshot("restore", backup, "--data-dir", self.node.data, *args)
             self.node.start()
 
-        def wait_for_marks():
+        def wait_for_marks(count=2):
             wait_until(lambda: [c["Type"] for c in self.instance()["Checks"]].count(
-                "maintenance") == 2, SECONDS, "both marks")
+                "maintenance") == count, SECONDS, "%d marks" % count)
 
         agent = Agent("127.0.0.1:%d" % self.node.consul_port, args=["--sync-interval", "1s"])
         self.addCleanup(agent.close)
@@ -101,6 +101,25 @@ class DriftTest(DiscoveryTest):
         wait_for_marks()
         restore()
         wait_for_marks()
+
+        backup += "-in-maintenance"
+        snapshot("save", backup, "--endpoint", "127.0.0.1:%d" % self.node.port)
+        agent.stop()  # A stopping agent reads the maintenance state.
+        agent.start()
+        for path in ("service/maintenance/web", "maintenance"):
+            agent.must("PUT", "agent/%s?enable=false" % path)
+        agent.stop()
+        restore()
+        agent.start()
+        wait_for_marks(0)
+
+        agent.stop()
+        restore()
+        self.must("PUT", "/v1/maintenance",
+                  {"instance_id": "default/web/host-a/web", "on": True, "reason": "new"})
+        agent.start()
+        wait_for_marks(1)
+        self.assertEqual([c["Notes"] for c in agent.must("GET", "agent/checks").values()], ["new"])
 
     def test_readers_see_definitions_that_the_catalog_lacks(self):
         self.enable_auth()

@@ -20,6 +20,7 @@ enum {
     AGENT_CONNECT_MS = 2000,
     AGENT_REQUEST_MS = 15000, /* longer than a member takes to report that it has no quorum */
     AGENT_RETRY_MS = 2000,
+    AGENT_SEEN_MARKS_MAX = 1024,
 };
 
 struct agent;
@@ -281,6 +282,10 @@ struct agent_sync {
     uint64_t lock_key;
     struct agent_history history; /* when the marks were last compared */
     uint64_t marks_version;       /* Rises with each update of the marks, to date cached answers. */
+    /* Hashes of the maintenances that the cluster has listed, oldest first. */
+    uint64_t seen_marks[AGENT_SEEN_MARKS_MAX];
+    size_t n_seen_marks;
+    bool restored;     /* The cluster may still have maintenance from a backup. */
     bool renamed;      /* A file has renamed a service since the last comparison began. */
     bool paused;       /* until the next comparison */
     bool clients_turn; /* Clients' writes and the agent's own alternate. */

@@ -1,8 +1,12 @@
 /* The cluster owns the maintenance state of the node and its services. The agent's marks are a copy
- * of it, and are sent only if the cluster was restored, or has lost their node or service. */
+ * of it, and are sent only if the cluster was restored, or has lost their node or service.
+ *
+ * A restore can also bring back a maintenance that has ended. The agent ends it again only if it
+ * has seen that very maintenance before, because any other may be newer than the agent's copy. */
 #include <errno.h>
 #include "agent/host/host_int.h"
 #include "base/format.h"
+#include "base/hash.h"
 #include "base/number.h"
 #include "cli/user_file.h"
 #include "wire/jdoc/jdoc.h"
@@ -25,6 +29,39 @@ bool maintenance_is_in_cluster(const struct agent *a)
     return false;
 }
 
+/* Returns true if the hash was known already. */
+static bool remember_mark(struct agent_sync *s, uint64_t hash)
+{
+    for (size_t i = 0; i < s->n_seen_marks; i++)
+        if (s->seen_marks[i] == hash)
+            return true;
+    if (s->n_seen_marks == AGENT_SEEN_MARKS_MAX)
+        memmove(s->seen_marks, s->seen_marks + 1, --s->n_seen_marks * sizeof(*s->seen_marks));
+    s->seen_marks[s->n_seen_marks++] = hash;
+    return false;
+}
+
+/* Remembers a listed maintenance. Returns true if it comes from a backup, and the agent's state
+ * is sent to replace it. */
+static bool replace_restored_mark(struct agent *a, const struct jdoc *check, struct span token)
+{
+    struct span id = jdoc_get_text(check, "CheckID"), reason = jdoc_get_text(check, "Notes");
+    uint64_t revision = (uint64_t)jdoc_get_count(check, "ModifyIndex", 0);
+    if (!remember_mark(&a->sync, hash_bytes(reason, hash_bytes(id, revision))) || !a->sync.restored)
+        return false;
+    struct agent_entry *mark = entry_get_any(a, CONSUL_IS_MAINTENANCE, id);
+    if (!mark) {
+        struct consul_definition d;
+        consul_define_maintenance(jdoc_get_text(check, "ServiceID"), reason, token, &a->sync.arena,
+                                  &d);
+        mark = entry_put(a, &d, false);
+        entry_remove(mark);
+        AGENT_LOG("ending \"%.*s\" again: a restore has brought it back", SPAN_ARG(id));
+    }
+    mark->unlisted = false;
+    return mark->gone || (mark->unsent && !span_equal(mark->is.check.notes, reason));
+}
+
 static void copy_mark(struct agent *a, const struct jdoc *check)
 {
     struct span service_id = jdoc_get_text(check, "ServiceID");
@@ -34,8 +71,10 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
     struct consul_definition d;
     if (!mark && ((service_id.len && !service) || a->entries.n >= CONSUL_DEFINITIONS_MAX))
         return;
+    struct span token = mark ? mark->is.token : service ? service->is.token : SPAN_NONE;
+    if (replace_restored_mark(a, check, token))
+        return;
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
-        struct span token = mark ? mark->is.token : service ? service->is.token : SPAN_NONE;
         consul_define_maintenance(service_id, reason, token, &a->sync.arena, &d);
         mark = entry_put(a, &d, false);
     }
@@ -72,40 +111,74 @@ static const char *history_path(struct agent *a)
     return arena_format(&a->sync.arena, "%s.cluster", a->saved_path);
 }
 
+/* The file has "CLUSTER_ID/REVISION", and then a space before each hash of a seen maintenance. */
+static void load_history(struct agent *a)
+{
+    struct span saved;
+    uint64_t hash;
+    if (!a->saved_path || !agent_read_file(history_path(a), &a->sync.arena, &saved))
+        return;
+    a->sync.history = parse_history(saved);
+    for (size_t i = 0; i < saved.len; i++)
+        if (saved.data[i] == ' ' && number_digits(span_from(saved, i + 1), &hash))
+            (void)remember_mark(&a->sync, hash);
+}
+
 /* Returns true if the cluster was restored, which may have happened while the agent was down. */
 static bool advance_history(struct agent *a, const struct http1_response *r)
 {
     struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
-    struct span saved;
-    if (!a->sync.history.cluster_id && a->saved_path &&
-        agent_read_file(history_path(a), &a->sync.arena, &saved))
-        a->sync.history = parse_history(saved);
+    if (!a->sync.history.cluster_id)
+        load_history(a);
     bool restored = maintenance_sees_restore(a, r);
     if (restored || now.revision || !a->sync.history.cluster_id)
         a->sync.history = now;
     return restored;
 }
 
+/* True if a mark has yet to be sent, or to be compared after a restore. */
+static bool has_pending_marks(const struct agent *a)
+{
+    for (size_t i = 0; i < a->entries.n; i++) {
+        const struct agent_entry *e = a->entries.items[i];
+        if (e->is.kind == CONSUL_IS_MAINTENANCE ? e->unsent : e->list_due && a->sync.restored)
+            return true;
+    }
+    return false;
+}
+
 /* The file names a point at which the cluster had all marks. */
 static void save_history(struct agent *a)
 {
-    if (!a->saved_path || !maintenance_is_in_cluster(a))
+    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_is_in_cluster(a)) ||
+        has_pending_marks(a))
         return;
-    for (size_t i = 0; i < a->entries.n; i++)
-        if (a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE && a->entries.items[i]->unsent)
-            return;
-    struct span text = arena_format_span(&a->sync.arena, "%llu/%llu",
-                                         (unsigned long long)a->sync.history.cluster_id,
-                                         (unsigned long long)a->sync.history.revision);
+    struct buf text;
+    buf_open(&text, &cli_heap);
+    buf_format(&text, "%llu/%llu", (unsigned long long)a->sync.history.cluster_id,
+               (unsigned long long)a->sync.history.revision);
+    for (size_t i = 0; i < a->sync.n_seen_marks; i++)
+        buf_format(&text, " %llu", (unsigned long long)a->sync.seen_marks[i]);
     const char *path = history_path(a);
-    if (!cli_replace_file(path, text))
+    if (!cli_replace_file(path, arena_take(&a->sync.arena, &text)))
         AGENT_LOG("cannot write %s: %s", path, strerror(errno));
+}
+
+/* Frees the node's mark if it is not listed, and the removals that are no longer needed. */
+static void free_ended_marks(struct agent *a)
+{
+    for (size_t i = a->entries.n; i-- > 0;) {
+        struct agent_entry *e = a->entries.items[i];
+        if (e->unlisted && (e->gone || (!e->is.service_id.len && !e->unsent)))
+            entry_free(e);
+    }
 }
 
 void maintenance_compare_node(struct agent *a, const struct http1_response *r,
                               const struct jdoc *checks)
 {
     bool known = false, restored = advance_history(a, r);
+    a->sync.restored = restored || (a->sync.restored && (a->sync.paused || has_pending_marks(a)));
     a->sync.marks_version++;
     for (uint32_t i = 0; i < checks->n; i++)
         known = known || span_is(jdoc_get_text(&checks->items[i], "CheckID"), CONSUL_HOST_CHECK);
@@ -119,9 +192,7 @@ void maintenance_compare_node(struct agent *a, const struct http1_response *r,
     for (uint32_t i = 0; i < checks->n; i++)
         if (is_mark(&checks->items[i]))
             copy_mark(a, &checks->items[i]);
-    struct agent_entry *own = maintenance_of(a, SPAN_NONE);
-    if (own && own->unlisted && !own->unsent)
-        entry_free(own);
+    free_ended_marks(a);
     save_history(a);
 }
 

@@ -632,7 +632,7 @@ void sync_send_entry(struct agent_entry *e)
         return;
     }
     if (e->is.kind == CONSUL_IS_MAINTENANCE) {
-        path = sync_maintenance_path(a, e->is.service_id, true,
+        path = sync_maintenance_path(a, e->is.service_id, !e->gone,
                                      utf8_truncate(e->is.check.notes, RESTORED_REASON_MAX));
     } else if (e->foreign && !a->sync.ambiguous) {
         path = SPAN("catalog/deregister");
