@@ -54,7 +54,7 @@ class QueryTest(DiscoveryTest):
         self.create("a.b", dict(DNS=dict(TTL="1m")))
         self.create("q")
         self.assertEqual(ask(self.dns_port, "a.b.query.dc1.consul").answer[0].ttl, 60)
-        for name in ("q.query.consul", "_q._tcp.query.consul", "q.query.svc"):
+        for name in ("q.query.consul", "_q._tcp.query.consul", "_q._udp.query.svc", "q.query.svc"):
             self.assertEqual([r.port for r in ask(self.dns_port, name, "SRV").answer[0]], [80] * 3)
         self.assertEqual([ask(self.dns_port, name).rcode() for name in (
             "none.query.consul", "query.consul")], [dns.rcode.NXDOMAIN, dns.rcode.NOERROR])
@@ -172,6 +172,12 @@ class FailoverTest(unittest.TestCase):
         send(ap, "PUT", "catalog/register", instance(3, "critical"))
         eventually(lambda: result("list") == ("us", 2, ["192.0.2.2"]))
         self.assertEqual(result("near")[::2], ("us", ["192.0.2.2"]))
+        for query in ("max_stale=1h", "consistent"):
+            path = "/v1/query/list/execute?" + query
+            eventually(lambda: b"192.0.2.2" in request(eu.consul, "GET", path).body)
+        eventually(lambda: b"too old" in request(
+            eu.consul, "GET", "/v1/query/list/execute?max_stale=1ns").body)
+        self.assertEqual(send(eu, "GET", "query/home/execute?max_stale=1ns")["Nodes"], [])
         self.assertEqual(result("home"), ("eu", 0, []))
         self.assertEqual([addresses(ask(eu.dns, name + ".query.consul"))
                           for name in ("list", "near", "home")], [["192.0.2.2"]] * 2 + [[]])
@@ -184,6 +190,18 @@ class FailoverTest(unittest.TestCase):
         self.assertEqual(send(eu, "GET", "catalog/nodes?dc=us"), send(us, "GET", "catalog/nodes"))
         self.assertEqual(send(us, "GET", "query"), [])
         self.assertEqual(ask(us.dns, "list.query.eu.consul").rcode(), dns.rcode.SERVFAIL)
+
+        # A restarted member must not report "no instances" while it loads its copies.
+        eu.door.stop()
+        eu.door.start().wait_ready(60)
+        for name in ("list.query.consul", "web.service.consul"):
+            answer = ask(eu.dns, name)
+            self.assertTrue(answer.rcode() == dns.rcode.SERVFAIL or addresses(answer), answer)
+        self.assertEqual(result("list")[2], ["192.0.2.2"])
+        eu.door.stop()
+        eu.door.start().wait_ready(60)
+        answer = eu.ask("GET", "services/web")
+        self.assertTrue(answer.status == 503 or b"192.0.2.2" in answer.body, answer)
 
     @pytest.mark.soak
     def test_nodes_of_another_region(self):

@@ -64,11 +64,12 @@ struct zone_view {
     struct span datacenter; /* the local label in generated names; if empty, that of zone_open */
     const struct catalog *catalog;         /* NULL if no state is loaded; gives SERVFAIL */
     const struct catalog_regions *regions; /* NULL if regions are not in use */
-    const struct kv *kv;                   /* holds the prepared queries; may be NULL */
-    const struct geo *geo;                 /* NULL if GeoDNS is off */
-    const uint8_t *from; /* the sender's IP address in 16 bytes; needed only for GeoDNS */
-    int64_t revision;    /* the SOA's serial */
-    struct arena *arena; /* exclusive scratch memory; empty after each response */
+    bool regions_loading;  /* `regions` is NULL for now, so failover is not possible yet. */
+    const struct kv *kv;   /* holds the prepared queries; may be NULL */
+    const struct geo *geo; /* NULL if GeoDNS is off */
+    const uint8_t *from;   /* the sender's IP address in 16 bytes; needed only for GeoDNS */
+    int64_t revision;      /* the SOA's serial */
+    struct arena *arena;   /* exclusive scratch memory; empty after each response */
     /* Returns true if the client is allowed to see the service s or, if s is NULL, the records of
      * hosts. If the callback is NULL, everything is visible. */
     bool (*may)(void *context, const struct catalog_service *s);

@@ -400,7 +400,10 @@ enum dns_code zone_lookup_service(struct lookup *l, size_t n)
     if (l->catalog != l->view->catalog && span_is(name, CATALOG_MEMBERS))
         return DNS_SERVFAIL; /* Regions do not publish their members. */
     const struct catalog_service *s = find_service(l, name, tag, worst);
-    if (!s || (l->view->may && !l->view->may(l->view->context, s)))
+    bool visible = s && (!l->view->may || l->view->may(l->view->context, s));
+    if (l->view->regions_loading && !l->pinned && !(visible && has_instance(s, tag, worst)))
+        return DNS_SERVFAIL;
+    if (!visible)
         return missing_service(l, n);
     bool degraded = l->view->regions && l->view->regions->degraded;
     l->answer->ttl_s = degraded ? ZONE_GEO_SHORT_TTL_S : settings->service_ttl_s;
@@ -423,7 +426,7 @@ static enum dns_code execute_query(struct lookup *l, const struct prepared_query
     l->zone->query = true;
     l->zone->scanned += found.scanned;
     if (!found.service || (v->may && !v->may(v->context, found.service)))
-        return DNS_NXDOMAIN;
+        return v->regions_loading ? DNS_SERVFAIL : DNS_NXDOMAIN;
     l->zone->failed_over |= found.region != NULL;
     walk_open(l, found.service, SPAN_NONE, &w);
     w.query = q;
@@ -442,15 +445,15 @@ enum dns_code zone_lookup_query(struct lookup *l, size_t n)
     struct prepared_query q;
     enum dns_code code;
     bool here = l->catalog == l->view->catalog;
-    if (n == 2 && first.data[0] == '_' && span_is(dns_name_label_at(&l->name, 1), "_tcp"))
-        name = span_from(first, 1);
+    bool is_protocol = span_is(name, "_tcp") || span_is(name, "_udp");
+    if (n >= 2 && first.data[0] == '_' && dns_name_label_at(&l->name, n - 1).data[0] == '_')
+        name = span_from(zone_join_labels(l, n - 1, room), 1); /* RFC 2782, with any protocol */
     arena_open(&arena, l->zone->alloc);
     arena_open(&scratch, l->zone->alloc);
-    if (here && l->view->kv && !span_is(name, "_tcp") &&
-        prepared_resolve(l->view->kv, name, &arena, &q))
+    if (here && l->view->kv && !is_protocol && prepared_resolve(l->view->kv, name, &arena, &q))
         code = execute_query(l, &q, &scratch);
     else if (l->domain->brief) /* a tag of a service that is named "query" */
-        code = span_is(name, "_tcp") ? DNS_OK : zone_lookup_service(l, n + 1);
+        code = is_protocol ? DNS_OK : zone_lookup_service(l, n + 1);
     else /* Only its own region knows whether a query exists. */
         code = here ? missing_service(l, n) : DNS_SERVFAIL;
     arena_close(&scratch);

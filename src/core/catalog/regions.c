@@ -297,8 +297,8 @@ const struct catalog_region *catalog_find_region(const struct catalog_regions *r
     return NULL;
 }
 
-static bool has_healthy_instance(const struct catalog_service *s, const struct span *tags,
-                                 size_t n_tags)
+bool catalog_has_healthy_instance(const struct catalog_service *s, const struct span *tags,
+                                  size_t n_tags)
 {
     for (uint32_t i = 0; s && i < s->instances.n; i++) {
         bool fits = catalog_instance_status(s->instances.items[i]) <= CATALOG_WARNING;
@@ -315,10 +315,11 @@ const struct catalog_region *catalog_find_failover_region(const struct catalog *
                                                           struct span ns, struct span name,
                                                           const struct span *tags, size_t n_tags)
 {
-    if (!r || has_healthy_instance(catalog_service(here, ns, name), tags, n_tags))
+    if (!r || catalog_has_healthy_instance(catalog_service(here, ns, name), tags, n_tags))
         return NULL;
     for (size_t i = 0; i < r->n; i++)
-        if (has_healthy_instance(catalog_service(r->items[i].catalog, ns, name), tags, n_tags))
+        if (catalog_has_healthy_instance(catalog_service(r->items[i].catalog, ns, name), tags,
+                                         n_tags))
             return &r->items[i];
     return NULL;
 }
@@ -330,7 +331,7 @@ static struct catalog_choice fit_of(const struct catalog_region_query *w, struct
     if (!other && !span_equal(name, w->regions->self))
         return c;
     c.service = catalog_service(other ? other->catalog : w->here, SPAN(CATALOG_NS), w->service);
-    if (!w->service.len || has_healthy_instance(c.service, &w->tag, w->tag.len > 0))
+    if (!w->service.len || catalog_has_healthy_instance(c.service, &w->tag, w->tag.len > 0))
         c.fit = (other ? other->avoided : w->regions->avoided) ? CATALOG_FIT_AVOIDED : CATALOG_FIT;
     else
         c.fit = c.service ? CATALOG_FIT_FAILING : CATALOG_FIT_EMPTY;

@@ -76,6 +76,9 @@ struct catalog_regions {
 
 /* Returns the remote region with this name, or NULL. r may be NULL. */
 const struct catalog_region *catalog_find_region(const struct catalog_regions *r, struct span name);
+/* True if an instance with all these tags is passing or warning. s may be NULL. */
+bool catalog_has_healthy_instance(const struct catalog_service *s, const struct span *tags,
+                                  size_t n_tags);
 /* Returns the first remote region that has a healthy instance with all these tags. Returns NULL if
  * the local region has such an instance, if no region does, or if r is NULL. */
 const struct catalog_region *catalog_find_failover_region(const struct catalog *here,

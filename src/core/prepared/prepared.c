@@ -259,7 +259,10 @@ struct prepared_result prepared_choose_region(const struct prepared_query *q,
             continue;
         out.region = r;
         out.failovers++;
-        try_catalog(q, r->catalog, scratch, &out);
+        if (r->catalog)
+            try_catalog(q, r->catalog, scratch, &out);
+        else
+            out.skipped = true;
     }
     return out;
 }

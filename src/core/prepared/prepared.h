@@ -68,6 +68,7 @@ struct prepared_result {
     const struct catalog_service *service; /* NULL unless the query selects an instance there */
     unsigned failovers;                    /* the number of other regions that were tried */
     uint32_t scanned;                      /* instances */
+    bool skipped;                          /* A region that was tried had no catalog. */
 };
 /* Tries this region, the nearest ones, and then the named ones. Of those, regions that are silent
  * or should receive no traffic come last. regions may be NULL. */

@@ -317,6 +317,8 @@ static void wait_for_catalog(struct consul_query *q)
 static void look_at_catalog(struct consul_query *q)
 {
     const struct catalog *c = consul_query_catalog(q);
+    if (q->call.kind == CONSUL_PREPARED && registry_is_loading_remote_catalogs(q->owner->node))
+        c = NULL; /* The query may have to fail over. */
     /* Time spent waiting for the catalog to be built does not count as the client's wait time. */
     if (c && q->unready_ms) {
         q->unready_ms = 0;

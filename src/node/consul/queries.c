@@ -27,6 +27,27 @@ static void respond_with_text(struct consul_query *q, int status, struct span te
 
 /* ---- executing ---- */
 
+/* Returns the other regions, or NULL. A region has no catalog if its copy is older than the request
+ * allows. */
+static const struct catalog_regions *usable_regions(const struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    const struct catalog_regions *all = registry_remote_catalogs(n);
+    int64_t max_ms =
+        q->call.consistency == CONSUL_CONSISTENT ? CATALOG_AWAY_MS : q->call.max_stale_ms;
+    if (!all || !max_ms)
+        return all;
+    struct catalog_regions *usable = ARENA_NEW(&n->turn, struct catalog_regions);
+    *usable = *all;
+    usable->items = ARENA_ARRAY(&n->turn, struct catalog_region, all->n + 1);
+    for (size_t i = 0; i < all->n; i++) {
+        usable->items[i] = all->items[i];
+        if (registry_remote_staleness_ms(n, all->items[i].name) > max_ms)
+            usable->items[i].catalog = NULL;
+    }
+    return usable;
+}
+
 void consul_queries_execute(struct consul_query *q, const struct catalog *here)
 {
     struct node *n = q->owner->node;
@@ -42,10 +63,16 @@ void consul_queries_execute(struct consul_query *q, const struct catalog *here)
     bool readable = registry_authorize_read(&q->request, SPAN(CATALOG_NS),
                                             catalog_escape_name(found.service, &n->turn));
     arena_open(&scratch, &n->alloc);
-    struct prepared_result r = prepared_choose_region(
-        &found, here, readable ? registry_remote_catalogs(n) : NULL, &scratch);
+    struct prepared_result r =
+        prepared_choose_region(&found, here, readable ? usable_regions(q) : NULL, &scratch);
     arena_close(&scratch);
     n->metrics.consul_queries++;
+    if (r.skipped && !r.service) {
+        respond_with_text(q, 500,
+                          SPAN("No path to datacenter: the copy of a failover region is too old "
+                               "for ?max_stale, ?leader or ?consistent"));
+        return;
+    }
     n->metrics.consul_query_failovers += r.region && r.service;
     q->call.query = &found;
     q->call.failovers = r.failovers;

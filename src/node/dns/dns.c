@@ -50,21 +50,23 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
     /* Without state the answer is SERVFAIL: a resolver would take NXDOMAIN as final. */
     bool has_state = cluster_can_serve_reads(n);
     bool asks = has_state && auth_enabled(n->machine.auth);
-    struct zone_view view = { .settings = d->settings,
-                              .datacenter = has_state ? registry_datacenter(n) : SPAN_NONE,
-                              .catalog = has_state ? registry_catalog(n) : NULL,
-                              .regions = registry_remote_catalogs(n),
-                              .kv = has_state ? n->machine.kv : NULL,
-                              .geo = dns_geo_map(n),
-                              .from = client->from,
-                              .revision = has_state ? kv_revision(n->machine.kv) : 0,
-                              .arena = &d->arena,
-                              .may = asks ? may_show : NULL,
-                              .is_other_region = is_other_region,
-                              .context = n,
-                              .closed = asks && !has_user(n),
-                              .recursion = d->n_recursors &&
-                                           networks_contain(&d->recursion_allowed, client->from) };
+    struct zone_view view = {
+        .settings = d->settings,
+        .datacenter = has_state ? registry_datacenter(n) : SPAN_NONE,
+        .catalog = has_state ? registry_catalog(n) : NULL,
+        .regions = registry_remote_catalogs(n),
+        .regions_loading = has_state && registry_is_loading_remote_catalogs(n),
+        .kv = has_state ? n->machine.kv : NULL,
+        .geo = dns_geo_map(n),
+        .from = client->from,
+        .revision = has_state ? kv_revision(n->machine.kv) : 0,
+        .arena = &d->arena,
+        .may = asks ? may_show : NULL,
+        .is_other_region = is_other_region,
+        .context = n,
+        .closed = asks && !has_user(n),
+        .recursion = d->n_recursors && networks_contain(&d->recursion_allowed, client->from)
+    };
     size_t len = zone_answer_query(d->zone, &view, message, udp, room, most, &asked);
     if (!len)
         return 0;

@@ -34,11 +34,7 @@ bool mesh_may_write_key(const struct call_request *request, struct span key)
 
 bool mesh_are_catalogs_loaded(const struct node *n)
 {
-    if (!registry_catalog(n))
-        return false;
-    const struct region_table *t = regions_current_table(n->machine.regions);
-    return !t || region_find(t, regions_own_name(n->machine.regions)) < 0 ||
-           registry_remote_catalogs(n);
+    return registry_catalog(n) && !registry_is_loading_remote_catalogs(n);
 }
 
 static size_t count_in(const struct catalog *catalog, struct mesh_name name, struct span tag,

@@ -2,6 +2,7 @@
  * member mirrors the catalogs of the others (core/catalog/regions.h). */
 #include "core/catalog/regions.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "core/region/table.h"
 #include "node/registry/registry_int.h"
 #include "node/replication/replication.h"
@@ -53,6 +54,33 @@ const struct catalog_regions *registry_remote_catalogs(const struct node *n)
 {
     const struct remote *r = n->state.registry->remote;
     return r && !r->loading.len ? &r->view : NULL;
+}
+
+/* Returns NULL unless this cluster is one of the table's regions. */
+static const struct region_table *own_table(const struct node *n)
+{
+    const struct region_table *t =
+        n->state.registry->state ? regions_current_table(n->machine.regions) : NULL;
+    return t && region_find(t, regions_own_name(n->machine.regions)) >= 0 ? t : NULL;
+}
+
+bool registry_is_loading_remote_catalogs(const struct node *n)
+{
+    return !registry_remote_catalogs(n) && own_table(n);
+}
+
+bool registry_awaits_failover(const struct node *n, struct span ns, struct span service,
+                              const struct span *tags, size_t n_tags)
+{
+    return service.len && registry_is_loading_remote_catalogs(n) &&
+           !catalog_has_healthy_instance(catalog_service(registry_catalog(n), ns, service), tags,
+                                         n_tags);
+}
+
+int64_t registry_remote_staleness_ms(struct node *n, struct span region)
+{
+    struct span key = ARENA_JOIN(&n->turn, SPAN(CATALOG_PIECES), region, SPAN("/"));
+    return region_staleness_ms(n, region, region_place(n->machine.regions, key).group);
 }
 
 struct span registry_datacenter(const struct node *n)
@@ -295,8 +323,8 @@ static bool has_regions_of(const struct remote *r, const struct region_table *t)
 static void tick(struct node *n)
 {
     struct registry *d = n->state.registry;
-    const struct region_table *t = d->state ? regions_current_table(n->machine.regions) : NULL;
-    if (!t || region_find(t, regions_own_name(n->machine.regions)) < 0) {
+    const struct region_table *t = own_table(n);
+    if (!t) {
         close_mirrors(n);
         return;
     }
@@ -317,6 +345,19 @@ static void tick(struct node *n)
     }
     r->writes = 0;
     loop_timer_set(n->loop, &r->timer, loop_now_ms(n->loop));
+}
+
+bool registry_load_remote_catalogs(struct node *n)
+{
+    enum { PIECES_MAX = 16 };
+    if (!n->state.registry->remote && !n->state.stopping)
+        tick(n);
+    struct remote *r = n->state.registry->remote;
+    for (int i = 0; r && r->loading.len && i < PIECES_MAX; i++) {
+        load_some(r);
+        arena_reset(&r->scratch);
+    }
+    return !registry_is_loading_remote_catalogs(n);
 }
 
 static void mark_touched(struct node *n, const struct catalog *c)

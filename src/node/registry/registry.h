@@ -17,6 +17,9 @@ const struct catalog *registry_catalog(const struct node *n);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
 const struct catalog_regions *registry_remote_catalogs(const struct node *n);
+bool registry_is_loading_remote_catalogs(const struct node *n);
+/* Returns an age such that this member has everything that the region published earlier. */
+int64_t registry_remote_staleness_ms(struct node *n, struct span region);
 /* Returns the name that every protocol reports as the local datacenter: the region's name, or
  * --datacenter if this is not a region. */
 struct span registry_datacenter(const struct node *n);

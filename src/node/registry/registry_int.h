@@ -64,3 +64,10 @@ struct registry {
     struct alloc alloc;      /* allocator of the catalog */
     struct networks proxies; /* --trusted-proxies */
 };
+
+/* True if a lookup has to fail over, but the other regions' catalogs are still loading. The local
+ * catalog must be ready. */
+bool registry_awaits_failover(const struct node *n, struct span ns, struct span service,
+                              const struct span *tags, size_t n_tags);
+/* Loads a small part of those catalogs at once. Returns true if they are complete. */
+bool registry_load_remote_catalogs(struct node *n);

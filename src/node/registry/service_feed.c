@@ -78,6 +78,10 @@ static void send_full_state(struct node *n, struct push_feed *u)
 {
     struct service_sent_state now;
     struct buf b;
+    if (registry_awaits_failover(n, u->of->topic.ns, u->of->topic.service, NULL, 0)) {
+        u->behind = true;
+        return;
+    }
     buf_open(&b, &n->alloc);
     encode_mesh_settings(n, u, &b);
     push_encode_service_update(registry_catalog(n), topic_of(n, u->of), kv_revision(n->machine.kv),
@@ -91,6 +95,8 @@ static void refresh_feed(struct node *n, struct feed *f)
     struct service_sent_state now;
     struct arena memory;
     struct buf b;
+    if (registry_awaits_failover(n, f->topic.ns, f->topic.service, NULL, 0))
+        return; /* The end of loading marks all feeds as changed. */
     buf_open(&b, &n->alloc);
     arena_open_small(&memory, &n->alloc);
     if (push_encode_service_update(registry_catalog(n), topic_of(n, f), kv_revision(n->machine.kv),

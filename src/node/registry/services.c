@@ -42,18 +42,27 @@ static enum err charge_explanation(struct call *call, const struct catalog *c)
     return s ? call_charge(call, host_bytes(&s->instances) + host_bytes(&s->hidden)) : ERR_OK;
 }
 
+static bool awaits_other_regions(const struct node *n, const struct service_request *s)
+{
+    if (s->region.len)
+        return registry_is_loading_remote_catalogs(n);
+    return s->verb == SERVICE_INSTANCES && !s->any &&
+           registry_awaits_failover(n, s->ns, s->name, s->tags, s->n_tags);
+}
+
 static void respond_from_catalog(struct call_request *request)
 {
     struct call *call = request->call;
     struct service_view view = { .catalog = registry_catalog(call->node),
                                  .may_read = may_read,
-                                 .regions = registry_remote_catalogs(call->node),
                                  .context = request };
     struct http_answer a;
-    if (!view.catalog) {
+    if (!view.catalog || (awaits_other_regions(call->node, call->rest->service) &&
+                          !registry_load_remote_catalogs(call->node))) {
         call_refuse_http(call, ERR_UNHEALTHY, "the list of services is being read");
         return;
     }
+    view.regions = registry_remote_catalogs(call->node);
     enum err e = charge_explanation(call, view.catalog);
     if (e != ERR_OK) {
         call_refuse_http(call, e, NULL);
@@ -161,7 +170,7 @@ static void write_begin(struct call_request *request)
                                  .id = s->id,
                                  .service = s->name,
                                  .record = &s->record,
-                                 .on = s->on,
+                                 .on = s->on && s->verb != SERVICE_REGISTER,
                                  .status = s->status,
                                  .text = s->text };
     if (s->verb == SERVICE_HEARTBEAT)
