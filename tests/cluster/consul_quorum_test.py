@@ -147,7 +147,7 @@ class QuorumTest(unittest.TestCase):
                        "the updates")
             self.assertTrue(shows(a="critical", b="passing", c="warning"))
 
-    def test_check_updates_outlast_earlier_ones_at_the_majority(self):
+    def test_the_last_write_to_a_check_or_maintenance_wins(self):
         cluster = Cluster(3, proxied=True)
         for member in cluster.members.values():
             member.consul_port = free_port()
@@ -164,8 +164,23 @@ class QuorumTest(unittest.TestCase):
                         and not member.metrics()["confman_service_provisional_entries"])
             wait_until(shows, 60, str(statuses))
 
+        def write(member, path, body=None):
+            def is_done():  # A slow majority can also accept a write provisionally.
+                if member is not alone and member.metrics()["confman_service_provisional_entries"]:
+                    return False
+                answer = ask(member, "PUT", "agent/" + path, body)
+                self.assertEqual(answer.status, 200)
+                return member is alone or "x-confman-provisional" not in answer.headers
+            wait_until(is_done, 60, path)
+
+        def register(member, id, query="?replace-existing-checks"):
+            write(member, "service/register" + query,
+                  b'{"Name": "db", "ID": "%d", "Check": {"TTL": "1h"}}' % id)
+
         with cluster:
             leader, alone = cluster.leader(), cluster.followers()[0]
+            for id in range(4):
+                register(leader, id)
             ask(leader, "PUT", "agent/service/register", b"""{"Name": "web", "Checks": [
                 {"CheckID": "a", "TTL": "1h"},
                 {"CheckID": "b", "TTL": "1h", "Status": "passing"},
@@ -173,13 +188,31 @@ class QuorumTest(unittest.TestCase):
             wait_for(alone, "critical", "passing", "passing")
             cluster.separate([i for i, m in cluster.members.items() if m is alone],
                              [i for i, m in cluster.members.items() if m is not alone])
+            write(leader, "service/maintenance/0?enable=true")
+            # A write in the first second without a leader is also proposed, and can commit late.
+            wait_until(lambda: not ask(alone, "GET", "status/leader").json, 60, "no leader")
+            write(alone, "service/register", b'{"Name": "first"}')
+            write(alone, "service/maintenance/1?enable=true")
+            write(alone, "check/register", b'{"Name": "x", "ServiceID": "1", "TTL": "1h"}')
+            write(alone, "check/deregister/service:2")
+            write(alone, "service/maintenance/2?enable=true")
+            register(alone, 3)
             ask(leader, "PUT", "agent/check/pass/a")
             ask(leader, "PUT", "agent/check/fail/c")
             wait_for(leader, "passing", "passing", "critical")
             for update in ("fail/b", "fail/a", "pass/c"):
                 self.assertEqual(ask(alone, "PUT", "agent/check/" + update).status, 200)
+            register(alone, 0)
+            register(leader, 1)
+            register(leader, 2, "")
+            write(leader, "service/maintenance/3?enable=true")
             cluster.proxy.tell("heal")
-            wait_for(leader, "critical", "critical", "passing")
+            for member in (alone, leader):
+                wait_for(member, "critical", "critical", "passing")
+            self.assertEqual(
+                sorted(c["CheckID"] for c in ask(leader, "GET", "health/checks/db?leader").json),
+                ["_service_maintenance:2", "_service_maintenance:3",
+                 "service:0", "service:1", "service:2", "service:3"])
 
     @pytest.mark.soak
     def test_the_index_rises_when_a_client_leaves_provisional_writes_behind(self):

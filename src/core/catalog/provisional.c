@@ -217,10 +217,10 @@ enum err provisional_add_write(struct provisional *p, const struct catalog_write
     const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* longer output would only fill the journal */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
-    /* A registration ends maintenance only if the instance was already in maintenance when the
-     * registration was accepted. It may also begin one. */
+    /* Unless `on` is set, a registration ends maintenance only if the instance was already in
+     * maintenance when the registration was accepted. It may also begin one. */
     if (w->op == CATALOG_REGISTER)
-        b.write.on = (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
+        b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
     return add(p, (struct provisional_entry){ .accepted_ms = o->accepted_ms, .stamp = o->stamp },
                &b);
 }

@@ -101,6 +101,9 @@ void provisional_record_accept_time(struct provisional *p, enum catalog_op op,
 void provisional_record_status_time(struct provisional *p, const struct catalog_write *w,
                                     const struct catalog_key_parts *at, int64_t accepted_ms,
                                     struct buf *out);
+/* The same for the checks and maintenance that a write defines or replaces. It needs no record. */
+void provisional_record_definition_time(struct provisional *p, const struct catalog_write *w,
+                                        const struct catalog_key_parts *at, int64_t accepted_ms);
 /* Selects the next batch of pending writes to merge. Appends a request that asks other members for
  * the ages of the committed versions that those writes conflict with. */
 void provisional_request_write_ages(struct provisional *p, struct buf *out);

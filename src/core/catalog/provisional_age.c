@@ -37,12 +37,15 @@ struct provisional_arrival provisional_arrival(const struct provisional *p, stru
     return get_arrival(p, version_id(key, revision));
 }
 
-/* ---- updates of TTL checks, which leave no version if they repeat the status ---- */
+/* ---- events, which leave no version if they repeat the committed state ---- */
 
-static uint64_t status_id(const struct catalog_key_parts *at, struct span check, int status)
+/* The events of a check are its statuses and CHECK_DEFINED. The others belong to an instance. */
+enum { CHECK_DEFINED = CATALOG_CRITICAL + 1, CHECKS_REPLACED, MAINTENANCE_REPLACED };
+
+static uint64_t event_id(const struct catalog_key_parts *at, struct span id, int event)
 {
-    uint64_t host = catalog_hash(at->agent, version_id(at->ns, -1 - status) + at->ns.len);
-    return catalog_hash(check, host + at->agent.len);
+    uint64_t host = catalog_hash(at->agent, version_id(at->ns, -1 - event) + at->ns.len);
+    return catalog_hash(id, host + at->agent.len);
 }
 
 bool provisional_has_later_status(const struct provisional *p, const struct provisional_entry *e,
@@ -51,7 +54,7 @@ bool provisional_has_later_status(const struct provisional *p, const struct prov
     int64_t newest_ms = e->accepted_ms;
     bool differs = false;
     for (int status = 0; status <= CATALOG_CRITICAL; status++) {
-        int64_t at_ms = get_arrival(p, status_id(&b->place, b->write.check_id, status)).at_ms;
+        int64_t at_ms = get_arrival(p, event_id(&b->place, b->write.check_id, status)).at_ms;
         if (at_ms > newest_ms) {
             newest_ms = at_ms;
             differs = status != (int)b->write.status;
@@ -60,19 +63,67 @@ bool provisional_has_later_status(const struct provisional *p, const struct prov
     return differs;
 }
 
-static void forget_removed_checks(struct provisional *p, const struct kv_version *replaced,
-                                  const struct catalog_key_parts *at)
+void provisional_record_definition_time(struct provisional *p, const struct catalog_write *w,
+                                        const struct catalog_key_parts *at, int64_t accepted_ms)
+{
+    struct provisional_arrival a = { accepted_ms, true };
+    if (w->op == CATALOG_CHECK_ADD)
+        note_arrival(p, event_id(at, w->check->id, CHECK_DEFINED), a);
+    if (w->op != CATALOG_REGISTER || w->anew)
+        return;
+    for (size_t k = 0; w->record && k < w->record->n_checks; k++)
+        note_arrival(p, event_id(at, w->record->checks[k].id, CHECK_DEFINED), a);
+    if (w->replace)
+        note_arrival(p, event_id(at, at->id, CHECKS_REPLACED), a);
+    if (w->replace && w->on)
+        note_arrival(p, event_id(at, at->id, MAINTENANCE_REPLACED), a);
+}
+
+/* Lists the events that override a write, and returns their number. A check that is added after a
+ * winning registration stays, because that registration may remove the committed definition. */
+static size_t list_overrides(const struct provisional_body *b, bool registered, uint64_t out[2])
+{
+    const struct catalog_write *w = &b->write;
+    size_t n = 0;
+    if (w->op == CATALOG_MAINTAIN)
+        out[n++] = event_id(&b->place, w->id, MAINTENANCE_REPLACED);
+    else if (w->op == CATALOG_CHECK_ADD || w->op == CATALOG_CHECK_REMOVE)
+        out[n++] = event_id(&b->place, w->id, CHECKS_REPLACED);
+    if (w->op == CATALOG_CHECK_REMOVE)
+        out[n++] = event_id(&b->place, w->check_id, CHECK_DEFINED);
+    else if (w->op == CATALOG_CHECK_ADD && !registered)
+        out[n++] = event_id(&b->place, w->check->id, CHECK_DEFINED);
+    return n;
+}
+
+bool provisional_has_later_definition(const struct provisional *p,
+                                      const struct provisional_entry *e,
+                                      const struct provisional_body *b, bool registered)
+{
+    uint64_t ids[2];
+    for (size_t i = list_overrides(b, registered, ids); i-- > 0;)
+        if (get_arrival(p, ids[i]).at_ms > e->accepted_ms)
+            return true;
+    return false;
+}
+
+static void forget_events(struct provisional *p, const struct kv_version *replaced,
+                          const struct catalog_key_parts *at)
 {
     const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at->ns, at->agent);
     struct catalog_record r;
     size_t index;
+    if (!a || !catalog_instance(a, at->id)) {
+        map_remove(&p->arrivals, event_id(at, at->id, CHECKS_REPLACED));
+        map_remove(&p->arrivals, event_id(at, at->id, MAINTENANCE_REPLACED));
+    }
     if (!replaced || !catalog_record_read(kv_value(replaced), &p->scratch, &r))
         return;
     for (size_t k = 0; k < r.n_checks; k++) {
         if (a && catalog_find_check(p->catalog, a, r.checks[k].id, &index, &p->scratch))
             continue;
-        for (int status = 0; status <= CATALOG_CRITICAL; status++)
-            map_remove(&p->arrivals, status_id(at, r.checks[k].id, status));
+        for (int event = 0; event <= CHECK_DEFINED; event++)
+            map_remove(&p->arrivals, event_id(at, r.checks[k].id, event));
     }
 }
 
@@ -105,7 +156,7 @@ void provisional_record_status_time(struct provisional *p, const struct catalog_
                                     const struct catalog_key_parts *at, int64_t accepted_ms,
                                     struct buf *out)
 {
-    uint64_t id = status_id(at, w->check_id, (int)w->status);
+    uint64_t id = event_id(at, w->check_id, (int)w->status);
     note_arrival(p, id, (struct provisional_arrival){ accepted_ms, true });
     if (out)
         write_age(p, id, out);
@@ -133,7 +184,10 @@ void provisional_request_write_ages(struct provisional *p, struct buf *out)
             request_age(p, CATALOG_REGISTER, &b.place, out);
             request_age(p, CATALOG_MAINTAIN, &b.place, out);
             for (int s = 0; b.write.op == CATALOG_CHECK_UPDATE && s <= CATALOG_CRITICAL; s++)
-                buf_u64(out, status_id(&b.place, b.write.check_id, s));
+                buf_u64(out, event_id(&b.place, b.write.check_id, s));
+            uint64_t ids[2];
+            for (size_t k = list_overrides(&b, false, ids); k-- > 0;)
+                buf_u64(out, ids[k]);
             struct span gone = catalog_last_tombstone_key(p->catalog, &b.place);
             if (i == 0 && gone.len)
                 buf_u64(out, version_id(gone, provisional_committed_revision(p, gone)));
@@ -265,7 +319,7 @@ void provisional_on_kv_changes(struct provisional *p, const struct kv_change *ch
         if (kind != CATALOG_KEY_HEALTH)
             on_new_version(p, g, &changes[i], kind == CATALOG_KEY_RECORD, fresh, ages);
         if (kind == CATALOG_KEY_RECORD && p->now.kv)
-            forget_removed_checks(p, changes[i].replaced, &at);
+            forget_events(p, changes[i].replaced, &at);
         if (kind == CATALOG_KEY_RECORD && changes[i].now->tombstone)
             map_remove(&p->arrivals,
                        version_id(provisional_key_for_op(CATALOG_MAINTAIN, &at, &p->scratch), 0));

@@ -101,6 +101,10 @@ struct provisional_arrival provisional_arrival(const struct provisional *p, stru
 /* True if the newest known update of the entry's check reported another status than the entry. */
 bool provisional_has_later_status(const struct provisional *p, const struct provisional_entry *e,
                                   const struct provisional_body *b);
+/* True if a later write has defined or replaced the check or maintenance that the entry sets. */
+bool provisional_has_later_definition(const struct provisional *p,
+                                      const struct provisional_entry *e,
+                                      const struct provisional_body *b, bool registered);
 /* True if version v of a record only edits the checks of `before`, which may be NULL. */
 bool provisional_is_check_edit(struct provisional *p, const struct kv_version *before,
                                const struct kv_version *v);

@@ -107,6 +107,8 @@ static bool is_outdated(struct provisional *p, const struct provisional_group *g
 {
     if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
         return false;
+    if (provisional_has_later_definition(p, e, b, registered))
+        return true;
     struct provisional_history h = provisional_read_history(p, e, &b->place);
     struct span record = provisional_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
     if (e->op == CATALOG_MAINTAIN)
@@ -300,8 +302,13 @@ static void apply(struct provisional *p, struct provisional_group *g, struct pro
         e->fate = PROVISIONAL_LOSES;
         return;
     }
+    /* Until the merge, a registration must not hide a maintenance that was committed later. */
+    struct catalog_write shown = *w;
+    if (!merging && w->replace &&
+        was_written_later(p, provisional_key_for_op(CATALOG_MAINTAIN, &b->place, x.arena), e))
+        shown.on = false;
     if (err == ERR_OK)
-        apply_to_overlay(p, g, &x, w, &t);
+        apply_to_overlay(p, g, &x, &shown, &t);
     if (provisional_is_last_writer_wins(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
         rewrite_winner(p, g, &x, e, provisional_key_for_op(e->op, &b->place, x.arena));
     catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
@@ -368,10 +375,13 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
     apply(p, g, &step, &b, true);
 }
 
-/* A deregistration that has lost to a later registration still ends an earlier maintenance. */
+/* A deregistration or a replacing registration that has lost still ends an earlier maintenance. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_group *g,
                                     const struct provisional_entry *e, struct provisional_body b)
 {
+    if (e->op != CATALOG_DEREGISTER &&
+        !(e->op == CATALOG_REGISTER && b.write.replace && b.write.on))
+        return;
     struct provisional_entry off = { .op = CATALOG_MAINTAIN, .accepted_ms = e->accepted_ms };
     struct span key = provisional_key_for_op(off.op, &b.place, &p->scratch);
     if (!catalog_get_through_overlay(p->catalog, p->now.kv, key) || was_written_later(p, key, e))
@@ -415,7 +425,7 @@ void provisional_replay_group(struct provisional *p, struct provisional_group *g
         struct provisional_body b = provisional_body(p, e);
         if (k == 0) /* before the overlay hides it */
             committed = provisional_committed_place(p, b.place);
-        if (merging && e->fate == PROVISIONAL_LOSES && e->op == CATALOG_DEREGISTER)
+        if (merging && e->fate == PROVISIONAL_LOSES)
             end_earlier_maintenance(p, g, e, b);
         if (e->fate == PROVISIONAL_LOSES || (merging && e->fate == PROVISIONAL_WAITS))
             continue;

@@ -126,6 +126,7 @@ void consul_write(struct call *call)
     struct http_answer a;
     if (c->op == CONSUL_SERVICE_REGISTER) {
         ask.id = c->id;
+        ask.on = ask.replace; /* In Consul, maintenance is one of the replaced checks. */
         fault = catalog_validate_record(&c->record, c->id);
         check = registry_validate_checks(call->node, &c->record);
     }

@@ -183,11 +183,12 @@ static void send_ages(struct node *n)
     buf_reset(ages);
 }
 
-void partition_record_quorum_write(struct node *n, enum catalog_op op,
+void partition_record_quorum_write(struct node *n, const struct catalog_write *w,
                                    const struct catalog_key_parts *at, int64_t accepted_ms,
                                    bool repeat)
 {
-    provisional_record_accept_time(partition_get_entries(n), op, at, accepted_ms,
+    provisional_record_definition_time(partition_get_entries(n), w, at, accepted_ms);
+    provisional_record_accept_time(partition_get_entries(n), w->op, at, accepted_ms,
                                    repeat ? &state(n)->ages : NULL);
     send_ages(n);
 }

@@ -99,7 +99,7 @@ void partition_broadcast(struct node *n, const struct peer_frame *f);
 /* Records when a registry write that succeeded with a quorum was accepted, so that a merge can
  * order it against provisional writes. `unchanged` is true if the write changed nothing; its age is
  * then sent to the other members. */
-void partition_record_quorum_write(struct node *n, enum catalog_op op,
+void partition_record_quorum_write(struct node *n, const struct catalog_write *w,
                                    const struct catalog_key_parts *at, int64_t accepted_ms,
                                    bool unchanged);
 /* The same for an update of a TTL check that is not in the journal. */

@@ -280,9 +280,12 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
+    /* A revised record may repeat the stored checks, and point into the replaced version. */
+    if (w->revise)
+        w->ask.record = NULL;
     if (w->ask.op != CATALOG_CHECK_UPDATE && partition_allows_provisional(n) &&
         registry_catalog(n) && !w->call->waiter.dry_run)
-        partition_record_quorum_write(n, w->ask.op, &w->place, w->accepted_ms, repeat);
+        partition_record_quorum_write(n, &w->ask, &w->place, w->accepted_ms, repeat);
     finish(w, ERR_OK);
 }
 
