@@ -117,7 +117,6 @@ stage_check() {
     builds=$!
     analyses &
     in_memory step sanitized tests/sanitized.sh asan $pytest \
-        --ignore tests/cluster/scenarios_test.py \
         --ignore-glob 'tests/cluster/region_*' --ignore-glob 'tests/server/verb_*'
     # The browser tests mostly wait, so they run while the optimized server is still being built.
     step build_quick $make MODE=quick build/quick/confman &&
