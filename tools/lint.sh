@@ -51,10 +51,11 @@ check() {
     fi
 }
 
-files c '^src/.*\.c$'
+files c '\.c$'
 files python '\.py$'
 scripts python python3
 grep -vE '^(tests|sdk)/' "$work/python" >"$work/types" # sdk/python/check.sh is stricter
+files test_types '^tests/.*\.py$'
 files shell '\.sh$'
 scripts shell '(sh|bash)$'
 files script '^(web|tests)/.*\.js$'
@@ -63,6 +64,9 @@ files page '^web/.*\.js$'
 check c -n 16 -P "$(nproc)" tools/lint_c.sh
 check python flake8 --max-line-length 100 --extend-ignore E203,E402,W503
 check types mypy --no-error-summary --ignore-missing-imports --disallow-untyped-defs
+# Tests need no annotations, and the clients that they import have no stubs installed.
+check test_types env MYPYPATH=tests mypy --no-error-summary --explicit-package-bases \
+    --disable-error-code import
 check shell shellcheck -x
 NODE_PATH=/usr/share/nodejs check script eslint -f unix --no-eslintrc --env browser,es2020,node \
     --parser-options ecmaVersion:2020,sourceType:module --rule 'no-undef: 2' --rule 'eqeqeq: 2' \

@@ -45,7 +45,7 @@ class Unavailable(Exception):
 
 class Session:
     """Sends requests to one member as root."""
-    tokens = {}
+    tokens: dict = {}
 
     def __init__(self, member, seconds=CALL_S, uncertain=(409,)):
         """409 is the answer to a write that the member has planned on an outdated state."""

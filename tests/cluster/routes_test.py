@@ -36,7 +36,7 @@ LEADER_KEYS = re.compile(r"confman/(services/|probes|mesh/)|.*\.\d+/[0-9a-f]+$")
 DNS_OWN, DNS_FOREIGN = dict(t="app-dns", a=7), dict(t="hid-dns", a=8)
 
 # Rows that are known to fail, by test. A row that passes fails the test until it is removed here.
-KNOWN_GAPS = {}
+KNOWN_GAPS: dict = {}
 
 
 def key_range(prefix):

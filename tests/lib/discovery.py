@@ -42,7 +42,7 @@ class Request:
 @confman_only
 class DiscoveryTest(unittest.TestCase):
     """Each test has its own server. Requests are made as root once authentication is enabled."""
-    args = ()
+    args: tuple[str, ...] = ()
 
     def setUp(self):
         self.root = None

@@ -66,6 +66,7 @@ METHODS = {
 
 class Api:
     """api.Put(pb.PutRequest(...)); unary ones have .future() as well."""
+    Txn: grpc.UnaryUnaryMultiCallable
 
     def __init__(self, endpoint, options=()):
         self.channel = grpc.insecure_channel(endpoint, options=[

@@ -85,7 +85,7 @@ class Intent:
     dry_run: bool = False
     records: tuple = ()         # prefixes of the server's records that it is entitled to change
     draft: object = None        # the draft that it publishes
-    wave_approvers: set = None  # who approved the rollout that it completes
+    wave_approvers: set | None = None  # who approved the rollout that it completes
 
 
 @dataclasses.dataclass

@@ -25,7 +25,7 @@ SEGMENT_BYTES = 64 << 20    # LOG_SEGMENT_BYTES; a spare of another size is thro
 PORTS = range(10000, 32000)  # below what Linux takes for outgoing connections
 
 _ports = (PORTS[i % len(PORTS)] for i in itertools.count(os.getpid() * 100))
-_claims = collections.deque(maxlen=500)
+_claims: collections.deque = collections.deque(maxlen=500)
 
 
 def target():
@@ -211,7 +211,7 @@ confman_only = unittest.skipUnless(target() == "confman", "a door that only conf
 class ServerTest(unittest.TestCase):
     """A test class whose tests share one server; self.name(x) keeps their keys apart."""
     tls = False
-    args = ()
+    args: tuple[str, ...] = ()
 
     @classmethod
     def setUpClass(cls):

@@ -10,7 +10,7 @@ from lib.web import curl
 
 @unittest.skipIf(target() != "confman", "a door that only confman has")
 class Rest(ServerTest):
-    flags = ("--http1.1",)
+    flags: tuple[str, ...] = ("--http1.1",)
 
     def call(self, method, path, *args, body=None):
         if body is not None and not isinstance(body, bytes):

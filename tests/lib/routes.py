@@ -51,7 +51,8 @@ PROPOSE = ("POST", "/v1/drafts", dict(changes=[CHANGE]))
 ONE = "/v1/drafts/{id}"
 ROLL = ("POST", "/v1/rollouts?" + E, dict(changes=[
     dict(kind="flag", key="{t}", value=dict(FLAG, defaultVariant="off"))]))
-ROLLED = (FLAG_PUT, ROLL, ("POST", "/v1/rollouts/{id}:abort", {}))    # the leader writes no more
+# After the abort, the leader writes no more.
+ROLLED: tuple = (FLAG_PUT, ROLL, ("POST", "/v1/rollouts/{id}:abort", {}))
 REGISTER = ("POST", "/v1/register", dict(service="{t}", port=80, id="i-{t}", ttl_s=86400))
 JOINT = dict(service="{t}", port=80, id="of-{t}", ttl_s=86400)
 ADMIT = ("POST", "/v1/mesh/admit", dict(service="a"))
@@ -326,9 +327,9 @@ def of_vault(op, method, path, body, may, *first):
 
 DATA = dict(data=dict(a="v{n}"))
 KV = ("POST", "/v1/team/data/{t}", DATA)
-TRANSIT = ("POST", "/v1/transit/keys/app", {})
+TRANSIT: tuple = ("POST", "/v1/transit/keys/app", {})
 ROLE = ("POST", "/v1/auth/approle/role/r", dict(token_ttl=86400))
-TOKEN = ("POST", "/v1/auth/token/create", {})
+TOKEN: tuple = ("POST", "/v1/auth/token/create", {})
 ACCESSOR = dict(secret_id_accessor="none")
 # Route, methods, path, and who may besides root. The body is empty: the verdict comes before it.
 MORE_OF_VAULT = """
@@ -495,7 +496,7 @@ WEB = ("PUT", "/v1/agent/service/register",
 OTHER = ("PUT", "/v1/catalog/register",
          dict(Node="far", Address="10.0.0.9", SkipNodeUpdate=True,
               Service=dict(Service="{t}", ID="{t}", Port="{n}")))
-SESSION = ("PUT", "/v1/session/create", {})
+SESSION: tuple = ("PUT", "/v1/session/create", {})
 QUERY = ("POST", "/v1/query", dict(Name="q{n}", Service=dict(Service="web")))
 CONSUL_KEY = ("PUT", "/v1/kv/{t}", "v{n}")
 # Lists leave out what who asks may not see, so that everybody is answered.

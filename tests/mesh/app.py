@@ -37,7 +37,8 @@ class Named(http.server.BaseHTTPRequestHandler):
 
 if sys.argv[1] == "serve":
     http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[3])), Named).serve_forever()
-while not time.sleep(0.005):
+while True:
+    time.sleep(0.005)
     try:
         print(urllib.request.urlopen(sys.argv[2], timeout=30).read().decode(), flush=True)
     except (OSError, http.client.HTTPException) as e:

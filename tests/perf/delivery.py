@@ -119,7 +119,7 @@ def compare(node: Node, nginx: int, folder: str, port: int, options: argparse.Na
             sides.append((pid, url, {**token, "if-none-match": tag} if polls and tag else token))
         runs = [[x for side in sides for x in load(*side, options.seconds)]
                 for _ in range(options.runs)]
-        rate, cpu, their_rate, their_cpu = map(statistics.median, zip(*runs))
+        rate, cpu, their_rate, their_cpu = (statistics.median(column) for column in zip(*runs))
         print("%-22s %7d %10.0f %10.0f %6.2f %11.1f %9.1f" % (
             name, len(body), rate, their_rate, rate / their_rate, cpu, their_cpu), flush=True)
 

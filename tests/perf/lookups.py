@@ -149,6 +149,7 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=3)
     options = parser.parse_args()
     full = 0.0
+    servers: dict = {"confman": Ours, "unbound": unbound, "dnsmasq": dnsmasq}
     with tempfile.TemporaryDirectory() as folder:
         for kind in ("A", "SRV"):
             path = os.path.join(folder, kind)
@@ -157,7 +158,7 @@ def main() -> None:
             found: dict[str, list[tuple[float, float]]] = {}
             memory = {}
             for _ in range(options.runs):
-                for name, start in (("confman", Ours), ("unbound", unbound), ("dnsmasq", dnsmasq)):
+                for name, start in servers.items():
                     with start() as server:
                         found.setdefault(name, []).append(ask(server, path, options.seconds))
                         memory[name] = memory_mb(server.process.pid)

@@ -100,7 +100,7 @@ def main() -> None:
             args = WORKLOADS[name] + ["-d", options.seconds]
             runs = [[measure(args, tls, n) for n in counts] for _ in range(options.runs)]
             for threads, costs in zip(counts, zip(*runs)):
-                cost = Cost(*map(statistics.median, zip(*costs)))
+                cost = Cost(*(statistics.median(column) for column in zip(*costs)))
                 here = cost.model(threads, len(os.sched_getaffinity(0)), True)
                 print("%-10s %7d %6.2f %7.2f %6.2f %6.2f %9.0f %9.0f" % (
                     name + (", TLS" if tls else ""), threads, *cost, here),

@@ -60,7 +60,7 @@ class Registry:
 
 
 class DnsTest(ServerTest):
-    more = ()
+    more: tuple[str, ...] = ()
 
     @classmethod
     def setUpClass(cls):

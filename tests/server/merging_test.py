@@ -16,7 +16,7 @@ from lib.regions import Federation, eventually
 
 class Union(http.server.BaseHTTPRequestHandler):
     """Merges lists. Its first answer is a failure."""
-    asked = []
+    asked: list = []
 
     def do_POST(self):
         self.asked.append(json.loads(self.rfile.read(int(self.headers["content-length"]))))

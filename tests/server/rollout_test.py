@@ -32,8 +32,8 @@ def b64(text):
 
 @confman_only
 class Base(unittest.TestCase):
-    user = None
-    args = ()
+    user: str | None = None
+    args: tuple[str, ...] = ()
 
     @classmethod
     def setUpClass(cls):

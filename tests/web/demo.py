@@ -24,8 +24,8 @@ import websockets
 from lib.node import Node
 
 PASSWORD = "demo"
-RETRY = {"attempts": 5, "backoff": "double", "timeout_ms": 2500}
-CONFIGS = {
+RETRY: dict = {"attempts": 5, "backoff": "double", "timeout_ms": 2500}
+CONFIGS: dict[str, dict] = {
     "default": {
         "checkout/currency": "EUR", "checkout/retry": RETRY, "checkout/express/enabled": False,
         "checkout/express/countries": ["DE", "AT"], "checkout/limits/daily": 10000,
@@ -38,8 +38,8 @@ CONFIGS = {
     "prod": {"checkout/limits/daily": 40000, "checkout/retry": {**RETRY, "attempts": 3},
              "payment/db/pool": 20, "search/page_size": 24, "mail/batch_size": 200},
 }
-OFF = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "off"}
-ON = {**OFF, "targeting": {"if": [True, "on"]}}
+OFF: dict = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "off"}
+ON: dict = {**OFF, "targeting": {"if": [True, "on"]}}
 SERVICES = ("account basket catalog checkout gateway images invoices mail orders payment prices "
             "refunds reports returns reviews search shipping stock tax web").split()
 
@@ -53,7 +53,7 @@ def new_checkout(percent):
         {"fractional": [["on", percent], ["off", 100 - percent]]}]}}
 
 
-FLAGS = {
+FLAGS: dict[str, dict] = {
     "default": {"payment-v2": ON, "gift-cards": OFF, "new-checkout": OFF, "free-returns": OFF,
                 "winter-sale": OFF, "old-invoice-layout": {**ON, "kill": True},
                 "ranking": {"variants": {"classic": "v1", "learned": "v2", "popular": "v3"},

@@ -7,7 +7,7 @@ from .run import same, step
 AGENTS = (LOCAL, "192.0.2.1", "2001:db8:1:2:3:4:5:6")
 NODES = ("n1", "n2", "é\"%?#&+<", "n" * 256)
 IDS = ("a", "web:a", "é \"%?#&+</", "i" * 1000)
-METADATA = ({}, {"version": "7"}, {"m" * 128: "é" * 256, "quote": "\"<&>\\"})
+METADATA: tuple = ({}, {"version": "7"}, {"m" * 128: "é" * 256, "quote": "\"<&>\\"})
 STATUSES = {"pass": "passing", "warn": "warning", "fail": "critical"}
 TTL_S = 86400
 

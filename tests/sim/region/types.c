@@ -15,11 +15,11 @@ static struct span key_of(int type)
 
 void types_share(void)
 {
-    for (uint8_t type = 1; type < REGION_TYPES; type++)
+    for (int type = 1; type < REGION_TYPES; type++)
         CHECK(!change(A, (struct region_change){ .kind = REGION_CHANGE_RULE,
                                                  .prefix = span_of(key_of(type).data, 3),
                                                  .rule_kind = REGION_REPLICATED,
-                                                 .rule_type = type }));
+                                                 .rule_type = (uint8_t)type }));
 }
 
 const char *typed_shown(int i, int type)

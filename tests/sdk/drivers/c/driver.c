@@ -160,7 +160,8 @@ static void print_new_error(void)
 {
     static struct confman_error last;
     struct confman_error e;
-    if (confman_copy_wait(copy, CONFMAN_LIVE, 0, &e) != CONFMAN_OK && strcmp(e.text, last.text))
+    if (confman_copy_wait(copy, CONFMAN_LIVE, 0, &e) != CONFMAN_OK &&
+        strcmp(e.text, last.text) != 0)
         print_event("error", "message", e.text);
     last = e;
 }
@@ -208,7 +209,7 @@ static void print_instances(bool always)
         n++;
     qsort(addresses, n, ADDRESS_BYTES, compare_texts);
     for (size_t i = 0; i < n; i++)
-        if (!i || strcmp(addresses[i], addresses[i - 1]))
+        if (!i || strcmp(addresses[i], addresses[i - 1]) != 0)
             sprintf(text + strlen(text), "%s\"%.63s\"", i ? "," : "", addresses[i]);
     if (!always && !strcmp(text, last))
         return;
