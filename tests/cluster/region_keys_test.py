@@ -28,8 +28,30 @@ class TwoHomes(Readable):
             transit(us, "restore/copy-" + name, backup=backup["data"]["backup"])
         for key, text in [t for t in texts if t[0] == "old"] + texts[-1:]:
             self.assertTrue(decrypts(us, "copy-" + key, text))
-        refusal = vault(us, "transit/restore/signer", backup=backup["data"]["backup"], force=True)
-        self.assertIn(b"make the key exportable", refusal.body)
+
+    def check_private_version_needs_config(self, text):
+        """The old home created the key as private, and the new home as exportable."""
+        us = self.us
+
+        def disclosed():
+            export, backup = (vault(us, "transit/%s/private" % path, "GET").json
+                              for path in ("export/encryption-key", "backup"))
+            transit(us, "restore/copy", backup=backup["data"]["backup"], force=True)
+            found = "1" in export["data"]["keys"], decrypts(us, "copy", text)
+            for answer, complete in zip((export, backup), found):
+                self.assertEqual("left out" in str(answer["warnings"]), not complete)
+            return found
+
+        eventually(lambda: decrypts(us, "private", text))
+        self.assertEqual(disclosed(), (False, False))
+        backup = vault(us, "transit/backup/copy", "GET").json["data"]["backup"]
+        transit(us, "restore/private", backup=backup, force=True)
+        self.assertTrue(decrypts(us, "private", text))
+        self.assertEqual(disclosed(), (False, False))
+        transit(us, "keys/private/config", exportable=True)
+        self.assertEqual(disclosed(), (True, False))
+        transit(us, "keys/private/config", allow_plaintext_backup=True)
+        self.assertEqual(disclosed(), (True, True))
 
     def test_all_that_either_home_encrypted_stays_readable(self):
         eu, us = self.eu, self.us
@@ -43,6 +65,8 @@ class TwoHomes(Readable):
             self.assertEqual(vault(eu, "sys/mounts/gone", "DELETE").status, 204)
             orphan = put(us, "second?namespace=gone")
             secrets.append(put(us, "under-the-first-key"))
+            _, private = encrypt(eu, "private")
+            transit(us, "keys/private", exportable=True, allow_plaintext_backup=True)
             for r in eu, us:
                 secrets.append(put(r, r.name + "?namespace=team"))
                 for _ in range(2 if r is eu else 1):
@@ -69,6 +93,7 @@ class TwoHomes(Readable):
             self.assertFalse(transit(us, "verify/signer", input="", **proof)["valid"])
 
         self.check_versions_are_distinct(texts)
+        self.check_private_version_needs_config(private)
 
         # The other type of "new" is a lost setting, which must not replace the winner's key.
         self.assertIn("left for review: confman/transit/new",

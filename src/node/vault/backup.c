@@ -55,7 +55,8 @@ bool vault_on_key_export(struct vault_work *w)
         return vault_fail_not_found(w);
     if (!check_exportable(w, &k))
         return false;
-    vault_key_include_kept(w, &k);
+    bool is_public = !strcmp(w->names.word, "public-key");
+    vault_key_include_kept(w, &k, is_public ? VAULT_DISCLOSE_PUBLIC : VAULT_DISCLOSE_EXPORT);
     json_t *keys = vault_copy_json(w, NULL);
     for (const struct secret_key *v = k.versions.items; v < k.versions.items + k.versions.n; v++) {
         const char *number = VAULT_TEXT(w, "%lld", (long long)v->number);
@@ -71,6 +72,8 @@ bool vault_on_key_export(struct vault_work *w)
 }
 
 /* ---- backup ---- */
+
+#define MINIMUMS "min_available_version:i min_decryption_version:i"
 
 /* Each # in the template stands for the key's next big integer, which a json_t cannot hold. */
 static void write_numbers(struct vault_work *w, const struct crypto_key_type *type, struct span key,
@@ -131,8 +134,10 @@ static struct span encode_backup(struct vault_work *w, const struct vault_key *k
     int64_t first = jsonr_get_integer(k->settings, "min_available_version");
     bool gaps = has_gaps(k);
     struct buf b, archive;
-    if (!gaps && k->versions.items[0].number > 1)
+    if (!gaps && k->versions.items[0].number > first + !first) {
         first = k->versions.items[0].number;
+        json_object_set_new(policy, "confman_minimums", vault_fields_show(MINIMUMS, k->settings));
+    }
     int64_t oldest = k->oldest > first ? k->oldest : first;
     const char *comma = "";
     vault_set_number(policy, "min_available_version", first);
@@ -184,7 +189,7 @@ bool vault_on_key_backup(struct vault_work *w)
                         json_pack("{sssI}", "time", vault_format_time(w, vault_now_ms(w)),
                                   "version", (json_int_t)k.latest));
     struct vault_key all = k;
-    vault_key_include_kept(w, &all);
+    vault_key_include_kept(w, &all, VAULT_DISCLOSE_BACKUP);
     all.latest = all.versions.items[all.versions.n - 1].number;
     if (has_gaps(&all))
         vault_warn(
@@ -298,6 +303,18 @@ static bool restore_versions(struct vault_work *w, struct vault_key *k, json_t *
     return true;
 }
 
+/* For Vault, a key whose first version has jumped is backed up as if it were trimmed. Here that
+ * would retire another home's lower versions permanently, so the real minimums are restored. */
+static void restore_minimums(struct vault_key *k, json_t *minimums)
+{
+    int64_t first = jsonr_get_integer(minimums, "min_available_version");
+    int64_t oldest = jsonr_get_integer(minimums, "min_decryption_version");
+    if (!minimums || first < 0 || first > oldest || oldest > k->oldest)
+        return;
+    vault_set_number(k->settings, "min_available_version", first);
+    vault_set_number(k->settings, "min_decryption_version", oldest);
+}
+
 bool vault_on_key_restore(struct vault_work *w)
 {
     char unused[JSONR_WHY_MAX];
@@ -316,14 +333,11 @@ bool vault_on_key_restore(struct vault_work *w)
         return false;
     if (k.latest && !jsonr_get_bool(w->in, "force"))
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR("key \"%s\" already exists"), name);
-    /* The backup's settings would apply to the kept versions too. */
-    if (k.latest && !jsonr_get_bool(k.settings, "exportable") && vault_key_load_kept(w, &k).n)
-        return VAULT_BAD(w, "the restore would make another region's versions of this key "
-                            "exportable: make the key exportable or delete it first");
     if (!restore_settings(w, &k, policy) || !restore_versions(w, &k, policy, archive))
         return false;
     int64_t first = jsonr_get_integer(k.settings, "min_available_version");
     if (!k.versions.n || k.oldest > k.latest || k.oldest < first)
         return VAULT_BAD(w, "the backup has no usable version");
+    restore_minimums(&k, json_object_get(policy, "confman_minimums"));
     return vault_key_save(w, &k);
 }

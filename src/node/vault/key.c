@@ -10,6 +10,9 @@
 
 enum { RESERVE_MIN = 4096, RESERVE_MAX = 1 << 20, ALLOWANCES_MAX = 65536, ROTATE_MIN_S = 3600 };
 
+/* The settings that cannot be turned off, in the order of enum vault_disclosure. */
+static const char *const for_good[] = { "exportable", "allow_plaintext_backup" };
+
 /* ---- storage ---- */
 
 static void update_version_range(struct vault_key *k)
@@ -84,8 +87,21 @@ static void insert_version(struct secret_keys *all, const struct secret_key *v)
     all->items[at] = *v;
 }
 
-void vault_key_include_kept(struct vault_work *w, struct vault_key *k)
+/* Returns the setting that forbids the disclosure of another home's versions, or NULL. Creating or
+ * restoring an exportable key of the same name must not reveal them. Only the config route can. */
+static const char *missing_setting(struct vault_work *w, const struct vault_key *k,
+                                   const struct vault_key *other, enum vault_disclosure what)
 {
+    for (size_t i = 0; i < (size_t)what; i++)
+        if (!jsonr_get_bool(other->settings, for_good[i]) &&
+            !jsonr_get_bool(k->settings, VAULT_TEXT(w, "kept_%s", for_good[i])))
+            return for_good[i];
+    return NULL;
+}
+
+void vault_key_include_kept(struct vault_work *w, struct vault_key *k, enum vault_disclosure what)
+{
+    const char *withheld = NULL;
     struct vault_kept kept = vault_key_load_kept(w, k);
     int64_t first = jsonr_get_integer(k->settings, "min_available_version");
     size_t room = k->versions.n;
@@ -98,9 +114,19 @@ void vault_key_include_kept(struct vault_work *w, struct vault_key *k)
     for (const struct vault_key *other = kept.items; other < kept.items + kept.n; other++)
         for (size_t i = 0; i < other->versions.n && is_same_kind(k, other); i++) {
             const struct secret_key *v = &other->versions.items[i];
-            if (v->number >= first && !version_of(k, v->number))
+            if (v->number < first || version_of(k, v->number))
+                continue;
+            const char *missing = missing_setting(w, k, other, what);
+            if (missing)
+                withheld = missing;
+            else
                 insert_version(&k->versions, v);
         }
+    if (withheld)
+        vault_warn(w, VAULT_TEXT(w,
+                                 "Another region's versions of this key were left out. "
+                                 "To include them, write %s=true to the key's config.",
+                                 withheld));
 }
 
 int64_t vault_key_min_encryption_version(const struct vault_key *k)
@@ -394,7 +420,7 @@ static json_t *describe_versions(struct vault_work *w, const struct vault_key *k
 {
     json_t *out = json_object();
     struct vault_key all = *k;
-    vault_key_include_kept(w, &all);
+    vault_key_include_kept(w, &all, VAULT_DISCLOSE_PUBLIC);
     const struct secret_key *end = all.versions.items + all.versions.n;
     for (const struct secret_key *v = all.versions.items; v < end; v++)
         if (v->number >= k->oldest)
@@ -480,7 +506,6 @@ bool vault_on_key_rotate(struct vault_work *w)
 
 bool vault_on_key_config(struct vault_work *w)
 {
-    static const char *const for_good[] = { "exportable", "allow_plaintext_backup" };
     struct vault_key k;
     if (!load_existing(w, &k))
         return false;
@@ -489,6 +514,8 @@ bool vault_on_key_config(struct vault_work *w)
             json_object_get(w->in, for_good[i]) == json_false()) {
             vault_warn(w, VAULT_TEXT(w, "%s cannot be turned off again", for_good[i]));
             json_object_del(w->in, for_good[i]);
+        } else if (jsonr_get_bool(w->in, for_good[i]) && vault_key_load_kept(w, &k).n) {
+            json_object_set_new(k.settings, VAULT_TEXT(w, "kept_%s", for_good[i]), json_true());
         }
     json_object_update(k.settings, w->in);
     update_version_range(&k);

@@ -15,6 +15,9 @@
 
 enum { VAULT_HMAC_KEY = 32, VAULT_HMAC_KEY_MAX = 512 };
 
+/* What a response reveals of a key. Each level needs one more setting than the previous one. */
+enum vault_disclosure { VAULT_DISCLOSE_PUBLIC, VAULT_DISCLOSE_EXPORT, VAULT_DISCLOSE_BACKUP };
+
 /* A loaded transit key. It is valid only during the current run of the request's handler. */
 struct vault_key {
     const char *name, *at;
@@ -41,8 +44,9 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out)
  * Each has its own settings and some versions, which only decrypt and verify. */
 struct vault_kept vault_key_load_kept(struct vault_work *w, const struct vault_key *k);
 /* Adds to k the versions that only other home regions wrote, if they have k's type and unused
- * numbers. k must not be saved afterwards. */
-void vault_key_include_kept(struct vault_work *w, struct vault_key *k);
+ * numbers. k must not be saved afterwards.
+ * Versions whose settings forbid the disclosure are left out, with a warning. */
+void vault_key_include_kept(struct vault_work *w, struct vault_key *k, enum vault_disclosure what);
 /* Returns the lowest version that may encrypt and sign. It is above the latest version if another
  * home region rotated the key and then retired the older versions. */
 int64_t vault_key_min_encryption_version(const struct vault_key *k);
