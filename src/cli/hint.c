@@ -46,4 +46,6 @@ void cli_hint_for_join(const char *said)
         strstr(said, "during the handshake"))
         cli_complain(EXIT_DONE, "this may be a member's peer or metrics port; --server needs a "
                                 "client address, by default with port 2379");
+    if (!said[0] || strstr(said, "certificate required"))
+        cli_complain(EXIT_DONE, "if the members require client certificates, add --cert and --key");
 }

@@ -121,6 +121,48 @@ class SetupGuards(unittest.TestCase):
         self.assertIn(b'check-scripts: "/', machine.read("confman.yaml"))
         self.assertEqual(machine.start().metric("confman_level"), 17)
 
+    def test_none_turns_a_path_off(self):
+        a = self.enterContext(Site()).machine("a")
+        a.init("--set=backup-dir=none", "--set=audit-log=none", "--set=seal-command=none")
+        self.assertIn(b'backup-dir: ""\naudit-log: ""\n', a.read("confman.yaml"))
+        self.assertTrue(a.read("seal.key"))
+
+    def test_join_with_a_client_certificate(self):
+        site = self.enterContext(Site())
+        a, b, c = map(site.machine, "abc")
+        cert, key = (os.path.join(site.folder, name) for name in ("client.pem", "client.key"))
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
+                        "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=installer",
+                        "-keyout", key, "-out", cert], check=True, capture_output=True)
+        settings = ("--set=trusted-ca-file=" + cert, "--set=client-cert-auth=true")
+        token = a.init(*settings)
+        a.start()
+        refused = c.join(token, "--set=cert-file=" + cert, "--set=key-file=" + key, status=3)
+        self.assertIn("--set cert-file replaces a file that the cluster manages", refused.stderr)
+        b.join(token, "--cert", cert, status=2)
+        b.join(token, *settings, "--cert", cert, "--key", key)
+        b.start()
+        wait_until(lambda: "members: 2" in (b.probe("/health/ready") or ""), 60, "b is a member")
+
+    def test_an_expired_certificate_of_the_previous_ca_is_renewed(self):
+        a, b = map(self.enterContext(Site()).machine, "ab")
+        token = a.init("--set=managed-tls-ttl=6s")
+        member = a.path("tls/member.pem")
+        old = a.read("tls/member.pem")
+        wait_until(lambda: subprocess.run(["openssl", "x509", "-checkend", "0"], input=old,
+                                          capture_output=True, check=False).returncode,
+                   60, "the certificate expires")
+        a.start("--managed-tls-ttl=1h")
+        wait_until(lambda: not b.join(token, status=None).returncode, 60, "b joins")
+        b.start()
+        wait_until(lambda: a.voters() == ["a", "b"], 60, "b votes")
+        wait_until(lambda: not a.root("ca", "rotate", status=None).returncode, 60, "a rotation")
+        a.stop()
+        with open(member, "wb") as f:   # as if it had been sealed since before the rotation
+            f.write(old)
+        a.start("--managed-tls-ttl=1h")
+        self.assertNotEqual(a.read("tls/member.pem"), old)
+
     def test_a_short_certificate_that_renews_itself_causes_no_warning(self):
         a = self.enterContext(Site()).machine("a")
         a.init("--set", "managed-tls-ttl=24h")

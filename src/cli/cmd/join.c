@@ -90,6 +90,8 @@ static struct options connection(const struct join *j, const char *endpoint)
 {
     return (struct options){ .of = j->setup.o->of,
                              .endpoint = endpoint,
+                             .cert = option_text(j->setup.o, "cert"),
+                             .key = option_text(j->setup.o, "key"),
                              .token = "",
                              .timeout_ms = REQUEST_TIMEOUT_S * 1000 };
 }
@@ -290,6 +292,8 @@ static void print_result(const struct join *j)
 static int run_join(const struct options *o, struct arena *arena)
 {
     struct join j = { .arena = arena };
+    if (option_given(o, "cert") != option_given(o, "key"))
+        return cli_complain(EXIT_USAGE, "join: give --cert and --key together");
     int status = read_token(&j, o);
     if (status == EXIT_DONE)
         status = setup_begin(&j.setup, o, arena);
@@ -325,10 +329,16 @@ static const struct cli_option opt_server = {
     "server", OPTION_TEXT, "HOST:PORT,...",
     .text = "client addresses of members, instead of those in the token"
 };
+static const struct cli_option opt_cert = {
+    "cert", OPTION_TEXT, "FILE", .text = "a client certificate (PEM), if the members require one"
+};
+static const struct cli_option opt_key = { "key", OPTION_TEXT, "FILE",
+                                           .text = "the private key (PEM) of --cert" };
 
 static const struct cli_verb join_verbs[] = {
     { "[TOKEN]", VERB_WRITES, run_join,
-      .options = { SETUP_OPTIONS, &opt_token_file, &opt_replace, &opt_server } },
+      .options = { SETUP_OPTIONS, &opt_token_file, &opt_replace, &opt_server, &opt_cert,
+                   &opt_key } },
     { 0 },
 };
 

@@ -324,6 +324,18 @@ static int check_settable(const char *name)
     return EXIT_DONE;
 }
 
+static void warn_of_unmanaged_tls(const struct setup *s, const char *name, const char *value)
+{
+    if (word_is_listed("cert-file peer-cert-file peer-client-cert-file peer-trusted-ca-file",
+                       name) &&
+        value[0] && !span_starts(span_text(value), span_text(setup_path(s, "tls/"))))
+        cli_complain(EXIT_DONE,
+                     "warning: --set %s replaces a file that the cluster manages. Join tokens, the "
+                     "context and other members trust only the cluster CA; to use your own CA, run "
+                     "confman init --ca-cert",
+                     name);
+}
+
 static int read_own_settings(struct setup *s)
 {
     const struct option_list *given = option_list(s->o, "set");
@@ -338,14 +350,15 @@ static int read_own_settings(struct setup *s)
             return EXIT_USAGE;
         if (strcmp(name, "log-outputs") == 0 && resolve_log_outputs(s, &value) != EXIT_DONE)
             return EXIT_USAGE;
-        bool relative = names_path(name) && value[0] && value[0] != '~';
-        if (relative)
-            value = setup_absolute(value, s->arena);
+        if (names_path(name) && value[0] && value[0] != '~')
+            value = strcmp(value, "none") == 0 ? "" : setup_absolute(value, s->arena);
         if (check_value(s, name, value) != EXIT_DONE)
             return EXIT_USAGE;
+        warn_of_unmanaged_tls(s, name, value);
         setup_set(s, name, value);
         /* A previous key is no seal by itself: it goes with the member's current key. */
-        if (strncmp(name, "seal-", 5) == 0 && strcmp(name, "seal-key-file-previous") != 0)
+        if (value[0] && strncmp(name, "seal-", 5) == 0 &&
+            strcmp(name, "seal-key-file-previous") != 0)
             s->own_seal = true;
     }
     return EXIT_DONE;
@@ -547,7 +560,8 @@ static int check_unused(const struct setup *s)
     if (c.settings)
         return cli_complain(EXIT_REFUSED,
                             "%s is in use: a member is already set up there. Start it with confman "
-                            "server --config %s, or give another --dir",
+                            "server --config %s, or give another --dir. To replace that member, "
+                            "first empty the directory; see docs/runbooks/lost-member.md",
                             s->dir, setup_path(s, SETTINGS_FILE));
     if (c.other && !(c.pending && access(setup_path(s, MARKER_FILE), F_OK) == 0))
         return cli_complain(EXIT_REFUSED, "%s is in use: it is not empty. Give another --dir",

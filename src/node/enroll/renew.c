@@ -3,8 +3,8 @@
  *
  * A member that replays its log or catches up passes through old states, whose CA may have been
  * replaced long ago. So the files follow the stored CA only after a read barrier has passed. Before
- * that, the member only renews a certificate with the CA that signed it, which lets it reconnect
- * after its certificate expired while it was down. */
+ * that, the member only renews a certificate with the CA that signed it, or that CA's successor.
+ * This lets it reconnect after its certificate expired while it was down. */
 #include "io/file/file.h"
 #include "io/tcp/tcp.h"
 #include "node/call/call.h"
@@ -195,14 +195,16 @@ static bool is_rejected(struct renewal *r, struct span file, struct span trusted
 }
 
 /* For a member that has not caught up, and whose certificate does not match the stored CA. A crash
- * at the end of a rotation leaves a certificate that differs only in its chain. */
+ * at the end of a rotation leaves a certificate that differs only in its chain. A member that was
+ * sealed or stopped as a rotation began has a certificate of the previous CA. */
 static void renew_if_expired(struct renewal *r, struct span file, const char *hosts)
 {
     struct x509_cert_info info;
     if (replica_clock_state(r->node) == CLOCK_JUMPED ||
         !x509_parse_cert(file, SPAN_NONE, &r->arena, &info) || info.until_s > enroll_now_s(r->node))
         return;
-    if (x509_parse_cert(file, r->ca.certificate, &r->arena, &info))
+    if (x509_parse_cert(file, r->ca.certificate, &r->arena, &info) ||
+        (r->ca.previous.len && x509_parse_cert(file, r->ca.previous, &r->arena, &info)))
         renew(r, hosts, true);
     else
         fail(r, "it has expired, and this member's data lacks the CA that signed it; if this "
