@@ -427,6 +427,28 @@ class PathsTest(Base):
                     self.call("POST", "/v1/rollouts/%d:abort" % r["id"], {})
             self.assertEqual((started == 201) + (deleted == 200), 1, (i, started, deleted))
 
+    def test_a_rollout_step_races_a_new_guard(self):
+        off = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+        self.call("PUT", "/v1/flags/stepped", off)
+        change = {"kind": "flag", "key": "stepped", "value": dict(off, defaultVariant="on")}
+        path = "/v1/rollouts/%d" % self.call("POST", "/v1/rollouts", {"changes": [change]})["id"]
+        self.addCleanup(self.call, "POST", path + ":abort", {})
+        self.addCleanup(self.call, "DELETE", "/v1/guards/stepped")
+        wait_until(lambda: self.call("GET", path)["wave"], SECONDS, "the first wave")
+
+        def last_record(start, end="", revision=0):
+            body = {"key": b64(start), "range_end": b64(end), "revision": revision}
+            return self.call("POST", "/v3/kv/range", body)["kvs"][-1]
+        states = "confman/rollout-state/", "confman/rollout-state0"
+        before = last_record(*states)
+        _, skipped = together(
+            self.node, ("PUT", "/v1/guards/stepped", {"flags": True, "approvals": 1}),
+            ("POST", path + ":next", {"wave": 1}))
+        guarded = last_record("confman/guard/stepped")["mod_revision"]
+        self.assertIn(skipped, (200, 409))
+        if skipped == 200:  # only if it was written before the guard
+            self.assertNotEqual(last_record(*states, guarded), before)
+
     def test_a_write_that_changes_nothing_takes_no_revision(self):
         self.guard(max_value_bytes=100)
         revision = self.call("POST", "/v3/kv/range", {"key": "AA=="})["header"]["revision"]

@@ -697,6 +697,10 @@ const char *rollout_build_step_txn(const struct rollout *r, const struct rollout
         const char *why = check_may_advance(r, c, kv, arena);
         if (why)
             return why;
+        if (!done) { /* the final write gets these compares from its validation */
+            c->guards[c->n_guards++] = config_prefix_unchanged(kv, KEYS_GUARD);
+            c->guards[c->n_guards++] = config_prefix_unchanged(kv, KEYS_SCHEMA);
+        }
     }
     c->ops[c->n_ops++] = state_op(r->id, next, arena);
     c->guards[c->n_guards++] = (struct kv_compare){ .key = c->ops[0].put.key,
