@@ -68,6 +68,15 @@ class LateGuardTest(unittest.TestCase):
         self.assertEqual([w["name"] for w in waves[3:]],
                          ["1% of users", "90% of users", "all users"])
 
+    def test_flags_keep_a_first_wave_below_one_percent(self):
+        labeled = {"where": {"tier": "canary"}, "percent": 0.1}
+        self.call("PUT", "flags/tiny", FLAG)
+        self.call("PUT", "guards/tin", {"flags": True, "rollout": {"waves": [{"percent": 0.1}]}})
+        for inner in ([{"count": 1}], [labeled], [labeled, {"count": 5}]):
+            self.call("PUT", "guards/tiny", {"flags": True, "rollout": {"waves": inner}})
+            names = [w["name"] for w in self.start_with_config("tiny", "?dry_run=true")["waves"]]
+            self.assertEqual(next(n for n in names if "users" in n), "0.1% of users", inner)
+
     def test_the_waves_of_configs_and_flags_count_separately(self):
         self.call("PUT", "flags/sum", FLAG)
         path = "rollouts/%d" % self.start_with_config("sum", **dict(PLAN, waves=[{}]))["id"]

@@ -127,8 +127,8 @@ static bool is_stricter(size_t field, const struct jdoc *a, const struct jdoc *b
 
 /* ---- waves ---- */
 
-/* True if wave `a` is certainly no larger than wave `b`. */
-static bool is_within(const struct jdoc *a, const struct jdoc *b)
+/* True if wave `a` is certainly no larger than wave `b`. For flags, a count means 1%. */
+static bool is_within(const struct jdoc *a, const struct jdoc *b, bool flags)
 {
     if (!b->n || is_equal(a, b))
         return true;
@@ -140,17 +140,20 @@ static bool is_within(const struct jdoc *a, const struct jdoc *b)
     if (own)
         return jdoc_compare(own, size, &steps, UINT64_MAX) <= 0;
     own = jdoc_get(a, "count");
-    return own && magnitude(own) == 1;
+    return own && magnitude(own) == 1 &&
+           (!flags || jdoc_compare(own, size, &steps, UINT64_MAX) <= 0);
 }
 
-/* True if the list `a` is no faster than `b` at any wave. The default waves (NULL) depend on the
- * clients, so they compare only with a single wave for everybody. */
-static bool is_as_gradual(const struct jdoc *a, const struct jdoc *b)
+/* True if the list `a` is no faster than `required` at any wave. The default waves (NULL) depend on
+ * the clients, so they compare only with a single wave for everybody. */
+static bool is_as_gradual(const struct jdoc *a, struct setting required)
 {
+    const struct jdoc *b = required.json;
+    bool flags = required.from.value->kind != LINK_CONFIG;
     if (!a || !b)
         return b ? b->n == 1 && !b->items[0].n : !a;
     for (uint32_t i = 0; i < b->n; i++)
-        if (i < a->n ? !is_within(&a->items[i], &b->items[i]) : b->items[i].n > 0)
+        if (i < a->n ? !is_within(&a->items[i], &b->items[i], flags) : b->items[i].n > 0)
             return false;
     return true;
 }
@@ -170,10 +173,10 @@ static bool selects_by_label(const struct jdoc *waves)
 
 /* True if the waves `a` can replace the waves `b` of another value. A label may match none of that
  * value's clients, which would then all change in the last wave. */
-static bool can_replace(const struct jdoc *a, const struct jdoc *b)
+static bool can_replace(const struct jdoc *a, struct setting b)
 {
-    return is_equal(a, b) || (b && covers_all(b->items)) ||
-           (!selects_by_label(a) && !selects_by_label(b) && is_as_gradual(a, b));
+    return is_equal(a, b.json) || (b.json && covers_all(b.json->items)) ||
+           (!selects_by_label(a) && !selects_by_label(b.json) && is_as_gradual(a, b));
 }
 
 /* ---- the nested guards of one value ---- */
@@ -181,9 +184,9 @@ static bool can_replace(const struct jdoc *a, const struct jdoc *b)
 /* Adds a plan that is further out than the previous ones. */
 static void add_nested(struct value_plan *own, const struct jdoc *plan, struct origin from)
 {
-    const struct jdoc *waves = jdoc_get(plan, "waves");
-    if (waves && !(own->waves.json && is_as_gradual(own->waves.json, waves)))
-        own->waves = (struct setting){ waves, from };
+    struct setting waves = { jdoc_get(plan, "waves"), from };
+    if (waves.json && !(own->waves.json && is_as_gradual(own->waves.json, waves)))
+        own->waves = waves;
     for (size_t i = 0; i < FIELDS; i++) {
         const struct jdoc *v = jdoc_get(plan, fields[i].name), *best = own->settings[i].json;
         if (fields[i].prefer == SAME ||
@@ -299,7 +302,7 @@ static void merge_waves(struct merged_plan *all, struct setting waves)
     for (const struct wave_list *x = all->lists; x; x = x->next)
         if (x->waves.json == waves.json)
             return;
-    if (!all->lists || can_replace(waves.json, all->waves.json))
+    if (!all->lists || can_replace(waves.json, all->waves))
         all->waves = waves;
     struct wave_list *added = ARENA_NEW(all->arena, struct wave_list);
     *added = (struct wave_list){ waves, all->lists };
@@ -309,7 +312,7 @@ static void merge_waves(struct merged_plan *all, struct setting waves)
 static const char *check_waves(const struct merged_plan *all)
 {
     for (const struct wave_list *x = all->lists; x; x = x->next)
-        if (!can_replace(all->waves.json, x->waves.json))
+        if (!can_replace(all->waves.json, x->waves))
             return conflict(all, all->waves.from, x->waves.from, "waves");
     return NULL;
 }

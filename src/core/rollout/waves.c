@@ -438,6 +438,19 @@ static const char *add_for_configs(struct wave_builder *x)
     return NULL;
 }
 
+/* Flags that skip the first wave of a required rollout begin with at most its share, and at most
+ * 1%. Adds such a wave, unless the next one is small enough. */
+static void replace_first_wave(struct wave_builder *x, int64_t next_share)
+{
+    if (!x->asked->guarded || !x->asked->n_waves)
+        return;
+    int64_t share = rollout_wave_share(x->asked->waves);
+    if (share > ROLLOUT_SHARE_SCALE / 100)
+        share = ROLLOUT_SHARE_SCALE / 100;
+    if (share < next_share)
+        add_wave(x, (struct rollout_wave){ .share = share });
+}
+
 /* Adds the waves for flags. If the plan also changes configs, a wave's "where" and "each" filters
  * select client applications and are not applied to the users of flags. */
 static const char *add_for_flags(struct wave_builder *x)
@@ -451,15 +464,16 @@ static const char *add_for_flags(struct wave_builder *x)
             return "the users of a flag cannot be listed: use where instead of each";
         if (rollout_wave_covers_all(w) || w->each.len || (first && w->where))
             continue;
-        /* A required rollout must not begin with a size that was meant for a later wave. */
-        if (x->asked->guarded && i && x->n == first && w->share > ROLLOUT_SHARE_SCALE / 100)
-            add_wave(x, (struct rollout_wave){ .share = ROLLOUT_SHARE_SCALE / 100 });
+        if (i && x->n == first)
+            replace_first_wave(x, rollout_wave_share(w));
         add_wave(x, *w);
     }
     bool at_once = x->asked->n_waves && rollout_wave_covers_all(x->asked->waves);
-    if (x->n == first && !at_once)
+    if (x->n == first && !at_once) {
+        replace_first_wave(x, percents[0] * 100);
         for (size_t i = 0; i < sizeof(percents) / sizeof(*percents); i++)
             add_wave(x, (struct rollout_wave){ .share = percents[i] * 100 });
+    }
     add_wave(x, (struct rollout_wave){ .where = NULL });
     for (size_t i = first; i < x->n; i++)
         x->waves[i].flags = true;
