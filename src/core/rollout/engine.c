@@ -248,6 +248,30 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
            rollout_count_units(grown, x->f->census).in > x->k->in;
 }
 
+/* New units below the wave's bound get the values at once, so fill_wave cannot pace them. Returns
+ * the selection of `grown` without those that would exceed the limit on concurrent restarts. */
+static struct rollout_selection limit_refill(const struct step_context *x,
+                                             struct rollout_state grown)
+{
+    const struct rollout_selection *old = &x->s->selection;
+    struct rollout_selection kept = grown.selection;
+    size_t wave = grown.n_waves - 1;
+    int64_t bound = x->s->bounds[wave];
+    grown.bounds[wave] = 0;
+    int64_t paced = rollout_limit_bound_by_restarts(&x->r->plan, &grown, x->f->census, x->arena);
+    if (paced >= bound || !(old->limited >> wave & 1))
+        return kept;
+    if (kept.limits[wave] > paced)
+        kept.limits[wave] = paced > old->limits[wave] ? paced : old->limits[wave];
+    kept.n_picks = old->n_picks;
+    for (size_t i = old->n_picks; i < grown.selection.n_picks; i++) {
+        struct rollout_pick pick = grown.selection.picks[i];
+        if (pick.bucket < paced || pick.bucket >= bound)
+            kept.picks[kept.n_picks++] = pick;
+    }
+    return kept;
+}
+
 /* A wave without units has shown nothing. If they have shut down in an orderly way, it grows to
  * include others. */
 static bool refill_wave(struct step_context *x)
@@ -257,7 +281,7 @@ static bool refill_wave(struct step_context *x)
     if (!s->roster.vacated || !reselect_wave(x, &grown))
         return rollout_hold_for_gate(s, "wave", SPAN("no unit of this wave is left"),
                                      x->f->wall_ms);
-    s->selection = grown.selection;
+    s->selection = limit_refill(x, grown);
     set_goal(x, grown.goal);
     return fill_wave(x);
 }

@@ -156,6 +156,24 @@ TEST(rollout_a_refill_finds_a_new_unit_below_the_bound)
     EXPECT(count_other_readers() == 0);
 }
 
+TEST(rollout_a_refill_obeys_the_limit_on_restarts)
+{
+    setup("\"waves\":[{\"count\":8},{}]", 9);
+    facts.tracks = true;
+    for (size_t i = 0; i < 8; i++)
+        census.clients[i].flags = 0;
+    step(1);
+    for (size_t i = 0; i < 8; i++)
+        census.clients[i].flags = ROLLOUT_IS_UNIT | ROLLOUT_RESTARTS;
+    census.clients[8].flags = ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE | ROLLOUT_LEFT;
+    for (int i = 0; i < 3 && !(census.clients[0].flags & ROLLOUT_DELIVERED); i++)
+        step(ROLLOUT_RECONNECT_MS);
+    EXPECT(r.state.n_waves == 1 && rollout_count_units(&r.state, &census).in == 2);
+    for (int i = 0; i < 20 && r.state.phase != ROLLOUT_DONE; i++)
+        step(r.plan.bake_s * 1000);
+    EXPECT(r.state.phase == ROLLOUT_DONE);
+}
+
 TEST(rollout_a_wave_has_no_limit_during_an_upgrade)
 {
     setup(HALF, 10);
