@@ -3,6 +3,7 @@ import base64
 import http.client
 import json
 import select
+import signal
 import socket
 import threading
 import unittest
@@ -415,6 +416,49 @@ class DiscoveryTest(Base):
                         status)
         self.assertEqual(self.consul("root", "catalog/node/shared", method="GET"), before)
         self.consul("db", "catalog/deregister", dict(Node="shared", ServiceID="db"))
+
+    def test_concurrent_claims_of_a_node_name(self):
+        addresses, tokens = {"east": "127.0.0.11", "west": "127.0.0.12"}, {}
+        for app in addresses:
+            self.user(app, services(app),
+                      readwrite=["confman/service/default//", "confman/health/default//"])
+            tokens[app] = self.call(None, "POST", "/v1/login", dict(user=app, password="pw"))
+        self.node.process.send_signal(signal.SIGSTOP)
+        try:
+            sent = {app: Request(self.node.consul_port, "PUT", "/v1/catalog/register",
+                                 dict(Node="raced", Address=address, Service=dict(Service=app)),
+                                 tokens[app]["token"]) for app, address in addresses.items()}
+        finally:
+            self.node.process.send_signal(signal.SIGCONT)
+        statuses = {app: request.result()[0] for app, request in sent.items()}
+        self.assertIn(200, statuses.values())
+        for app, status in statuses.items():
+            found = self.consul("root", "catalog/service/" + app, method="GET")
+            self.assertIn((status, [i["ServiceAddress"] for i in found]),
+                          [(200, [addresses[app]]), (403, [])])
+
+    def test_concurrent_claims_of_a_vip_address(self):
+        tokens, sent = {}, {}
+        for app in "left", "right":
+            self.user(app, services(app))
+            tokens[app] = self.call(None, "POST", "/v1/login", dict(user=app, password="pw"))
+        self.node.process.send_signal(signal.SIGSTOP)
+        try:
+            for app, login in tokens.items():
+                sent[app] = http.client.HTTPConnection(self.endpoint, timeout=SECONDS)
+                self.addCleanup(sent[app].close)
+                instance = dict(instanceId=app, hostName="h", app=app, ipAddr="127.0.0.1",
+                                status="UP", dataCenterInfo=dict(name="MyOwn"), vipAddress="free")
+                sent[app].request("POST", "/eureka/apps/" + app, json.dumps({"instance": instance}),
+                                  {"Authorization": "Bearer " + login["token"],
+                                   "Content-Type": "application/json"})
+        finally:
+            self.node.process.send_signal(signal.SIGCONT)
+        apps = {connection.getresponse().status: app for app, connection in sent.items()}
+        self.assertEqual(sorted(apps), [204, 403])
+        listed = self.call("root", "GET", "/eureka/vips/free", accept="application/json")
+        self.assertEqual([app["name"] for app in listed["applications"]["application"]],
+                         [apps[204].upper()])
 
     def test_vip_addresses(self):
         def register(app, status=204, **vips):

@@ -186,8 +186,8 @@ static bool put_service(struct call *call)
         return false;
     *r = q->call.record;
     if (!r->address.len && !catalog_address_read(q->entering->agent, &a)) {
-        struct span now = node_address(call);
-        r->address = now.len ? now : q->call.entry->facts.address;
+        struct span now = node_address(call), asked = q->call.entry->facts.address;
+        r->address = now.len && (q->call.entry->skips_node || !asked.len) ? now : asked;
         r->more = &follows;
         r->n_more = 1;
     }
@@ -214,12 +214,28 @@ static bool put_check(struct call *call)
     return false;
 }
 
-static bool has_old_address(struct call *call, const struct catalog_instance *i,
-                            struct span address)
+/* A concurrent request can move the node before it sees this instance. The instance follows only an
+ * address that was given by a user who may write it. */
+static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
+{
+    const struct consul_query *q = consul_of(call);
+    struct call_resource instance = call_key(CALL_PUT, kv_key(i->record));
+    const struct catalog_instance *node = i->agent->itself;
+    if (!call_allows(&q->request, instance))
+        return false;
+    if (!node || !node->record || span_equal(address, q->call.entry->facts.address))
+        return true;
+    struct span author = kv_author(call->node->machine.kv, node->record);
+    return !author.len || call_authorize_user(call->node, author, instance) == ERR_OK;
+}
+
+static bool needs_new_address(struct call *call, const struct catalog_instance *i,
+                              struct span address)
 {
     struct catalog_record r;
     catalog_read_instance(i, &call->node->turn, &r);
-    return r.n_more && span_is(r.more[0].name, FOLLOWS) && !span_equal(r.address, address);
+    return r.n_more && span_is(r.more[0].name, FOLLOWS) && !span_equal(r.address, address) &&
+           may_follow(call, i, address);
 }
 
 static enum err follow_node(struct call *call, const struct catalog_instance *stored,
@@ -231,7 +247,7 @@ static enum err follow_node(struct call *call, const struct catalog_instance *st
     if (!stored)
         return ERR_INSTANCE_NOT_FOUND;
     read_copy(call, stored, r);
-    if (has_old_address(call, stored, address))
+    if (needs_new_address(call, stored, address))
         r->address = address;
     return ERR_OK;
 }
@@ -251,7 +267,7 @@ static bool put_follower(struct call *call)
     struct consul_registration *x = consul_of(call)->entering;
     for (uint32_t looked = 0; a && a->named && looked < a->instances.n; looked++) {
         const struct catalog_instance *i = a->instances.items[x->follower++ % a->instances.n];
-        if (!has_old_address(call, i, address) || !is_newest(a, i))
+        if (!needs_new_address(call, i, address) || !is_newest(a, i))
             continue;
         read_copy(call, i, &x->record);
         struct catalog_write ask =

@@ -44,9 +44,10 @@ struct eureka_query {
     enum err refused;  /* set if the response exceeded the memory budget */
     /* Used by writes. */
     struct catalog_record record;
-    struct span id;    /* the instance's ID in the catalog */
-    struct span moved; /* the host of its previous registration; empty if none */
-    const char *why;   /* why the record is refused, or NULL */
+    struct span id;      /* the instance's ID in the catalog */
+    struct span moved;   /* the host of its previous registration; empty if none */
+    struct span claimed; /* the free VIP addresses that it takes, separated by commas */
+    const char *why;     /* why the record is refused, or NULL */
 };
 
 static inline struct eureka_query *eureka_of(const struct call *call)

@@ -31,6 +31,63 @@ static void finish(struct call *call, enum err e)
 
 /* ---- registering ---- */
 
+static bool may_register(struct eureka_query *q, struct span escaped_service)
+{
+    struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), escaped_service,
+                                        q->agent, q->call.id, &q->owner->node->turn);
+    return call_allows(&q->request, call_key(CALL_PUT, key));
+}
+
+static void explain_foreign_vip(struct eureka_query *q, struct span vip)
+{
+    q->why = arena_format(&q->owner->arena,
+                          "permission denied: the VIP address \"%.*s\" belongs to a service "
+                          "that you may not register; change vipAddress or secureVipAddress",
+                          SPAN_ARG(vip));
+}
+
+/* Returns the revision of the service's oldest record with the VIP address, or INT64_MAX. */
+static int64_t claim_revision(const struct catalog_service *s, struct span vip, struct alloc *alloc)
+{
+    int64_t oldest = INT64_MAX;
+    struct arena scratch;
+    arena_open(&scratch, alloc);
+    for (uint32_t k = 0; s && k < s->instances.n; k++) {
+        const struct catalog_instance *i = s->instances.items[k];
+        if (i->record && i->record->mod_revision < oldest && vip.len <= kv_value(i->record).len &&
+            eureka_instance_has_vip(i, vip, &scratch))
+            oldest = i->record->mod_revision;
+        arena_reset(&scratch);
+    }
+    arena_close(&scratch);
+    return oldest;
+}
+
+/* True if a concurrent registration took one of the claimed VIP addresses first; sets q->why. An
+ * address has no key that a transaction could compare. */
+static bool lost_claim(struct eureka_query *q)
+{
+    struct node *n = q->owner->node;
+    const struct catalog *c = registry_catalog(n);
+    for (struct span rest = q->claimed, vip; c && eureka_next_vip(&rest, &vip);) {
+        const struct catalog_service *s = catalog_service(c, SPAN(CATALOG_NS), q->call.app);
+        int64_t own = claim_revision(s, vip, &n->alloc);
+        struct catalog_walk walk;
+        catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
+        while ((s = catalog_next_service(&walk)) != NULL)
+            if (claim_revision(s, vip, &n->alloc) < own && !may_register(q, s->key)) {
+                explain_foreign_vip(q, vip);
+                return true;
+            }
+    }
+    return false;
+}
+
+static void on_claim_withdrawn(struct call *call, enum err e)
+{
+    finish(call, e == ERR_OK || e == ERR_INSTANCE_NOT_FOUND ? ERR_PERMISSION_DENIED : e);
+}
+
 /* The old registration existed when it was looked up, so "not found" means that it is already
  * gone. */
 static void on_old_removed(struct call *call, enum err e)
@@ -46,10 +103,14 @@ static void on_registered(struct call *call, enum err e)
     struct catalog_write ask = {
         .op = CATALOG_DEREGISTER, .ns = SPAN(CATALOG_NS), .agent = q->moved, .id = q->id
     };
-    if (e == ERR_OK && q->moved.len)
+    if (e == ERR_OK && !call->provisional && lost_claim(q)) {
+        ask.agent = q->agent;
+        registry_write(call, &ask, on_claim_withdrawn);
+    } else if (e == ERR_OK && q->moved.len) {
         registry_write(call, &ask, on_old_removed);
-    else
+    } else {
         finish(call, e);
+    }
 }
 
 /* Registers q->record. With `anew`, it replaces the old record entirely
@@ -70,13 +131,6 @@ static enum err build_record(struct eureka_query *q, const struct eureka_info *i
 {
     q->why = eureka_info_to_catalog_record(info, &q->owner->arena, &q->record, &q->id);
     return q->why ? ERR_BAD_REQUEST : ERR_OK;
-}
-
-static bool may_register(struct eureka_query *q, struct span escaped_service)
-{
-    struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), escaped_service,
-                                        q->agent, q->call.id, &q->owner->node->turn);
-    return call_allows(&q->request, call_key(CALL_PUT, key));
 }
 
 /* True if an instance of the service lists the VIP address, and was registered by a user who may
@@ -117,7 +171,7 @@ static bool has_foreign_owner(struct eureka_query *q, struct span vip)
 
 /* True if the VIP address is the name or a VIP address of a service that the caller may not
  * register. An application keeps the addresses that it already has, unless they name a service or
- * another service owns them. */
+ * another service owns them. Adds a free address to q->claimed. */
 static bool is_foreign_vip(struct eureka_query *q, struct span vip)
 {
     struct node *n = q->owner->node;
@@ -135,6 +189,7 @@ static bool is_foreign_vip(struct eureka_query *q, struct span vip)
     while ((s = catalog_next_service(&walk)) != NULL)
         if (eureka_service_has_vip(s, vip, &n->alloc) && !may_register(q, s->key))
             return true;
+    q->claimed = ARENA_JOIN(&q->owner->arena, q->claimed, vip, SPAN(","));
     return false;
 }
 
@@ -149,11 +204,7 @@ static bool authorize_vips(struct eureka_query *q, struct span list)
             return false;
         }
         if (is_foreign_vip(q, vip)) {
-            q->why =
-                arena_format(&q->owner->arena,
-                             "permission denied: the VIP address \"%.*s\" belongs to a service "
-                             "that you may not register; change vipAddress or secureVipAddress",
-                             SPAN_ARG(vip));
+            explain_foreign_vip(q, vip);
             call_refuse(&q->request, ERR_PERMISSION_DENIED);
             return false;
         }
