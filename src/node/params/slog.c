@@ -13,7 +13,7 @@
 #include "base/text.h"
 #include "base/time.h"
 
-enum { LINE_MAX_BYTES = 4096, QUOTES = 4, QUOTE_MAX = 512 };
+enum { LINE_MAX_BYTES = 4096, QUOTES = 4, QUOTE_MAX = 512, URL_TAIL_MAX = 128 };
 
 enum { FILE_FLAGS = O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC };
 
@@ -50,6 +50,10 @@ const char *slog_quote(const char *text)
             out[n++] = '\\';
         out[n++] = c < 0x20 || c == 0x7f ? '.' : (char)c;
     }
+    /* redact_urls cannot tell the start of a password from a port, so drop a truncated URL. */
+    const char *url = *text ? memmem(out + n - URL_TAIL_MAX, URL_TAIL_MAX, "://", 3) : NULL;
+    if (url)
+        n = (size_t)(url - out);
     out[n++] = '"';
     out[n] = 0;
     return out;

@@ -41,3 +41,15 @@ TEST(slog_open_refuses)
     EXPECT(!slog_open("text", "/nowhere/at/all", why) && strstr(why, "No such file"));
     EXPECT(slog_open("text", "stderr", why));
 }
+
+TEST(slog_quote_never_cuts_a_password)
+{
+    static const char url[] = " https://user:ZZZZZZZZZZZZ@host/";
+    char text[600];
+    for (size_t before = 450; before < 520; before++) {
+        memset(text, 'x', before);
+        memcpy(text + before, url, sizeof(url));
+        const char *quoted = slog_quote(text);
+        EXPECT(!strchr(quoted, 'Z') || strchr(quoted, '@'));
+    }
+}
