@@ -1,8 +1,10 @@
 """`confman agent` repairs the catalog's copy of its definitions."""
 import http.client
 import http.server
+import os
 import select
 import shutil
+import signal
 import socket
 import subprocess
 import threading
@@ -50,6 +52,29 @@ class DriftTest(DiscoveryTest):
 
     def overwrite(self, **fields):
         self.must("PUT", "catalog/register", {"Node": "host-a", "Address": "127.0.0.1", **fields})
+
+    def test_a_member_drops_writes_that_the_agent_has_abandoned(self):
+        def abandon(path, body=""):
+            with socket.create_connection(("127.0.0.1", self.node.consul_port), SECONDS) as s:
+                self.node.process.send_signal(signal.SIGSTOP)
+                try:
+                    os.waitpid(self.node.process.pid, os.WUNTRACED)
+                    s.sendall((f"PUT /v1/agent/{path} HTTP/1.0\r\nX-Confman-Node: host-a\r\n"
+                               f"Content-Length: {len(body)}\r\n\r\n{body}").encode())
+                    s.shutdown(socket.SHUT_WR)
+                finally:
+                    self.node.process.send_signal(signal.SIGCONT)
+                return int(s.recv(4096).split()[1])
+
+        agent = self.agent()
+        agent.must("PUT", "agent/service/register", {"Name": "web", "Check": {"TTL": "1h"}})
+        agent.must("PUT", "agent/service/maintenance/web?enable=true")
+        for path in ("check/pass/service:web", "service/maintenance/web?enable=false",
+                     "service/deregister/web"):
+            self.assertEqual(abandon(path), 500, path)
+        self.assertEqual([c["Status"] for c in self.must("GET", "health/checks/web")],
+                         ["critical", "critical"])
+        self.assertEqual(abandon("check/update/serfHealth", '{"Status": "passing"}'), 200)
 
     def test_older_definitions_from_a_backup_are_replaced(self):
         def register(port):

@@ -8,6 +8,7 @@
 #include "core/account/consul_token.h"
 #include "core/region/table.h"
 #include "io/cipher/cipher.h"
+#include "io/tcp/hangup.h"
 
 static void add_agent_headers(struct call *call, struct http_answer *a)
 {
@@ -516,6 +517,17 @@ static void forward_to_datacenter(struct consul_query *q)
                                                       on_remote_response);
 }
 
+/* An agent closes its connection before it repeats a write at another member. If this member was
+ * stalled, its copy of the write could undo the agent's later writes. A late heartbeat still
+ * counts, so that a slow member does not declare live hosts dead. */
+static bool is_abandoned_write(const struct consul_query *q)
+{
+    const struct call *call = q->owner;
+    return q->call.kind == CONSUL_WRITE &&
+           !span_is(call->http.path, "/v1/agent/check/update/" CONSUL_HOST_CHECK) &&
+           tcp_peer_has_closed(call->from->fd);
+}
+
 /* Makes the node that a `confman agent` names the caller's host. That allows no more than
  * catalog/register does, except for nodes that stand for an address: members probe those, so only
  * the host at that address may speak for one. Returns false if it has answered with an error. */
@@ -534,6 +546,8 @@ static bool adopt_agent_node(struct consul_query *q)
         consul_text_response(500, SPAN("agents need cluster version 14: upgrade all members"), &a);
     } else if (!consul_is_node_name(q->agent_node) || !utf8_valid(q->agent_node)) {
         consul_text_response(400, SPAN("Invalid node name in X-Confman-Node"), &a);
+    } else if (is_abandoned_write(q)) {
+        consul_text_response(500, SPAN("The agent has closed the connection"), &a);
     } else {
         struct span key =
             catalog_agent_key_for_node(c, SPAN(CATALOG_NS), q->agent_node, &call->arena);
