@@ -166,7 +166,12 @@ static struct head read_head(struct span answer)
     struct span first = read_line(&answer), line;
     if (!span_starts(first, SPAN("HTTP/1.")) || first.len < 12 || first.data[8] != ' ')
         return h;
-    h.status = span_from(first, 9);
+    struct span status = span_from(first, 9);
+    while (status.len > 3 && status.data[0] == ' ')
+        status = span_from(status, 1);
+    if (parse_length(span_of(status.data, 3)) < 0 || (status.len > 3 && status.data[3] > ' '))
+        return h;
+    h.status = status;
     for (;;) {
         bool last = !answer.len;
         line = read_line(&answer);

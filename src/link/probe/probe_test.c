@@ -116,6 +116,7 @@ TEST(probe_http_answers)
         { "HTTP/1.1 200 OK\r\nA: b\r\n\r\nfine", "200 OK Output: fine", PROBE_PASSES, true },
         { "HTTP/1.1 200 OK\r\ncontent-LENGTH: 4\r\n\r\nfine", "200 OK Output: fine", PROBE_PASSES,
           false },
+        { "HTTP/1.1  204 OK\r\n\r\n", "204 OK Output: ", PROBE_PASSES, false },
         { "HTTP/1.0 204 \r\n\r\n", "204  Output: ", PROBE_PASSES, false },
         { "HTTP/1.1 429 Slow\r\nContent-Length: 0\r\n\r\n", "429 Slow Output: ", PROBE_WARNS,
           false },
@@ -133,6 +134,7 @@ TEST(probe_http_answers)
         { "HTTP/1.1 101 Up\r\n\r\nHTTP/1.1 200 OK", "101 Up Output: HTTP/1.1 200 OK", PROBE_FAILS,
           true },
         { "SSH-2.0-x\r\n", "the answer is not HTTP", PROBE_FAILS, true },
+        { "HTTP/1.1 2000 OK\r\n\r\n", "the answer is not HTTP", PROBE_FAILS, true },
     };
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++)
         for (size_t step = 1; step < 200; step += 198) {
