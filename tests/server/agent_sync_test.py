@@ -76,6 +76,20 @@ class DriftTest(DiscoveryTest):
                          ["critical", "critical"])
         self.assertEqual(abandon("check/update/serfHealth", '{"Status": "passing"}'), 200)
 
+    def test_the_agent_resets_a_connection_that_it_abandons(self):
+        with socket.create_server(("127.0.0.1", 0)) as broken:
+            broken.settimeout(SECONDS)
+            agent = Agent("127.0.0.1:%d" % broken.getsockname()[1])
+            self.addCleanup(agent.close)
+            agent.process = subprocess.Popen(agent.command(), stderr=subprocess.DEVNULL)
+            self.addCleanup(agent.stop, signal.SIGKILL)
+            with broken.accept()[0] as s, self.assertRaises(ConnectionError):
+                s.settimeout(SECONDS)
+                s.recv(4096)
+                s.sendall(b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 0\r\n\r\n")
+                while s.recv(4096):
+                    pass
+
     def test_older_definitions_from_a_backup_are_replaced(self):
         def register(port):
             agent.must("PUT", "agent/service/register", {"Name": "web", "Port": port})

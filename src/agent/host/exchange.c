@@ -89,6 +89,8 @@ static void fail(struct exchange *x, const char *why, bool stale)
     char server[TCP_ADDRESS_MAX];
     format_server(&a->servers.items[x->server], server);
     snprintf(x->why, sizeof(x->why), "%s: %.390s", server, why);
+    if (x == &a->sync.exchange) /* It must not arrive after later writes when a partition heals. */
+        agent_link_reset_on_close(x->connection->link);
     close_connection(x->connection);
     if (!stale) {
         abandon_server(a, x->server, x == &a->sync.heartbeat);

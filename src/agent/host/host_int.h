@@ -42,6 +42,7 @@ struct link_options {
 struct agent_link *agent_link_open(struct agent *a, const struct link_options *o,
                                    dial_callback *callback, void *context);
 void agent_link_send(struct agent_link *l, struct span bytes);
+void agent_link_reset_on_close(struct agent_link *l);
 void agent_link_close(struct agent_link *l);
 
 /* ---- exchange.c: an HTTP request to any member ---- */

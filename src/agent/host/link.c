@@ -110,6 +110,12 @@ void agent_link_send(struct agent_link *l, struct span bytes)
     dial_send(l->dial, bytes);
 }
 
+void agent_link_reset_on_close(struct agent_link *l)
+{
+    if (l->dial)
+        dial_reset_on_close(l->dial);
+}
+
 void agent_link_close(struct agent_link *l)
 {
     loop_timer_clear(l->agent->loop, &l->start);

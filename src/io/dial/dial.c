@@ -195,6 +195,12 @@ struct dial *dial_open(struct alloc *alloc, struct loop *loop, const struct dial
     return d;
 }
 
+void dial_reset_on_close(struct dial *d)
+{
+    const struct linger none = { .l_onoff = 1, .l_linger = 0 };
+    (void)setsockopt(d->fd, SOL_SOCKET, SO_LINGER, &none, sizeof(none));
+}
+
 void dial_close(struct dial *d)
 {
     if (!d->over)

@@ -1,4 +1,4 @@
-/* Detects that the peer has closed a connection, without reading from it. */
+/* hangup: detects that the peer has closed a connection, without reading from it. */
 #pragma once
 #include <stdbool.h>
 
