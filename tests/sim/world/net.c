@@ -5,6 +5,7 @@
 #include <string.h>
 #include "base/check.h"
 #include "io/loop/loop.h"
+#include "io/tcp/hangup.h"
 #include "io/tcp/tcp.h"
 #include "net_int.h"
 
@@ -540,6 +541,12 @@ int64_t tcp_silence_ms(int fd)
 {
     CHECK(sock_of(fd));
     return -1;
+}
+
+bool tcp_peer_has_closed(int fd)
+{
+    const struct sock *s = sock_of(fd);
+    return s->ended || s->state == BROKEN;
 }
 
 long tcp_read(int fd, void *data, size_t len)
