@@ -76,6 +76,48 @@ class ApprovalTest(unittest.TestCase):
         self.call("POST", path + ":approve", {}, user="rev")
         self.assertEqual(self.call("POST", path + ":publish", {})["approvals"]["given"], ["rev"])
 
+    def test_deleting_a_published_draft(self):
+        for user, environments in ("outer", [self.base]), ("inner", [self.base, self.prod]):
+            self.call("PUT", "roles/" + user, {"grants": [
+                {"environment": e, "prefix": "", "verbs": ["write", "admin"]}
+                for e in environments]})
+            self.call("PUT", "users/" + user, {"roles": [user]})
+            self.call("POST", f"users/{user}?action=password", {"password": "pw"})
+        self.put("host", "old")
+        self.put("pay/url", "${host}")
+        self.put("pay/top", 1, self.prod + "-top")
+        self.put_flag("pay-ruled", dict(OFF, targeting={"if": [{"$ref": "r"}, "on", "off"]}))
+        self.guard()
+        changes = [dict(change, environment=self.base) for change in (
+            {"key": "pay/a", "value": ""}, {"key": "pay/a", "op": "delete"},
+            {"key": "host", "value": "new"}, {"kind": "flag", "key": "pay-a", "value": ON},
+            {"kind": "flagset", "value": {"$evaluators": {"r": {"var": "beta"}}}})]
+        parent = {"kind": "environment", "key": self.base, "value": {"parent": self.prod + "-top"}}
+        for change in *changes, parent:
+            path = self.approved(change)
+            self.call("POST", path + ":publish", {})
+            self.call("DELETE", path, code="permission_denied", user="outer")
+            self.call("DELETE", path, user="inner")
+        path = self.approved({"environment": self.base, "key": "free", "value": 1})
+        self.call("POST", path + ":publish", {})
+        self.call("DELETE", path, user="outer")
+
+    def test_large_integers_in_variants(self):
+        def flag(number, **more):
+            return dict(more, variants={"a": {"ids": [number], "share": 0.1}}, defaultVariant="a")
+
+        for name in "pay-id", "free":
+            self.put_flag(name, flag(2**60 + 1))
+        self.put_flag("pay-other", flag([2**60 + 1, 0.1, 1e20, "\u00e9"]))
+        self.guard()
+        self.put_flag("pay-id", flag(2**60, kill=True), "guard_approvals")
+        self.call("POST", "rollouts?environment=" + self.base, {"changes": [
+            {"kind": "flag", "key": "free", "value": flag(2**60)}]}, "rollout_invalid")
+        self.put_flag("pay-id", {"defaultVariant": "a", "kill": True,
+                                 "variants": {"a": {"share": 0.1, "ids": [2**60 + 1]}}})
+        done = self.cli("flag", "disable", "pay-other", "--environment", self.prod)
+        self.assertEqual(done.returncode, 0, done.stderr)
+
     def test_an_override_hides_half_of_a_draft(self):
         top, keys = self.prod + "-top", ("pay/host", "pay/port")
         self.call("PUT", "environments/" + self.base, {"parent": top})

@@ -2,6 +2,7 @@
  * third-party evaluators agree on whether a user gets the old or the new one. */
 #include "core/flagset/flagset_int.h"
 #include "base/format.h"
+#include <float.h>
 
 struct side {
     /* `plain` is the definition in standard flagd form, without confman's shorthands, schedule or
@@ -63,6 +64,52 @@ static bool falls_back_to_on(const struct fval *def)
     return (targeting && targeting->n) || (shorthand && !span_is(default_variant(def), "on"));
 }
 
+/* Advances past the next number in the JSON text whose integer part a double may round, and returns
+ * that part. Returns an empty span at the end. */
+static struct span next_long_integer(struct span json, size_t *at)
+{
+    bool quoted = false;
+    for (; *at < json.len; ++*at) {
+        size_t start = *at;
+        while (!quoted && *at < json.len && json.data[*at] >= '0' && json.data[*at] <= '9')
+            ++*at;
+        if (*at - start > DBL_DIG && (!start || json.data[start - 1] != '.'))
+            return span_of(json.data + start, *at - start);
+        if (*at < json.len && json.data[*at] == '"')
+            quoted = !quoted;
+        else if (quoted && json.data[*at] == '\\')
+            ++*at;
+    }
+    return SPAN_NONE;
+}
+
+static bool has_same_long_integers(struct span a, struct span b)
+{
+    for (size_t i = 0, k = 0; i < a.len || k < b.len;)
+        if (!span_equal(next_long_integer(a, &i), next_long_integer(b, &k)))
+            return false;
+    return true;
+}
+
+/* True if the object has the field with the same value. Clients get variants and metadata as they
+ * were written, so integers that round to the same double still differ. */
+static bool has_same_field(const struct fval *object, const struct fval_member *m)
+{
+    const struct fval_member *old = NULL;
+    for (uint32_t i = object->n; !old && i-- > 0;)
+        if (span_equal(object->members[i].name, m->name))
+            old = &object->members[i];
+    if (!old)
+        return false;
+    if (m->value.type != FVAL_OBJECT)
+        return fval_same(&old->value, &m->value) && has_same_long_integers(old->raw, m->raw);
+    bool same = old->value.type == FVAL_OBJECT && old->value.n == m->value.n;
+    for (uint32_t i = 0; i < m->value.n && same; i++)
+        same = fval_find(&m->value, old->value.members[i].name) &&
+               has_same_field(&old->value, &m->value.members[i]);
+    return same;
+}
+
 bool flagset_only_kills(struct span before, struct span after, struct arena *arena)
 {
     struct fval old, new;
@@ -73,11 +120,9 @@ bool flagset_only_kills(struct span before, struct span after, struct arena *are
     for (uint32_t i = 0; i < old.n; i++)
         if (!fval_find(&new, old.members[i].name))
             return false;
-    for (uint32_t i = 0; i < new.n; i++) {
-        const struct fval *was = fval_find(&old, new.members[i].name);
-        if (!switches_off(&new.members[i]) && !(was && fval_same(was, &new.members[i].value)))
+    for (uint32_t i = 0; i < new.n; i++)
+        if (!switches_off(&new.members[i]) && !has_same_field(&old, &new.members[i]))
             return false;
-    }
     return is_disabled(&new) || !falls_back_to_on(&old);
 }
 
@@ -167,7 +212,7 @@ static bool variants_write(const struct side *sides, struct buf *out)
             struct fval name = { .type = FVAL_TEXT,
                                  .n = (uint32_t)m->name.len,
                                  .text = m->name.data };
-            if (old && !fval_same(old, &m->value))
+            if (old && !has_same_field(sides[0].variants, m))
                 return false;
             if (old)
                 continue;
