@@ -76,13 +76,16 @@ class ApprovalTest(unittest.TestCase):
         self.call("POST", path + ":approve", {}, user="rev")
         self.assertEqual(self.call("POST", path + ":publish", {})["approvals"]["given"], ["rev"])
 
-    def test_deleting_a_published_draft(self):
-        for user, environments in ("outer", [self.base]), ("inner", [self.base, self.prod]):
-            self.call("PUT", "roles/" + user, {"grants": [
-                {"environment": e, "prefix": "", "verbs": ["write", "admin"]}
-                for e in environments]})
-            self.call("PUT", "users/" + user, {"roles": [user]})
-            self.call("POST", f"users/{user}?action=password", {"password": "pw"})
+    def writer(self, user, *environments):
+        self.call("PUT", "roles/" + user, {"grants": [
+            {"environment": e, "prefix": "", "verbs": ["read", "write", "admin"]}
+            for e in environments]})
+        self.call("PUT", "users/" + user, {"roles": [user]})
+        self.call("POST", f"users/{user}?action=password", {"password": "pw"})
+
+    def test_deleting_a_closed_draft(self):
+        self.writer("outer", self.base)
+        self.writer("inner", self.base, self.prod)
         self.put("host", "old")
         self.put("pay/url", "${host}")
         self.put("pay/top", 1, self.prod + "-top")
@@ -93,14 +96,40 @@ class ApprovalTest(unittest.TestCase):
             {"key": "host", "value": "new"}, {"kind": "flag", "key": "pay-a", "value": ON},
             {"kind": "flagset", "value": {"$evaluators": {"r": {"var": "beta"}}}})]
         parent = {"kind": "environment", "key": self.base, "value": {"parent": self.prod + "-top"}}
-        for change in *changes, parent:
-            path = self.approved(change)
+        for change in *changes, parent, dict(parent, value={}):
+            path = self.propose(change)
+            for user in "inner", "outer":
+                self.call("POST", path + ":approve", {}, user=user)
             self.call("POST", path + ":publish", {})
-            self.call("DELETE", path, code="permission_denied", user="outer")
+            self.call("DELETE", path, code="draft_state", user="outer")
+            self.call("DELETE", path)
+        for review in "approve", "reject":
+            path = self.propose({"environment": self.base, "key": "pay/" + review, "value": 1})
+            self.call("POST", f"{path}:{review}", {}, user="inner")
+            if review == "approve":
+                self.call("POST", path + ":publish", {})
+            self.call("POST", self.approved({"key": "pay/" + review, "value": 2}) + ":publish", {})
+            self.call("DELETE", path, code="draft_state", user="outer")
             self.call("DELETE", path, user="inner")
-        path = self.approved({"environment": self.base, "key": "free", "value": 1})
+        path = self.propose({"environment": self.base, "key": "free", "value": 1})
         self.call("POST", path + ":publish", {})
         self.call("DELETE", path, user="outer")
+
+    def test_large_integers_in_configs_and_rules(self):
+        def changes(n):
+            return [dict(change, environment=self.base) for change in (
+                {"key": "pay/id", "value": n}, {"key": "pay/ids", "value": {"ids": [n]}},
+                {"kind": "flagset", "value": {"$evaluators": {"r": {"==": [{"var": "id"}, n]}}}},
+                {"kind": "flag", "key": "pay-n",
+                 "value": {"variants": {"a": n}, "defaultVariant": "a"}})]
+
+        self.call("POST", "txn", {"changes": changes(2**60)})
+        self.put_flag("pay-ruled", dict(OFF, targeting={"if": [{"$ref": "r"}, "on", "off"]}))
+        self.guard()
+        for change in changes(2**60 + 1):
+            self.call("POST", "txn", {"changes": [change]}, "guard_approvals")
+            shown = self.cli("draft", "show", self.propose(change).split("/")[1]).stdout
+            self.assertRegex(shown, f"(?s){2**60}.*{2**60 + 1}")
 
     def test_large_integers_in_variants(self):
         def flag(number, **more):
@@ -115,6 +144,9 @@ class ApprovalTest(unittest.TestCase):
             {"kind": "flag", "key": "free", "value": flag(2**60)}]}, "rollout_invalid")
         self.put_flag("pay-id", {"defaultVariant": "a", "kill": True,
                                  "variants": {"a": {"share": 0.1, "ids": [2**60 + 1]}}})
+        done = self.cli("flag", "set", "pay-id", '{"percentage":1,"percentage":2}', "-e", self.prod)
+        self.assertIn("approval", done.stderr)
+        self.assertNotIn("not JSON", done.stderr)
         done = self.cli("flag", "disable", "pay-other", "--environment", self.prod)
         self.assertEqual(done.returncode, 0, done.stderr)
 

@@ -408,7 +408,7 @@ class GuardAuthorityTest(unittest.TestCase):
         draft = {"title": "t", "changes": [{"key": "k", "environment": self.base, "value": 2}]}
         for deleter in ("root", reviewer):
             path = "/v1/drafts/%d" % self.call(author, "POST", "/v1/drafts", draft)["id"]
-            self.call("root", "POST", path + ":reject", {"text": "no"})
+            self.call(reviewer, "POST", path + ":reject", {"text": "no"})
             self.call(writer, "DELETE", path, status=403)
             self.call(writer, "PUT", path, draft, 403)
             self.call(author, "DELETE", path, status=409)

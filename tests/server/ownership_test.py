@@ -417,6 +417,13 @@ class DiscoveryTest(Base):
         self.assertEqual(self.consul("root", "catalog/node/shared", method="GET"), before)
         self.consul("db", "catalog/deregister", dict(Node="shared", ServiceID="db"))
 
+    def test_an_instance_id_of_another_service(self):
+        self.user("second", services("second"))
+        body = dict(service="first", id="taken", port=1, ttl_s=3600)
+        self.call("root", "POST", "/v1/register", body)
+        refusal = self.call("second", "POST", "/v1/register", dict(body, service="second"), 403)
+        self.assertIn("choose another ID", refusal["detail"])
+
     def test_concurrent_claims_of_a_node_name(self):
         addresses, tokens = {"east": "127.0.0.11", "west": "127.0.0.12"}, {}
         for app in addresses:

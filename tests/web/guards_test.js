@@ -65,6 +65,25 @@ module.exports = {
     await remove("sw", "sw-");
   },
 
+  async guards_and_switching_off_a_large_integer() {
+    const guard = await pair("big"),
+      variants = '{"a":1234567890123456789}';
+    const { url } = await send("GET", "flags/big-id?environment=big");
+    await fetch(url, {
+      method: "PUT",
+      headers: { "content-type": "application/json" },
+      body: `{"variants":${variants},"defaultVariant":"a"}`,
+    });
+    await guard("big-", { flags: true, approvals: 1 });
+    const page = await open("#/flags?show=big/big-prod");
+    await page.hit("big-id in big", "switch");
+    await page.confirm("Switch off");
+    await page.see("big-id is off in big.");
+    assert.ok((await (await fetch(url)).text()).includes(variants));
+    await close(page);
+    await remove("big", "big-");
+  },
+
   async guards_and_a_rollout_of_an_inherited_flag() {
     const guard = await pair("ro"),
       off = { ...ON, state: "DISABLED" };

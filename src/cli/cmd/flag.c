@@ -268,7 +268,7 @@ static int put_definition(const struct options *o, struct buf *path, struct span
         preview(o, definition);
     json_decref(definition);
     int status = door_ask(o, "PUT", path, text, out);
-    if (status == EXIT_REFUSED && !is_json)
+    if (status == EXIT_REFUSED && !is_json && !strstr(why, "duplicate object key"))
         cli_complain(status, "the definition is not JSON; write it like '{\"percentage\": 10}'");
     return status;
 }

@@ -719,8 +719,8 @@ static void check_author_may_delete(struct change_set *c, struct draft *d, const
         reviewed = reviewed || !span_equal(d->events[i].by, kv_author(kv, d->record));
     if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)
         add_error(c, ERR_DRAFT_STATE,
-                  "it is published or rejected, so its author cannot delete it: ask another user "
-                  "who can approve it");
+                  "it is published or rejected, so its author cannot delete it: ask its reviewer "
+                  "or root");
     else if (reviewed)
         add_error(c, ERR_DRAFT_STATE,
                   "it has reviews or comments of other users, so its author cannot delete it: "
@@ -744,6 +744,21 @@ static void check_earlier_rejections(struct change_set *c, const struct draft *d
     }
 }
 
+/* Today's values do not show which guards a closed draft reached, so any guard protects it. */
+static void check_final_reviews(struct change_set *c, const struct draft *d, const struct kv *kv)
+{
+    struct span user = share_limited_user(c->world), author = kv_author(kv, d->record);
+    for (size_t i = 0; i < d->n_events && !c->n_faults; i++) {
+        const struct draft_event *v = &d->events[i];
+        bool approved = d->state == DRAFT_PUBLISHED && span_is(v->type, "approve");
+        bool rejected = span_is(v->type, "reject") && !span_equal(v->by, author);
+        if ((approved || rejected) && !span_equal(v->by, user))
+            add_error(c, ERR_DRAFT_STATE,
+                      "it is published or rejected and has another user's review: ask root to "
+                      "delete it");
+    }
+}
+
 static void check_may_delete(struct change_set *c, struct draft *d, const struct kv *kv,
                              struct arena *arena)
 {
@@ -754,6 +769,8 @@ static void check_may_delete(struct change_set *c, struct draft *d, const struct
     if (caller_is_ordinary_author(c, d, kv))
         check_author_may_delete(c, d, kv, arena);
     check_earlier_rejections(c, d, kv);
+    if (config_rule_count(kv, KEYS_GUARD, arena))
+        check_final_reviews(c, d, kv);
 }
 
 static void remove_draft(struct change_set *c, const struct draft *d, struct arena *arena)

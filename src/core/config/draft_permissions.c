@@ -151,10 +151,6 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
     e = draft_authorize_review(&items, SPAN_NONE);
     if (e != ERR_OK)
         return e;
-    /* Repeating a published draft would change nothing, and so reach no guard. A placeholder value
-     * finds the guarded values that depend on its keys. */
-    for (size_t i = 0; i < items.n && d->state == DRAFT_PUBLISHED; i++)
-        items.items[i] = (struct change){ .key = items.items[i].key, .value = SPAN("\xff") };
     /* An edit or a deletion discards reviews, so it needs a user whose own approval would count. */
     struct guard_demands demands = guard_find_demands(&items, kv, GUARD_APPROVALS, arena);
     return draft_authorize_review(&demands.keys, SPAN_NONE);

@@ -82,6 +82,10 @@ static void refuse_write(struct call *call, enum err e)
         detail = call->rest->service->verb == SERVICE_HEARTBEAT
                      ? "no instance with this ID waits for a heartbeat: register it again"
                      : "no instance is registered with this ID";
+    /* The caller was already authorized for the service that it named. */
+    if (e == ERR_PERMISSION_DENIED && call->rest->service->verb == SERVICE_REGISTER)
+        detail = "permission denied: if another service on this host uses this instance ID or "
+                 "check ID, choose another ID";
     call_refuse_http(call, e, detail);
 }
 
