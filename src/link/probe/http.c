@@ -261,6 +261,11 @@ enum probe_verdict probe_http_evaluate(struct span answer, struct span *status,
     *location = redirects(h.status) ? h.location : SPAN_NONE;
     if (!h.status.len)
         return PROBE_FAILS;
+    if (!h.whole && answer.len < PROBE_ANSWER_MAX) {
+        *location = SPAN_NONE;
+        buf_text(output, "the headers are incomplete");
+        return PROBE_FAILS;
+    }
     if (h.chunked)
         unchunk(h.body, output);
     else
