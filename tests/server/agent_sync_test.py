@@ -21,6 +21,9 @@ class Recorder(http.server.BaseHTTPRequestHandler):
         self.server.paths.append(self.path)
         member = http.client.HTTPConnection("127.0.0.1", self.server.member_port, timeout=SECONDS)
         body = self.rfile.read(int(self.headers["Content-Length"]))
+        if self.server.drops and "maintenance" in self.path:
+            self.send_error(504)
+            return
         member.request(self.command, self.path, body, self.headers)
         response = member.getresponse()
         self.send_response_only(response.status)
@@ -41,7 +44,7 @@ class DriftTest(DiscoveryTest):
 
     def proxy(self):
         proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Recorder)
-        proxy.member_port, proxy.paths = self.node.consul_port, []
+        proxy.member_port, proxy.paths, proxy.drops = self.node.consul_port, [], False
         threading.Thread(target=proxy.serve_forever, args=(0.05,), daemon=True).start()
         self.addCleanup(proxy.server_close)
         self.addCleanup(proxy.shutdown)
@@ -89,6 +92,57 @@ class DriftTest(DiscoveryTest):
                 s.sendall(b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 0\r\n\r\n")
                 while s.recv(4096):
                     pass
+
+    def test_a_late_change_of_maintenance_is_undone_once(self):
+        def put_at_member(target):
+            member = http.client.HTTPConnection("127.0.0.1", self.node.consul_port, timeout=SECONDS)
+            self.addCleanup(member.close)
+            member.request("PUT", "/v1/" + target, headers={"X-Confman-Node": "host-a"})
+            self.assertEqual(member.getresponse().status, 200)
+
+        def marks():
+            return [c["Type"] for c in self.instance()["Checks"]].count("maintenance")
+
+        proxy = self.proxy()
+        agent = self.agent("--servers", "127.0.0.1:%d" % proxy.server_port)
+        agent.must("PUT", "agent/service/register", {"Name": "web"})
+        node, web = "agent/maintenance?enable=", "agent/service/maintenance/web?enable="
+        for path, late, last, count in ((web, "true", "false", 0), (web, "false", "true", 1),
+                                        (node, "false", "true", 2)):
+            proxy.drops = True
+            self.assertEqual(agent.call("PUT", path + late)[0], 500)
+            proxy.drops = False
+            agent.must("PUT", path + last)
+            put_at_member(path + late)
+            wait_until(lambda: marks() == count, SECONDS, "the repair of " + path + late)
+        put_at_member(node + "false")
+        proxy.paths = []
+        wait_until(lambda: proxy.paths.count("/v1/agent/checks") >= 3, SECONDS, "three syncs")
+        self.assertEqual(marks(), 1)
+
+    def test_a_half_closed_client_gets_its_answers(self):
+        with socket.create_connection(("127.0.0.1", self.agent().port), SECONDS) as s:
+            s.sendall(b"GET /v1/catalog/services HTTP/1.1\r\nHost: localhost\r\n\r\n" * 2 + b"GE")
+            s.shutdown(socket.SHUT_WR)
+            self.assertEqual(s.makefile("rb").read().count(b"HTTP/1.1 200"), 2)
+
+    def test_an_invalid_token_loses_all_cached_answers(self):
+        def statuses():
+            return [agent.call("GET", "catalog/services", token=token)[0] for token in tokens]
+
+        self.enable_auth()
+        tokens = [self.add_reader(name, "confman/service/") for name in "abc"]
+        agent = Agent("127.0.0.1:%d" % self.node.consul_port)
+        self.addCleanup(agent.close)
+        agent.args += ["--token-file", agent.write("token", self.root)]
+        agent.start()
+        self.assertEqual(statuses(), [200] * 3)
+        for name in "ab":
+            self.must("DELETE", "/v1/users/" + name)
+        for token, path in zip(tokens, ("kv/a", "agent/maintenance?enable=true", "kv/a")):
+            self.assertEqual(agent.call("PUT", path, token=token)[0], 403)
+        self.node.kill()
+        self.assertEqual(statuses(), [500, 500, 200])
 
     def test_older_definitions_from_a_backup_are_replaced(self):
         def register(port):

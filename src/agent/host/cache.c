@@ -70,6 +70,15 @@ bool agent_cache_get(struct agent *a, struct span key, struct span *value, int64
     return true;
 }
 
+void agent_cache_drop_prefix(struct agent *a, struct span prefix)
+{
+    for (struct cached *i = a->cache.oldest, *next; i; i = next) {
+        next = i->newer;
+        if (span_starts(span_of(i->bytes, i->key_len), prefix))
+            drop(&a->cache, i);
+    }
+}
+
 void agent_cache_close(struct agent *a)
 {
     while (a->cache.oldest)

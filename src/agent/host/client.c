@@ -5,6 +5,8 @@ enum {
     READ_BYTES = 16384,
     AHEAD_BYTES_MAX = 256 << 10, /* read beyond the request that is being answered */
     CLIENT_IDLE_MS = 120000,
+    /* Short, because a client that has gone looks like one that has half-closed. */
+    HALF_CLOSED_MS = 5000,
     ACCEPT_PAUSE_MS = 100,
 };
 
@@ -43,6 +45,17 @@ static bool flush(struct agent_client *c)
     return true;
 }
 
+static void await_events(struct agent_client *c)
+{
+    bool reads = !c->input_ended && c->in.len < AHEAD_BYTES_MAX;
+    loop_change(c->agent->loop, c->fd, (reads ? LOOP_READ : 0) | (c->out.len ? LOOP_WRITE : 0));
+    if (c->pending && !c->input_ended)
+        loop_timer_clear(c->agent->loop, &c->idle);
+    else
+        agent_set_timer(c->agent, &c->idle, c->pending ? HALF_CLOSED_MS : CLIENT_IDLE_MS,
+                        close_client, c);
+}
+
 static void advance(void *context)
 {
     struct agent_client *c = context;
@@ -51,18 +64,14 @@ static void advance(void *context)
         more = c->http ? agent_http_take(c) : agent_dns_take(c);
         ok = flush(c);
     }
+    c->closing = c->closing || (c->input_ended && !c->pending && !c->out.len);
     if (!ok || (c->closing && !c->out.len)) {
         close_client(c);
         return;
     }
     if (!c->in.len)
         buf_shrink(&c->in, 0);
-    loop_change(c->agent->loop, c->fd,
-                (c->in.len < AHEAD_BYTES_MAX ? LOOP_READ : 0) | (c->out.len ? LOOP_WRITE : 0));
-    if (c->pending)
-        loop_timer_clear(c->agent->loop, &c->idle);
-    else
-        agent_set_timer(c->agent, &c->idle, CLIENT_IDLE_MS, close_client, c);
+    await_events(c);
 }
 
 void agent_client_answered(struct agent_client *c)
@@ -76,10 +85,11 @@ static void on_ready(void *context, int fd, int events)
     struct agent_client *c = context;
     long n =
         events & LOOP_READ ? tcp_read(fd, buf_room(&c->in, READ_BYTES), READ_BYTES) : TCP_AGAIN;
-    if (n == 0 || n == TCP_GONE || (events & LOOP_BROKEN)) {
+    if (n == TCP_GONE || (events & LOOP_BROKEN)) {
         close_client(c);
         return;
     }
+    c->input_ended = c->input_ended || n == 0;
     c->in.len += n > 0 ? (size_t)n : 0;
     advance(c);
 }

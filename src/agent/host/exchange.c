@@ -93,6 +93,7 @@ static void fail(struct exchange *x, const char *why, bool stale)
         agent_link_reset_on_close(x->connection->link);
     close_connection(x->connection);
     if (!stale) {
+        x->abandoned = x->sent;
         abandon_server(a, x->server, x == &a->sync.heartbeat);
         x->server = (x->server + 1) % a->servers.n;
         x->tried++;
@@ -301,7 +302,7 @@ void exchange_start(struct agent *a, struct exchange *x, struct span method, str
     x->agent = a;
     x->server = x == &a->sync.heartbeat && a->no_quorum ? a->sync.next_to_ask : a->servers.current;
     x->tried = 0;
-    x->sent = false;
+    x->sent = x->abandoned = false;
     buf_open(&x->request, &cli_heap);
     buf_format(&x->request, "%.*s %.*s HTTP/1.1\r\n%.*scontent-length: %zu\r\n\r\n",
                SPAN_ARG(method), SPAN_ARG(target), SPAN_ARG(headers), body.len);

@@ -21,6 +21,7 @@ enum {
     AGENT_REQUEST_MS = 15000, /* longer than a member takes to report that it has no quorum */
     AGENT_RETRY_MS = 2000,
     AGENT_SEEN_MARKS_MAX = 1024,
+    AGENT_LATE_WRITES_MAX = 16,
 };
 
 struct agent;
@@ -69,6 +70,7 @@ struct exchange {
     int64_t wait_end_ms; /* of a blocking query, which is sent again with the rest of its wait */
     char why[TCP_WHY_MAX + TCP_ADDRESS_MAX];
     bool sent;
+    bool abandoned; /* A member has not answered, and may still apply the request. */
     size_t server;
 
     struct agent *agent; /* NULL unless it is running */
@@ -102,6 +104,7 @@ struct agent_cache {
 void agent_cache_put(struct agent *a, struct span key, struct span value);
 /* The value is valid until the next put. */
 bool agent_cache_get(struct agent *a, struct span key, struct span *value, int64_t *age_ms);
+void agent_cache_drop_prefix(struct agent *a, struct span prefix);
 void agent_cache_close(struct agent *a);
 
 /* ---- client.c: the TCP connection of a local client, with one request at a time ---- */
@@ -114,6 +117,7 @@ struct agent_client {
     size_t sent;
     struct http1 *http; /* NULL for DNS */
     bool closing;       /* once the output is sent */
+    bool input_ended;
     /* While a request waits for its answer: what to call if the client goes away. */
     void (*cancel)(void *pending);
     void *pending;
@@ -133,6 +137,9 @@ bool agent_dns_take(struct agent_client *c);
 void agent_respond_text(struct agent_client *c, int status, struct span text);
 void agent_respond_with(struct agent_client *c, const struct http1_response *r);
 void agent_respond_unreachable(struct agent_client *c, const struct exchange *x);
+/* Drops the cached answers of a credential if the response says that it is not valid. */
+void agent_forget_if_invalid(struct agent *a, struct span credential,
+                             const struct http1_response *r);
 void agent_dns_receive(void *agent, int fd, int events);
 /* Prefers the DNS server on the host of this member, which has a quorum. */
 void agent_dns_follow(struct agent *a, size_t server);
@@ -226,6 +233,10 @@ void maintenance_settle_services(struct agent *a, const struct jdoc *services);
 /* Takes the answer to agent/checks with the service's own token. */
 void maintenance_compare_service(struct agent *a, struct span service_id,
                                  const struct jdoc *checks);
+/* Records a client's write that turns this maintenance on or off. It can be both `accepted` by
+ * one member and `abandoned` at another. */
+void maintenance_note_write(struct agent *a, const struct consul_definition *d, bool on,
+                            bool accepted, bool abandoned);
 
 /* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
 
@@ -266,6 +277,14 @@ struct agent_history {
     uint64_t cluster_id, revision;
 };
 
+/* A change of maintenance that a member has not answered, and may still apply. */
+struct late_write {
+    uint64_t service_hash, reason_hash;
+    int64_t until_ms;
+    bool on;
+    bool reversed; /* by a later write through this agent */
+};
+
 struct agent_sync {
     struct exchange exchange, heartbeat;
     struct arena arena; /* of the request in flight */
@@ -286,6 +305,7 @@ struct agent_sync {
     /* Hashes of the maintenances that the cluster has listed, oldest first. */
     uint64_t seen_marks[AGENT_SEEN_MARKS_MAX];
     size_t n_seen_marks;
+    struct late_write late_writes[AGENT_LATE_WRITES_MAX];
     bool restored;     /* The cluster may still have maintenance from a backup. */
     bool renamed;      /* A file has renamed a service since the last comparison began. */
     bool paused;       /* until the next comparison */

@@ -104,12 +104,36 @@ static enum err add_to_key(void *key, struct span name, struct span value)
     return ERR_OK;
 }
 
+static struct span credential_of(const struct api_request *q)
+{
+    struct span header;
+    return !q->token.len && http_header_find(&q->http, "authorization", &header) ? header
+                                                                                 : q->token;
+}
+
+static void open_key(struct buf *key, struct span credential)
+{
+    buf_open(key, &cli_heap);
+    buf_text(key, "http ");
+    buf_sized(key, credential);
+}
+
+void agent_forget_if_invalid(struct agent *a, struct span credential,
+                             const struct http1_response *r)
+{
+    struct buf prefix;
+    if (!r || r->status != 403 || !span_starts(r->body, SPAN("ACL not found")))
+        return;
+    open_key(&prefix, credential);
+    agent_cache_drop_prefix(a, buf_all(&prefix));
+    buf_close(&prefix);
+}
+
 /* The key has every header and parameter that a member sees, and so all credentials. */
 static struct span key_of(struct api_request *q)
 {
     struct buf b;
-    buf_open(&b, &cli_heap);
-    buf_text(&b, "http ");
+    open_key(&b, credential_of(q));
     buf_sized(&b, q->headers);
     buf_sized(&b, q->http.path);
     if (http_query_each(q->http.query, &q->arena, add_to_key, &b) != ERR_OK)
@@ -259,6 +283,7 @@ static bool respond_without_member(struct api_request *q)
 static void on_response(struct exchange *x, const struct http1_response *r)
 {
     struct api_request *q = x->context;
+    agent_forget_if_invalid(q->client->agent, credential_of(q), r);
     if (r)
         remember(q, r);
     if (r && q->local && is_result(r)) {

@@ -2,7 +2,9 @@
  * of it, and are sent only if the cluster was restored, or has lost their node or service.
  *
  * A restore can also bring back a maintenance that has ended. The agent ends it again only if it
- * has seen that very maintenance before, because any other may be newer than the agent's copy. */
+ * has seen that very maintenance before, because any other may be newer than the agent's copy.
+ *
+ * The agent also undoes a change that matches a write which it has abandoned and then reversed. */
 #include <errno.h>
 #include "agent/host/host_int.h"
 #include "base/format.h"
@@ -10,6 +12,8 @@
 #include "base/number.h"
 #include "cli/user_file.h"
 #include "wire/jdoc/jdoc.h"
+
+enum { LATE_WRITE_MS = 60000 };
 
 struct agent_entry *maintenance_of(const struct agent *a, struct span service_id)
 {
@@ -27,6 +31,61 @@ bool maintenance_is_in_cluster(const struct agent *a)
         if (a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE && !a->entries.items[i]->unsent)
             return true;
     return false;
+}
+
+/* Members list a default text in place of an empty reason. */
+static uint64_t hash_reason(struct span reason)
+{
+    bool none = !reason.len || span_starts(reason, SPAN("Maintenance mode is enabled for this "));
+    return none ? 0 : hash_bytes(reason, 0);
+}
+
+void maintenance_note_write(struct agent *a, const struct consul_definition *d, bool on,
+                            bool accepted, bool abandoned)
+{
+    struct late_write *all = a->sync.late_writes, *oldest = all;
+    uint64_t service_hash = hash_bytes(d->service_id, 0);
+    for (struct late_write *w = all; w < all + AGENT_LATE_WRITES_MAX; w++) {
+        if (accepted && w->service_hash == service_hash)
+            w->reversed = w->on != on;
+        if (w->until_ms < oldest->until_ms)
+            oldest = w;
+    }
+    if (abandoned)
+        *oldest = (struct late_write){ .service_hash = service_hash,
+                                       .reason_hash = hash_reason(d->check.notes),
+                                       .until_ms =
+                                           loop_now_ms(a->loop) + LATE_WRITE_MS + 2 * a->compare_ms,
+                                       .on = on };
+}
+
+/* True if an abandoned write explains a change in the cluster. An operator's change looks the
+ * same, so each write counts only once. */
+static bool take_late_write(struct agent *a, struct span service_id, bool on, struct span reason)
+{
+    for (size_t i = 0; i < AGENT_LATE_WRITES_MAX; i++) {
+        struct late_write *w = &a->sync.late_writes[i];
+        if (!w->reversed || w->on != on || w->until_ms <= loop_now_ms(a->loop) ||
+            w->service_hash != hash_bytes(service_id, 0) ||
+            (on && w->reason_hash != hash_reason(reason)))
+            continue;
+        *w = (struct late_write){ 0 };
+        struct span name = service_id.len ? service_id : a->node;
+        AGENT_LOG(
+            "turning maintenance of \"%.*s\" %s again: an earlier write may have arrived late",
+            SPAN_ARG(name), on ? "off" : "on");
+        return true;
+    }
+    return false;
+}
+
+/* Takes a mark that has ended in the cluster. */
+static void free_or_resend(struct agent_entry *mark)
+{
+    if (!mark->gone && take_late_write(mark->agent, mark->is.service_id, false, SPAN_NONE))
+        mark->unsent = true;
+    else
+        entry_free(mark);
 }
 
 /* Returns true if the hash was known already. */
@@ -62,6 +121,25 @@ static bool replace_restored_mark(struct agent *a, const struct jdoc *check, str
     return mark->gone || (mark->unsent && !span_equal(mark->is.check.notes, reason));
 }
 
+/* Returns true if a listed maintenance comes from a late write, and the agent ends it. */
+static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span token)
+{
+    struct span service_id = jdoc_get_text(check, "ServiceID");
+    struct span reason = jdoc_get_text(check, "Notes");
+    struct agent_entry *mark =
+        entry_get_any(a, CONSUL_IS_MAINTENANCE, jdoc_get_text(check, "CheckID"));
+    if (!mark && take_late_write(a, service_id, true, reason)) {
+        struct consul_definition d;
+        consul_define_maintenance(service_id, reason, token, &a->sync.arena, &d);
+        mark = entry_put(a, &d, false);
+        entry_remove(mark);
+    }
+    if (!mark || !mark->gone || mark->complained || !span_equal(mark->is.check.notes, reason))
+        return false;
+    mark->unlisted = false;
+    return true;
+}
+
 static void copy_mark(struct agent *a, const struct jdoc *check)
 {
     struct span service_id = jdoc_get_text(check, "ServiceID");
@@ -72,7 +150,7 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
     if (!mark && ((service_id.len && !service) || a->entries.n >= CONSUL_DEFINITIONS_MAX))
         return;
     struct span token = mark ? mark->is.token : service ? service->is.token : SPAN_NONE;
-    if (replace_restored_mark(a, check, token))
+    if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token))
         return;
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
         consul_define_maintenance(service_id, reason, token, &a->sync.arena, &d);
@@ -170,7 +248,7 @@ static void free_ended_marks(struct agent *a)
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_entry *e = a->entries.items[i];
         if (e->unlisted && (e->gone || (!e->is.service_id.len && !e->unsent)))
-            entry_free(e);
+            free_or_resend(e);
     }
 }
 
@@ -205,7 +283,7 @@ void maintenance_settle_services(struct agent *a, const struct jdoc *services)
         if (!service || service->list_due)
             continue;
         if (!services || jdoc_member(services, service->is.id))
-            entry_free(e);
+            free_or_resend(e);
         else
             e->unsent = true;
     }
@@ -220,7 +298,7 @@ void maintenance_compare_service(struct agent *a, struct span service_id, const 
     if (listed && is_mark(listed))
         copy_mark(a, listed);
     else if (mark && !mark->unsent)
-        entry_free(mark);
+        free_or_resend(mark);
     if (listed || mark)
         (void)entries_save(a);
 }

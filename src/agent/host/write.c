@@ -178,11 +178,27 @@ static void forget_reporter(const struct client_write *w)
         e->has_reporter = false;
 }
 
+static void note_maintenance(struct client_write *w, const struct exchange *x,
+                             const struct http1_response *r)
+{
+    const struct consul_call *c = &w->call;
+    bool replaces = c->op == CONSUL_SERVICE_REGISTER && c->replaces_checks;
+    struct consul_definition d;
+    if (!(replaces || is_maintenance(c->op)) || (r && r->status / 100 == 4))
+        return;
+    consul_define_maintenance(replaces ? w->defined.items[0].id : c->name, c->reason, w->token,
+                              &w->arena, &d);
+    maintenance_note_write(w->agent, &d, !replaces && c->enable, r && r->status == 200,
+                           x->abandoned);
+}
+
 static void on_response(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     struct client_write *w = a->writes;
     bool accepted = r && r->status == 200;
+    agent_forget_if_invalid(a, w->token, r);
+    note_maintenance(w, x, r);
     /* The cluster may have lost the entry, or applied the write without saying so. */
     if (!r || r->status >= 500 || r->status == 404)
         sync_compare_in(a, AGENT_RETRY_MS);
