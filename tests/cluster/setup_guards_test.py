@@ -75,7 +75,7 @@ class SetupGuards(unittest.TestCase):
                             ("auth-token", "jwt"), ("trusted-proxies", "x"), ("metrics", "all"),
                             ("client-cert-user", "x"), ("consul-config-prefix", "/x"),
                             ("rollout-hooks", "x"), ("peer-cert-allowed-cn", "x"),
-                            ("listen-dns", "unix:/x"),
+                            ("listen-dns", "unix:/x"), ("seal-command", "missing"),
                             ("listen", other), ("listen", "http://" + client),
                             ("listen-peers", other), ("listen-http", other),
                             ("initial-root-password-file", machine.site.password_file),
@@ -143,6 +143,43 @@ class SetupGuards(unittest.TestCase):
         b.join(token, *settings, "--cert", cert, "--key", key)
         b.start()
         wait_until(lambda: "members: 2" in (b.probe("/health/ready") or ""), 60, "b is a member")
+
+    def test_peer_files_of_another_ca_are_refused(self):
+        site = self.enterContext(Site())
+        a, b = map(site.machine, "ab")
+        other = site.machine("other")
+        other.init()
+        trust = ["--set=peer-trusted-ca-file=" + other.path("tls/ca.pem")]
+        server, client = (["--set=%s-%s-file=%s" % (side, part, other.path("tls/member.pem"))
+                           for part in ("cert", "key")] for side in ("peer", "peer-client"))
+        self.assertIn("could not connect", a.run("init", *a.options(*trust), status=2).stderr)
+        token = a.init()
+        a.start()
+        for wrong in trust, server, client, trust + server:
+            self.assertIn("could not connect", b.join(token, *wrong, status=2).stderr)
+        b.join(token)
+        site.machine("own").init(*trust, *server)
+
+    def test_join_right_after_a_rotation(self):
+        a, b = map(self.enterContext(Site()).machine, "ab")
+        a.init()
+        a.start()
+        wait_until(lambda: not a.root("ca", "rotate", status=None).returncode, 60, "a rotation")
+        b.join(a.token())
+
+    def test_init_shows_why_it_waits(self):
+        a = self.enterContext(Site()).machine("a")
+        kms = os.path.join(a.home, "kms")
+        with open(os.open(kms, os.O_WRONLY | os.O_CREAT, 0o700), "wb") as f:
+            f.write(b'#!/bin/sh\ntest -e "%s.up" && exec tr A-Za-z N-ZA-Mn-za-m' % kms.encode())
+        words = map(str, a.options("--set=seal-command=" + kms, "--set=bcrypt-cost=4"))
+        with subprocess.Popen([confman_bin(), "init", *words], env=a.env(), text=True,
+                              stderr=subprocess.PIPE) as init:
+            first = init.stderr.readline()
+            open(kms + ".up", "wb").close()
+            init.stderr.read()
+        self.assertIn("waiting for the server", first)
+        self.assertEqual(init.returncode, 0)
 
     def test_an_expired_certificate_of_the_previous_ca_is_renewed(self):
         a, b = map(self.enterContext(Site()).machine, "ab")

@@ -19,6 +19,7 @@
 enum {
     POLL_MS = 20,
     WAIT_S = 60,
+    LOG_POLL_MS = 1000,
     RESTORE_WAIT_S = 3600,
     REQUEST_TIMEOUT_S = 30,
     LOG_TAIL_BYTES = 1500
@@ -33,6 +34,7 @@ struct init {
     const char *cluster_token; /* makes the IDs differ from those of an earlier cluster */
     char sockets[32];          /* the private directory */
     int server;                /* the process ID, or 0 */
+    size_t relayed_bytes;      /* of its log */
     struct options client;
     json_t *token; /* the response that has the join token */
 };
@@ -150,6 +152,23 @@ static bool has_certificate(struct init *x)
     return access(setup_path(&x->setup, "tls/" ENROLL_MEMBER_FILE), F_OK) == 0;
 }
 
+/* Prints what the server has logged since the last call. Returns true if it has no space. */
+static bool relay_log(struct init *x)
+{
+    struct buf log;
+    buf_open(&log, &cli_heap);
+    (void)door_file(setup_path(&x->setup, "setup.log"), &log);
+    buf_u8(&log, 0);
+    const char *text = (const char *)log.data;
+    bool full = strstr(text, "\"no space: ") != NULL;
+    if (!full && log.len - 1 > x->relayed_bytes)
+        fprintf(stderr, "confman: %s: waiting for the server, which logs:\n%s",
+                x->setup.o->of->name, text + x->relayed_bytes);
+    x->relayed_bytes = log.len - 1;
+    buf_close(&log);
+    return full;
+}
+
 static int await(struct init *x, bool (*condition)(struct init *x), const char *otherwise)
 {
     int id, how;
@@ -163,6 +182,9 @@ static int await(struct init *x, bool (*condition)(struct init *x), const char *
             x->server = 0;
             return report_log(x, "the server has stopped");
         }
+        if ((waited_ms + POLL_MS) % LOG_POLL_MS == 0 && relay_log(x))
+            return report_log(x, "there is not enough space; check the disk of --dir and the "
+                                 "setting store-bytes-max");
         if (nanosleep(&(struct timespec){ .tv_nsec = POLL_MS * 1000000L }, NULL) != 0)
             break;
     }
@@ -313,6 +335,7 @@ static int restore_backup(const struct init *x)
         fprintf(stderr, "confman: init: warning: the backup failed verification:\n%.*s",
                 SPAN_ARG(unusable));
     relay_warnings(x);
+    (void)unlink(log);
     return EXIT_DONE;
 }
 
@@ -522,6 +545,8 @@ static int run_init(const struct options *o, struct arena *arena)
         setup_set(&x.setup, "settings-for-copy", "true");
     buf_open(&x.shares, &cli_heap);
     status = build_member(&x);
+    if (status == EXIT_DONE)
+        status = setup_check_peer_files(&x.setup, SPAN_NONE);
     if (status == EXIT_DONE)
         status = setup_commit(&x.setup);
     setup_end(&x.setup, status, false);

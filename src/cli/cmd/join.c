@@ -230,6 +230,8 @@ static int store_answer(struct join *j)
         status =
             setup_write(s, "tls/" ENROLL_MEMBER_FILE,
                         ARENA_JOIN(j->arena, j->key, jsonr_get_text(j->answer, "certificate")));
+    if (status == EXIT_DONE)
+        status = setup_check_peer_files(s, jsonr_get_text(j->answer, "peer_trusted"));
     if (status == EXIT_DONE && seal_key.len) {
         setup_set(s, "seal-key-file", setup_path(s, "seal.key"));
         status = setup_write(s, "seal.key", ARENA_JOIN(j->arena, seal_key, SPAN("\n")));

@@ -11,6 +11,7 @@
 #include "base/format.h"
 #include "cli/client.h"
 #include "cli/contexts.h"
+#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
 #include "core/enroll/enroll.h"
@@ -20,6 +21,7 @@
 #include "io/process/process.h"
 #include "io/tcp/tcp.h"
 #include "io/tls/tls.h"
+#include "io/x509/x509.h"
 
 #define SETTINGS_FILE "confman.yaml"
 #define MARKER_FILE "unfinished"
@@ -234,7 +236,8 @@ static int check_input_file(const char *name, const char *path)
         cipher_wipe(key, sizeof(key));
         return e == ERR_OK ? EXIT_DONE : cli_complain(EXIT_USAGE, "--set %s: %s", name, why);
     }
-    if (last && strcmp(last, "-file") == 0 && access(path, R_OK) != 0)
+    if ((last && strcmp(last, "-file") == 0 && access(path, R_OK) != 0) ||
+        (strcmp(name, "seal-command") == 0 && access(path, X_OK) != 0))
         return cli_complain(EXIT_USAGE, "--set %s: %s: %s", name, path, strerror(errno));
     return EXIT_DONE;
 }
@@ -482,6 +485,48 @@ int setup_check_settings(const struct setup *s, struct span seal)
     const char *line = strstr(f.why, ".new:"), *problem = line ? strchr(line, ' ') : NULL;
     return e == ERR_OK ? EXIT_DONE
                        : cli_complain(EXIT_USAGE, "--set: %s", problem ? problem + 1 : f.why);
+}
+
+/* Returns the certificates in the file that a setting names, or nothing if it is not there yet. */
+static struct span read_certificates(const struct setup *s, const char *name)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
+        if (strcmp(one->name, name) == 0 && access(one->value, R_OK) == 0)
+            (void)door_file(one->value, &b);
+    struct span found = b.len ? x509_extract_certs(buf_all(&b), s->arena) : SPAN_NONE;
+    buf_close_wiped(&b);
+    return found;
+}
+
+/* True if both are known, and the CAs have signed no certificate of the chain. */
+static bool is_untrusted(struct span chain, struct span cas, struct arena *arena)
+{
+    struct x509_cert_info info;
+    for (struct span rest = chain; rest.len; rest = span_from(rest, 1))
+        if (span_starts(rest, SPAN("-----BEGIN ")) &&
+            (x509_parse_cert(rest, cas, arena, &info) ||
+             x509_find_cert(cas, x509_fingerprint(rest, arena), arena).len))
+            return false;
+    return chain.len && cas.len;
+}
+
+int setup_check_peer_files(const struct setup *s, struct span cluster_cas)
+{
+    static const char *const names[] = { "peer-cert-file", "peer-client-cert-file" };
+    struct span own_cas = read_certificates(s, "peer-trusted-ca-file");
+    for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++) {
+        struct span chain = read_certificates(s, names[i]);
+        bool here = is_untrusted(chain, own_cas, s->arena);
+        if (here || is_untrusted(chain, cluster_cas, s->arena))
+            return cli_complain(
+                EXIT_USAGE,
+                "%s: members could not connect, because %s peer-trusted-ca-file lacks the CA of "
+                "%s. Correct --set, and run the command again with the same --dir",
+                s->o->of->name, here ? "this member's" : "the cluster's", names[i]);
+    }
+    return EXIT_DONE;
 }
 
 /* The servers that this command starts must not follow the shell's variables to other data. */

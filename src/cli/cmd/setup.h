@@ -44,6 +44,9 @@ const char *setup_path(const struct setup *s, const char *file);
 int setup_write(const struct setup *s, const char *file, struct span text); /* with mode 0600 */
 /* Runs the server's validation. `seal` is the cluster's description of its seal, or empty. */
 int setup_check_settings(const struct setup *s, struct span seal);
+/* Refuses peer certificates that this member or the cluster would not trust. Call it once the
+ * managed files exist. `cluster_cas` are the CAs that another member trusts, or empty. */
+int setup_check_peer_files(const struct setup *s, struct span cluster_cas);
 /* Writes the settings file, which completes the setup. */
 int setup_commit(struct setup *s);
 /* Releases the directory. Unless the status is EXIT_DONE, removes what was written, except the

@@ -93,10 +93,15 @@ void listen_measure_certificates(const struct node *n, struct gauges *g)
     peers_measure_certificates(n, g);
 }
 
+void listen_reload_certificates(struct node *n)
+{
+    certificate_reload_if_changed(n, n->state.serve->tls, "clients");
+}
+
 void listen_tick(struct node *n)
 {
     log_suppressed_refusals(n);
-    certificate_reload_if_changed(n, n->state.serve->tls, "clients");
+    listen_reload_certificates(n);
     peers_tick(n);
 }
 

@@ -8,3 +8,5 @@ struct node;
 bool listen_check_settings(struct node *n);
 /* While this is set, the member is not ready. */
 void listen_set_awaits_certificate(struct node *n, bool awaits);
+/* Makes the client listeners load changed TLS files now, instead of at the next tick. */
+void listen_reload_certificates(struct node *n);

@@ -229,6 +229,9 @@ static enum err write_response(struct enroll_call *c, const struct enroll_admiss
     if (e != ERR_OK)
         return e;
     jsonw_put_text(&c->w, "certificate", ARENA_JOIN(&c->arena, certificate, enroll_ca_chain(&ca)));
+    struct span peer_cas = enroll_read_path(c->node->params.peer_trusted_ca_file, &c->arena);
+    if (peer_cas.len)
+        jsonw_put_text(&c->w, "peer_trusted", x509_extract_certs(peer_cas, &c->arena));
     jsonw_put_text(&c->w, "trusted", enroll_trusted_cas(&ca, &c->arena));
     if (a->region.len)
         write_region(c, a->region);

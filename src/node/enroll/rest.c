@@ -1,4 +1,5 @@
 /* Submits the requests for the cluster CA and join tokens, and encodes their responses. */
+#include "node/call/listen.h"
 #include "node/enroll/enroll_int.h"
 
 static const struct {
@@ -51,6 +52,18 @@ static void respond(struct enroll_call *c, enum err e)
     call_answer_http(c->request.call, &a);
 }
 
+/* `confman join` reads the CAs, and then expects a certificate of the newest one. Right after a
+ * rotation, the next tick would be too late for that. */
+static void adopt_new_ca(struct node *n)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
+    if (!v || v->mod_revision == n->state.enroll->ca_revision || !n->params.managed_tls_dir[0] ||
+        n->state.stopping)
+        return;
+    enroll_renew_if_due(n);
+    listen_reload_certificates(n);
+}
+
 static void run(struct call_request *request)
 {
     struct enroll_call *c = request->context;
@@ -59,6 +72,8 @@ static void run(struct call_request *request)
     buf_reset(&c->answer);
     jsonw_open(&c->w, &c->answer);
     jsonw_object(&c->w);
+    if (c->args->verb == ENROLL_GET_TRUST)
+        adopt_new_ca(c->node);
     enum err e = verbs[c->args->verb].run(c);
     if (e == ERR_CLUSTER_CA_NONE && regions_removal_reason(c->node->machine.regions))
         c->detail = "this region was removed, so it no longer has the cluster CA; run the command "
