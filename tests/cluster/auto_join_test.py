@@ -213,6 +213,20 @@ class AutoJoinTest(unittest.TestCase):
             f.write("127.0.0.7 pods.test\n")
         self.wait_ready(pods)
 
+    def test_a_root_password_that_is_not_text_is_refused(self):
+        pod, = self.pods("a")
+        os.chmod(pod.password_file, 0o600)
+        server = pod.command() + ["--initial-root-password-file"]
+        reset = [confman_bin(), "reset-root", "--dir", pod.folder, "--root-password-file"]
+        for password in (b"\0secret", "secret".encode("utf-16-le"), b"p\xe4ssword"):
+            with open(pod.password_file, "wb") as f:
+                f.write(password)
+            for command, status in ((server, 1), (reset, 2)):
+                done = subprocess.run(command + [pod.password_file], capture_output=True,
+                                      text=True, check=False, timeout=60)
+                self.assertIn("UTF-8 text", done.stderr)
+                self.assertEqual(done.returncode, status)
+
     def test_bad_settings(self):
         pod, = self.pods("a")
         for args, message in ((["--auto-join"], "it needs initial-cluster"),

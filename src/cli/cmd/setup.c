@@ -93,8 +93,8 @@ int setup_choose_password(const struct options *o, struct arena *arena, struct s
     buf_open(&b, &cli_heap);
     int status = credentials_password(file, NULL, false, &b);
     *out = arena_take(arena, &b);
-    if (status == EXIT_DONE && (!out->len || password_fits(*out) != ERR_OK))
-        return cli_complain(EXIT_USAGE, "%s: a password has 1 to %d bytes", file,
+    if (status == EXIT_DONE && (!out->len || password_fits(*out) != ERR_OK || !utf8_valid(*out)))
+        return cli_complain(EXIT_USAGE, "%s: a password has 1 to %d bytes of UTF-8 text", file,
                             PASSWORD_BYTES_MAX);
     return status;
 }

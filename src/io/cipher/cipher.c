@@ -202,6 +202,12 @@ static const char *read_line(int fd, char *out, size_t max)
     if (line && out[line - 1] == '\r')
         line--;
     bool fits = line < max;
+    while (line && !out[line - 1])
+        line--;
+    if (memchr(out, 0, line)) { /* callers would use only the text before it */
+        cipher_wipe(out, max);
+        return "its first line has a NUL byte; save it as UTF-8 text:";
+    }
     cipher_wipe(out + (fits ? line : 0), max - (fits ? line : 0));
     return !fits ? "its first line is too long:" : line ? NULL : "its first line is empty:";
 }

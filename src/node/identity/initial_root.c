@@ -4,7 +4,9 @@
  * Every member with the flag proposes the next missing step as an anonymous caller. A second
  * USER_ADD fails, and so does any step that is applied after AUTH_ENABLE, so members that race
  * agree, and an existing password is never replaced. */
+#include <stdio.h>
 #include "base/check.h"
+#include "base/text.h"
 #include "io/cipher/cipher.h"
 #include "node/identity/login_int.h"
 
@@ -29,6 +31,10 @@ bool initial_root_read_password(struct node *n)
     if (!path[0] || replica_auth_enabled_on_disk(n))
         return true;
     bool good = cipher_text_file(path, password, sizeof(password), why) == ERR_OK;
+    if (good && !utf8_valid(span_text(password))) { /* neither gRPC nor JSON could carry it */
+        snprintf(why, sizeof(why), "its first line is not UTF-8 text: %.200s", path);
+        good = false;
+    }
     if (good) {
         *root = (struct initial_root){ .waiter.ops = &ops, .node = n };
         login_fill_random(salt, sizeof(salt));
