@@ -328,6 +328,8 @@ class CanI(unittest.TestCase):
         self.assertIn("together", self.command("u-both write a --environment prod", 0))
         self.assertIn("confman role grant ROLE a --environment prod --verbs put",
                       self.command("u-read put a --environment prod", 1))
+        self.assertIn("confman role grant ROLE web/ --services default --verbs write",
+                      self.command("u-none write web --services default", 1))
         self.assertIn("--disabled=false", self.command("service:off read a", 1))
         answer = json.loads(self.command("root put review --environment prod --json", 1))
         self.assertEqual((answer["decided_by"], answer["names"]), ("guard", ["review"]))

@@ -69,10 +69,12 @@ static const char *grant_command(const struct explanation *x)
             "grant ROLE %.*s --environment %.*s --verbs read; the user also needs %.*s in %.*s",
             SPAN_ARG(q->resource), SPAN_ARG(x->action.scope), SPAN_ARG(q->verb),
             SPAN_ARG(q->scope));
+    /* Without the slash, the grant would cover every service whose name has this prefix. */
+    if (q->kind == CAN_I_SERVICE)
+        return arena_format(x->arena, "grant ROLE %.*s/ --services %.*s --verbs %.*s",
+                            SPAN_ARG(q->resource), SPAN_ARG(x->action.scope), SPAN_ARG(q->verb));
     return arena_format(x->arena, "grant ROLE %.*s --%s %.*s --verbs %.*s%s", SPAN_ARG(q->resource),
-                        q->kind == CAN_I_SECRET    ? "namespace"
-                        : q->kind == CAN_I_SERVICE ? "services"
-                                                   : "environment",
+                        q->kind == CAN_I_SECRET ? "namespace" : "environment",
                         SPAN_ARG(x->action.scope), SPAN_ARG(q->verb),
                         span_is(q->verb, "override") ? ",put" : "");
 }
