@@ -293,7 +293,11 @@ const describeRest = (d) => {
  */
 export const audienceOf = (d) => {
   if (!isFlag(d)) return "Invalid";
-  if (!isOn(d)) return "Off";
+  if (!isOn(d)) {
+    // A killed flag serves its default variant, which can leave the feature on.
+    const staysOn = d.state !== "DISABLED" && variantsOf(d)[defaultOf(d) ?? ""] === true;
+    return staysOn ? `Everyone gets ${defaultOf(d)}` : "Off";
+  }
   const { from, until } = d.schedule || {},
     { steps } = planOf(d);
   if (Date.parse(from) > Date.now()) return `From ${clock(from)}`;
