@@ -120,6 +120,21 @@ class DriftTest(DiscoveryTest):
         wait_until(lambda: proxy.paths.count("/v1/agent/checks") >= 3, SECONDS, "three syncs")
         self.assertEqual(marks(), 1)
 
+    def test_maintenance_listed_under_an_old_name_is_not_enabled_again(self):
+        proxy = self.proxy()
+        agent = self.agent("--servers", "127.0.0.1:%d" % proxy.server_port)
+        agent.must("PUT", "agent/service/register", {"Name": "web"})
+        agent.must("PUT", "agent/service/maintenance/web?enable=true")
+        proxy.paths = []
+        wait_until(lambda: "/v1/agent/checks" in proxy.paths, SECONDS, "a sync")
+        proxy.paths = []
+        self.overwrite(Service={"ID": "web", "Service": "Web"})
+        wait_until(lambda: self.instance()["Service"]["Service"] == "web", SECONDS, "the repair")
+        seen = len(proxy.paths)
+        wait_until(lambda: "/v1/agent/checks" in proxy.paths[seen:], SECONDS, "the next sync")
+        self.assertEqual([p for p in proxy.paths if "maintenance" in p], [])
+        self.assertIn("maintenance", [c["Type"] for c in self.instance()["Checks"]])
+
     def test_a_half_closed_client_gets_its_answers(self):
         with socket.create_connection(("127.0.0.1", self.agent().port), SECONDS) as s:
             s.sendall(b"GET /v1/catalog/services HTTP/1.1\r\nHost: localhost\r\n\r\n" * 2 + b"GE")

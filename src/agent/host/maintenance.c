@@ -152,14 +152,16 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
     struct span token = mark ? mark->is.token : service ? service->is.token : SPAN_NONE;
     if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token))
         return;
+    /* Members of earlier releases drop the mark in a rename, so a pending rename sends it again.
+     * A client's rename is already accepted: the list is stale, and the mark may have ended. */
+    bool resend = service && (service->from_file || (mark && mark->unsent)) &&
+                  !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
         consul_define_maintenance(service_id, reason, token, &a->sync.arena, &d);
         mark = entry_put(a, &d, false);
     }
     mark->unlisted = false;
-    /* Under its new name, the service will be a new instance without the mark. */
-    mark->unsent =
-        service && !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
+    mark->unsent = resend;
 }
 
 static bool is_mark(const struct jdoc *check)
