@@ -24,6 +24,10 @@ class Recorder(http.server.BaseHTTPRequestHandler):
         if self.server.drops and "maintenance" in self.path:
             self.send_error(504)
             return
+        if self.server.journals and "replace-existing-checks" in self.path:
+            self.wfile.write(b"HTTP/1.0 200 OK\r\nX-Confman-Provisional: true\r\n"
+                             b"Content-Length: 0\r\n\r\n")
+            return
         member.request(self.command, self.path, body, self.headers)
         response = member.getresponse()
         self.send_response_only(response.status)
@@ -45,6 +49,7 @@ class DriftTest(DiscoveryTest):
     def proxy(self):
         proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Recorder)
         proxy.member_port, proxy.paths, proxy.drops = self.node.consul_port, [], False
+        proxy.journals = False
         threading.Thread(target=proxy.serve_forever, args=(0.05,), daemon=True).start()
         self.addCleanup(proxy.server_close)
         self.addCleanup(proxy.shutdown)
@@ -134,6 +139,20 @@ class DriftTest(DiscoveryTest):
         wait_until(lambda: "/v1/agent/checks" in proxy.paths[seen:], SECONDS, "the next sync")
         self.assertEqual([p for p in proxy.paths if "maintenance" in p], [])
         self.assertIn("maintenance", [c["Type"] for c in self.instance()["Checks"]])
+
+    def test_a_repaired_name_does_not_keep_a_maintenance_that_ended_provisionally(self):
+        def checks():
+            return [c["CheckID"] for i in self.must("GET", "health/service/shop")
+                    for c in i["Checks"]]
+
+        proxy = self.proxy()
+        agent = self.agent("--servers", "127.0.0.1:%d" % proxy.server_port)
+        agent.must("PUT", "agent/service/register", {"Name": "web"})
+        agent.must("PUT", "agent/service/maintenance/web?enable=true")
+        proxy.journals = True
+        agent.must("PUT", "agent/service/register?replace-existing-checks",
+                   {"ID": "web", "Name": "shop"})
+        wait_until(lambda: checks() == ["serfHealth"], SECONDS, "the repair")
 
     def test_a_half_closed_client_gets_its_answers(self):
         with socket.create_connection(("127.0.0.1", self.agent().port), SECONDS) as s:

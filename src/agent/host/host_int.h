@@ -237,6 +237,8 @@ void maintenance_compare_service(struct agent *a, struct span service_id,
  * one member and `abandoned` at another. */
 void maintenance_note_write(struct agent *a, const struct consul_definition *d, bool on,
                             bool accepted, bool abandoned);
+/* Records that a provisional write ends the service's maintenance, if it has one. */
+void maintenance_note_provisional_end(struct agent *a, struct span service_id);
 
 /* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
 
@@ -283,6 +285,9 @@ struct late_write {
     int64_t until_ms;
     bool on;
     bool reversed; /* by a later write through this agent */
+    /* A provisional write has ended this maintenance. The merge normally ends it everywhere, but
+     * not after the agent has repaired the service's name, which writes the maintenance anew. */
+    bool only_if_renamed;
 };
 
 struct agent_sync {

@@ -40,33 +40,51 @@ static uint64_t hash_reason(struct span reason)
     return none ? 0 : hash_bytes(reason, 0);
 }
 
+static struct late_write *add_late_write(struct agent *a, const struct consul_definition *d,
+                                         bool on)
+{
+    struct late_write *all = a->sync.late_writes, *oldest = all;
+    for (struct late_write *w = all; w < all + AGENT_LATE_WRITES_MAX; w++)
+        if (w->until_ms < oldest->until_ms)
+            oldest = w;
+    *oldest =
+        (struct late_write){ .service_hash = hash_bytes(d->service_id, 0),
+                             .reason_hash = hash_reason(d->check.notes),
+                             .until_ms = loop_now_ms(a->loop) + LATE_WRITE_MS + 2 * a->compare_ms,
+                             .on = on };
+    return oldest;
+}
+
 void maintenance_note_write(struct agent *a, const struct consul_definition *d, bool on,
                             bool accepted, bool abandoned)
 {
-    struct late_write *all = a->sync.late_writes, *oldest = all;
+    struct late_write *all = a->sync.late_writes;
     uint64_t service_hash = hash_bytes(d->service_id, 0);
-    for (struct late_write *w = all; w < all + AGENT_LATE_WRITES_MAX; w++) {
+    for (struct late_write *w = all; w < all + AGENT_LATE_WRITES_MAX; w++)
         if (accepted && w->service_hash == service_hash)
             w->reversed = w->on != on;
-        if (w->until_ms < oldest->until_ms)
-            oldest = w;
-    }
     if (abandoned)
-        *oldest = (struct late_write){ .service_hash = service_hash,
-                                       .reason_hash = hash_reason(d->check.notes),
-                                       .until_ms =
-                                           loop_now_ms(a->loop) + LATE_WRITE_MS + 2 * a->compare_ms,
-                                       .on = on };
+        (void)add_late_write(a, d, on);
+}
+
+void maintenance_note_provisional_end(struct agent *a, struct span service_id)
+{
+    const struct agent_entry *mark = maintenance_of(a, service_id);
+    if (!mark)
+        return;
+    struct late_write *w = add_late_write(a, &mark->is, true);
+    w->reversed = w->only_if_renamed = true;
 }
 
 /* True if an abandoned write explains a change in the cluster. An operator's change looks the
  * same, so each write counts only once. */
-static bool take_late_write(struct agent *a, struct span service_id, bool on, struct span reason)
+static bool take_late_write(struct agent *a, struct span service_id, bool on, struct span reason,
+                            bool renamed)
 {
     for (size_t i = 0; i < AGENT_LATE_WRITES_MAX; i++) {
         struct late_write *w = &a->sync.late_writes[i];
         if (!w->reversed || w->on != on || w->until_ms <= loop_now_ms(a->loop) ||
-            w->service_hash != hash_bytes(service_id, 0) ||
+            w->service_hash != hash_bytes(service_id, 0) || (w->only_if_renamed && !renamed) ||
             (on && w->reason_hash != hash_reason(reason)))
             continue;
         *w = (struct late_write){ 0 };
@@ -82,7 +100,7 @@ static bool take_late_write(struct agent *a, struct span service_id, bool on, st
 /* Takes a mark that has ended in the cluster. */
 static void free_or_resend(struct agent_entry *mark)
 {
-    if (!mark->gone && take_late_write(mark->agent, mark->is.service_id, false, SPAN_NONE))
+    if (!mark->gone && take_late_write(mark->agent, mark->is.service_id, false, SPAN_NONE, false))
         mark->unsent = true;
     else
         entry_free(mark);
@@ -122,13 +140,14 @@ static bool replace_restored_mark(struct agent *a, const struct jdoc *check, str
 }
 
 /* Returns true if a listed maintenance comes from a late write, and the agent ends it. */
-static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span token)
+static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span token,
+                          bool renamed)
 {
     struct span service_id = jdoc_get_text(check, "ServiceID");
     struct span reason = jdoc_get_text(check, "Notes");
     struct agent_entry *mark =
         entry_get_any(a, CONSUL_IS_MAINTENANCE, jdoc_get_text(check, "CheckID"));
-    if (!mark && take_late_write(a, service_id, true, reason)) {
+    if (!mark && take_late_write(a, service_id, true, reason, renamed)) {
         struct consul_definition d;
         consul_define_maintenance(service_id, reason, token, &a->sync.arena, &d);
         mark = entry_put(a, &d, false);
@@ -150,12 +169,13 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
     if (!mark && ((service_id.len && !service) || a->entries.n >= CONSUL_DEFINITIONS_MAX))
         return;
     struct span token = mark ? mark->is.token : service ? service->is.token : SPAN_NONE;
-    if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token))
+    bool renamed =
+        service && !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
+    if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token, renamed))
         return;
     /* Members of earlier releases drop the mark in a rename, so a pending rename sends it again.
      * A client's rename is already accepted: the list is stale, and the mark may have ended. */
-    bool resend = service && (service->from_file || (mark && mark->unsent)) &&
-                  !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
+    bool resend = renamed && (service->from_file || (mark && mark->unsent));
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
         consul_define_maintenance(service_id, reason, token, &a->sync.arena, &d);
         mark = entry_put(a, &d, false);

@@ -184,6 +184,10 @@ static void note_maintenance(struct client_write *w, const struct exchange *x,
     const struct consul_call *c = &w->call;
     bool replaces = c->op == CONSUL_SERVICE_REGISTER && c->replaces_checks;
     struct consul_definition d;
+    bool ends = replaces || c->op == CONSUL_SERVICE_DEREGISTER ||
+                (c->op == CONSUL_SERVICE_MAINTENANCE && !c->enable);
+    if (ends && r && http1_response_header(r, "x-confman-provisional").len)
+        maintenance_note_provisional_end(w->agent, replaces ? w->defined.items[0].id : c->name);
     if (!(replaces || is_maintenance(c->op)) || (r && r->status / 100 == 4))
         return;
     consul_define_maintenance(replaces ? w->defined.items[0].id : c->name, c->reason, w->token,
