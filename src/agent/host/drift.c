@@ -54,6 +54,8 @@ void drift_compare_service(struct agent_entry *e, const struct jdoc *listed)
     /* A new definition resets overridden tags, but a repair does not. */
     bool is_new = e->unsent && !e->kept_tags.len;
     e->unsent = e->unsent || !listed || service_differs(e, listed);
+    if (listed && !span_equal(jdoc_get_text(listed, "Service"), e->is.service.name))
+        maintenance_note_rename(e->agent, e->is.id);
     buf_reset(&e->kept_tags);
     if (e->unsent && !is_new && tags && e->is.service.tag_override)
         buf_span(&e->kept_tags, jdoc_serialize(tags, &e->agent->sync.arena));

@@ -239,6 +239,8 @@ void maintenance_note_write(struct agent *a, const struct consul_definition *d, 
                             bool accepted, bool abandoned);
 /* Records that a provisional write ends the service's maintenance, if it has one. */
 void maintenance_note_provisional_end(struct agent *a, struct span service_id);
+/* Records that the agent is about to repair the service's name. */
+void maintenance_note_rename(struct agent *a, struct span service_id);
 
 /* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
 

@@ -76,6 +76,13 @@ void maintenance_note_provisional_end(struct agent *a, struct span service_id)
     w->reversed = w->only_if_renamed = true;
 }
 
+void maintenance_note_rename(struct agent *a, struct span service_id)
+{
+    for (size_t i = 0; i < AGENT_LATE_WRITES_MAX; i++)
+        if (a->sync.late_writes[i].service_hash == hash_bytes(service_id, 0))
+            a->sync.late_writes[i].only_if_renamed = false;
+}
+
 /* True if an abandoned write explains a change in the cluster. An operator's change looks the
  * same, so each write counts only once. */
 static bool take_late_write(struct agent *a, struct span service_id, bool on, struct span reason,
