@@ -3,13 +3,15 @@ import json
 import os
 import pathlib
 import shutil
+import ssl
 import subprocess
 import unittest
+import urllib.request
 
 import pytest
 
 from lib.machines import Site
-from lib.node import confman_only, wait_until
+from lib.node import confman_only, free_port, wait_until
 
 pytestmark = pytest.mark.check
 
@@ -197,6 +199,27 @@ class Recovery(unittest.TestCase):
         wait_until(lambda: "kept" in us.root("secret", "get", "s", status=None).stdout, 60,
                    "us has the secret")
         self.assertIn("us1", us.root("get", "local").stdout)
+
+    def test_unsealing_needs_no_leader_after_a_crash(self):
+        site = self.enterContext(Site())
+        a, vault = site.machine("a"), "127.0.0.1:%d" % free_port()
+        a.init("--set", "vault-listen=" + vault)
+        a.start().root("secret", "put", "s", "k=kept")
+        b = self.grow(a, "b")
+        shares = a.json("seal", "migrate", "shamir", "--shares", 2, "--threshold", 2)["keys"]
+        a.stop()    # writes a checkpoint with the new seal
+        a.start().root("role", "add", "after-the-checkpoint")
+        a.process.kill()
+        a.process.wait()
+        b.stop()
+
+        a.launch()
+        wait_until(lambda: a.probe("/health/live"), 60, "a listens")
+        a.run("seal", "unseal", "--share-file", "-", text=shares[0] + "\n")
+        tls = ssl.create_default_context(cafile=a.path("tls/ca.pem"))
+        with urllib.request.urlopen("https://%s/v1/sys/unseal" % vault, timeout=60, context=tls,
+                                    data=json.dumps({"key": shares[1]}).encode()) as answer:
+            self.assertFalse(json.load(answer)["sealed"])
 
     def test_a_backup_with_a_seal_in_shares(self):
         site = self.enterContext(Site())

@@ -71,11 +71,21 @@ static enum err identify(struct call_request *request, struct request *who)
     return ERR_OK;
 }
 
+/* Unsealing needs no permission, so it does not wait for the logins and auth changes that a crash
+ * left unapplied. Applying them needs a leader, which a sealed member with an expired certificate
+ * cannot reach. */
+static bool can_unseal(const struct node *n)
+{
+    return cluster_can_serve_reads(n) ||
+           (!transfer_is_loading_snapshot(n) && !cluster_lacks_required_auth(n) &&
+            !cluster_is_catching_up_after_join(n) && n->machine.applied_index > 0);
+}
+
 static enum err authenticate(struct call_request *request)
 {
     struct call *call = request->call;
     struct request who = { .type = REQUEST_TXN };
-    if (!cluster_can_serve_reads(call->node))
+    if (!(request->unseals ? can_unseal(call->node) : cluster_can_serve_reads(call->node)))
         return ERR_UNHEALTHY;
     enum err e = request->credential_error ? request->credential_error : identify(request, &who);
     if (e != ERR_OK && !request->credential_optional)
@@ -637,8 +647,12 @@ static bool reads_state(const struct request *r)
 
 /* True if this member can start the request. A request that goes through the leader does not need
  * this member's state to be complete yet. */
-static bool store_is_ready(const struct node *n, const struct request *r)
+static bool store_is_ready(const struct call *call, const struct request *r)
 {
+    const struct node *n = call->node;
+    /* Unsealing is the only seal action with this request type. */
+    if (r->type == REQUEST_AUTH_STATUS && call->rest && call->rest->route == ROUTE_SEAL_ACTION)
+        return can_unseal(n);
     if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
         return true;
     if (cluster_is_catching_up_after_join(n))
@@ -797,7 +811,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     call->writes |= is_etcd_write(call, r);
     enum err e = call_apply_consistency(call, r);
     if (e == ERR_OK)
-        e = store_is_ready(n, r) ? store_check_stalled(call, r) : ERR_UNHEALTHY;
+        e = store_is_ready(call, r) ? store_check_stalled(call, r) : ERR_UNHEALTHY;
     if (e != ERR_OK) {
         call_end(call, e);
         return;

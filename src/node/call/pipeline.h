@@ -118,6 +118,7 @@ struct call_request {
      * call_admit. */
     bool unmetered;
     bool credential_optional; /* An invalid credential makes the caller anonymous. */
+    bool unseals;             /* Runs even before the permissions are loaded, as it needs none. */
     bool keeps_author;        /* call_commit keeps the author of a REQUEST_BY_NODE write. */
 
     /* The pipeline sets these before it calls ops. */
