@@ -252,7 +252,7 @@ static int store_answer(struct join *j)
 static const char *start_deadline(const struct join *j)
 {
     struct x509_cert_info info;
-    char expiry[RFC3339_BYTES];
+    char expiry[RFC3339_BYTES + 1] = "";
     if (!x509_parse_cert(jsonr_get_text(j->answer, "certificate"), SPAN_NONE, j->arena, &info) ||
         info.until_s >= time(NULL) + ENROLL_ADMISSION_TTL_S)
         return arena_format(j->arena, "within %d days", ENROLL_ADMISSION_TTL_S / 86400);
