@@ -96,7 +96,7 @@ static int64_t limit_for_units(const struct rollout_wave *w, const struct rollou
 }
 
 /* Picks the planned units of the next wave, and its first unit that sends acknowledgements. A
- * quarter of the room is reserved for the latter. Returns false if a unit found no room. */
+ * quarter of the space is reserved for the latter. Returns false if a unit did not fit. */
 static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
                        const struct rollout_census *c)
 {
@@ -122,7 +122,7 @@ static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
 }
 
 /* Raises the next wave's limit to at most `limit`, and picks the units that each environment needs
- * beyond it. Returns false if a unit found no room. */
+ * beyond it. Returns false if a unit did not fit. */
 static bool select_units(const struct rollout_wave *w, struct rollout_state *s,
                          const struct rollout_census *c, int64_t limit)
 {

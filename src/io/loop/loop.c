@@ -126,7 +126,7 @@ static struct epoll_event wanted_event(const struct loop *loop, int fd, int even
     return e;
 }
 
-/* False: no room, which only EPOLL_CTL_ADD needs. */
+/* Returns false if the kernel lacks the resources for an EPOLL_CTL_ADD. */
 static bool control(struct loop *loop, int operation, int fd, int events)
 {
     struct epoll_event e = wanted_event(loop, fd, events);

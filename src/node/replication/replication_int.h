@@ -301,7 +301,7 @@ uint64_t heartbeat_count_refused(const struct region *r);
 void table_relay_send(struct region *r); /* call with each round of heartbeats */
 void table_relay_on_frame(struct region *r, const struct channel *c,
                           const struct feed_table_relay *f);
-/* True if this member hears the region, directly or through a third one. x may be NULL. */
+/* True if the region is reachable, directly or through a third region. x may be NULL. */
 bool table_relay_hears(const struct region *r, const struct remote *x);
 /* True if the region can take part in the change, which includes exchanging the records of the
  * change's prefix. */
