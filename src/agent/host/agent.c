@@ -253,7 +253,8 @@ void agent_report_readiness(struct agent *a)
     if (first)
         clients_start(a);
     process_return_memory();
-    /* An outage of the cluster must not hold up the host's boot. */
+    /* Report readiness even if the cluster is unreachable, so that an outage does not hold up the
+     * host's boot. */
     if (a->ready || !a->sync.node_refused)
         process_notify("READY=1");
     if (a->ready)

@@ -14,7 +14,7 @@ enum {
     SCRIPT_TIMEOUT_MS = 30000,
     FIRST_RUN_MS = 1000, /* The first runs are spread over this time. */
     REDIRECTS_MAX = 9,
-    SCRIPT_READS_MAX = 32, /* of the output that is left when a script has ended */
+    SCRIPT_READS_MAX = 32, /* limits reading the remaining output of a script that has exited */
 };
 
 struct check_run {
@@ -172,7 +172,8 @@ static void on_output(void *context, int fd, int events)
     (void)events;
     if (read_output(r))
         return;
-    loop_unwatch(r->entry->agent->loop, fd); /* A pipe without writers is always ready. */
+    /* Stop watching the pipe, because without writers it would always be readable. */
+    loop_unwatch(r->entry->agent->loop, fd);
     r->output_watched = false;
 }
 

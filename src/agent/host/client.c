@@ -5,7 +5,8 @@ enum {
     READ_BYTES = 16384,
     AHEAD_BYTES_MAX = 256 << 10, /* read beyond the request that is being answered */
     CLIENT_IDLE_MS = 120000,
-    /* Short, because a client that has gone looks like one that has half-closed. */
+    /* How long a client that has half-closed its connection is kept. The time is short, because a
+     * client that has disconnected looks the same. */
     HALF_CLOSED_MS = 5000,
     ACCEPT_PAUSE_MS = 100,
 };

@@ -5,9 +5,11 @@
 
 enum {
     DNS_ATTEMPT_MS = 1000,
-    /* The last member gets longer, because a member may be waiting for its recursors. */
+    /* The timeout for the last member that is tried. It is longer than the others, because a member
+     * may be waiting for its recursors. */
     DNS_LAST_ATTEMPT_MS = 4000,
-    /* How often DNS returns to the followed member. If that is silent, queries are delayed. */
+    /* How often DNS queries return to the member that is known to have a quorum. Each return delays
+     * queries if that member's DNS server does not respond. */
     DNS_FOLLOW_MS = 10000,
     DNS_FLAG_RESPONSE = 0x80,
     DNS_FLAG_AUTHORITATIVE = 0x04,
@@ -24,9 +26,9 @@ struct dns_query {
     struct udp_sender sender;
     struct arena arena;
     struct span message;
-    struct span key, truncated_key; /* in the cache, for a complete and for a truncated reply */
+    struct span key, truncated_key; /* cache keys for a complete and for a truncated reply */
     struct dns_question question;
-    uint16_t id; /* that the member sees */
+    uint16_t id; /* the query ID that is sent to the member */
     size_t server, tried;
     struct agent_link *link;
     struct buf in;
@@ -81,7 +83,8 @@ static bool has_question(const struct dns_query *q, struct span reply)
     return true;
 }
 
-/* The reply gets the name as this client spelled it, which resolvers compare. */
+/* Sends the reply with the query name spelled as this client sent it, because resolvers compare the
+ * spelling. */
 static void respond(struct dns_query *q, struct span reply)
 {
     struct buf datagram, *out = q->client ? &q->client->out : &datagram;
@@ -106,8 +109,9 @@ static void respond_with_code(struct dns_query *q, enum dns_code code)
     respond(q, span_of(bytes, dns_finish_response(&answer, code)));
 }
 
-/* A truncated reply is always newer than the complete one, but is of no use over TCP. It must not
- * hide the complete one from a UDP client with a higher size limit. */
+/* Finds a cached reply. If both a complete and a truncated reply are cached, the truncated one is
+ * newer. The complete one is still used over TCP, and over UDP if it is longer and fits this
+ * client's size limit. */
 static bool find_cached(struct dns_query *q, struct span *reply)
 {
     struct span truncated;
@@ -132,11 +136,12 @@ static struct span adapt_reply(struct dns_query *q, struct span reply)
         limit = reply.len + DNS_UDP_BYTES;
     dns_begin_response(&answer, &q->question, arena_alloc(&q->arena, limit), limit);
     enum dns_code code = dns_copy_reply(&answer, reply);
-    /* Resolvers discard a response over TCP that is marked as truncated. */
+    /* Never mark a TCP response as truncated, because resolvers would discard it. */
     answer.cut = !q->client && (answer.cut || (reply.data[2] & DNS_FLAG_TRUNCATED));
     answer.authoritative = reply.data[2] & DNS_FLAG_AUTHORITATIVE;
     answer.recursion = reply.data[3] & DNS_FLAG_RECURSION;
-    answer.scope = q->question.subnet.len ? q->question.subnet.data[2] : 0; /* the whole prefix */
+    /* The EDNS Client Subnet scope is the whole prefix that the client sent. */
+    answer.scope = q->question.subnet.len ? q->question.subnet.data[2] : 0;
     return span_of(answer.data, dns_finish_response(&answer, code));
 }
 
@@ -152,8 +157,9 @@ static bool respond_from_cache(struct dns_query *q)
 
 /* ---- asking the members ---- */
 
-/* A DNS reply does not show whether the member has a quorum; only a heartbeat does. If several
- * members share a host, the one at the same position in the list is taken. */
+/* Prefers the DNS server on the host of a member whose heartbeat response reported a quorum; DNS
+ * replies do not show that. If several members share the host, picks the DNS server at the member's
+ * position in the list. */
 void agent_dns_follow(struct agent *a, size_t server)
 {
     struct agent_servers *dns = &a->dns_servers;
@@ -188,8 +194,8 @@ static void fail(struct dns_query *q)
     }
 }
 
-/* While no member can be reached, a query waits for only one, so that the client gets SERVFAIL
- * before its own timeout. The next query tries the next member. */
+/* While the cluster is unreachable, each query tries only one member, so that the client gets
+ * SERVFAIL before its own timeout. The next query tries the next member. */
 static void on_timeout(void *context)
 {
     struct dns_query *q = context;
@@ -249,7 +255,8 @@ static void attempt(struct dns_query *q)
     agent_set_timer(a, &q->timer, last ? DNS_LAST_ATTEMPT_MS : DNS_ATTEMPT_MS, on_timeout, q);
 }
 
-/* Holds everything that a member's reply depends on, except what adapt_reply adjusts. */
+/* Returns the cache key. It holds everything that a member's reply depends on, except what
+ * adapt_reply adjusts. */
 static struct span key_of(struct dns_query *q, bool truncated)
 {
     const struct dns_question *d = &q->question;

@@ -51,7 +51,8 @@ static bool service_differs(const struct agent_entry *e, const struct jdoc *list
 void drift_compare_service(struct agent_entry *e, const struct jdoc *listed)
 {
     const struct jdoc *tags = jdoc_get_typed(listed, "Tags", JDOC_ARRAY);
-    /* A new definition resets overridden tags, but a repair does not. */
+    /* A new definition replaces tags that were overridden in the catalog. Sending the same
+     * definition again to repair a difference keeps them. */
     bool is_new = e->unsent && !e->kept_tags.len;
     e->unsent = e->unsent || !listed || service_differs(e, listed);
     if (listed && !span_equal(jdoc_get_text(listed, "Service"), e->is.service.name))

@@ -80,7 +80,7 @@ static struct agent_entry *renew_check(struct agent_entry *e, bool from_file)
     e->refused = e->complained = false;
     e->critical_ms = loop_now_ms(e->agent->loop);
     if (!e->run && e->status != CATALOG_PASSING)
-        check_start(e); /* The service may have just restarted. */
+        check_start(e); /* Run the check now, because the service may have just restarted. */
     sync_wake(e->agent);
     return e;
 }
@@ -110,8 +110,9 @@ struct agent_entry *entry_put(struct agent *a, const struct consul_definition *d
     e->sent_ms = e->critical_ms = loop_now_ms(a->loop);
     inherit_results(e, old);
     e->status_unsent = old && d->kind == CONSUL_IS_CHECK;
-    /* Members of earlier releases drop the checks and maintenance of a renamed instance.
-     * After a reload, the next comparison finds out whether there is maintenance to send. */
+    /* Send the checks and maintenance of a renamed service again, because members of earlier
+     * releases drop them. If a file renamed the service, its maintenance is left to the next
+     * comparison with the catalog. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
     for (size_t i = 0; renamed && i < a->entries.n; i++)
         if (entry_belongs_to(a->entries.items[i], e->is.id) &&
@@ -132,7 +133,8 @@ void entry_remove(struct agent_entry *e)
 {
     struct agent *a = e->agent;
     check_stop(e);
-    e->complained = e->complained && e->gone; /* A refused removal is logged anew. */
+    /* Log a refusal of the removal, even if a refusal of the entry was logged before. */
+    e->complained = e->complained && e->gone;
     e->gone = true;
     e->refused = false;
     for (size_t i = a->entries.n; e->is.kind == CONSUL_IS_SERVICE && i-- > 0;)
@@ -368,7 +370,8 @@ void entries_save_failures(struct agent *a)
 {
     struct arena arena;
     struct buf b;
-    if (!a->saved_path || a->stopping) /* A stopping agent removes its entries. */
+    /* Do not save while the agent stops, because it is removing its entries. */
+    if (!a->saved_path || a->stopping)
         return;
     arena_open_small(&arena, &cli_heap);
     buf_open(&b, &cli_heap);
@@ -386,7 +389,7 @@ void entries_save_failures(struct agent *a)
 
 /* ---- what clients have registered ---- */
 
-/* Call it after the files are loaded, whose definitions take precedence. */
+/* Call this after loading the definition files, which take precedence over saved entries. */
 bool entries_load_saved(struct agent *a)
 {
     struct consul_definitions found = { .n = 0 };

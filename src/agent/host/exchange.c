@@ -68,8 +68,8 @@ static void format_server(const struct agent_server *s, char out[TCP_ADDRESS_MAX
 static void attempt(struct exchange *x);
 static void on_timeout(void *context);
 
-/* Closes the idle connections to a member that has failed. A failed heartbeat is also the only sign
- * that blocking queries wait in vain, so it moves them to another member. */
+/* Closes the idle connections to a member that has failed. If a heartbeat failed, also moves
+ * waiting requests to another member, because a blocking query cannot detect the failure itself. */
 static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
 {
     servers_pass_over(&a->servers, server);
@@ -82,14 +82,17 @@ static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
     }
 }
 
-/* `stale` says that the member may just have closed an idle connection. */
+/* Handles a failed attempt, and retries if that is safe. `stale` means that the member may only
+ * have closed an idle connection, so the same member is tried again. */
 static void fail(struct exchange *x, const char *why, bool stale)
 {
     struct agent *a = x->agent;
     char server[TCP_ADDRESS_MAX];
     format_server(&a->servers.items[x->server], server);
     snprintf(x->why, sizeof(x->why), "%s: %.390s", server, why);
-    if (x == &a->sync.exchange) /* It must not arrive after later writes when a partition heals. */
+    /* Reset the connection, so that this write cannot arrive after later writes when a partition
+     * heals. */
+    if (x == &a->sync.exchange)
         agent_link_reset_on_close(x->connection->link);
     close_connection(x->connection);
     if (!stale) {
@@ -125,8 +128,9 @@ static void move_to_current(void *context)
     attempt(x);
 }
 
-/* Heartbeats go to one member only, so nothing would show that another one has been cut off. No
- * read is therefore left waiting at another. The agent's own writes stay, to keep their order. */
+/* Moves waiting reads to the member that has reported a quorum. Only that member gets heartbeats,
+ * so the agent would not notice if another one were cut off. The agent's own writes are not moved,
+ * to keep their order. */
 void exchange_on_quorum(struct agent *a, size_t server)
 {
     char name[TCP_ADDRESS_MAX];
@@ -184,8 +188,8 @@ static size_t count_idle(const struct agent *a)
     return n;
 }
 
-/* A blocking query can outlast several failures. While the cluster answers heartbeats, the earlier
- * ones do not count against it. */
+/* Resets the count of failed attempts of each waiting blocking query. Such a query can outlast
+ * several member failures, and should not give up while the cluster answers heartbeats. */
 static void forget_failures(struct agent *a)
 {
     for (struct member_connection *c = a->connections; c; c = c->next)
@@ -197,7 +201,9 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
 {
     struct exchange *x = c->exchange;
     struct agent *a = c->agent;
-    struct buf in = c->in; /* The callback may use the connection for another request. */
+    /* Detach the input buffer, because the callback may reuse the connection for another
+     * request. */
+    struct buf in = c->in;
     buf_open(&c->in, &cli_heap);
     if (r->reusable && count_idle(a) < IDLE_MAX) {
         x->connection = NULL;
@@ -220,7 +226,8 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
     buf_close(&in);
 }
 
-/* A member's own 503, for a failing instance, has a reason. */
+/* True for an error from a proxy in front of the member. A member also answers 503 for a failing
+ * instance, but then sends X-Consul-Reason. */
 static bool is_from_proxy(const struct http1_response *r)
 {
     return r->status >= 502 && r->status <= 504 && !http1_response_header(r, "x-consul-reason").len;

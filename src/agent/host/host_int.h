@@ -13,7 +13,8 @@
 
 enum {
     AGENT_SERVERS_MAX = 32,
-    AGENT_CLIENTS_MAX = 4096, /* connections of local clients; also waiting writes or DNS queries */
+    /* Limits the connections of local clients, and also the waiting writes and the DNS queries. */
+    AGENT_CLIENTS_MAX = 4096,
     AGENT_REQUEST_BYTES_MAX = 4 << 20,
     AGENT_RESPONSE_BYTES_MAX = 256 << 20,
     AGENT_FILE_BYTES_MAX = 8 << 20,
@@ -36,7 +37,9 @@ struct link_options {
     struct tls_context *tls; /* NULL for plaintext */
     struct span tls_name;    /* empty for the address's host */
     bool datagram;
-    bool to_member; /* Lookups of members do not wait behind those of checks. */
+    /* True if the host is a cluster member. Its name lookup then does not wait behind the lookups
+     * for health checks. */
+    bool to_member;
 };
 
 /* Tries the host's addresses in turn. The events are those of io/dial. */
@@ -59,21 +62,24 @@ struct agent_servers {
 /* Stops preferring this server. */
 void servers_pass_over(struct agent_servers *s, size_t server);
 
-/* Its owner zeroes it, and sets the first five fields. */
+/* One HTTP request to the cluster, which is tried at one member after another. The caller zeroes
+ * the struct and sets the first five fields. */
 struct exchange {
-    /* r is NULL if no member has answered, and `why` has the last reason. The response is valid
-     * during the call, which may start the exchange again or free it. */
+    /* Receives the response. If no member has answered, r is NULL and x->why has the last error.
+     * The response is valid only during the callback, which may restart or free the exchange. */
     void (*done)(struct exchange *x, const struct http1_response *r);
     void *context;
-    int64_t timeout_ms;  /* for each member */
-    bool repeatable;     /* It may go to another member after it was sent to one. */
-    int64_t wait_end_ms; /* of a blocking query, which is sent again with the rest of its wait */
+    int64_t timeout_ms; /* applies to each member that is tried */
+    /* True if the request may be retried at another member even after it was sent. */
+    bool repeatable;
+    /* When a blocking query's wait ends. A retry waits only for the remaining time. */
+    int64_t wait_end_ms;
     char why[TCP_WHY_MAX + TCP_ADDRESS_MAX];
     bool sent;
     bool abandoned; /* A member has not answered, and may still apply the request. */
     size_t server;
 
-    struct agent *agent; /* NULL unless it is running */
+    struct agent *agent; /* NULL unless the exchange is running */
     struct buf request;
     size_t tried;
     struct member_connection *connection;
@@ -83,12 +89,14 @@ struct exchange {
 /* `headers` are complete lines. */
 void exchange_start(struct agent *a, struct exchange *x, struct span method, struct span target,
                     struct span headers, struct span body);
-void exchange_cancel(struct exchange *x); /* does nothing unless it is running */
+void exchange_cancel(struct exchange *x); /* does nothing unless the exchange is running */
 void exchange_close_all(struct agent *a);
-/* These two take what a heartbeat has shown. Clients' reads follow the member with a quorum. */
+/* Record whether a member has a quorum, according to its response to a heartbeat. Clients' waiting
+ * reads are moved to the member that has one. */
 void exchange_on_quorum(struct agent *a, size_t server);
 void exchange_on_no_quorum(struct agent *a, size_t server);
-int64_t exchange_connect_ms(const struct agent *a); /* after which the next member is tried */
+/* Returns the connect timeout, after which the next member is tried. */
+int64_t exchange_connect_ms(const struct agent *a);
 /* Returns the header lines that name this node and carry the token, which may be empty. */
 struct span exchange_node_headers(const struct agent *a, struct span token, struct arena *arena);
 
@@ -116,7 +124,7 @@ struct agent_client {
     struct buf in, out;
     size_t sent;
     struct http1 *http; /* NULL for DNS */
-    bool closing;       /* once the output is sent */
+    bool closing;       /* close the connection once the output is sent */
     bool input_ended;
     /* While a request waits for its answer: what to call if the client goes away. */
     void (*cancel)(void *pending);
@@ -125,13 +133,14 @@ struct agent_client {
 };
 
 void clients_start(struct agent *a);
-void clients_close_all(struct agent *a); /* and the listeners */
+void clients_close_all(struct agent *a); /* also closes the listeners */
 /* Call after appending an answer to c->out. */
 void agent_client_answered(struct agent_client *c);
 
 /* ---- http.c, dns.c ---- */
 
-/* Each starts on the next request in c->in, and returns false if that is not complete. */
+/* Each function starts to handle the next request in c->in. It returns false if that request has
+ * not arrived completely. */
 bool agent_http_take(struct agent_client *c);
 bool agent_dns_take(struct agent_client *c);
 void agent_respond_text(struct agent_client *c, int status, struct span text);
@@ -147,10 +156,12 @@ void agent_dns_close(struct agent *a);
 
 /* ---- local.c: reads of this host's services and checks ---- */
 
-/* `members_answer` is the body of a member's answer to the same request without a filter, in JSON.
- * It may be empty if the token owns all entries. If it is `current`, its maintenance state counts
- * instead of the agent's copy; otherwise only the copy counts. `readable` is the answer's
- * CONSUL_READABLE_HEADER. */
+/* Answers a read of this host's services or checks from the agent's entries.
+ *
+ * `members_answer` is a member's JSON response to the same request without a filter. It may be
+ * empty if the token registered all entries. `readable` is that response's CONSUL_READABLE_HEADER.
+ * If `current` is set, the maintenance state comes from that response, and otherwise from the
+ * agent's copy. */
 void local_answer(struct agent *a, const struct consul_call *c, struct span token,
                   struct span members_answer, struct span readable, bool current,
                   struct arena *arena, struct http_answer *out);
@@ -166,50 +177,63 @@ struct agent_entry {
     struct arena arena;
     struct consul_definition is;
     bool from_file;
-    /* Of a service that a file has renamed: the token of the old name, until the cluster accepts
-     * the new one. The new token may not be allowed to remove the old instance. */
+    /* If a file has renamed this service, the token of its old name, which is kept until the
+     * cluster accepts the new name. The new token may not be allowed to remove the old instance. */
     struct span former_token;
-    /* What the cluster has yet to be told. A gone entry is kept only for that. */
+    /* Changes that have yet to be sent to the cluster: the removal, the definition and the status.
+     * A removed (`gone`) entry is kept only until its removal is sent. */
     bool gone, unsent, status_unsent;
-    bool refused;    /* A member has refused it since the last comparison. */
-    bool complained; /* The refusal is logged. */
+    /* A member has refused this entry since the agent last compared its entries with the
+     * catalog. */
+    bool refused;
+    bool complained; /* A member's refusal of this entry has already been logged. */
     int64_t sent_ms;
-    struct buf kept_tags; /* of a service that is being repaired: its overridden tags, as JSON */
-    /* A service that the agent's token has not `seen` in the last comparison may be lost, or
-     * hidden from that token. It is read with its own token, and then its checks are. */
+    /* The service's tags as overridden in the catalog, in JSON. The agent keeps them when it
+     * registers the service again to repair a difference. */
+    struct buf kept_tags;
+    /* `seen` is false if the service was missing when the catalog was last listed with the agent's
+     * token. The service may be lost, or only hidden from that token. The agent then reads first
+     * the service and then its checks with the service's own token; `list_due` is the next such
+     * read. */
     enum { LIST_NOTHING, LIST_SERVICE, LIST_CHECKS } list_due;
     bool seen;
-    bool unlisted; /* of a mark: the last list of the node's checks lacked it */
-    bool foreign;  /* Its removal must distinguish a refusal from an entry that does not exist. */
+    /* For a maintenance entry: it was missing from the cluster's last list of the node's checks. */
+    bool unlisted;
+    /* Remove this entry with catalog/deregister. Unlike the agent endpoints, that one distinguishes
+     * a refusal from an entry that does not exist. */
+    bool foreign;
 
     enum catalog_status status;
     struct buf output;
     struct buf reporter; /* the token of the last update that a member accepted */
     bool has_reporter;
-    int64_t critical_ms; /* since when */
+    int64_t critical_ms; /* when the check became critical */
     unsigned successes, failures;
     struct loop_timer timer;
     struct check_run *run;
 };
 
-/* Also finds an entry that is gone. */
+/* Like entry_get, but also finds a removed entry whose removal has yet to be sent. */
 struct agent_entry *entry_get_any(const struct agent *a, enum consul_definition_kind kind,
                                   struct span id);
 struct agent_entry *entry_get(const struct agent *a, enum consul_definition_kind kind,
                               struct span id);
-/* Adds or replaces an entry, which is then unsent. A check keeps its status. */
+/* Adds or replaces an entry, and queues it for sending to the cluster. A replaced check keeps its
+ * status. */
 struct agent_entry *entry_put(struct agent *a, const struct consul_definition *d, bool from_file);
-/* Marks it as gone. For a service, frees the checks and the mark that belong to it. */
+/* Marks the entry as removed. For a service, also frees its checks and its maintenance entry. */
 void entry_remove(struct agent_entry *e);
-/* Has something that only the cluster knows deregistered, with this token or else the agent's. */
+/* Queues the deregistration of a service or check that the cluster has and the agent does not. It
+ * uses `token`, or the agent's token if that is empty. */
 void entry_remove_foreign(struct agent *a, enum consul_definition_kind kind, struct span id,
                           struct span token);
 void entry_free(struct agent_entry *e);
 bool entry_belongs_to(const struct agent_entry *e, struct span service_id);
-struct span entry_token(const struct agent_entry *e); /* its own, or else the agent's */
+/* Returns the entry's token, or the agent's token if the entry has none. */
+struct span entry_token(const struct agent_entry *e);
 /* On failure, changes nothing and sets *why. */
 bool entries_load_files(struct agent *a, struct span *why, struct arena *arena);
-/* These two log their errors. */
+/* Load and save the entries in the data directory. Both functions log their errors. */
 bool entries_load_saved(struct agent *a);
 bool entries_save(struct agent *a);
 /* Saves the status of each TTL check that is worse than its initial status. Logs errors. */
@@ -219,37 +243,47 @@ bool agent_read_file(const char *path, struct arena *arena, struct span *out); /
 /* ---- maintenance.c: the copy of the cluster's maintenance state ---- */
 
 struct jdoc;
-/* Returns the mark of a service, or of the node if the ID is empty; or NULL. */
+/* Returns the maintenance entry (the "mark") of a service, or of the node if the ID is empty.
+ * Returns NULL if there is none. */
 struct agent_entry *maintenance_of(const struct agent *a, struct span service_id);
-bool maintenance_is_in_cluster(const struct agent *a); /* of the node or any service */
-/* Takes the answer to health/node. Call maintenance_settle_services afterwards. */
+/* True if the node or any of its services is in maintenance in the cluster. */
+bool maintenance_is_in_cluster(const struct agent *a);
+/* Compares the agent's maintenance entries with a response to health/node. Call
+ * maintenance_settle_services afterwards. */
 void maintenance_compare_node(struct agent *a, const struct http1_response *r,
                               const struct jdoc *checks);
 /* True if the response shows that the cluster was restored since the last comparison. */
 bool maintenance_sees_restore(const struct agent *a, const struct http1_response *r);
-/* An unlisted mark has ended if its service is in `services`, and was lost with it otherwise. NULL
- * stands for all services. Skips the services whose list is due. */
+/* Handles each service whose maintenance the cluster no longer lists. If the service is in
+ * `services`, its maintenance has ended. Otherwise the cluster has lost both, and the maintenance
+ * is sent again. NULL stands for all services. Skips services that have yet to be read with their
+ * own token. */
 void maintenance_settle_services(struct agent *a, const struct jdoc *services);
-/* Takes the answer to agent/checks with the service's own token. */
+/* Compares a service's maintenance with a response to agent/checks that was requested with the
+ * service's own token. */
 void maintenance_compare_service(struct agent *a, struct span service_id,
                                  const struct jdoc *checks);
-/* Records a client's write that turns this maintenance on or off. It can be both `accepted` by
- * one member and `abandoned` at another. */
+/* Records a client's write that turns this maintenance on or off. `accepted` means that a member
+ * accepted the write. `abandoned` means that a member did not answer, and may still apply it. Both
+ * can be true after a retry. */
 void maintenance_note_write(struct agent *a, const struct consul_definition *d, bool on,
                             bool accepted, bool abandoned);
 /* Records that a provisional write ends the service's maintenance, if it has one. */
 void maintenance_note_provisional_end(struct agent *a, struct span service_id);
-/* Records that the agent is about to repair the service's name. */
+/* Records that the agent is about to register the service again, to correct its name in the
+ * catalog. */
 void maintenance_note_rename(struct agent *a, struct span service_id);
 
 /* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
 
-/* Marks the service as unsent if it differs. */
+/* Queues the service for sending if `listed`, the catalog's copy, differs from its definition. */
 void drift_compare_service(struct agent_entry *e, const struct jdoc *listed);
-/* Returns the definition with the tags that a repair keeps. It may point into sync.arena. */
+/* Returns the service definition to send, with any overridden tags that must be kept. The result
+ * may point into sync.arena. */
 struct consul_definition drift_service_to_send(const struct agent_entry *e);
 bool drift_check_differs(const struct agent_entry *e, const struct jdoc *listed);
-/* Takes the node's body for catalog/register, and the answer to agent/self. */
+/* True if the node's metadata differs between `registration`, the agent's body for
+ * catalog/register, and `self`, a member's response to agent/self. */
 bool drift_node_meta_differs(struct agent *a, struct span registration, const struct jdoc *self);
 
 /* ---- check.c ---- */
@@ -281,14 +315,15 @@ struct agent_history {
     uint64_t cluster_id, revision;
 };
 
-/* A change of maintenance that a member has not answered, and may still apply. */
+/* A request to turn maintenance on or off that a member has not answered, and may still apply. */
 struct late_write {
     uint64_t service_hash, reason_hash;
     int64_t until_ms;
     bool on;
-    bool reversed; /* by a later write through this agent */
-    /* A provisional write has ended this maintenance. The merge normally ends it everywhere, but
-     * not after the agent has repaired the service's name, which writes the maintenance anew. */
+    bool reversed; /* A later write through this agent has made the opposite change. */
+    /* Set if a provisional write has ended this maintenance. Committing that write normally ends it
+     * on all members. But correcting the service's name writes the maintenance again, so the agent
+     * must undo it only in that case. */
     bool only_if_renamed;
 };
 
@@ -297,43 +332,54 @@ struct agent_sync {
     struct arena arena; /* of the request in flight */
     struct loop_timer wake, compare, beat, after_merge;
     enum sync_step step; /* of the comparison with the cluster that is under way */
-    bool holds_writes;   /* of clients, until lost entries are registered again */
+    /* Clients' writes wait until the entries that the cluster has lost are registered again. */
+    bool holds_writes;
     bool node_unsent;
-    /* The node's address and metadata are written with catalog/register, which needs a quorum. */
+    /* The node's address and metadata have yet to be sent. They are written with catalog/register,
+     * which needs a quorum. */
     bool record_unsent;
     uint64_t old_address; /* hash of the address that the node had when it was last seen dead */
     size_t next_to_ask;   /* without a quorum: the member that gets the next heartbeat */
     bool lacks_quorum;    /* according to the last answer to `exchange` or `heartbeat` */
-    bool node_refused;    /* The last comparison failed for a reason that time does not cure. */
-    int lock_fd;          /* keeps other agents of this host off the node; may be -1 */
+    /* The last comparison with the catalog failed with an error that is not transient. */
+    bool node_refused;
+    /* A lock that keeps other agents on this host from using the same node; may be -1. */
+    int lock_fd;
     uint64_t lock_key;
-    struct agent_history history; /* when the marks were last compared */
-    uint64_t marks_version;       /* Rises with each update of the marks, to date cached answers. */
+    /* The cluster's ID and revision when the maintenance state was last compared. */
+    struct agent_history history;
+    /* Incremented at each update of the maintenance entries. It shows whether a cached response is
+     * older than those entries. */
+    uint64_t marks_version;
     /* Hashes of the maintenances that the cluster has listed, oldest first. */
     uint64_t seen_marks[AGENT_SEEN_MARKS_MAX];
     size_t n_seen_marks;
     struct late_write late_writes[AGENT_LATE_WRITES_MAX];
-    bool restored;     /* The cluster may still have maintenance from a backup. */
-    bool renamed;      /* A file has renamed a service since the last comparison began. */
-    bool paused;       /* until the next comparison */
-    bool clients_turn; /* Clients' writes and the agent's own alternate. */
+    /* The cluster was restored from a backup, and may still have the backup's maintenance state. */
+    bool restored;
+    bool renamed; /* A file has renamed a service since the last comparison began. */
+    bool paused;  /* Sending is paused until the next comparison with the catalog. */
+    /* A client's write is sent next. Clients' writes alternate with the agent's own requests. */
+    bool clients_turn;
     enum consul_definition_kind kind; /* of the entry in flight */
     struct span id;
     bool removes;
-    bool ambiguous;     /* A 404 for the removal in flight may stand for a refusal. */
-    bool keeps_node;    /* The agent stops, and cannot deregister the node. */
-    bool leaving, left; /* `leaving`: the maintenance state was read for the last time */
-    bool warned;        /* that the agent's token cannot read services */
-    char why[1024];     /* of the last failure */
+    bool ambiguous;  /* A 404 for the removal in flight may stand for a refusal. */
+    bool keeps_node; /* The agent is stopping, and cannot deregister the node. */
+    /* `leaving` is set when the stopping agent reads the maintenance state for the last time. */
+    bool leaving, left;
+    bool warned;    /* The warning that the agent's token cannot read services has been logged. */
+    char why[1024]; /* of the last failure */
 };
 
 void sync_start(struct agent *a);
 void sync_close(struct agent *a);
-void sync_wake(struct agent *a); /* there may be something to send */
+void sync_wake(struct agent *a); /* Call when there may be something to send. */
 /* Sends the pending change of an entry. No other request may be in progress. */
 void sync_send_entry(struct agent_entry *e);
 void sync_compare_in(struct agent *a, int64_t ms);
-/* Starts a new comparison. Clients' writes wait for its repairs. No request may be in flight. */
+/* Starts comparing the agent's entries with the catalog. Clients' writes wait until the differences
+ * are repaired. No request may be in flight. */
 void sync_repair_before_writes(struct agent *a);
 /* Sends a request below /v1/ as this node. The arguments may be in a->sync.arena. */
 void sync_send(struct agent *a, const char *method, struct span path, struct span token,
@@ -349,7 +395,8 @@ struct span sync_status_body(struct agent *a, enum catalog_status status, struct
 bool write_is_for_agent(const struct consul_call *call);
 void write_submit(struct agent_client *c, const struct http_request *http, struct span token);
 void write_start_next(struct agent *a);
-bool write_is_unknown(const struct http1_response *r); /* The member lacks the service or check. */
+/* True if the response says that the member does not know the service or check. */
+bool write_is_unknown(const struct http1_response *r);
 void write_close_all(struct agent *a);
 
 /* ---- agent.c ---- */
@@ -372,14 +419,16 @@ struct agent {
     struct file *folder_lock;
 
     struct agent_servers servers, dns_servers;
-    size_t dns_followed;   /* the member of the last agent_dns_follow that took effect */
-    int64_t dns_follow_ms; /* when DNS returns to that member if it has left it */
+    size_t dns_followed; /* the member of the last agent_dns_follow that took effect */
+    /* When DNS queries return to the member `dns_followed`, if they have failed over to another. */
+    int64_t dns_follow_ms;
     struct tls_context *tls, *check_tls[2][2];
     struct worker *lookups[2];
     struct member_connection *connections;
-    bool reachable; /* false after no member has answered, until one does */
-    bool no_quorum; /* true after a member has reported that, until one reports a quorum */
-    bool joined;    /* the cluster has accepted this host as the node */
+    bool reachable; /* False from a request that no member answered until the next response. */
+    /* True from a member's report that it has no quorum until any member reports a quorum. */
+    bool no_quorum;
+    bool joined; /* the cluster has accepted this host as the node */
     bool serving, ready, stopping;
 
     int http_fd, dns_fd, signals_fd;
@@ -398,7 +447,7 @@ struct agent {
 
 void agent_set_timer(struct agent *a, struct loop_timer *t, int64_t in_ms,
                      void (*callback)(void *context), void *context);
-/* Call after each attempt to register. Clients are served from the first one on. */
+/* Call after each attempt to register the node. The first call starts serving clients. */
 void agent_report_readiness(struct agent *a);
 bool agent_reload(struct agent *a, struct span *why, struct arena *arena);
 void agent_write_metrics(const struct agent *a, struct buf *out);

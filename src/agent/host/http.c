@@ -14,9 +14,10 @@ struct api_request {
     struct http_request http; /* points into the client's parser until the response */
     struct consul_call call;
     struct span token, headers;
-    struct span key;     /* in the cache; empty if the answer is never cached */
+    struct span key;     /* the cache key; empty if the response is never cached */
     int64_t deadline_ms; /* of a blocking query */
-    bool local;          /* The member's answer only completes the agent's; see local.c. */
+    /* The agent builds the response itself, with the member's response as input; see local.c. */
+    bool local;
     struct exchange exchange;
     struct loop_timer hold;
 };
@@ -54,7 +55,7 @@ void agent_respond_with(struct agent_client *c, const struct http1_response *r)
     respond(c, r->status, headers, n, r->body);
 }
 
-/* Clients of Consul look for its words, "No known Consul servers". */
+/* The error includes Consul's text "No known Consul servers", because clients look for it. */
 void agent_respond_unreachable(struct agent_client *c, const struct exchange *x)
 {
     struct buf b;
@@ -70,7 +71,8 @@ void agent_respond_unreachable(struct agent_client *c, const struct exchange *x)
 
 /* ---- the cache ---- */
 
-/* False for a refusal or failure. The health of a service has its own statuses, with a reason. */
+/* False for a refusal or failure. A response with X-Consul-Reason is a result whatever its HTTP
+ * status, because that status reports a service's health. */
 static bool is_result(const struct http1_response *r)
 {
     return r->status == 200 || r->status == 404 || http1_response_header(r, "x-consul-reason").len;
@@ -129,7 +131,8 @@ void agent_forget_if_invalid(struct agent *a, struct span credential,
     buf_close(&prefix);
 }
 
-/* The key has every header and parameter that a member sees, and so all credentials. */
+/* Returns the cache key. It includes every header and parameter that is sent to the member, and
+ * therefore all credentials. */
 static struct span key_of(struct api_request *q)
 {
     struct buf b;
@@ -141,7 +144,8 @@ static struct span key_of(struct api_request *q)
     return arena_take(&q->arena, &b);
 }
 
-/* Any answer but a failure replaces the old one, so a refused token loses what it had. */
+/* Updates the cache, unless the response is a server failure. A refusal also replaces the cached
+ * response, so a token that has lost access cannot read it later. */
 static void remember(struct api_request *q, const struct http1_response *r)
 {
     struct agent *a = q->client->agent;
@@ -203,7 +207,8 @@ static void end_hold(void *context)
         send_to_member(q);
 }
 
-/* Raises a cached index as a member would. Returns false if the client has seen a newer answer. */
+/* Adjusts the X-Consul-Index of a cached response to the client's ?index, as a member would.
+ * Returns false if the client has seen a newer response. */
 static bool adapt_index(struct api_request *q, struct span *text, uint64_t *index)
 {
     (void)number_digits(*text, index);
@@ -339,8 +344,8 @@ static enum err add_unless_local(void *query, struct span name, struct span valu
     return ERR_OK;
 }
 
-/* Takes the parameters that shape the answer out of the request, if the agent writes that answer.
- * An invalid request stays as it is, for the member to refuse. */
+/* If the agent builds the response itself, removes the parameters that filter or format it from the
+ * forwarded request. An invalid request is forwarded unchanged, so that the member rejects it. */
 static bool make_local(struct api_request *q)
 {
     struct http_answer refusal;
@@ -354,7 +359,7 @@ static bool make_local(struct api_request *q)
     return ok;
 }
 
-/* The exchange adds the remaining wait to each attempt. */
+/* Removes ?wait from the query, because each attempt adds the remaining wait time. */
 static struct span without_wait(struct span query, struct arena *arena)
 {
     struct buf b;
@@ -436,7 +441,8 @@ static bool is_route(const struct api_request *q, const char *method, const char
     return span_is(q->http.method, method) && span_is(q->http.path, path);
 }
 
-/* A member sees neither the client's Host nor its Origin, so the agent keeps web pages out. */
+/* Checks Host and Origin to reject requests from web pages. The agent must do this itself, because
+ * it forwards neither header to the member. */
 static enum err check_access(const struct api_request *q)
 {
     const struct options *o = q->client->agent->options;
@@ -444,7 +450,7 @@ static enum err check_access(const struct api_request *q)
     struct http_header cors[GATEWAY_CORS_HEADERS];
     size_t n;
     if (write_is_for_agent(&q->call) && !gateway_same_place(&q->http, false))
-        return ERR_ORIGIN; /* Some of these writes are GETs, which a link can make. */
+        return ERR_ORIGIN; /* Some writes use GET, so a link on another site could make them. */
     return gateway_access(&access, &q->http, false, cors, &n);
 }
 

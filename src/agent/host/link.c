@@ -6,7 +6,8 @@ enum { ADDRESSES_MAX = 4, LOOKUPS_MAX = 1024 };
 
 struct lookup {
     struct job job;
-    struct agent_link *link; /* NULL once that is closed; only the loop's thread uses this field */
+    /* NULL once the link is closed. Only the event loop's thread uses this field. */
+    struct agent_link *link;
     struct tcp_address name, found[ADDRESSES_MAX];
     size_t n;
     char why[TCP_WHY_MAX];
@@ -20,8 +21,8 @@ struct agent_link {
     char tls_name[TLS_NAME_MAX];
     bool datagram, open;
     struct lookup *lookup;
-    bool looking; /* the thread has the lookup */
-    size_t next;  /* of its addresses */
+    bool looking; /* a worker thread is resolving the host name */
+    size_t next;  /* index of the next address to try */
     struct dial *dial;
     struct loop_timer start;
 };

@@ -1,7 +1,9 @@
 /* Answers reads of this host's services and checks from the agent's entries, which are newer than
- * the catalog. Only a member can evaluate permissions, so its answer to the same request tells what
- * the caller may see, also of entries that the catalog lacks. That answer also has what an
- * operator has set in the cluster: maintenance, and overridden tags. */
+ * the catalog.
+ *
+ * Only a member can evaluate permissions, so the same request is also sent to a member. Its
+ * response shows which entries the caller may see, including those that the catalog lacks. It also
+ * has what an operator has set in the cluster: maintenance, and overridden tags. */
 #include "agent/host/host_int.h"
 #include "base/format.h"
 #include "wire/jdoc/jdoc.h"
@@ -11,7 +13,8 @@ struct local_read {
     struct arena *arena;
     VEC(struct consul_host_item) items;
     bool node_visible;
-    bool current; /* The member's answer is newer than the agent's marks. */
+    /* The member's response is newer than the agent's copy of the maintenance state. */
+    bool current;
 };
 
 /* A token may see what it has registered. */
@@ -43,7 +46,8 @@ static struct span item_of(const struct agent_entry *service, struct arena *aren
     return arena_take(arena, &b);
 }
 
-/* If the header cannot hold all services, those with a lower rank are preferred. */
+/* Returns a service's priority for CONSUL_READABLE_HEADER, which may be too short to list all
+ * services. A lower rank goes first. */
 static int rank_of(const struct agent_entry *e, const struct consul_call *c)
 {
     if (span_equal(c->name, e->is.id) || span_equal(c->name, e->is.service.name))
@@ -152,7 +156,8 @@ static void take_health(struct local_read *l, const struct jdoc *listed)
 {
     const struct jdoc *checks = jdoc_get_typed(listed, "Checks", JDOC_ARRAY);
     struct consul_host_item *service = take_service(l, jdoc_get(listed, "Service"), "ID", "Tags");
-    /* The caller may be unable to see the node's maintenance. */
+    /* Use the aggregated status, because the node's maintenance check may be hidden from the
+     * caller. */
     if (service && l->current && span_is(jdoc_get_text(listed, "AggregatedStatus"), "maintenance"))
         service->status = CATALOG_MAINTENANCE;
     for (uint32_t i = 0; checks && i < checks->n; i++)
@@ -165,7 +170,7 @@ static void take_answer(struct local_read *l, enum consul_op op, struct span bod
     struct jdoc_fault fault;
     struct jdoc *doc;
     if (jdoc_read_large(body, l->arena, &doc, &fault) != ERR_OK)
-        return; /* The answer for an unknown service is text. */
+        return; /* The response for an unknown service is plain text, not JSON. */
     for (uint32_t i = 0; i < (one ? 1 : doc->n); i++) {
         const struct jdoc *listed = one ? doc : &doc->items[i];
         if (op == CONSUL_AGENT_CHECKS)
@@ -179,7 +184,8 @@ static void take_answer(struct local_read *l, enum consul_op op, struct span bod
 
 /* ---- the agent's answer ---- */
 
-/* A check is visible with its service or node, also if the cluster lacks the check. */
+/* Makes each check visible to the caller if its service or node is visible, even if the cluster
+ * does not have the check. */
 static void reveal_checks(struct local_read *l)
 {
     for (size_t i = 0; i < l->items.n; i++) {

@@ -1,10 +1,12 @@
-/* The cluster owns the maintenance state of the node and its services. The agent's marks are a copy
- * of it, and are sent only if the cluster was restored, or has lost their node or service.
+/* Tracks the maintenance state of the node and its services. The cluster owns that state, and the
+ * agent keeps a copy in entries called marks. It sends them only if the cluster was restored from a
+ * backup, or has lost their node or service.
  *
  * A restore can also bring back a maintenance that has ended. The agent ends it again only if it
- * has seen that very maintenance before, because any other may be newer than the agent's copy.
+ * has seen that same maintenance before, because any other may be newer than the agent's copy.
  *
- * The agent also undoes a change that matches a write which it has abandoned and then reversed. */
+ * A write that got no response may be applied late, after a client has made the opposite change.
+ * The agent undoes a change that matches such a write. */
 #include <errno.h>
 #include "agent/host/host_int.h"
 #include "base/format.h"
@@ -83,8 +85,8 @@ void maintenance_note_rename(struct agent *a, struct span service_id)
             a->sync.late_writes[i].only_if_renamed = false;
 }
 
-/* True if an abandoned write explains a change in the cluster. An operator's change looks the
- * same, so each write counts only once. */
+/* True if a change of maintenance in the cluster matches an unanswered write, which may have been
+ * applied late. The write is then forgotten, because an operator's change would look the same. */
 static bool take_late_write(struct agent *a, struct span service_id, bool on, struct span reason,
                             bool renamed)
 {
@@ -104,7 +106,8 @@ static bool take_late_write(struct agent *a, struct span service_id, bool on, st
     return false;
 }
 
-/* Takes a mark that has ended in the cluster. */
+/* Handles a maintenance that has ended in the cluster. Sends it again if a delayed write may have
+ * ended it, and otherwise frees the agent's copy. */
 static void free_or_resend(struct agent_entry *mark)
 {
     if (!mark->gone && take_late_write(mark->agent, mark->is.service_id, false, SPAN_NONE, false))
@@ -125,8 +128,8 @@ static bool remember_mark(struct agent_sync *s, uint64_t hash)
     return false;
 }
 
-/* Remembers a listed maintenance. Returns true if it comes from a backup, and the agent's state
- * is sent to replace it. */
+/* Remembers a maintenance that the cluster lists. If a restore from a backup brought it back,
+ * queues the agent's state to replace it and returns true. */
 static bool replace_restored_mark(struct agent *a, const struct jdoc *check, struct span token)
 {
     struct span id = jdoc_get_text(check, "CheckID"), reason = jdoc_get_text(check, "Notes");
@@ -146,7 +149,7 @@ static bool replace_restored_mark(struct agent *a, const struct jdoc *check, str
     return mark->gone || (mark->unsent && !span_equal(mark->is.check.notes, reason));
 }
 
-/* Returns true if a listed maintenance comes from a late write, and the agent ends it. */
+/* If a delayed write turned on this maintenance in the cluster, queues its end and returns true. */
 static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span token,
                           bool renamed)
 {
@@ -180,8 +183,9 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
         service && !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
     if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token, renamed))
         return;
-    /* Members of earlier releases drop the mark in a rename, so a pending rename sends it again.
-     * A client's rename is already accepted: the list is stale, and the mark may have ended. */
+    /* Send the maintenance again if a rename of its service is pending, because members of earlier
+     * releases drop it in a rename. A client's rename is not pending but already accepted. The list
+     * is then stale, and the maintenance may have ended. */
     bool resend = renamed && (service->from_file || (mark && mark->unsent));
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
         consul_define_maintenance(service_id, reason, token, &a->sync.arena, &d);
@@ -243,7 +247,7 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     return restored;
 }
 
-/* True if a mark has yet to be sent, or to be compared after a restore. */
+/* True if a maintenance entry has yet to be sent, or to be compared with a restored cluster. */
 static bool has_pending_marks(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
@@ -254,7 +258,8 @@ static bool has_pending_marks(const struct agent *a)
     return false;
 }
 
-/* The file names a point at which the cluster had all marks. */
+/* Saves the cluster's ID and revision, to detect a later restore. Does nothing while maintenance
+ * entries are pending, because the cluster must have all of them at the saved revision. */
 static void save_history(struct agent *a)
 {
     if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_is_in_cluster(a)) ||
@@ -271,7 +276,8 @@ static void save_history(struct agent *a)
         AGENT_LOG("cannot write %s: %s", path, strerror(errno));
 }
 
-/* Frees the node's mark if it is not listed, and the removals that are no longer needed. */
+/* Frees the node's maintenance entry if the cluster no longer lists it. Also drops pending removals
+ * of maintenance that are no longer needed. */
 static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {

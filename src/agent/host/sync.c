@@ -1,10 +1,10 @@
 /* Keeps the cluster's catalog equal to the agent's entries, and sends the host's heartbeat.
  *
- * A comparison registers the node if necessary, lists what the cluster has of it, and marks the
- * entries that differ. Those are then sent, one at a time. Heartbeats do not wait for that.
+ * A comparison registers the node if necessary, lists its services and checks in the catalog, and
+ * marks the entries that differ. Those are then sent one at a time, independently of heartbeats.
  *
- * Members accept writes to agent/ without a quorum, but not those to catalog/. The latter are
- * therefore postponed or replaced while there is none, so that they hold up nothing else. */
+ * Without a quorum, members accept writes to agent/ but not to catalog/. Writes to catalog/ are
+ * then postponed or replaced, so that they do not block other writes. */
 #include <stdio.h>
 #include "agent/host/host_int.h"
 #include "base/format.h"
@@ -16,11 +16,12 @@
 enum {
     HEARTBEAT_MS = 2000, /* or a fifth of the TTL, if that is less */
     REFUSED_RETRY_MS = 10000,
-    /* A status is repeated long before the TTL that the members know of runs out. */
+    /* Interval for resending an unchanged check status. It is far below the TTL with which the
+     * check is registered in the cluster. */
     STATUS_REPEAT_MS = CONSUL_AGENT_CHECK_TTL_S * 1000 / 24,
     AFTER_MERGE_MS = 5000, /* longer than members wait before they merge provisional writes */
     REASON_MAX = 300,
-    RESTORED_REASON_MAX = 2000, /* A maintenance reason is sent in the URL. */
+    RESTORED_REASON_MAX = 2000, /* Limits a maintenance reason, because it is sent in the URL. */
 };
 
 #define ALIVE_PATH "agent/check/update/" CONSUL_HOST_CHECK
@@ -45,11 +46,13 @@ void sync_send(struct agent *a, const char *method, struct span path, struct spa
     s->exchange = (struct exchange){
         .done = done, .context = a, .timeout_ms = AGENT_REQUEST_MS, .repeatable = true
     };
-    /* Before the first heartbeat, nothing else notices a member that hangs. */
+    /* Use a short timeout until heartbeats start, because nothing else would detect a hung
+     * member. */
     if (!a->joined && s->step <= STEP_MAINTENANCE)
         s->exchange.timeout_ms = exchange_connect_ms(a);
     struct span headers = exchange_node_headers(a, token, &s->arena);
-    /* To learn its address, the agent asks as a host that has no agent. */
+    /* While the agent does not know its address, omit the header that names its node. The member
+     * then identifies the host by its address, and reports that address. */
     if (!a->address[0])
         headers = span_from(headers, exchange_node_headers(a, SPAN_NONE, &s->arena).len);
     exchange_start(a, &s->exchange, span_text(method), ARENA_JOIN(&s->arena, SPAN("/v1/"), path),
@@ -131,7 +134,8 @@ static const char *reason_of(struct agent *a, const struct exchange *x,
 
 /* ---- heartbeats ---- */
 
-/* The first comparison with a quorum can still see provisional writes that the merge drops. */
+/* Compares with the catalog a second time after the quorum has returned. The first comparison may
+ * have seen provisional writes that were later dropped instead of committed. */
 static void compare_after_merge(void *context)
 {
     struct agent *a = context;
@@ -151,13 +155,14 @@ static void on_heartbeat(struct exchange *x, const struct http1_response *r)
             agent_set_timer(a, &a->sync.beat, 0, beat, a);
         exchange_on_no_quorum(a, x->server);
     }
-    /* Only heartbeats look for a quorum, because the next member may hang. Other requests go to the
-     * member that has answered last. */
+    /* Only heartbeats try other members in search of a quorum, because the next member may hang.
+     * Other requests go to the member that answered last. */
     bool follows = a->no_quorum && (r->status == 200 || write_is_unknown(r));
     a->sync.next_to_ask = (x->server + 1) % a->servers.n;
     if (follows)
         a->servers.current = x->server;
-    /* A member without a quorum cannot pass heartbeats to the leader, and its state gets old. */
+    /* Prefer a member with a quorum. Any other cannot pass heartbeats to the leader, and its state
+     * becomes stale. */
     if (r->status == 200 && span_is(quorum, "true")) {
         if (a->no_quorum || a->sync.record_unsent)
             sync_compare_in(a, 0);
@@ -227,7 +232,8 @@ static const char *read_address(struct agent *a, const struct jdoc *self)
     return NULL;
 }
 
-/* True if the node also holds what its host registers without an agent. */
+/* True if the node also holds services that its host registers directly at a member, without an
+ * agent. */
 static bool is_shared_node(struct agent *a, const struct jdoc *self)
 {
     const struct jdoc *config = jdoc_get(self, "Config");
@@ -315,8 +321,8 @@ static void compare_check(struct agent_entry *e, const struct jdoc *listed)
                        !span_equal(jdoc_get_text(listed, "Output"), buf_all(&e->output));
 }
 
-/* A check is removed with the token of its service, because the agent's may not be allowed to.
- * Maintenance stays. */
+/* Deregisters a check that only the catalog has, unless it represents maintenance. Uses the token
+ * of the check's service, because the agent's token may lack the permission. */
 static void remove_foreign_check(struct agent *a, const struct jdoc *listed)
 {
     const struct agent_entry *service =
@@ -326,7 +332,8 @@ static void remove_foreign_check(struct agent *a, const struct jdoc *listed)
                              service ? service->is.token : SPAN_NONE);
 }
 
-/* Returns true if the comparison of a service or check is left to the service's own token. */
+/* Returns true if the service or check will be compared later, after reading it with the service's
+ * own token. */
 static bool defer_comparison(struct agent_entry *e, const struct jdoc *listed)
 {
     if (e->is.kind == CONSUL_IS_SERVICE) {
@@ -462,9 +469,10 @@ static void send_step(struct agent *a)
 
 /* ---- sending entries ---- */
 
-/* A token that is revoked, or is for another name, must not keep a service registered: the former
- * token and the agent's own are tried next. An agent endpoint also answers 404 for a service that
- * the token cannot read, so that answer does not show that the service is gone. */
+/* Returns true if a failed removal is retried. The service's token may be revoked or be valid for
+ * another name only, so its former token and the agent's token are tried next. A 404 does not prove
+ * that the service is gone, because agent endpoints also return it for a service that the token
+ * cannot read. */
 static bool retries_removal(struct agent_entry *e, const struct http1_response *r)
 {
     if (!e || !r || !e->agent->sync.removes || !e->gone)
@@ -478,7 +486,8 @@ static bool retries_removal(struct agent_entry *e, const struct http1_response *
     return true;
 }
 
-/* Returns true if the removal is left to a later comparison, which may have a quorum. */
+/* Returns true if the removal is postponed until a later comparison with the catalog, when the
+ * cluster may have a quorum. */
 static bool postpones_removal(struct agent_entry *e, const struct http1_response *r)
 {
     if (!e || !r || !e->gone || !e->agent->sync.ambiguous || r->status != 404)
@@ -546,7 +555,8 @@ static void on_service_listed(struct exchange *x, const struct http1_response *r
         sync_compare_in(a, r ? REFUSED_RETRY_MS : AGENT_RETRY_MS);
     } else {
         e->unsent = true;
-        /* A refused token, unlike a 404, does not show that the maintenance was lost. */
+        /* Resend the service's checks and maintenance only after a 404. A refused token does not
+         * show that the cluster has lost them. */
         for (size_t i = 0; r->status == 404 && i < a->entries.n; i++)
             if (entry_belongs_to(a->entries.items[i], e->is.id))
                 a->entries.items[i]->unsent = true;
@@ -582,7 +592,8 @@ static void send_list(struct agent_entry *e)
               e->is.token, SPAN_NONE, checks ? on_checks_listed : on_service_listed);
 }
 
-/* Unlike the agent endpoints, catalog/deregister does not answer a refusal with "unknown". */
+/* Builds a body for catalog/deregister. Unlike the agent endpoints, that one does not report a
+ * missing permission as an unknown service or check. */
 static struct span removal_body(const struct agent_entry *e)
 {
     struct jsonw *w = begin_body(e->agent);
@@ -591,7 +602,8 @@ static struct span removal_body(const struct agent_entry *e)
     return end_body(e->agent, w);
 }
 
-/* A service goes with its checks, so that it never counts as healthy without them. */
+/* Builds the body of a registration. A service is sent together with its checks, so that it never
+ * counts as healthy without them. */
 static struct span definition_body(struct agent_entry *e)
 {
     struct agent *a = e->agent;
@@ -653,8 +665,9 @@ void sync_send_entry(struct agent_entry *e)
     sync_send(a, "PUT", path, entry_token(e), body, on_entry_sent);
 }
 
-/* The order of sending. The node's checks and maintenance go before the services, which would look
- * healthy without them. A service's mark goes before the checks that could make it pass. */
+/* The order in which entries are sent. The node's checks and maintenance go before the services,
+ * which would look healthy without them. A service's maintenance (RANK_MARK) goes before the checks
+ * that could make it pass. */
 enum send_rank { RANK_NODE, RANK_SERVICE, RANK_MARK, RANK_CHECK, RANK_RESULT_OR_REMOVAL };
 
 static enum send_rank rank_of(const struct agent_entry *e)
@@ -706,7 +719,8 @@ static void on_left(struct exchange *x, const struct http1_response *r)
     loop_stop(a->loop);
 }
 
-/* The quorum may have been lost since the last answer. */
+/* Handles the response to deregistering the node. After a server error, such as a quorum that was
+ * just lost, shutdown continues and leaves the node registered. */
 static void on_node_removed(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
@@ -738,9 +752,9 @@ static void on_last_checks(struct exchange *x, const struct http1_response *r)
     sync_wake(a);
 }
 
-/* Returns the next service to list or to deregister, or NULL. All lists come first, because they
- * save the entries. A service with a token of its own is deregistered separately, because the
- * agent's token may not be allowed to remove it. */
+/* Returns the next service to read from the cluster or to deregister at shutdown, or NULL. All
+ * reads come first, because each one saves the entries to disk. A service with its own token is
+ * deregistered separately, because the agent's token may not be allowed to remove it. */
 static struct agent_entry *next_to_leave(const struct agent *a, bool node_stays)
 {
     for (size_t i = 0; i < a->entries.n; i++)
@@ -755,8 +769,9 @@ static struct agent_entry *next_to_leave(const struct agent *a, bool node_stays)
     return NULL;
 }
 
-/* Deregistration ends maintenance, so whatever is in maintenance stays, on a critical node. The
- * node also stays if there is no quorum. */
+/* Deregisters the services and the node at shutdown. Anything in maintenance stays registered,
+ * because deregistration would end the maintenance; the node then becomes critical. The node also
+ * stays registered if there is no quorum. */
 static void leave(struct agent *a)
 {
     bool stays = maintenance_is_in_cluster(a) || a->sync.lacks_quorum || a->sync.keeps_node;

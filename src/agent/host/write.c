@@ -7,12 +7,12 @@
 struct client_write {
     struct agent *agent;
     struct client_write *next;
-    struct agent_client *client; /* NULL if it has gone away */
+    struct agent_client *client; /* NULL if the client has disconnected */
     struct arena arena;
     struct span token;
     struct consul_call call;
-    struct consul_definitions defined; /* by a registration */
-    enum catalog_status status;        /* that an update reports */
+    struct consul_definitions defined; /* the definitions in a registration's body */
+    enum catalog_status status;        /* the status that a check update reports */
     bool retried;
 };
 
@@ -104,7 +104,8 @@ static void apply_maintenance(struct client_write *w)
 {
     struct consul_definition d;
     consul_define_maintenance(w->call.name, w->call.reason, w->token, &w->arena, &d);
-    /* The marks now count as newer than cached answers, so the other marks are updated too. */
+    /* The new version makes all maintenance entries override cached responses, so refresh the other
+     * entries from the cluster now. */
     w->agent->sync.marks_version++;
     sync_compare_in(w->agent, 0);
     if (!w->call.enable)
@@ -116,7 +117,7 @@ static void apply_maintenance(struct client_write *w)
 static void apply_update(struct client_write *w, struct agent_entry *e, bool sent)
 {
     if (!e || e->is.check.target.len)
-        return; /* A reload has changed it meanwhile. */
+        return; /* A reload has removed the check or changed its type in the meantime. */
     check_report_ttl(e, w->status, w->call.output);
     if (!sent)
         return;
@@ -147,15 +148,15 @@ static void apply(struct client_write *w, bool sent)
                                         "--data-dir, so a restart would undo it"));
 }
 
-/* True if the write updates or removes an entry with a token that has been allowed to before. Such
- * a write is accepted while no member can be reached. */
+/* True if the write updates or removes an entry, and its token has been accepted for that entry
+ * before. The agent accepts such a write even while no member can be reached. */
 static bool is_by_owner(const struct client_write *w)
 {
     const struct agent_entry *e = target_of(w);
     if (!e || is_registration(w->call.op) || is_maintenance(w->call.op))
         return false;
     if (is_update(w->call.op) && e->complained)
-        return false; /* The cluster has refused the last result, and would not get this one. */
+        return false; /* The cluster refused the last result, and would refuse this one too. */
     return span_equal(w->token, entry_token(e)) ||
            (e->has_reporter && span_equal(w->token, buf_all(&e->reporter)));
 }
@@ -169,8 +170,9 @@ bool write_is_unknown(const struct http1_response *r)
                                 memmem(r->body.data, r->body.len, text.data, text.len));
 }
 
-/* A member answers a token that has lost its permission as if the check were unknown. The agent
- * must not go on sending that token's writes with another. */
+/* Stops trusting this write's token to update the check. Otherwise the agent would keep accepting
+ * its updates, and send them with another token. A member reports a lost permission as an unknown
+ * check. */
 static void forget_reporter(const struct client_write *w)
 {
     struct agent_entry *e = target_of(w);
@@ -203,13 +205,15 @@ static void on_response(struct exchange *x, const struct http1_response *r)
     bool accepted = r && r->status == 200;
     agent_forget_if_invalid(a, w->token, r);
     note_maintenance(w, x, r);
-    /* The cluster may have lost the entry, or applied the write without saying so. */
+    /* Compare with the catalog soon. The cluster may have lost the entry, or applied the write
+     * without responding. */
     if (!r || r->status >= 500 || r->status == 404)
         sync_compare_in(a, AGENT_RETRY_MS);
     if (r && (r->status == 403 || write_is_unknown(r)))
         forget_reporter(w);
-    /* "Unknown" means a lost entry or a lost permission. After a repair, only the latter
-     * remains. */
+    /* An "unknown service or check" error means that the cluster has lost the entry, or that the
+     * token has lost its permission. Register lost entries again and retry once, to rule out the
+     * first cause. */
     if (r && write_is_unknown(r) && is_by_owner(w) && !w->retried) {
         w->retried = true;
         sync_repair_before_writes(a);
@@ -273,7 +277,8 @@ static void send_write(struct client_write *w)
     sync_send(a, "PUT", path, w->token, body, on_response);
 }
 
-/* Returns the refusal, if any, of a write that a member would accept although the agent cannot. */
+/* Returns the error status, if any, for a write that a member would accept but the agent cannot
+ * carry out. */
 static int refusal_of(struct client_write *w, struct span *why)
 {
     const struct agent_entry *e = target_of(w);

@@ -94,8 +94,8 @@ static void on_timeout(void *context)
 
 /* ---- TCP and HTTP probes ---- */
 
-/* Only the status counts, but closing a socket with unread data resets the connection, which the
- * program would log as an error at every probe. */
+/* Reads and discards the rest of the response. Closing a socket with unread data would reset the
+ * connection, which the program would log as an error at every probe. */
 static void on_rest_of_response(void *context, int fd, int events)
 {
     struct look *l = context;

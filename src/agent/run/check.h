@@ -25,7 +25,7 @@ struct look {
     bool asked;
     char answer[64];
     size_t n;   /* bytes of the response that have been read */
-    int status; /* its HTTP status, or 0 while the status line is incomplete */
+    int status; /* the response's HTTP status, or 0 while the status line is incomplete */
 };
 
 /* Configures the probe from the value of --check, which may be NULL. On an invalid value, prints an

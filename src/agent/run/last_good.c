@@ -71,7 +71,8 @@ static enum err save_encrypted(const struct last_good *cache, const struct rende
         return remove_if_present(path);
     buf_open(&plain, &cli_heap);
     buf_open(&box, &cli_heap);
-    buf_room(&plain, 5 * sizeof(uint64_t) + r->variables.len + r->files.len); /* never moved */
+    /* Reserve all the space first, so that no reallocation leaves a copy of the secrets behind. */
+    buf_room(&plain, 5 * sizeof(uint64_t) + r->variables.len + r->files.len);
     buf_u64(&plain, (uint64_t)r->revision);
     buf_u64(&plain, r->configs_hash);
     buf_u64(&plain, r->secret_variables_hash);

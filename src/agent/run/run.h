@@ -20,7 +20,8 @@ struct rendered {
     int64_t revision;
     uint64_t configs_hash; /* stays the same if only secrets change */
     uint64_t secret_variables_hash;
-    /* Of all configs below the prefix, also the unused ones: without secrets, and with them. */
+    /* Hashes of all configs below the prefix, including unused ones. templates_hash does not cover
+     * the secrets that they refer to; values_hash does. */
     uint64_t templates_hash, values_hash;
     bool has_secrets;
     bool unavailable; /* rendering failed because the server is sealed or overloaded */
@@ -56,16 +57,18 @@ enum err write_private_file(const char *path, struct span data) MUST_CHECK;
 /* Returns the secrets of --secret as "NAMESPACE/PATH", ended by NULL. */
 const char *const *secret_names(const struct options *o, struct arena *arena);
 
-/* The cache of the last values that ran well (last_good.c). */
+/* The cache of the last values with which the program ran successfully (last_good.c). */
 struct last_good {
     const struct options *o;
     bool has_key;
     uint8_t key[CIPHER_KEY];
 };
-int last_good_open(struct last_good *cache, const struct options *o); /* or EXIT_USAGE */
+/* Returns EXIT_USAGE on failure. */
+int last_good_open(struct last_good *cache, const struct options *o);
 void last_good_close(struct last_good *cache);
 void last_good_save(const struct last_good *cache, const struct rendered *r);
-/* Fills the empty r with the values that were saved with their secrets. False if there are none. */
+/* Fills r, which must be empty, from the encrypted cache file that includes secrets. Returns false
+ * if there are no such saved values. */
 bool last_good_decrypt(const struct last_good *cache, struct rendered *r);
 
 /* Validates the options for registering the program as a service (service.c). Prints an error and
@@ -77,11 +80,13 @@ struct served;
  * nothing. */
 struct served *served_open(const struct options *o, struct confman *client, struct loop *loop);
 void served_begin(struct served *s); /* the program has started */
-/* Called when the health check next passes. If that takes too long, it is first called once with
- * well = false, except on the first start, whose normal duration is unknown. NULL cancels it. */
+/* Called when the health check next passes. If a restart takes too long, it is first called once
+ * with well = false. The first start has no such timeout, because its normal duration is unknown.
+ * Passing NULL to served_when_ready cancels the callback. */
 typedef void served_ready(void *context, bool well);
 void served_when_ready(struct served *s, served_ready *ready, void *context);
-/* True if the check has passed before and fails now, for longer than a start explains. */
+/* True if the health check has passed before and fails now. Failures within the program's normal
+ * startup time do not count. */
 bool served_is_failing(const struct served *s);
 /* Reports the exit of a child other than the program, which may be a health check. */
 void served_reaped(struct served *s, int id, int status);

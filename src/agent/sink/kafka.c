@@ -30,7 +30,8 @@ static void on_position_record(void *context, const struct kafka_record *record)
     s->reached = s->reached || span_equal(value, s->barrier);
 }
 
-/* Each comparison appends a barrier, so the position of an idle sink may lie before the tail. */
+/* Reads the whole position topic if its tail had no feed position. That can happen to an idle sink,
+ * because each comparison with the cluster appends a marker record. */
 static bool search_whole_topic(struct target *t, struct position_search *s)
 {
     return t->position[0] ||
@@ -77,8 +78,8 @@ static bool read_position(struct target *t)
     return search_whole_topic(t, &s) && may_use_topic(t, &s);
 }
 
-/* Detects a topic that was deleted and created again, by its lower offsets. Records removed by
- * retention are not lost data, so such a topic is not compared. */
+/* Detects that the topic was recreated, which lowers its end offset. Also turns off comparisons
+ * with the cluster once retention has removed records, because those would look like lost data. */
 static bool check_kafka(struct target *t)
 {
     int64_t first, end;
@@ -155,8 +156,8 @@ static void on_data_record(void *context, const struct kafka_record *record)
     e->written_ms = record->written_ms;
 }
 
-/* Reads all records of the data topic. It calls read_position first, whose own transaction can
- * begin only once the previous transaction is visible in all partitions. */
+/* Reads all records of the data topic. It first calls read_position to wait until the last write is
+ * visible in all partitions, because that function's transaction cannot begin earlier. */
 static bool list_kafka(struct target *t)
 {
     char expected[POSITION_MAX];

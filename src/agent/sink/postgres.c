@@ -7,7 +7,8 @@
     "id BIGSERIAL PRIMARY KEY, key VARCHAR(256) NOT NULL, environment VARCHAR(50) NOT NULL, "      \
     "version INTEGER NOT NULL, value TEXT NOT NULL, value_type VARCHAR(20) DEFAULT 'string', "     \
     "updated_at TIMESTAMPTZ NOT NULL DEFAULT now(), updated_by VARCHAR(100), change_log TEXT, "
-/* CREATE TABLE IF NOT EXISTS would require the CREATE privilege even if the table exists. */
+/* Creates a table unless it exists. CREATE TABLE IF NOT EXISTS would require the CREATE privilege
+ * even for an existing table. */
 #define UNLESS(table, more)                                                                        \
     "IF to_regclass('" table "') IS NULL THEN CREATE TABLE " table more "; END IF; "
 
@@ -95,7 +96,8 @@ static void on_tables_row(void *context, const struct span *columns, size_t n)
     t->tables = tables;
 }
 
-/* Finds out which tables exist, and whether they were replaced. TRUNCATE creates a new file. */
+/* Finds out which tables exist, and whether they were recreated or emptied. TRUNCATE is detected
+ * because it gives the table a new file. */
 static bool inspect_tables(struct target *t)
 {
     struct postgres_query q = {
@@ -189,7 +191,8 @@ static void on_content_row(void *context, const struct span *columns, size_t n)
         c.updated_ms = 0;
     if (!number_read(columns[LISTED_VERSION], &c.version))
         c.version = 0;
-    /* A sink never leaves several versions of a name, so such a name matches no change. */
+    /* A sink never leaves rows with different versions of one name. Give such a name an impossible
+     * version, so that it counts as wrong. */
     if (repeated && sink_set_find(context, &c)->version != c.version)
         c.version = -1;
     sink_set_put_change(context, &c)->digest =

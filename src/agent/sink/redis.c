@@ -142,7 +142,8 @@ static bool list_below(struct listing *l, const char *kind)
     return redis_scan(t->connection, span_text(prefix), on_key, l);
 }
 
-/* An entry whose version key is missing or wrong gets a digest that matches no value. */
+/* Lists the target's entries. If an entry's version key is missing or wrong, it gets an impossible
+ * digest, so that it counts as different from the cluster's. */
 static bool list_redis(struct target *t)
 {
     struct listing l = { .target = t };

@@ -97,13 +97,15 @@ struct runner {
     bool resync, waiting, unsaved, unreported;
     int64_t stop_ms, saved_ms, reported_ms, failing_ms, delay_ms;
     struct sink_schedule checks, comparisons;
-    /* Set during the comparison that follows a repair, which writes nothing. */
+    /* Set while the target is compared with the cluster again to confirm a repair. That comparison
+     * writes nothing. */
     bool confirming;
     /* unconfirmed: the target may have altered a write since the last comparison. finishing:
      * --until-caught-up has written everything, and ends after a comparison. */
     bool unconfirmed, finishing;
-    char unrepaired[SINK_WHY_MAX]; /* the error, if that comparison found a difference */
-    int64_t refresh_ms;            /* when the TTLs must next be renewed */
+    /* The error message if the target still differed from the cluster after a repair. */
+    char unrepaired[SINK_WHY_MAX];
+    int64_t refresh_ms; /* when the TTLs must next be renewed */
 };
 
 static int read_ahead(struct runner *r)
@@ -464,9 +466,9 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
     return status;
 }
 
-/* Compares the target's listed content with the cluster at the cursor; a cursor at revision 0 is
- * set to the newest revision. Marks the entries that are exact copies, or all that the cluster has
- * in any version, and sets *gaps if the target lacks a config or flag. */
+/* Compares the target's content with the cluster at the cursor's revision; 0 is replaced by the
+ * newest revision. Marks the entries that are exact copies. With any_version, marks every entry
+ * whose name the cluster has. Sets *gaps if the target lacks a config or flag. */
 static int compare(struct runner *r, bool any_version, bool *gaps)
 {
     const struct sink_set *content = &r->target.content;
@@ -492,10 +494,13 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
     return EXIT_DONE;
 }
 
-/* Marks the entries whose names the cluster has deleted after the position: the change feed would
- * have deleted them too. If the cluster cannot tell, as when its data directory was replaced by an
- * older copy, an entry is marked unless there is a sign of another writer: the last comparison
- * found extra entries, or the entry has no version or is newer than the position. */
+/* Marks as the sink's own the entries that the cluster has deleted after `position`, because the
+ * change feed would have deleted them too.
+ *
+ * The cluster may be unable to list its deletions, for example if its data directory was replaced
+ * by an older copy. Every entry is then marked unless it may come from another writer. The signs of
+ * that are extra entries in the last comparison, a missing version, and an entry newer than the
+ * position. */
 static int mark_deleted(struct runner *r, const struct feed_cursor *position)
 {
     struct feed_page page = { .more = true };
@@ -671,8 +676,8 @@ static int delete_orphans(struct runner *r)
 
 /* ---- comparing the target with the cluster ---- */
 
-/* An interrupted repair is completed even if its own writes have made the target too large for
- * comparisons. */
+/* True if it is time to compare the target with the cluster. An interrupted repair is always
+ * completed, even if its writes have made the target too large for regular comparisons. */
 static bool comparison_due(const struct runner *r)
 {
     return r->ops->list && (!r->target.incomparable || r->session.report.repairing) &&
@@ -689,7 +694,7 @@ static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
         if (!target_entry_is_current(&r->target, e, &page->changes[i]))
             page->changes[n++] = page->changes[i];
         if (e)
-            e->present = false; /* entries still marked present at the end are extra */
+            e->present = false; /* what stays marked at the end exists only at the target */
     }
     if (n && r->confirming)
         snprintf(r->unrepaired, sizeof(r->unrepaired),
@@ -711,9 +716,10 @@ static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
     return status;
 }
 
-/* Makes the target hold what the cluster had at the cursor, so that later changes still arrive one
- * by one. The position stays, so an interrupted repair is simply repeated. Entries that the cluster
- * did not have may belong to another writer, and are only counted. */
+/* Rewrites missing or wrong entries with the cluster's values at the cursor's revision, so that
+ * later changes still arrive one by one. The feed position does not change, so an interrupted
+ * repair is simply repeated. Entries that only the target has may belong to another writer; they
+ * are counted, not deleted. */
 static int repair(struct runner *r)
 {
     struct feed_page page = { .more = true };
@@ -911,7 +917,7 @@ static void target_failed(struct runner *r)
     if (!r->reported_ms)
         report(r, true);
     close_target(r);
-    /* A standby would not know of a pause that the target asked for, so the lease is kept. */
+    /* Keep the lease during a pause that the target asked for; a standby would not know of it. */
     if (!r->failing_ms || r->target.retry_after_ms) {
         r->failing_ms = loop_lasting_ms();
     } else if (loop_lasting_ms() - r->failing_ms > YIELD_MS) {

@@ -161,7 +161,7 @@ static const char *path_checksum(struct session *s)
     return arena_format(&s->arena, "%08" PRIx32, crc32c(0, path, strlen(path)));
 }
 
-/* Returns the text that every position of this cluster begins with. */
+/* Returns the prefix of all change feed positions of this cluster. */
 static const char *position_prefix(struct session *s)
 {
     return arena_format(&s->arena, "%016" PRIx64 ":", s->cluster);
@@ -184,8 +184,9 @@ static void load_report(struct session *s, struct span text)
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
-    /* Keep another cluster's position, or its prefix if that cluster had sent nothing yet. It is
-     * the only sign that this cluster was restored, and a new URL may lead to the same receiver. */
+    /* For a webhook, keep a feed position that has another cluster's ID, or only that ID if nothing
+     * was sent yet. It is the only sign that this cluster was restored from a backup. Keep it even
+     * if the URL has changed, because the new URL may lead to the same receiver. */
     const char *origin = position[0] ? position : prefix;
     if (s->settings->type == SINK_WEBHOOK && strchr(origin, ':') &&
         !span_starts(span_text(origin), span_text(position_prefix(s))))

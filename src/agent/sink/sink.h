@@ -7,7 +7,9 @@
 #include "link/sink/sink.h"
 
 enum { POSITION_MAX = 128, CLUSTER_TEXT_MAX = 18, PASSWORD_MAX = 1024 };
-enum { COMPARE_DEFAULT_S = 10 }; /* the shortest interval between comparisons without check_s */
+/* The minimum interval between comparisons of the target with the cluster, if the setting check_s
+ * is not given. */
+enum { COMPARE_DEFAULT_S = 10 };
 
 /* ---- the target: the external system that the sink writes to ---- */
 
@@ -38,17 +40,19 @@ struct target {
     /* This cluster's ID and a colon, with which all of its feed positions start. */
     char cluster[CLUSTER_TEXT_MAX];
     bool read_only; /* for `sink verify`: the open and list operations change nothing */
-    /* Listing the content would not show whether data was lost, or would cost too much. */
+    /* The target is not compared with the cluster, because listing its content would cost too much
+     * or would not reveal lost data. */
     bool incomparable;
-    /* A comparison is due at once: the connection is new, or the check operation found that a
-     * table or topic was recreated or emptied. */
+    /* The target must be compared with the cluster at once. Either the connection is new, or the
+     * check operation found that a table or topic was recreated or emptied. */
     bool replaced;
     /* Set by an operation that failed: the target asked for a pause of this length. */
     int64_t retry_after_ms;
     /* Set by a write that failed: the batch was too large, and `fit` now allows fewer changes. */
     bool shrunk;
-    /* PostgreSQL only: which tables exist, whether feature_flags has the column "definition" and
-     * stores its text unchanged, and a hash of the tables' IDs and files. */
+    /* PostgreSQL only. has_configs, has_flags: which tables exist. definitions: feature_flags has
+     * the column "definition". verbatim: that column stores its text unchanged. tables: a hash of
+     * the tables' IDs and files. */
     bool has_configs, has_flags, definitions, verbatim;
     uint64_t tables;
     int64_t offsets; /* Kafka: the data topic has at least this many offsets */
@@ -70,7 +74,8 @@ struct target_ops {
     target_op *write;
     /* The following operations may be NULL: */
     target_op *list;
-    /* Returns the digest that `list` finds after the change was written. Required with `list`. */
+    /* Returns the digest that the `list` operation will report for this change once it is written.
+     * Required if `list` is set. */
     uint64_t (*digest)(struct target *t, const struct feed_change *c);
     /* Returns how many of the batch's changes fit into one write: at least one, if it has any. */
     size_t (*fit)(struct target *t);
@@ -83,7 +88,8 @@ struct target_ops {
     target_op *close; /* called only if there is a connection */
     /* The target's commits are slow, so several pages of a backlog are written in one batch. */
     bool large_batches;
-    /* A trigger or rule can drop or change a write without an error, so a repair is read back. */
+    /* The target can drop or change a write without an error, as an SQL trigger or rule does.
+     * Repaired entries are therefore read back. */
     bool may_alter_writes;
 };
 extern const struct target_ops postgres_target, redis_target, kafka_target, webhook_target;
@@ -93,20 +99,23 @@ void target_init(struct target *t, const struct sink_settings *settings, const c
 void target_free(struct target *t);
 /* Reads the password or signing secret from its file, if the settings name one. */
 bool target_read_password(struct target *t);
-/* True if the listed entry, which may be NULL, has the change's version and value. */
+/* True if e, an entry read from the target, has the change's version and value. e may be NULL. */
 bool target_entry_is_current(struct target *t, const struct sink_entry *e,
                              const struct feed_change *c);
-/* True if a sink wrote the entry from this version. Its value may have been edited since, or a
- * trigger may have changed its time. */
+/* True if the target's entry e was written by a sink from the version in c. Besides the version,
+ * either the timestamp or the value must match: a user may have edited the value, or a trigger the
+ * timestamp. */
 bool target_entry_is_copy(struct target *t, const struct sink_entry *e,
                           const struct feed_change *c);
 /* True if the listed entry is present, and is selected by the sink's settings. */
 bool target_entry_is_covered(const struct target *t, const struct sink_entry *e);
-/* Returns the first covered entry, starting at e, or NULL. */
+/* Returns the first entry, starting at e, that is present and selected by the sink's settings, or
+ * NULL. */
 struct sink_entry *target_next_covered(const struct target *t, struct sink_entry *e);
-/* Returns the first covered entry of the listed content that is not marked as verified, or NULL. */
+/* Returns the target's first entry that the sink's settings select and that is not marked as
+ * verified, or NULL. */
 const struct sink_entry *target_first_unverified(const struct target *t);
-/* Adds a message that Redis or Kafka stores to the listed content. c names its config or flag. */
+/* Adds a message that was read from Redis or Kafka to t->content. c names its config or flag. */
 struct sink_entry *target_add_message(struct target *t, struct feed_change *c, struct span message);
 uint64_t target_message_digest(struct target *t, const struct feed_change *c);
 void sink_set_position(char position[POSITION_MAX], struct span text);
@@ -133,7 +142,9 @@ struct sink_report {
     int64_t revision;
     int64_t changes, retries, snapshots, skipped;
     int64_t repaired; /* entries that were missing or wrong at the target, and were written again */
-    int64_t extra;    /* entries in scope that only the target had at the last comparison */
+    /* Number of entries in the sink's scope that the target had and the cluster lacked, when they
+     * were last compared. */
+    int64_t extra;
     int64_t repairing; /* 1 from the first write of a repair until it is complete */
     int64_t unchecked; /* 1 if the target is not checked periodically */
 };
@@ -173,8 +184,9 @@ void session_release_lease(struct session *s);
  * snapshot at the cursor's revision instead (0 means the newest), starting at that page token. */
 int session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
                            const struct span *from, struct arena *arena, struct feed_page *out);
-/* Reads a page of the names that were deleted after the cursor, even if it is compacted. Returns
- * SESSION_COMPACTED if the cursor is from another history, or the server is too old to tell. */
+/* Reads a page of the names that were deleted after the cursor, even if the cursor's revision is
+ * compacted. Returns SESSION_COMPACTED if the cursor is not from this cluster's history, or if the
+ * server's release lacks this request. */
 int session_read_deletions(struct session *s, const struct feed_cursor *cursor, struct span from,
                            struct arena *arena, struct feed_page *out);
 

@@ -19,9 +19,9 @@ struct verifier {
     struct feed_cursor cursor;
     struct sink_set changed; /* the names that were written after the cursor */
     int64_t compared, differences;
-    bool catching_up; /* the runner had not reached the cursor in time */
+    bool catching_up; /* the running sink did not reach the compared revision in time */
     bool json;
-    struct buf answer; /* with --json; it is printed only if the comparison is completed */
+    struct buf answer; /* the output for --json, printed only if the comparison completes */
     struct jsonw writer;
 };
 
@@ -210,7 +210,7 @@ static int verify(struct verifier *v)
     static int (*const steps[])(struct verifier *) = { wait_for_runner, list_target,
                                                        collect_later_changes, compare_all };
     struct feed_page page;
-    /* A page that starts after the last key is empty, and has the newest revision. */
+    /* Get the cluster's newest revision by reading an empty page after the last key. */
     int status = read_page(v, &v->cursor, &SPAN("\xff"), &page);
     if (status == EXIT_DONE)
         v->cursor = page.cursor;

@@ -163,7 +163,8 @@ static bool open_webhook(struct target *t)
     return ask_position(t, t->position, &t->forgets);
 }
 
-/* A receiver's content cannot be read, but its position shows whether it has lost its data. */
+/* Checks the receiver's stored feed position. Its content cannot be read, so only the position
+ * shows whether it has lost its data. */
 static bool check_webhook(struct target *t)
 {
     int64_t check_s = t->settings->check_s < 0 ? COMPARE_DEFAULT_S : t->settings->check_s;
@@ -192,7 +193,9 @@ static bool write_webhook(struct target *t)
         sink_message_write(&batch->changes[i], &b);
     }
     buf_put(&b, "]}", 3);
-    t->asked_ms = loop_lasting_ms(); /* the receiver compares "previous" with its position */
+    /* A write counts as a check of the feed position, because the receiver compares the field
+     * "previous" with its stored position. */
+    t->asked_ms = loop_lasting_ms();
     bool good = post(t, (const char *)b.data, &answer);
     buf_close(&b);
     return good;
