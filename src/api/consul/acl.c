@@ -33,7 +33,7 @@ static void add_rule(struct acl *a, struct acl_rule rule)
 
 /* ---- reading ---- */
 
-/* HCL's JSON form has either an object or a list of objects wherever a block can stand. */
+/* Counts the blocks in v. In HCL's JSON form, a block can be one object or a list of objects. */
 static size_t count_blocks(const json_t *v)
 {
     return json_is_array(v) ? json_array_size(v) : 1;
@@ -102,7 +102,8 @@ const char *acl_add_policy(struct acl *a, struct span text, bool legacy, const c
 {
     char why[HCL_WHY_MAX];
     const char *name, *fault = NULL;
-    if (text.len && memmem(text.data, text.len, "\\u0000", 6)) /* it would cut a name short */
+    /* A NUL character would truncate a name. */
+    if (text.len && memmem(text.data, text.len, "\\u0000", 6))
         return arena_format(a->arena, "%s has a NUL character", origin);
     json_t *value, *root = hcl_parse_to_json(text, why);
     if (!root)
@@ -187,7 +188,8 @@ static enum level level_in_consul(const struct acl *a, enum acl_kind kind, struc
     return level;
 }
 
-/* The level that the token has on every name. */
+/* Returns the lowest access level among the rules of this kind, which the token therefore has on
+ * every name. */
 static enum level lowest_level(const struct acl *a, enum acl_kind kind)
 {
     enum level lowest = WRITE;
@@ -214,7 +216,8 @@ static void add_region(struct regions *r, struct span key, bool prefix, enum lev
     VEC_PUSH(&r->list, r->acl->arena->alloc, ((struct region){ key, prefix, level }));
 }
 
-/* Two rules get the same range if their names differ only in letter case. The lower level wins. */
+/* Returns the access level for a key. Rules whose names differ only in letter case cover the same
+ * key range, and the lower level then wins. */
 static enum level level_at(const struct regions *r, struct span key)
 {
     enum level level = NONE;
@@ -229,7 +232,7 @@ static enum level level_at(const struct regions *r, struct span key)
     return level;
 }
 
-/* Returns the first key after `at` where a region begins or ends, or an empty span. */
+/* Returns the first key after `at` where a rule's key range begins or ends, or an empty span. */
 static struct span next_boundary(const struct regions *r, const struct span *ends, struct span at)
 {
     struct span next = SPAN_NONE;
@@ -287,7 +290,8 @@ static void translate_keys(struct acl *a)
     grant_regions(&out);
 }
 
-/* Events and queries are stored below "NAME/". No event has a slash in its name. */
+/* Translates rules for events or prepared queries, whose keys start with "NAME/". An event's name
+ * cannot contain a slash. */
 static void translate_names(struct acl *a, enum acl_kind kind, enum keys_name root)
 {
     struct regions out = { .acl = a };
@@ -312,7 +316,8 @@ static void translate_sessions(struct acl *a)
     grant(a, keys_prefix(KEYS_SESSION), keys_prefix_end(KEYS_SESSION), lowest);
 }
 
-/* A service has records below three prefixes. Lookups need a permission on only one of them. */
+/* Adds a key range below each of the three prefixes that hold a service's records. Read access is
+ * granted only below KEYS_SERVICE, because lookups check only that prefix. */
 static void add_catalog_region(struct regions *out, struct span rest, bool prefix, enum level level)
 {
     static const enum keys_name roots[] = { KEYS_HEALTH, KEYS_MAINTENANCE, KEYS_SERVICE };
@@ -322,8 +327,9 @@ static void add_catalog_region(struct regions *out, struct span rest, bool prefi
                    prefix, level == READ && roots[i] != KEYS_SERVICE ? NONE : level);
 }
 
-/* A host's own records are those of the service with an empty name. A host that registers for
- * itself is stored by its address, so a prefix of node names has no range of keys. */
+/* Translates node rules. A node's records are stored as those of a service with an empty name. A
+ * host that registers itself is keyed by its address, so a rule for a prefix of node names has no
+ * matching key range. */
 static void add_nodes(struct regions *out)
 {
     struct acl *a = out->acl;
@@ -340,9 +346,10 @@ static void add_nodes(struct regions *out)
     }
 }
 
-/* Consul shows an instance only to those who may also read its node. Without that, a token keeps
- * its right to register a service, and loses lookups: these need the whole range of the service,
- * whose first key holds no instance. */
+/* Translates a service rule. Consul shows an instance only to tokens that may also read its node. A
+ * token that cannot read nodes may therefore register the service, but not look it up. To express
+ * that, the first key of the service's range is left out: it holds no instance, but lookups need
+ * the whole range. */
 static void add_service_rule(struct regions *out, const struct acl_rule *r, bool reads_nodes)
 {
     struct acl *a = out->acl;

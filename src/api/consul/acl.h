@@ -11,10 +11,11 @@
 #include "base/vec.h"
 #include "core/auth/auth.h"
 
-enum { ACL_RULES_MAX = 4096 }; /* of one token */
+enum { ACL_RULES_MAX = 4096 }; /* maximum number of rules of one token */
 
 enum acl_kind { ACL_KEY, ACL_SERVICE, ACL_NODE, ACL_SESSION, ACL_EVENT, ACL_QUERY, ACL_KINDS };
-enum acl_policy { ACL_READ, ACL_LIST, ACL_WRITE, ACL_DENY, ACL_POLICIES }; /* by precedence */
+/* In rising order of precedence. */
+enum acl_policy { ACL_READ, ACL_LIST, ACL_WRITE, ACL_DENY, ACL_POLICIES };
 
 struct acl_rule {
     enum acl_kind kind;
@@ -25,16 +26,18 @@ struct acl_rule {
 };
 
 struct acl_omission {
-    const char *rule; /* with its origin */
+    const char *rule; /* the rule's text and where it comes from */
     const char *why;
 };
 
-/* The rules of one token. Set the fields of the first group, and zero the rest. */
+/* The ACL rules of one token. The caller sets the input fields, which come first, and zeroes the
+ * rest. */
 struct acl {
     struct arena *arena;
     bool allows_by_default; /* Consul's default_policy */
     bool key_list_policy;   /* Consul's enable_key_list_policy */
-    /* The services that exist, in Consul's spelling. Here, letter case does not tell them apart. */
+    /* The names of the existing services, as Consul spells them. confman ignores letter case in
+     * service names. */
     const struct span *services;
     size_t n_services;
 

@@ -18,14 +18,15 @@ static bool may_read_record(const struct telling *t, const struct catalog_instan
            v->may_read_record(v->context, kv_key(i->record));
 }
 
-/* A permission on this node alone is enough, such as that of an agent's imported token. */
+/* True if the caller may read this node. A permission on just this node is enough, as an agent's
+ * token that was imported from Consul has. */
 static bool may_read_node_itself(const struct telling *t, const struct catalog_agent *a)
 {
     return element_may_read_service(t, SPAN_NONE) || may_read_record(t, a->itself);
 }
 
-/* Decides for every endpoint below agent/ whether the caller may read an instance. A permission on
- * the instance alone is enough, unlike in lookups. */
+/* True if the caller may read the instance through the endpoints below agent/. Unlike service
+ * lookups, these accept a permission on just that instance. */
 static bool may_read_instance(const struct telling *t, const struct catalog_instance *i)
 {
     return !i->hidden && (element_may_read_service(t, i->service->key) || may_read_record(t, i));
@@ -39,7 +40,8 @@ static bool may_read_any_instance(const struct telling *t, const struct catalog_
     return false;
 }
 
-/* Also excludes a member's built-in instance, which has no record. */
+/* True if the caller may read the instance. The built-in instance of a cluster member has no record
+ * and is never visible here. */
 static bool is_visible(const struct telling *t, const struct catalog_instance *i)
 {
     return i->record && may_read_instance(t, i);
@@ -642,7 +644,7 @@ struct span consul_node_name(const struct catalog *c, struct span agent, struct 
     return arena_copy(arena, catalog_node_name(a ? a : &unknown, name));
 }
 
-/* Describes the caller's host, as the other agent endpoints do. */
+/* Answers agent/self with a description of the caller's host, not of this member. */
 static void answer_self(struct telling *t)
 {
     const struct consul_view *v = t->view;
@@ -656,7 +658,8 @@ static void answer_self(struct telling *t)
     struct span agent = server ? host.place.address : v->agent;
     const struct catalog_agent *a = catalog_agent(v->catalog, SPAN(CATALOG_NS), agent);
     struct catalog_record node = { .address = agent };
-    /* A caller that may read only an instance gets the host's address and state, but no Meta. */
+    /* A caller that may read one of the host's instances, but not its node, gets the host's address
+     * and state without Meta. */
     bool readable = a && can_read_node(t, a);
     if (readable || (a && may_read_any_instance(t, a)))
         catalog_agent_read(a, t->arena, &node);
@@ -737,10 +740,10 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
     return catalog_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE, r);
 }
 
-/* A client's index can be above this member's: it comes from provisional writes at another member,
- * from a member that is further ahead, or from before a restore. Some clients ignore an answer
- * unless its index rises, so such a client gets the member's index plus a multiple of INDEX_STEP.
- * The remainder still identifies the result, so no member has to remember the client. */
+/* A client's index can be higher than this member's. It may come from provisional writes at another
+ * member, from a member that is further ahead, or from before a restore. Some clients ignore a
+ * response unless its index rises, so they get this member's index plus a multiple of INDEX_STEP.
+ * The index modulo INDEX_STEP still identifies the result, so members need no state per client. */
 #define INDEX_STEP UINT64_C(1000000000000)
 
 uint64_t consul_index_for_client(uint64_t index, uint64_t clients)

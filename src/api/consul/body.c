@@ -85,7 +85,8 @@ static bool save_check(struct reading *r, const struct jdoc *v, void *into)
 
 #define SERVICE_AT(field) offsetof(struct given_service, field)
 
-/* {"SidecarService": {}} requests a sidecar even though it is empty. */
+/* Rejects Connect settings. {"SidecarService": {}} is rejected too, because even the empty object
+ * requests a sidecar. */
 static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
 {
     bool sidecar = false;

@@ -44,8 +44,8 @@ bool consul_parse_bool(struct span s, bool *out)
 
 /* ---- the query ---- */
 
-/* Handles the parameters that are plain flags or whose value is stored unparsed. As in Consul, the
- * first of several values counts. */
+/* Handles the parameters that are plain flags or whose value is stored unparsed. If a parameter is
+ * repeated, the first value is used, as in Consul. */
 static void read_plain_parameter(struct reading *r, struct span name, struct span value)
 {
     struct consul_call *c = r->call;
@@ -133,7 +133,8 @@ static void note_unsupported(struct reading *r, struct span name, struct span va
             r->unsupported = rows[i].name;
 }
 
-/* Consul has a short and a long name for each parameter that selects a scope. */
+/* Maps a parameter that selects a scope to one name, because Consul accepts a short and a long name
+ * for each. */
 static struct span resolve_alias(struct span name)
 {
     static const struct {
@@ -266,7 +267,8 @@ static bool read_query(struct reading *r)
            refuse(r, 400, "Invalid value for ?passing");
 }
 
-/* Some routes of the kind CONSUL_WRITE also accept GET. */
+/* Rejects a write that asks for a dry run. The method does not identify writes, because some routes
+ * of the kind CONSUL_WRITE accept GET. */
 static bool check_dry_run(struct reading *r)
 {
     bool reads = r->call->kind != CONSUL_WRITE && http_method_in_list("GET", r->http->method);
@@ -289,7 +291,8 @@ static bool read_id(struct reading *r)
                   r->call->op == CONSUL_SERVICE_DEREGISTER ? "service" : "check");
 }
 
-/* Maintenance is shown as a check, so deregistering that check ends it. */
+/* Reads the ID of a check to deregister. Maintenance is represented as a check, so deregistering
+ * that check ends the maintenance. */
 static bool read_check_id(struct reading *r)
 {
     struct consul_call *c = r->call;

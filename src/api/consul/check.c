@@ -77,7 +77,7 @@ static const struct member members[] = {
     { "DisableRedirects", SHAPE_BOOLEAN, AT(no_redirects), NULL },
     { "OutputMaxSize", SHAPE_INTEGER, AT(output_max), NULL },
     { "AgentCheckType", SHAPE_TEXT, AT(agent_type), NULL },
-    /* Consul uses this only for Docker checks, which are refused. */
+    /* Shell is ignored: Consul uses it only for Docker checks, which confman rejects. */
     { "Shell", SHAPE_IGNORED, 0, NULL },
     { "ProxyHTTP", SHAPE_EMPTY, 0, NULL },
     { "ProxyGRPC", SHAPE_EMPTY, 0, NULL },
@@ -87,7 +87,8 @@ static const struct member members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-/* Of several network targets, Consul probes only the first in this order. */
+/* If a check has several network targets, keeps only the first in the order below, because Consul
+ * probes only that one. */
 static void keep_first_target(struct parsed_check *c)
 {
     struct span *targets[] = { &c->http, &c->tcp, &c->udp, &c->grpc, &c->h2ping };
@@ -271,7 +272,8 @@ static struct span header_name(struct span line)
     return colon ? span_of(line.data, (size_t)(colon - line.data)) : line;
 }
 
-/* The inverse of read_headers, which keeps the values of a name together. */
+/* Writes a check's headers as {"Name": ["value", ...]}. Relies on read_headers having stored the
+ * values of one name on consecutive lines. */
 static void write_headers(struct jsonw *w, const struct catalog_check *c)
 {
     jsonw_put_object(w, "Header");

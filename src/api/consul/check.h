@@ -11,7 +11,8 @@ struct parsed_check {
     struct span http, tcp, udp, grpc, h2ping, script, alias,
         alias_node; /* what to probe; only one of these fields is used */
     struct span method, body, server_name;
-    struct span agent_type; /* of a TTL check that stands for one that `confman agent` runs */
+    /* For a check that `confman agent` runs and registers as a TTL check: its real type. */
+    struct span agent_type;
     struct texts args, headers;
     bool grpc_tls, tcp_tls, skip_verify, no_redirects;
     enum optional_bool h2ping_tls;
@@ -28,7 +29,7 @@ bool consul_read_check_fields(struct reading *r, const struct jdoc *v,
                               struct parsed_check *c) MUST_CHECK;
 /* Validates a check definition. On error, stores the error response in r and returns false. */
 bool consul_validate_check(struct reading *r, const struct parsed_check *c) MUST_CHECK;
-/* Refuses the ID of the node's heartbeat for a check that belongs to a service. */
+/* Rejects "serfHealth" as the ID of a service's check, because it is reserved for the node. */
 bool consul_validate_service_check_id(struct reading *r, struct span id) MUST_CHECK;
 /* True if s is empty, "passing", "warning" or "critical". */
 bool good_status(struct span s);

@@ -48,8 +48,8 @@ enum consul_consistency { CONSUL_DEFAULT, CONSUL_STALE, CONSUL_CONSISTENT };
 struct filter;
 struct prepared_query;
 
-/* The hide_after_ms of a check that only the registering client updates, through the catalog API.
- * Its instance is never hidden for being critical. */
+/* The value of hide_after_ms for a check that only its client updates, through the catalog API. It
+ * keeps the instance listed however long the check is critical. */
 #define NEVER_HIDE_MS (INT64_C(100) * 365 * 24 * 3600 * 1000)
 
 /* A check that a client registers on behalf of another host, through the catalog API. */
@@ -69,17 +69,19 @@ struct consul_entry {
 };
 #define CONSUL_NODE_ID "node-id"
 
-/* `confman agent` names its node in this request header. A member that has understood it tells in
- * the response header whether it reaches a quorum: "true" or "false". */
+/* `confman agent` sends its node name in the first header. A member that supports it responds with
+ * the second, which says whether the member has a quorum: "true" or "false". */
 #define CONSUL_NODE_HEADER "x-confman-node"
 #define CONSUL_QUORUM_HEADER "x-confman-quorum"
 /* In responses to an agent: "CLUSTER_ID/REVISION". The revision is 0 if it may be stale. */
 #define CONSUL_HISTORY_HEADER "x-confman-history"
-/* An agent lists instances as "SERVICE/ID,", with both parts percent-encoded, and its node as "/,".
- * The response repeats those that the caller may read, registered or not, or has "*" for all. */
+/* In this request header, `confman agent` asks what the caller may read. It lists each instance as
+ * "SERVICE/ID,", with both parts percent-encoded, and its node as "/,". The response header repeats
+ * the readable items, whether or not they are registered, or is "*" for all. */
 #define CONSUL_READABLE_HEADER "x-confman-readable"
 enum { CONSUL_READABLE_BYTES_MAX = 3000 };
-/* The node check that an agent's heartbeats keep passing. On other hosts it cannot fail. */
+/* The node check that the heartbeats of `confman agent` keep passing. On a host without an agent it
+ * always passes. */
 #define CONSUL_HOST_CHECK "serfHealth"
 /* True if the name can be stored in keys without escaping. */
 bool consul_is_node_name(struct span name);
@@ -95,7 +97,7 @@ struct consul_call {
     uint64_t index;
     int64_t wait_ms;
     enum consul_consistency consistency;
-    bool leader;             /* The read is consistent only because of ?leader. */
+    bool leader;             /* The read is linearizable only because the request has ?leader. */
     int64_t max_stale_ms;    /* the greatest age of a stale read; 0 for any */
     const struct span *tags; /* instances must have all these tags, ignoring case */
     size_t n_tags;
@@ -108,12 +110,13 @@ struct consul_call {
     /* Fields for writes. */
     bool enable;
     struct span reason;
-    struct span maintenance_check; /* the check's ID, if its deregistration ends a maintenance */
-    struct span status, output;    /* the status and output that a TTL check's heartbeat reports */
-    struct span id;                /* ID of the instance to register */
-    struct catalog_record record;  /* the registration; all its checks have IDs */
-    bool replaces_checks;          /* remove existing checks that the record omits */
-    struct catalog_check check;    /* a check that is registered on its own */
+    /* Set if the request ends a maintenance by deregistering its check: that check's ID. */
+    struct span maintenance_check;
+    struct span status, output;   /* the status and output that a TTL check's heartbeat reports */
+    struct span id;               /* ID of the instance to register */
+    struct catalog_record record; /* the registration; all its checks have IDs */
+    bool replaces_checks;         /* remove existing checks that the record omits */
+    struct catalog_check check;   /* a check that is registered on its own */
     /* ID of the instance that the separately registered check belongs to; empty for a node
      * check. */
     struct span service_id;
@@ -131,7 +134,7 @@ struct consul_call {
     struct span query_name;
     struct span definition; /* the stored JSON without "ID"; empty unless the request writes one */
     uint64_t limit;         /* the most instances to return; 0 for all */
-    /* The server sets these before it encodes the result of an execution. */
+    /* The server sets these fields before it encodes the result of a prepared query. */
     const struct prepared_query *query;
     unsigned failovers;
     uint64_t seed;
@@ -142,8 +145,8 @@ struct consul_call {
 bool consul_call(const struct http_request *http, struct arena *arena, struct consul_call *out,
                  struct http_answer *refusal) MUST_CHECK;
 
-/* The same for the method, path and common parameters alone. Even on error, out->op is set if the
- * path is that of a route. */
+/* Like consul_call, but parses only the method, the path and the common parameters. Even on error,
+ * out->op is set if the path matches a route. */
 bool consul_read_target(const struct http_request *http, struct arena *arena,
                         struct consul_call *out, struct http_answer *refusal) MUST_CHECK;
 
@@ -162,8 +165,8 @@ struct consul_view {
     const struct catalog_regions *regions; /* the other datacenters; may be NULL */
     const struct consul_member *members;
     size_t n_members, self;
-    /* True if the caller is allowed to read the service. service is in its key form; "" stands for
-     * the agents' own checks. If NULL, everything is allowed. */
+    /* True if the caller is allowed to read the service. `service` is the name as escaped in keys;
+     * "" stands for node checks. If the callback is NULL, everything is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);
     /* True if the caller is allowed to read this one record. May be NULL. */
     bool (*may_read_record)(void *context, struct span key);
@@ -175,10 +178,12 @@ struct consul_view {
 
 /* Returns the X-Consul-Index of a response. It changes whenever the response may have changed. */
 uint64_t consul_compute_response_index(const struct consul_call *c, const struct catalog *catalog);
-/* Returns the first of index, index + 10^12, ... that is not below the client's. It equals the
- * client's if the result is unchanged. */
+/* Returns the X-Consul-Index for a client that sent the index `clients`. Adds the smallest multiple
+ * of 10^12 to `index` that keeps the client's index from going backward. The result equals
+ * `clients` if the data is unchanged. */
 uint64_t consul_index_for_client(uint64_t index, uint64_t clients);
-/* Takes a result of consul_index_for_client. True if the client has seen a later result. */
+/* True if the client has already seen newer data. `index` must come from
+ * consul_index_for_client. */
 bool consul_index_is_behind(uint64_t index, uint64_t clients);
 /* Writes the response to a read into body. *out points into body. */
 void consul_write_read_response(const struct consul_call *c, const struct consul_view *view,
@@ -211,7 +216,7 @@ uint64_t consul_event_list_index(struct span event);
 /* ---- prepared queries ---- */
 
 struct span consul_encode_stored_query(struct span id, struct span definition, struct arena *arena);
-/* Appends a query as clients see it, with the indexes of its record. */
+/* Appends a prepared query as JSON, with the create and modify indexes of its stored record. */
 void consul_write_query(const struct prepared_query *q, struct buf *out);
 
 /* Parses a Go duration, such as "1h30m", "1.5s" or "-2ms". Returns false if it is invalid. */
@@ -230,8 +235,9 @@ void consul_error_response(enum err e, const char *detail, struct arena *arena,
                            struct http_answer *out);
 void consul_empty_response(struct http_answer *out); /* an empty 200 response */
 
-/* True for catalog/services without a filter, which only a new name or tag can change. With a
- * filter, any change of an instance or node can. */
+/* True for catalog/services without a filter. Its result changes only with the set of service names
+ * and tags, whereas a filtered result can change with any instance or node. */
 bool consul_lists_all_services(const struct consul_call *c);
-/* Returns the node name of an agent, also if the catalog, which may be NULL, does not have it. */
+/* Returns the node name of an agent, even if the catalog does not have that agent. c may be
+ * NULL. */
 struct span consul_node_name(const struct catalog *c, struct span agent, struct arena *arena);

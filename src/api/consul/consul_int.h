@@ -16,14 +16,15 @@ struct reading {
     struct http_answer *refusal;
     struct span path, filter, wait, index, passing, enable;
     struct span cas, flags, acquire, release, limit, connect, max_stale, format, replace;
-    uint64_t seen; /* a bit for each plain parameter that has been read */
+    uint64_t seen; /* a bit for each parameter that read_plain_parameter has already read */
     struct span tags[CONSUL_TAGS_MAX];
     struct catalog_pair node_meta[CONSUL_TAGS_MAX];
     /* The name of an unsupported query parameter in the request, or NULL. */
     const char *unsupported;
     bool stale, consistent, leader, has_replace, has_index, has_passing, has_enable;
     bool has_cas, has_flags, has_acquire, has_release;
-    bool for_agent;           /* `confman agent` reads a definition, and runs its checks itself */
+    /* True if `confman agent` is parsing a definition whose checks it will run itself. */
+    bool for_agent;
     const struct jdoc *field; /* the field that could not be decoded, or NULL */
 };
 

@@ -78,7 +78,7 @@ bool consul_decode_pairs(struct reading *r, const struct jdoc *v, const char *na
     return true;
 }
 
-/* True if the request has this token, or none. */
+/* True if the request carries this token, or carries no token at all. */
 static bool is_request_token(const struct reading *r, struct span token)
 {
     struct span given, bearer = ARENA_JOIN(r->arena, SPAN("Bearer "), token);

@@ -19,7 +19,7 @@ enum shape {
     SHAPE_DURATION, /* stored as milliseconds */
     SHAPE_UINT64,
     SHAPE_JSON,  /* any value, stored as a pointer into the document */
-    SHAPE_ARRAY, /* an array, stored in the same way */
+    SHAPE_ARRAY, /* an array, stored as a pointer into the document */
     /* A kind of check that is not supported; if the field is set, its name is stored for the error
      * message. */
     SHAPE_TARGET,
@@ -46,8 +46,8 @@ bool take_whole(struct reading *r, const struct jdoc *v, const char *name, int64
 /* Reads an object whose values are strings. */
 bool consul_decode_pairs(struct reading *r, const struct jdoc *v, const char *name,
                          const struct catalog_pair **out, size_t *n) MUST_CHECK;
-/* Decodes "Token", which takes effect only in an agent's files. Over HTTP the request's token
- * counts, so a different one is refused. */
+/* Checks the field "Token", which takes effect only in an agent's definition files. Over HTTP only
+ * the request's own token is used, so a different token in the body is rejected. */
 bool consul_check_body_token(struct reading *r, const struct jdoc *v, void *into);
 bool consul_type_error(struct reading *r, const struct jdoc *v, const char *name, const char *type);
 /* True for null, false, 0, "" and "default", and for arrays and objects that hold only such

@@ -15,7 +15,7 @@ struct source {
     struct span text, token;
     enum consul_source kind;
     struct consul_definitions *out;
-    size_t place; /* of the definition that is being read */
+    size_t place; /* offset in the text of the definition that is being read */
 };
 
 /* A string field that the reader adds to a definition. */
@@ -37,7 +37,8 @@ static bool is_named(const struct jdoc *v, const char *one, const char *other)
     return consul_name_matches(v->name, one) || (other && consul_name_matches(v->name, other));
 }
 
-/* Returns the value of a string field with either name. As in Go's decoder, the last one counts. */
+/* Returns the value of the string field that has either of the two names. If several fields match,
+ * the last one is used, as in Go's decoder. */
 static struct span text_of(const struct jdoc *object, const char *one, const char *other)
 {
     struct span text = SPAN_NONE;
@@ -154,7 +155,8 @@ static bool is_users_file(const struct source *s)
 
 static bool is_replaced(const struct jdoc *field, const struct extra *extras, size_t n)
 {
-    if (is_named(field, "Token", NULL)) /* of any type, since the decoders ignore it */
+    /* Token is replaced whatever its JSON type, because the decoders do not check that type. */
+    if (is_named(field, "Token", NULL))
         return true;
     for (size_t i = 0; i < n; i++)
         if ((field->type == JDOC_STRING || field->type == JDOC_NULL) &&
@@ -184,8 +186,8 @@ static void add_default_weights(struct jdoc *weights, struct arena *arena)
     *weights = all;
 }
 
-/* Appends the object as a definition, with the extra fields and without a service's checks. The
- * copy is only iterated, so it needs no index of names. */
+/* Appends a copy of the object as a definition. The copy has the extra fields, and omits a
+ * service's checks. It is only iterated over, so it needs no index of field names. */
 static bool add(struct source *s, enum consul_definition_kind kind, const struct jdoc *v,
                 const struct extra *extras, size_t n)
 {
@@ -254,7 +256,8 @@ static bool add_check(struct source *s, const struct jdoc *v,
         of = service->id;
         token = first_set(token, service->token);
     } else if (s->kind != CONSUL_CHECK_BODY) {
-        name = first_set(name, id); /* as Consul does for files */
+        /* In a file, a check's name defaults to its ID, as in Consul. */
+        name = first_set(name, id);
     }
     const struct extra extras[] = { { "CheckID", first_set(id, first_set(default_id, name)) },
                                     { "Name", name },
@@ -263,7 +266,7 @@ static bool add_check(struct source *s, const struct jdoc *v,
     return add(s, CONSUL_IS_CHECK, v, extras, sizeof(extras) / sizeof(extras[0]));
 }
 
-/* Where a list of objects is expected, a single one will do. */
+/* Returns the number of objects in a list. A single object counts as a list of one. */
 static uint32_t count_of(const struct jdoc *v)
 {
     return v->type == JDOC_ARRAY ? v->n : v->type != JDOC_NULL;
@@ -275,8 +278,8 @@ static const struct jdoc *item_of(const struct jdoc *v, uint32_t i)
 }
 
 /* Collects the checks in the order in which Consul numbers them: "Check" comes before "Checks" in a
- * request, and after it in a file. Clients send an empty field for none. As in Consul, an empty
- * item of "Checks" is an invalid check. */
+ * request, and after it in a file. An empty field means no check, because clients send it that way.
+ * An empty item of "Checks" is an invalid check, as in Consul. */
 static size_t collect_checks(const struct source *s, const struct jdoc *service,
                              const struct jdoc **out, size_t max)
 {
@@ -339,7 +342,8 @@ static bool add_setting(struct source *s, const struct jdoc *field)
 
 /* ---- files ---- */
 
-/* A name without escapes points into the text. */
+/* Records each field's offset in the text. The offset is known only if the field's name has no
+ * escapes, because the name then points into the text. */
 static void mark_json(struct jdoc *v, struct span text)
 {
     uintptr_t place = (uintptr_t)v->name.data - (uintptr_t)text.data;
@@ -363,8 +367,8 @@ static void mark_hcl(struct jdoc *v, const json_t *same, const json_t *places, s
     }
 }
 
-/* An HCL block, such as `meta { ... }`, is a list of one object. Consul accepts that in JSON
- * too. */
+/* Replaces a list of one object with that object. An HCL block such as `meta { ... }` is parsed as
+ * such a list, and Consul accepts the same form in JSON. */
 static void unwrap_blocks(struct jdoc *v)
 {
     if (v->type == JDOC_ARRAY && v->n == 1 && v->items[0].type == JDOC_OBJECT) {
@@ -537,7 +541,8 @@ void consul_write_agent_check(struct jsonw *w, const struct consul_definition *d
     jsonw_put_string(w, "Status", catalog_status_text(status));
     jsonw_put_text(w, "AgentCheckType", c->type);
     put_duration(w, "TTL", CONSUL_AGENT_CHECK_TTL_S * INT64_C(1000));
-    /* The members must not hide a failing instance, or the agent would take it for lost. */
+    /* Unless the check sets a limit, tell the members never to hide the failing instance. The agent
+     * would otherwise conclude that the cluster has lost it. */
     put_duration(w, "DeregisterCriticalServiceAfter",
                  c->hide_after_ms && c->hide_after_ms < NEVER_HIDE_MS ? c->hide_after_ms
                                                                       : NEVER_HIDE_MS);

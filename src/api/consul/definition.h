@@ -5,25 +5,28 @@
 #pragma once
 #include "api/consul/consul.h"
 
-enum { CONSUL_DEFINITIONS_MAX = 4096 }; /* services, checks and maintenance marks of one host */
+/* Limit on the services, checks and maintenance entries of one host. */
+enum { CONSUL_DEFINITIONS_MAX = 4096 };
 
-/* The node of a member, or one with a name such as "ip-10-0-0-5", holds all that its host registers
- * without an agent. An agent owns its node, so it appends this to such a name. */
+/* `confman agent` needs a node of its own, so it appends this suffix to a member's name or to a
+ * name such as "ip-10-0-0-5". Nodes with those names hold what their host registers without an
+ * agent. */
 #define CONSUL_AGENT_SUFFIX "-agent"
 
 enum consul_definition_kind { CONSUL_IS_SERVICE, CONSUL_IS_CHECK, CONSUL_IS_MAINTENANCE };
 
 struct consul_definition {
     enum consul_definition_kind kind;
-    /* A maintenance mark has the ID of the check that shows it, such as "_node_maintenance". */
+    /* For maintenance, the ID of the check that represents it, such as "_node_maintenance". */
     struct span id;
-    struct span service_id; /* of a check or mark; empty if it is the node's */
-    struct span token;      /* may be empty */
-    struct span json;       /* all of the definition, as consul_copy_definition reads it */
+    /* The service that a check or maintenance belongs to; empty for the node. */
+    struct span service_id;
+    struct span token; /* may be empty */
+    struct span json;  /* the complete definition, which consul_copy_definition parses again */
     size_t line;
     struct catalog_record service; /* without checks */
-    struct catalog_check check;    /* of a mark, `notes` is the reason */
-    const struct span *args;       /* of a script; none if check.target is a shell command */
+    struct catalog_check check;    /* for maintenance, check.notes is the reason */
+    const struct span *args; /* a script's arguments; none if check.target is a shell command */
     size_t n_args;
 };
 
@@ -37,13 +40,14 @@ struct consul_definitions {
 
 enum consul_source {
     CONSUL_JSON_FILE,
-    CONSUL_HCL_FILE,   /* needs jsonr_use */
+    CONSUL_HCL_FILE,   /* requires that jsonr_use has been called */
     CONSUL_SAVED_FILE, /* JSON from consul_write_definitions */
     CONSUL_SERVICE_BODY,
     CONSUL_CHECK_BODY,
 };
 
-/* The definitions of a request body get its `token`; those of files have their own. */
+/* Parses service and check definitions. Those in a request body get `token`; those in files specify
+ * their own tokens. */
 bool consul_read_definitions(struct span text, enum consul_source source, struct span token,
                              struct arena *arena, struct consul_definitions *out) MUST_CHECK;
 void consul_copy_definition(const struct consul_definition *d, struct arena *arena,
@@ -55,7 +59,8 @@ void consul_write_definitions(const struct consul_definition *const *list, size_
 /* True if the text can be sent in a header as it is. */
 bool consul_is_token(struct span text);
 
-/* To a member, every check of an agent is a TTL check with this TTL and the real check's type. */
+/* `confman agent` registers each check at a member as a TTL check with this TTL, labeled with the
+ * check's real type. */
 enum { CONSUL_AGENT_CHECK_TTL_S = 24 * 3600 };
 
 /* Writes the fields of agent/service/register, except for the checks. */
@@ -69,10 +74,13 @@ void consul_write_agent_check(struct jsonw *w, const struct consul_definition *d
 
 struct consul_host_item {
     const struct consul_definition *is;
-    /* Of a check, its result. Of a service, a status that its health is never better than. */
+    /* For a check, its result. For a service, the best status that it can have, whatever its checks
+     * report. */
     enum catalog_status status;
     struct span output;
-    bool visible; /* to the caller; other items still count for the health of their service */
+    /* True if the caller may see this item. Hidden items still affect the health of their
+     * service. */
+    bool visible;
 };
 
 struct consul_host {

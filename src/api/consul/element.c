@@ -81,7 +81,8 @@ void element_write_node_id(struct telling *t, const char *name, const struct cat
 static void write_node_name(struct telling *t, const struct catalog_agent *a)
 {
     char name[CATALOG_NODE_NAME];
-    /* In the copy of another region's catalog, only the node's record has a member's name. */
+    /* If the node is a cluster member of another region, read its name from the node's record. The
+     * local copy of that region's catalog has the name nowhere else. */
     struct span member = a->itself && !a->named && !a->member ? node_record(t, a)->name : SPAN_NONE;
     jsonw_put_text(&t->w, "Node", member.len ? member : catalog_node_name(a, name));
 }
@@ -270,7 +271,8 @@ void element_write_weights(struct telling *t, const char *name, const struct cat
     jsonw_object_end(&t->w);
 }
 
-/* Writes what Consul has for an instance outside its service mesh. */
+/* Writes the empty Proxy and Connect fields that Consul returns for an instance outside its service
+ * mesh. */
 void element_write_no_mesh(struct telling *t, const char *proxy, const char *connect)
 {
     jsonw_put_raw(&t->w, proxy, SPAN("{\"MeshGateway\":{},\"Expose\":{}}"));
@@ -328,7 +330,8 @@ static void write_check_object(struct telling *t, const struct shown *s,
     jsonw_put_text(&t->w, "ServiceName", own ? s->record.name : SPAN_NONE);
     jsonw_put_texts(&t->w, "ServiceTags", s->record.tags, own ? s->record.n_tags : 0);
     jsonw_put_text(&t->w, "Type", t->untyped ? SPAN_NONE : c->type);
-    /* Consul shows readers of a service the definitions of catalog/register, but not an agent's. */
+    /* As in Consul, readers see a check's full definition only if it was registered through
+     * catalog/register, not by an agent. */
     consul_write_check_definition(&t->w, c->definition, s->agent->named, &t->own);
     element_write_indexes(t, s->created, c->modified);
     jsonw_object_end(&t->w);

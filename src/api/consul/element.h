@@ -49,8 +49,8 @@ bool element_within_budget(struct telling *t);
 /* ---- fields and elements ---- */
 
 void element_write_indexes(struct telling *t, int64_t create, int64_t modify);
-/* True if the caller is allowed to read the service. service is in its key form; "" stands for the
- * agents' own checks. */
+/* True if the caller is allowed to read the service. `service` is the name as escaped in keys; ""
+ * stands for node checks. */
 bool element_may_read_service(const struct telling *t, struct span service);
 void element_write_node_id(struct telling *t, const char *name, const struct catalog_agent *a,
                            struct span address);
@@ -102,8 +102,10 @@ const struct catalog_check *element_find_host_check(const struct catalog_record 
 
 /* ---- responses that a member and an agent both give (answer.c) ---- */
 
-/* Calls `write` with the scratch memory of `t`, whose call, view, arena and out must be set. */
+/* Sets up the scratch arenas of `t` and calls `write`. The caller must set t->call, t->view,
+ * t->arena and t->out. */
 void answer_with(struct telling *t, void (*write)(struct telling *t), struct buf *body);
-void answer_one_service(struct telling *t, const struct shown *s); /* NULL if it is unknown */
+/* s is NULL if the service is unknown. */
+void answer_one_service(struct telling *t, const struct shown *s);
 void answer_health_status(struct telling *t, enum catalog_status status);
 void answer_health_not_found(struct telling *t);

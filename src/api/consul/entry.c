@@ -64,7 +64,7 @@ static const struct member check_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-/* A check may name only the node of its registration, in either case of letters. */
+/* Verifies that the node named in a check is the node being registered, ignoring case. */
 static bool check_same_node(struct reading *r, struct span given)
 {
     struct span node = r->call->entry->node;
@@ -102,7 +102,8 @@ static bool read_external_check(struct reading *r, const struct jdoc *v,
         how.notes = c.is.notes;
         how.status = c.is.status;
         out->check = check_taken(&how);
-        if (!out->check.target.len) { /* the definition is only stored, as in Consul */
+        /* Without a target, the definition is stored but not run, as in Consul. */
+        if (!out->check.target.len) {
             out->check.type = SPAN_NONE;
             out->check.ttl_ms = 0;
             out->check.hide_after_ms = how.hide_after_ms > 0 ? how.hide_after_ms : NEVER_HIDE_MS;
@@ -222,8 +223,8 @@ bool read_entry_register(struct reading *r)
     return read_entry(r, &g, &out) && read_registration(r, &g, out);
 }
 
-/* True if the body has a field of catalog/register that describes a part of the node. Together
- * with Address, NodeMeta and TaggedAddresses describe the whole node. */
+/* True if the body describes only a part of a node, with fields of catalog/register such as Service
+ * or Check. NodeMeta and TaggedAddresses count as such fields only if Address is missing. */
 static bool describes_part(const struct given_entry *g)
 {
     return g->id.len || (!g->address.len && (g->facts.n_meta || g->facts.n_tagged)) ||
@@ -242,7 +243,7 @@ bool read_entry_deregister(struct reading *r)
                       "Request decode failed: the body has fields of a registration; give "
                       "ServiceID or CheckID, or only Node to deregister the whole node");
     out->service_id = g.service_id;
-    /* As in Consul, CheckID counts only without a ServiceID. */
+    /* As in Consul, CheckID is ignored if ServiceID is set. */
     out->check_id = g.service_id.len ? SPAN_NONE : g.check_id;
     return true;
 }

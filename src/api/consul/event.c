@@ -47,7 +47,7 @@ bool consul_event_is_valid(struct span event, struct span name, struct alloc *al
     for (uint32_t i = 0; valid && i < doc->n; i++)
         valid = doc->items[i].type != JDOC_ARRAY && doc->items[i].type != JDOC_OBJECT;
     const struct jdoc *stated = valid ? jdoc_get(doc, "Name") : NULL;
-    /* A name that is not UTF-8 was altered when the event was encoded. */
+    /* Do not compare a name that is invalid UTF-8, because JSON encoding has altered it. */
     valid = stated && stated->type == JDOC_STRING &&
             (span_equal(stated->text, name) || !utf8_valid(name));
     arena_close(&arena);

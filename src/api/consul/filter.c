@@ -32,8 +32,10 @@ struct filter {
     int64_t number; /* the parsed value for a NUMBER field */
     bool truth;     /* the parsed value for a BOOL field */
     const pcre2_code *pattern;
-    size_t class_weight; /* A class is searched linearly for a character beyond ASCII. */
-    size_t item_steps;   /* budget steps charged for trying one item of the regular expression */
+    /* Cost factor for character classes, which PCRE2 searches linearly for a non-ASCII
+     * character. */
+    size_t class_weight;
+    size_t item_steps; /* budget steps charged for trying one item of the regular expression */
     /* How many bytes one item of the regular expression may compare before it fails. */
     size_t item_reach;
 };
@@ -474,7 +476,7 @@ static void *pattern_alloc(size_t size, void *context)
 
 static void pattern_free(void *block, void *context)
 {
-    (void)block, (void)context; /* The arena is freed as a whole. */
+    (void)block, (void)context; /* Nothing to do: the arena is freed as a whole. */
 }
 
 static bool set_error(struct type_checker *m, const char *why)
@@ -572,7 +574,7 @@ static bool may_be_supplementary(struct span s)
 }
 
 /* Returns false if the pattern could take too long to compile. With the flag (?i), PCRE2 visits
- * each character of a range. The counts here are upper bounds. */
+ * every character of a range, so wide ranges are slow. The estimate is an upper bound. */
 static bool charge_wide_characters(struct type_checker *m, struct filter *f)
 {
     enum { WIDE_RANGES_MAX = 16, WIDE_PER_STEP = 8 };

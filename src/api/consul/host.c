@@ -1,5 +1,5 @@
-/* Writes the responses of `confman agent` about its own services and checks, in the form that a
- * member gives them from the catalog. */
+/* Writes the responses of `confman agent` about its own services and checks, in the same format as
+ * a member's responses from the catalog. */
 #include "api/consul/definition.h"
 #include "api/consul/element.h"
 #include "base/check.h"
@@ -154,7 +154,7 @@ static void (*const answers[CONSUL_OPS])(struct telling *t) = {
     [CONSUL_AGENT_HEALTH_NAME] = answer_health,
 };
 
-/* A query with a hash waits at a member. */
+/* A request for agent/service with ?hash is a blocking query, so it is left to a member. */
 bool consul_is_host_read(const struct consul_call *c)
 {
     return answers[c->op] && span_is(c->name_space, CATALOG_NS) &&

@@ -82,7 +82,8 @@ static bool check_ttl(struct reading *r, struct span ttl)
                   (long long)ns);
 }
 
-/* In Consul, null replaces the default check as an empty list does. Ansible sends it. */
+/* True if Checks or NodeChecks is null, as Ansible sends it. In Consul, null removes the default
+ * check "serfHealth", just as an empty list does. */
 static bool has_null_checks(const struct jdoc *doc)
 {
     for (uint32_t i = 0; doc && i < doc->n; i++) {
@@ -120,7 +121,8 @@ bool read_session(struct reading *r)
         return false;
     struct texts checks = g.node_checks.given ? g.node_checks : g.checks;
     size_t n_service_checks = g.service_checks ? g.service_checks->n : 0;
-    /* As in Consul, IDs in Checks add to the default check. A full list has no room for it. */
+    /* As in Consul, the default check "serfHealth" is kept in addition to the IDs in Checks. It is
+     * dropped if the list is already at its size limit. */
     bool adds = checks.n && checks.n + n_service_checks < COORDINATE_CHECKS_MAX;
     if (!g.node_checks.given && (!checks.given || adds) && !has_null_checks(doc))
         checks = with_host_check(checks, r->arena);
@@ -176,7 +178,7 @@ static void write_session(struct jsonw *w, const struct coordinate_session *s, s
     if (s->n_service_checks)
         jsonw_array(w);
     else
-        jsonw_raw(w, SPAN("null")); /* Consul sends null here, and clients compare it. */
+        jsonw_raw(w, SPAN("null")); /* Write null as Consul does, because clients test for it. */
     for (size_t i = 0; i < s->n_service_checks; i++) {
         jsonw_object(w);
         jsonw_put_text(w, "ID", s->service_checks[i]);

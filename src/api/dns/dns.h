@@ -61,15 +61,19 @@ struct zone_settings {
 
 struct zone_view {
     struct zone_settings settings;
-    struct span datacenter; /* the local label in generated names; if empty, that of zone_open */
+    /* The local datacenter's label in generated names. If empty, the label given to zone_open is
+     * used. */
+    struct span datacenter;
     const struct catalog *catalog;         /* NULL if no state is loaded; gives SERVFAIL */
     const struct catalog_regions *regions; /* NULL if regions are not in use */
-    bool regions_loading;  /* `regions` is NULL for now, so failover is not possible yet. */
+    /* Other regions' catalogs are still loading, so `regions` is NULL and failover is not possible
+     * yet. */
+    bool regions_loading;
     const struct kv *kv;   /* holds the prepared queries; may be NULL */
     const struct geo *geo; /* NULL if GeoDNS is off */
     const uint8_t *from;   /* the sender's IP address in 16 bytes; needed only for GeoDNS */
     int64_t revision;      /* the SOA's serial */
-    struct arena *arena;   /* exclusive scratch memory; empty after each response */
+    struct arena *arena;   /* scratch memory that nothing else may use; reset after each response */
     /* Returns true if the client is allowed to see the service s or, if s is NULL, the records of
      * hosts. If the callback is NULL, everything is visible. */
     bool (*may)(void *context, const struct catalog_service *s);
@@ -83,27 +87,29 @@ struct zone_view {
 struct zone_forward {
     size_t name_at, name_len; /* the name to ask for; name_len is 0 if no recursor is needed */
     size_t len;               /* bytes up to the end of the records */
-    uint16_t cnames;          /* the records, which lead from the question to the name */
+    uint16_t cnames;          /* number of CNAME records that lead from the question to that name */
     uint8_t scope;
 };
 
 struct zone_outcome { /* the outcome of a query, for metrics */
     enum dns_code code;
     bool cut;
-    bool query, failed_over; /* a prepared query was executed; another region's instances answer */
+    /* query: a prepared query was executed. failed_over: the answer lists another region's
+     * instances. */
+    bool query, failed_over;
     struct zone_forward forward;
 };
 
 /* Writes the response to a DNS query into out, which holds out_size bytes. Over UDP the size is
- * also limited to what the client accepts. Returns the length, or 0 if no response should be
- * sent. If outcome->forward names something, the response is incomplete: ask a recursor, and call
- * zone_complete_response. */
+ * also limited to what the client accepts. Returns the length, or 0 if no response should be sent.
+ * If outcome->forward.name_len is not 0, the response is incomplete: query a recursor, and then
+ * call zone_complete_response. */
 size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct span message,
                          bool udp, uint8_t *out, size_t out_size, struct zone_outcome *outcome);
 
-/* Completes the response in out, which starts with the outcome->forward.len bytes that
- * zone_answer_query wrote for the same message. reply has passed dns_check_reply, or is empty if no
- * recursor answered. Updates *outcome and returns the length. */
+/* Completes a response with a recursor's reply. `out` must start with the outcome->forward.len
+ * bytes that zone_answer_query wrote for the same message. `reply` must have passed
+ * dns_check_reply, or be empty if no recursor answered. Updates *outcome and returns the length. */
 size_t zone_complete_response(const struct zone_settings *settings, struct span message,
                               struct span reply, bool udp, uint8_t *out, size_t out_size,
                               struct zone_outcome *outcome);

@@ -68,12 +68,13 @@ enum dns_code zone_lookup_query(struct lookup *l, size_t n);
 /* record.c */
 bool zone_put_address(const struct lookup *l, struct dns_ref owner,
                       const struct catalog_address *a);
-/* If the query wants the IP version that `primary` does not have, finds the tagged address lan_ipv4
- * or lan_ipv6 in the registration of i, which may be NULL. */
+/* Finds the instance's address in the other IP version than `primary`, if the query asks for that
+ * version. It comes from the tagged address lan_ipv4 or lan_ipv6. i may be NULL. */
 bool zone_find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
                               const struct catalog_address *primary, struct catalog_address *out);
 bool zone_same_address(const struct catalog_address *a, const struct catalog_address *b);
-/* Returns the host name that i has registered in wire format, or an empty span if it is invalid. */
+/* Returns the instance's registered host name in DNS wire format, or an empty span if the name is
+ * invalid. */
 struct span zone_read_host_name(const struct lookup *l, const struct catalog_instance *i,
                                 uint8_t out[DNS_NAME_MAX]);
 /* Writes a CNAME to the host name of i, and the records of that name. */
@@ -85,8 +86,9 @@ struct span zone_build_address_name(const struct lookup *l, const struct catalog
 void zone_put_soa(const struct lookup *l);
 void zone_put_ns_records(const struct lookup *l, enum dns_section section);
 enum dns_code zone_lookup_reverse(struct lookup *l);
-/* True if the client may read what the host has registered about itself: it runs a service that the
- * client may see, or the client may read hosts' own records. */
+/* True if the client may read the host's node record. That requires permission on node records, or
+ * on a service that runs on the host. */
 bool zone_may_read_host(const struct lookup *l, const struct catalog_agent *a);
-/* True if the client may see the host's address: it may read the host, or that runs a member. */
+/* True if the client may see the host's address: either it may read the host's node record, or the
+ * host runs a cluster member. */
 bool zone_is_host_visible(const struct lookup *l, const struct catalog_agent *a);

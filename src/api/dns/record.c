@@ -29,7 +29,8 @@ bool zone_find_tagged_address(const struct lookup *l, const struct catalog_insta
     struct catalog_record r;
     if (!i || !i->record || !zone_query_wants_type(l, six ? DNS_AAAA : DNS_A))
         return false;
-    /* Most clients ask for both versions, and few registrations have both: avoid parsing. */
+    /* Search the raw record before parsing it. Most clients ask for both IPv4 and IPv6, but few
+     * registrations have both. */
     struct span value = kv_value(i->record);
     if (l->zone->parsed == ZONE_TAGGED_MAX || !memmem(value.data, value.len, name.data, name.len))
         return false;
@@ -126,7 +127,8 @@ void zone_put_node_records(struct lookup *l, const struct catalog_agent *a)
 }
 
 /* Appends kind, the local datacenter and the domain to the len bytes in out. Returns an empty span
- * if the name is too long. A PTR query is in no served domain, so it gets the first one. */
+ * if the name is too long. A PTR query belongs to none of the served domains, so the first domain
+ * is used for it. */
 static struct span finish_name(const struct lookup *l, const char *kind, uint8_t out[TARGET_BYTES],
                                size_t len)
 {
@@ -165,8 +167,8 @@ static struct span build_name(const struct lookup *l, struct span name, const ch
     return whole.len ? whole : zone_build_address_name(l, a, out);
 }
 
-/* Builds "ip-10-0-0-5.node.dc1.consul". Uses the addr form if the node's name is not a valid
- * DNS name. */
+/* Builds "ip-10-0-0-5.node.dc1.consul". Falls back to the form "0a000005.addr.dc1.consul" if the
+ * node's name is not a valid DNS name. */
 static struct span build_node_name(const struct lookup *l, const struct catalog_agent *a,
                                    uint8_t out[TARGET_BYTES])
 {
@@ -174,8 +176,9 @@ static struct span build_node_name(const struct lookup *l, const struct catalog_
     return build_name(l, catalog_node_name(a, text), "\4node", &a->address, out);
 }
 
-/* A name with a dot would be read as a tag and a service, and one with an escape is not the
- * service's name. Both get the addr form. */
+/* Builds a service's DNS name. Falls back to the form "0a000005.addr.dc1.consul" if the service's
+ * key has a dot, which would be read as TAG.SERVICE, or an escape, which makes it differ from the
+ * service's name. */
 static struct span build_service_name(const struct lookup *l, struct span key,
                                       const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {
@@ -229,7 +232,8 @@ void zone_put_ns_records(const struct lookup *l, enum dns_section section)
         const struct catalog_agent *a = s->instances.items[i]->agent;
         char text[CATALOG_NODE_NAME];
         struct span name = catalog_node_name(a, text);
-        /* A resolver that minimizes queries would get NXDOMAIN for the suffix of a dotted name. */
+        /* If the node's name has a dot, use its name below "addr" instead. A resolver with QNAME
+         * minimization would first query the part after the dot, and get NXDOMAIN. */
         names[i] = memchr(name.data, '.', name.len)
                        ? zone_build_address_name(l, &a->address, bytes[i])
                        : build_node_name(l, a, bytes[i]);

@@ -16,8 +16,8 @@ struct walk {
     uint32_t at, step, left;
     enum catalog_status worst; /* the worst status to include */
     const struct prepared_query
-        *query;            /* only instances that it selects are visited; may be NULL */
-    struct arena *scratch; /* for the query */
+        *query; /* visit only the instances that this prepared query selects; may be NULL */
+    struct arena *scratch; /* for evaluating the prepared query */
 };
 
 static void walk_open(struct lookup *l, const struct catalog_service *s, struct span tag,
@@ -122,10 +122,12 @@ static bool points_to_itself(const struct lookup *l, const struct catalog_instan
 /* The address that a response gives for an instance. */
 struct target {
     const struct catalog_address *address;
-    const struct catalog_instance *named; /* has the host name, if the address is one */
+    /* If the address is a host name, the instance whose record holds that name. */
+    const struct catalog_instance *named;
 };
 
-/* A CNAME to the queried name would be a loop. As in Consul, the node's address replaces it. */
+/* Returns the address to report for an instance. If that is the queried name itself, a CNAME would
+ * loop, so the node's address is used instead, as in Consul. */
 static struct target find_target(const struct lookup *l, const struct catalog_instance *i)
 {
     if (!points_to_itself(l, i))
@@ -151,7 +153,8 @@ static bool put_new_address(struct lookup *l, uint32_t slots, const struct catal
     return *place != 0;
 }
 
-/* An instance at its node's address also has the node's tagged addresses. */
+/* Finds an instance's tagged address. An instance that uses its node's address inherits the node's
+ * tagged addresses. */
 static bool find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
                                 const struct catalog_address *primary, struct catalog_address *out)
 {
@@ -183,7 +186,8 @@ static void put_addresses(struct lookup *l, struct walk *w, const struct catalog
         if (fits && *count < end && find_tagged_address(l, i, t.address, &tagged))
             fits = put_new_address(l, slots, &tagged);
     }
-    if (!fits && a->section == DNS_ADDITIONALS) /* all or nothing (RFC 2181 9) */
+    /* An additional RRset is sent completely or not at all (RFC 2181 9). */
+    if (!fits && a->section == DNS_ADDITIONALS)
         dns_remove_records(a, len, (uint16_t)(*count - before));
     if (any)
         *other = NULL;
@@ -207,8 +211,9 @@ static size_t put_srv(struct lookup *l, const struct catalog_instance *i, struct
     return place;
 }
 
-/* Adds the addresses of SRV targets that are host names in our domains. `targets` holds their
- * offsets in the response, where they are not compressed and end with their record. */
+/* Adds the addresses of SRV targets that are host names in the served domains. `targets` holds the
+ * offsets of those names in the response. Each name is uncompressed, and is the last field of its
+ * record. */
 static void put_target_addresses(const struct lookup *l, const size_t *targets, size_t n)
 {
     const uint8_t *data = l->answer->data;
@@ -366,8 +371,8 @@ static bool has_instance(const struct catalog_service *s, struct span tag,
     return false;
 }
 
-/* Returns the service in the nearest region that has an instance to answer with, or else the one in
- * the queried region, or NULL. */
+/* Returns the service from the nearest region that has a matching instance. If no region has one,
+ * returns the service from the queried region, or NULL. */
 static const struct catalog_service *find_service(const struct lookup *l, struct span name,
                                                   struct span tag, enum catalog_status worst)
 {
@@ -398,7 +403,7 @@ enum dns_code zone_lookup_service(struct lookup *l, size_t n)
     struct span name, tag;
     split(l, n, &name, &tag, room);
     if (l->catalog != l->view->catalog && span_is(name, CATALOG_MEMBERS))
-        return DNS_SERVFAIL; /* Regions do not publish their members. */
+        return DNS_SERVFAIL; /* Another region's cluster members are not known here. */
     const struct catalog_service *s = find_service(l, name, tag, worst);
     bool visible = s && (!l->view->may || l->view->may(l->view->context, s));
     if (l->view->regions_loading && !l->pinned && !(visible && has_instance(s, tag, worst)))
@@ -416,7 +421,7 @@ enum dns_code zone_lookup_service(struct lookup *l, size_t n)
 
 /* ---- prepared queries ---- */
 
-/* As in Consul, a query without instances is a name that does not exist. */
+/* Executes a prepared query. If it finds no instances, the result is NXDOMAIN, as in Consul. */
 static enum dns_code execute_query(struct lookup *l, const struct prepared_query *q,
                                    struct arena *scratch)
 {
@@ -441,20 +446,21 @@ enum dns_code zone_lookup_query(struct lookup *l, size_t n)
 {
     char room[DNS_NAME_MAX];
     struct span name = zone_join_labels(l, n, room), first = dns_name_label_at(&l->name, 0);
-    struct arena arena, scratch; /* the view's arena is reset while records are written */
+    /* Use separate arenas, because the view's arena is reset while records are written. */
+    struct arena arena, scratch;
     struct prepared_query q;
     enum dns_code code;
     bool here = l->catalog == l->view->catalog;
     bool is_protocol = span_is(name, "_tcp") || span_is(name, "_udp");
     if (n >= 2 && first.data[0] == '_' && dns_name_label_at(&l->name, n - 1).data[0] == '_')
-        name = span_from(zone_join_labels(l, n - 1, room), 1); /* RFC 2782, with any protocol */
+        name = span_from(zone_join_labels(l, n - 1, room), 1); /* _NAME._PROTOCOL (RFC 2782) */
     arena_open(&arena, l->zone->alloc);
     arena_open(&scratch, l->zone->alloc);
     if (here && l->view->kv && !is_protocol && prepared_resolve(l->view->kv, name, &arena, &q))
         code = execute_query(l, &q, &scratch);
-    else if (l->domain->brief) /* a tag of a service that is named "query" */
+    else if (l->domain->brief) /* read the name as TAG.query, for a service named "query" */
         code = is_protocol ? DNS_OK : zone_lookup_service(l, n + 1);
-    else /* Only its own region knows whether a query exists. */
+    else /* For another region answer SERVFAIL, because its prepared queries are not known here. */
         code = here ? missing_service(l, n) : DNS_SERVFAIL;
     arena_close(&scratch);
     arena_close(&arena);

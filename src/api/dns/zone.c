@@ -122,7 +122,8 @@ static enum dns_code lookup_node(struct lookup *l, size_t n)
     char text[DNS_NAME_MAX];
     const struct catalog_agent *a =
         catalog_node_ignoring_case(l->catalog, SPAN(CATALOG_NS), zone_join_labels(l, n, text));
-    /* The copy of another region's catalog lacks some nodes, so it cannot deny a name. */
+    /* For an unknown node of another region, answer SERVFAIL instead of NXDOMAIN, because the local
+     * copy of that region's catalog lacks some nodes. */
     bool remote = l->catalog != l->view->catalog;
     if (!a || !zone_is_host_visible(l, a) || (remote && !a->itself))
         return remote ? DNS_SERVFAIL : DNS_NXDOMAIN;
@@ -175,7 +176,8 @@ static enum dns_code below(struct lookup *l, size_t n, bool needs_datacenter)
     struct span last = dns_name_label_at(&l->name, n - 1);
     const struct catalog_region *other = catalog_find_region(v->regions, last);
     bool alias = span_equal(last, l->zone->datacenter);
-    /* A region's name takes precedence over the alias, even before its catalog is loaded. */
+    /* If the local datacenter's alias is also another region's name, the label means that region.
+     * Answer SERVFAIL until its catalog is loaded. */
     if (alias && !other && v->is_other_region && v->is_other_region(v->context, last))
         return DNS_SERVFAIL;
     l->catalog = other ? other->catalog : v->catalog;
@@ -235,7 +237,8 @@ static enum dns_code look(struct lookup *l, const struct dns_question *q)
     enum dns_code code = DNS_SERVFAIL;
     if (l->view->catalog)
         code = ours ? zone_lookup(l) : zone_lookup_reverse(l);
-    /* Without state, it is not known whether a PTR query is for an address in the catalog. */
+    /* Forward names outside the served domains to a recursor. Do not forward a PTR query before the
+     * catalog is loaded, because its address may be in the catalog. */
     bool foreign = !ours && (l->view->catalog ? code == DNS_REFUSED : q->type != DNS_PTR);
     if (foreign && !transfer && q->class == DNS_IN)
         l->zone->forward =
@@ -243,7 +246,8 @@ static enum dns_code look(struct lookup *l, const struct dns_question *q)
     return code;
 }
 
-/* Over TCP a client has no way to get more, and resolvers discard a truncated response. */
+/* Finishes the response. The TC flag is set only over UDP: a TCP client cannot retry for more, and
+ * resolvers would discard the response. */
 static size_t finish(struct dns_answer *a, enum dns_code code, bool udp, struct zone_outcome *asked)
 {
     asked->code = code;
@@ -298,7 +302,8 @@ size_t zone_complete_response(const struct zone_settings *settings, struct span 
     dns_begin_response(&a, &q, room, udp && q.offered < most ? q.offered : most);
     a.recursion = true;
     a.authoritative = reply.len && f->cnames;
-    /* Also for a CNAME: without its addresses, clients would conclude that there are none. */
+    /* Answer SERVFAIL if no recursor replied. Do so even if a CNAME is already known, because a
+     * CNAME without addresses would tell clients that there are none. */
     if (!reply.len)
         return finish(&a, DNS_SERVFAIL, udp, asked);
     if (!f->cnames)

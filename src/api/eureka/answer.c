@@ -5,10 +5,10 @@
 #include "wire/json/json.h"
 #include "wire/xml/xml.h"
 
-/* A service owns a VIP address if one of its instances lists the address, and was registered by a
- * user who may also register a service of that name. */
+/* A service owns a VIP address if one of its instances lists the address. The user who registered
+ * that instance must also be allowed to register a service with the address as its name. */
 struct vip_owner {
-    struct span vip; /* in the key form of a service's name, which ignores case */
+    struct span vip; /* escaped like a service name in a key, and so in lower case */
     const struct catalog_service *service;
     struct vip_owner *next;
 };
@@ -236,7 +236,8 @@ static void add_owner(struct response_writer *t, const struct catalog_instance *
 {
     uint64_t hash = hash_bytes(vip, 0);
     struct vip_owner *first = map_get(&t->owners, hash);
-    /* The instances of a service are visited in a row, so only the first entry can be a repeat. */
+    /* Only the newest entry can be a duplicate, because the instances of a service are visited
+     * consecutively. */
     if ((first && first->service == i->service && span_equal(first->vip, vip)) ||
         !t->view->may_join(t->view->context, i, vip))
         return;
@@ -274,8 +275,9 @@ static void find_owners(struct response_writer *t)
     arena_close(&scratch);
 }
 
-/* True if the address is the name of, or is owned by, a service that the instance may not join.
- * Finding the owners reads every record, so it is skipped for a lookup of one application. */
+/* True if the VIP address belongs to a service that the instance's author may not register. It
+ * belongs to the service of that name, and to its owners (struct vip_owner). Finding the owners
+ * reads every record, so a lookup of one application skips that step. */
 static bool is_foreign_vip(struct response_writer *t, const struct catalog_instance *i,
                            struct span vip)
 {
@@ -293,9 +295,10 @@ static bool is_foreign_vip(struct response_writer *t, const struct catalog_insta
     return false;
 }
 
-/* Removes the VIP addresses that belong to another service. The instance may have taken them before
- * that service was registered. Java clients resolve VIP addresses themselves from the list of all
- * applications, so lists are filtered too. A record without an author predates authentication. */
+/* Removes an instance's VIP addresses that belong to another service. The instance may have claimed
+ * them before that service was registered. The list of all applications is filtered too, because
+ * Java clients resolve VIP addresses from it. A record without an author was written before
+ * authentication was enabled. */
 static struct span without_foreign_vips(struct response_writer *t, const struct catalog_instance *i,
                                         struct span list)
 {
@@ -392,10 +395,10 @@ static void end_app(struct response_writer *t)
     t->open = false;
 }
 
-/* Writes a service. In a delta, its deleted instances come first, in an application element of
- * their own. Otherwise Java clients, which copy an unknown application whole, would add them, and
- * npm clients, which identify instances by host and port, could delete a new instance that reuses
- * those. */
+/* Writes a service. In a delta, its deleted instances come first, in a separate application
+ * element. The element is separate because Java clients copy an unknown application whole, deleted
+ * instances included. It comes first because npm clients identify instances by host and port, and
+ * could delete a new instance that reuses those. */
 static void write_service(struct response_writer *t, const struct catalog_service *s)
 {
     if (t->call->op == EUREKA_DELTA && s->revision > t->view->since) {
@@ -419,7 +422,7 @@ static void write_deleted(struct response_writer *t, struct eureka_info *info)
         eureka_find_instance(t->view->catalog, info->texts[EUREKA_APP_NAME], info->texts[EUREKA_ID],
                              SPAN_NONE, &t->scratch, &r);
     if (i && eureka_get_effective_status(i, &t->scratch, &status))
-        return; /* it was registered again from another host */
+        return; /* Report no deletion, because another host has registered the instance again. */
     info->action = "DELETED";
     item(t, "application");
     begin_app(t, info->texts[EUREKA_APP_NAME]);

@@ -22,8 +22,9 @@ enum {
     EUREKA_RENEW_S = 30, /* default heartbeat interval */
     EUREKA_TTL_S = 90,   /* default lease duration */
     EUREKA_TTL_MAX_S = 86400,
-    EUREKA_META_MAX = 256,        /* metadata pairs; only the record's size limits their bytes */
-    EUREKA_VIPS_MAX = 32,         /* addresses in one list whose ownership is checked */
+    /* Limits the number of metadata pairs. Their size is limited only by that of the record. */
+    EUREKA_META_MAX = 256,
+    EUREKA_VIPS_MAX = 32, /* most VIP addresses in one list that are checked for ownership */
     EUREKA_DELTA_MS = 180 * 1000, /* a response to /apps/delta covers the changes of this period */
 };
 
@@ -69,7 +70,8 @@ struct eureka_info {
     struct span texts[EUREKA_TEXTS];
     enum eureka_status status; /* as reported by the client; in responses, the effective status */
     enum eureka_status overridden; /* the status override; EUREKA_UNKNOWN if there is none */
-    bool forced_up; /* an override to UP was set after the client last reported its status */
+    /* An operator overrode the status with UP after the client last reported its status. */
+    bool forced_up;
     uint16_t port, secure_port;
     bool port_on, secure_on;
     int64_t country, renew_s, ttl_s;
@@ -142,11 +144,11 @@ struct eureka_view {
     const struct kv *kv;
     struct span agent; /* the caller's IP address */
     int64_t since;     /* for delta requests: report the changes after this revision */
-    /* True if the caller is allowed to read the service, given in its key form. If NULL, everything
-     * is allowed. */
+    /* True if the caller is allowed to read the service, whose name is escaped as in keys. If the
+     * callback is NULL, everything is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);
-    /* True if the user who registered the instance may register the service, given in its key
-     * form. If NULL, every instance may use every VIP address. */
+    /* True if the user who registered instance i may also register `service`, whose name is escaped
+     * as in keys. If the callback is NULL, every instance may use every VIP address. */
     bool (*may_join)(void *context, const struct catalog_instance *i, struct span service);
     /* Called with the size of the response as it grows. Returning false leaves the response
      * incomplete. May be NULL. */
@@ -160,8 +162,8 @@ bool eureka_lists_vip(struct span list, struct span vip);
 /* A cheap test on the raw record, so that most records without the VIP address need not be
  * parsed. */
 bool eureka_may_have_vip(const struct catalog_instance *i, struct span vip);
-/* True if the instance, or any instance of the service, has this VIP address, plain or secure, in
- * any case. */
+/* True if the instance (or, for the second function, any instance of the service) lists this
+ * address as a plain or secure VIP address. Letter case is ignored. */
 bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip,
                              struct arena *arena);
 bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, struct alloc *alloc);

@@ -137,8 +137,8 @@ static struct span find_pair(const struct catalog_pair *pairs, size_t n, const c
     return SPAN_NONE;
 }
 
-/* Creates the heartbeat check and, while the client reports a status other than UP, a second,
- * critical check. */
+/* Creates the heartbeat check. If the client reports a status other than UP, also creates a check
+ * that is critical. */
 static void make_checks(const struct eureka_info *info, struct span id, struct arena *arena,
                         struct catalog_record *out)
 {
@@ -286,8 +286,8 @@ static void load_times(const struct catalog_instance *i, struct eureka_info *out
     out->action = last->mod_revision == i->record->mod_revision ? "ADDED" : "MODIFIED";
 }
 
-/* Parses a copy of the record, without check results, so that the result outlives the store's
- * version. */
+/* Parses a copy of the record, without check results. The output therefore stays valid after the
+ * store frees that version. */
 static void read_record_copy(const struct catalog_instance *i, struct arena *arena,
                              struct catalog_record *out)
 {
@@ -316,7 +316,8 @@ static bool is_evicted(const struct catalog_instance *i)
     return i->hidden;
 }
 
-/* False if the client reports UP, or an operator has since overridden its status with UP. */
+/* True if the record has the critical check that represents a status other than UP. It has none if
+ * the client reports UP, or if an operator has since overridden the status with UP. */
 static bool has_status_check(const struct catalog_record *r)
 {
     for (size_t k = 0; k < r->n_checks; k++)
@@ -442,8 +443,8 @@ static bool has_name(const struct catalog_instance *i, struct span id, struct ar
     return span_equal(name_of(r, i->agent->text, catalog_instance_id(i), arena), id);
 }
 
-/* Sets *best and its record if the list has a better instance with this Eureka ID. If several
- * match, the instance has moved between hosts, so the newest visible registration is the best. */
+/* Searches the list for this Eureka ID, and updates *best and its record. Several instances match
+ * if the instance has moved between hosts; the newest visible registration then wins. */
 static void find_in_list(struct catalog_list l, struct span id, struct arena *arena,
                          const struct catalog_instance **best, struct catalog_record *out)
 {

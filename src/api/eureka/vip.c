@@ -1,4 +1,5 @@
-/* VIP addresses: the names, beside its application's, under which clients look an instance up. */
+/* VIP addresses: the names under which Eureka clients can look up an instance, in addition to its
+ * application's name. */
 #include "api/eureka/eureka_int.h"
 
 bool eureka_next_vip(struct span *list, struct span *vip)

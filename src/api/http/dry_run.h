@@ -2,10 +2,10 @@
 #pragma once
 #include "api/http/http.h"
 
-/* Before the path of a REST request or gRPC method, this asks for a dry run. It is part of the path
- * so that a server which does not know it cannot take the request for a real write. */
+/* This prefix on a REST path or gRPC method requests a dry run. It is part of the path so that a
+ * server without dry runs cannot mistake the request for a real write. */
 #define DRY_RUN_PREFIX "/dry-run"
-/* Removes that prefix, and returns true if the path had it. */
+/* Removes DRY_RUN_PREFIX from the path, and returns true if it was there. */
 bool http_strip_dry_run_prefix(struct span *path);
 
 /* True if the query or a header sets dry_run or dry-run to anything but false or 0. */

@@ -42,10 +42,11 @@ void http_answer_set_deferred(struct http_answer *a, int status, const char *typ
 /* Builds an error response. detail is a human-readable message, or NULL for the error's default
  * text. For ERR_METHOD_NOT_ALLOWED it is the list of allowed methods. */
 void http_build_error(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
-/* The same with err_text instead of the native text, for Eureka's API. */
+/* Like http_build_error, but the default message comes from err_text instead of the REST API's own
+ * wording. Eureka's API uses it. */
 void http_build_compatible_error(enum err e, const char *detail, struct arena *arena,
                                  struct http_answer *out);
-/* Writes the field "detail" of an error of the REST API, which never has etcd's wording. */
+/* Writes the field "detail" of a REST error. It uses confman's own wording, never etcd's. */
 void http_put_error_detail(struct jsonw *w, enum err e, const char *detail);
 /* Builds an error response that also contains the resource's current version. */
 void http_error_with_version(enum err e, const char *detail, int64_t version, struct arena *arena,
@@ -79,8 +80,8 @@ bool http_path_pattern_match(const struct http_path_pattern *pattern, struct spa
 /* True if the method is in a list such as "GET, HEAD". */
 bool http_method_in_list(const char *methods, struct span method);
 
-/* True if the Content-Type is JSON or absent. curl sends the form type by default, so that is
- * accepted too for PUT, which an HTML form cannot send. */
+/* True if the Content-Type is JSON or absent. For PUT, the form type is accepted too, because curl
+ * sends it by default. That is safe because an HTML form cannot send a PUT. */
 bool http_body_is_json(const struct http_request *r);
 /* True if the body has a form's Content-Type or none, so that any web page could send it without a
  * CORS preflight (HTML 4.10.21, Fetch 2.2.2). */

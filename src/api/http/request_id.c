@@ -1,7 +1,8 @@
 /* Reads and formats request IDs. */
 #include "api/http/request_id.h"
 
-/* These characters cover UUIDs, base64 and the IDs of common load balancers. */
+/* True if the ID has only characters that are safe in headers and logs. They cover UUIDs, base64
+ * and the IDs of common load balancers. */
 static bool is_safe(struct span id)
 {
     for (size_t i = 0; i < id.len; i++) {
@@ -12,7 +13,8 @@ static bool is_safe(struct span id)
     return id.len && id.len <= REQUEST_ID_MAX;
 }
 
-/* "00-TRACE-PARENT-FLAGS". Later versions may append fields, and version ff is invalid. */
+/* Returns the trace ID of a traceparent header, "00-TRACE-PARENT-FLAGS". Versions after 00 may
+ * append fields, and version ff is invalid. */
 static struct span trace_id_of(struct span value)
 {
     static const char form[] = "xx-xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx-xxxxxxxxxxxxxxxx-xx";

@@ -8,7 +8,7 @@
 
 #define NEWEST "2026-07-28"
 #define LEGACY "2025-11-25"
-#define OLDEST "2025-03-26" /* the only revision that has batches */
+#define OLDEST "2025-03-26" /* the only MCP revision that has JSON-RPC batches */
 
 /* JSON-RPC error codes; those from -32020 on are defined by MCP (basic/index, "Error Codes"). */
 enum {
@@ -84,7 +84,8 @@ static void write_instructions(struct buf *b)
     jdoc_write_text(span_text(instructions), b);
 }
 
-/* Returns the revision with `initialize` that has this name, or NULL. */
+/* Looks up `name` among the older MCP revisions, in which clients start with `initialize`. Returns
+ * NULL if it is not one of them. */
 static const char *find_legacy_version(struct span name)
 {
     static const char *const known[] = { LEGACY, "2025-06-18", OLDEST };
@@ -297,8 +298,8 @@ static bool handle_message(struct message *m, const struct jdoc *root, struct ht
     return false;
 }
 
-/* Handles a JSON-RPC batch. An HTTP request runs one REST request, so only the batch's first tool
- * call is run. A request without the version header counts as one of the oldest revision. */
+/* Handles a JSON-RPC batch. Only its first tool call is run, because one HTTP request can run only
+ * one REST request. Without the version header, the oldest MCP revision is assumed. */
 static bool handle_batch(const struct message *m, const struct jdoc *root, struct http_request *ask)
 {
     struct span version;

@@ -20,7 +20,8 @@ struct mcp_call {
     struct span id;   /* the JSON-RPC id, as JSON text */
     const char *tool; /* name of the called tool, or NULL */
     bool modern;      /* the client uses the newest protocol revision */
-    /* For a tool call in a batch: "[" and the other responses, each followed by a comma. */
+    /* If this tool call is part of a batch, the start of the batch's response: "[" and the
+     * responses to the other messages, each followed by a comma. */
     struct span batch;
 };
 

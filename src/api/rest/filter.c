@@ -1,5 +1,6 @@
-/* Decides which items a filtered list shows. The node has already limited the list's reads to the
- * readable keys; these functions cover what a response adds from elsewhere in the state. */
+/* Filters list responses by the caller's permissions. The node has already limited the list's reads
+ * to the readable keys. These functions check the data that a response adds from other parts of the
+ * state. */
 #include "api/rest/rest_int.h"
 
 bool filter_is_application(const struct http_request *http)
@@ -33,7 +34,9 @@ bool filter_allows_name(const struct rest_call *call, const struct kv *kv,
         buf_span(&key, name);
         exists = kv_get_kept(kv, buf_all(&key), call->revision, &v) != ERR_OK ||
                  rollout_select_version(view, buf_all(&key), v);
-        if (exists || i == 0) /* A flag that only a rollout provides belongs to the first. */
+        /* A flag that exists only in a rollout is authorized in the first environment of the
+         * chain. */
+        if (exists || i == 0)
             allowed = filter_allows_key(call, buf_all(&key));
     }
     buf_close(&key);

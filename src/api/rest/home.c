@@ -45,8 +45,8 @@ bool rest_request_modifies_state(const struct rest_call *c, const struct http_re
     return !http_method_in_list("GET, HEAD, LIST", http->method);
 }
 
-/* Converts a draft's ?revision= to If-Match with its edit number, which is the same in all
- * regions. */
+/* Converts a draft's ?revision= to an If-Match header with the draft's edit number. Unlike a
+ * revision, that number is the same in all regions. */
 static enum err draft_by_edit(const struct draft_request *d, const struct kv *kv,
                               struct arena *arena, struct http_request *http, const char **detail)
 {
@@ -87,9 +87,9 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
     return after == INT64_MAX ? before : after - 1;
 }
 
-/* Converts a rollback's target revision to a time. Responses to forwarded writes carry the home
- * region's revisions while reads carry local ones, so the caller must say which region's revision
- * it gives. */
+/* Converts a rollback's target revision to a time. The caller must say which region the revision is
+ * from, because forwarded writes return the home region's revisions while reads return local
+ * ones. */
 static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
                                  struct arena *arena, struct http_request *http,
                                  const char **detail)

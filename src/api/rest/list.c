@@ -41,7 +41,8 @@ static bool decode_token(struct span token, struct arena *arena, struct span *ou
     return good;
 }
 
-/* Appends the route's own parameters. Of a repeated parameter, the routes use the last value. */
+/* Appends the paging parameters in the form that the route expects. They override earlier ones,
+ * because routes use the last value of a repeated parameter. */
 static struct span translate_query(struct span query, const struct rest_page *p, int route,
                                    struct arena *arena)
 {
@@ -50,7 +51,8 @@ static struct span translate_query(struct span query, const struct rest_page *p,
                                             : REST_PAGE_MAX;
     struct buf b;
     buf_open(&b, arena->alloc);
-    while (query.len && query.data[0] == '&') /* Some routes accept only an empty query. */
+    /* Strip leading separators, because some routes accept only an empty query. */
+    while (query.len && query.data[0] == '&')
         query = span_from(query, 1);
     buf_span(&b, query);
     if (*p->list->limit)
@@ -94,7 +96,8 @@ enum err list_translate_request(struct http_request *http, struct arena *arena,
  *
  * It is split without building a tree, because a list may exceed the size and depth of a jdoc. */
 
-/* The text between the brackets of an array or object; empty if `json` is not of that kind. */
+/* Returns the text between the outer brackets or quotes of a JSON value, or an empty span if it
+ * does not start with `bracket`. */
 static struct span inside(struct span json, uint8_t bracket)
 {
     return json.len >= 2 && json.data[0] == bracket ? span_of(json.data + 1, json.len - 2)
@@ -133,7 +136,7 @@ static struct span find_field(struct span object, struct span name)
     return SPAN_NONE;
 }
 
-/* Returns the text of a string, and any other value as it is. */
+/* Returns the content of a JSON string. Any other JSON value is returned unchanged. */
 static struct span text_of(struct span value, struct arena *arena)
 {
     struct jdoc *v;
@@ -191,7 +194,7 @@ static size_t select_items(const struct rest_page *page, struct span array, stru
     return n;
 }
 
-/* The leading '>' keeps the token of an empty key from being empty. */
+/* Encodes a page token. A '>' is prepended so that even an empty key gives a non-empty token. */
 static struct span encode_token(struct span position, struct arena *arena)
 {
     struct buf b;
@@ -238,7 +241,8 @@ const struct http_answer *rest_translate_list(const struct rest_call *call,
         if (is_next && !token.len)
             token = has_own_tokens(l) ? text_of(value, arena)
                                       : encode_token(text_of(value, arena), arena);
-        /* "more" of the list of secrets repeats "next", and would be wrong after a cut. */
+        /* Drop the route's own paging fields. They include "more" in the list of secrets, which
+         * would be wrong if this page was shortened. */
         if (is_next || span_is(name, l->field) ||
             (call->route == ROUTE_SECRETS && span_is(name, "more")))
             continue;

@@ -168,8 +168,9 @@ static enum err record_selector(void *context, struct span name, struct span val
     return ERR_OK;
 }
 
-/* Routes use a parameter's last value, so an import with keep=a&keep=b would delete a. A malformed
- * query is left for the route to report. */
+/* Rejects repeated parameters that select what a write changes. Routes use only the last value, so
+ * an import with keep=a&keep=b would delete a. A malformed query is left for the route to
+ * report. */
 static enum err check_repeated_params(struct span query, struct arena *arena, const char **detail)
 {
     if (!query.len || !memchr(query.data, '&', query.len))
@@ -261,7 +262,8 @@ static enum err check_staleness(struct rest_call *c, bool reads, const char **de
     return ERR_OK;
 }
 
-/* True if a write of configs may go to `default`, other than through a change that names it. */
+/* True if the request may write configs in the environment "default". Items of a change list that
+ * name their own environment do not count. */
 static bool writes_default(const struct rest_call *c)
 {
     if (c->route == ROUTE_CONFIG)
@@ -279,8 +281,8 @@ static bool writes_default(const struct rest_call *c)
     return false;
 }
 
-/* Only the flag routes take their environment from the header. Another write that relies on it
- * would change `default` by mistake. */
+/* Rejects a write that names its environment only in a header. Only the flag routes read that
+ * header, so the write would change the environment "default" by mistake. */
 static enum err check_environment_header(const struct http_request *http, const struct rest_call *c,
                                          bool reads, struct arena *arena, const char **detail)
 {

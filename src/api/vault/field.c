@@ -47,7 +47,7 @@ bool vault_asks_nothing(json_t *value)
         if (!vault_asks_nothing(inner))
             return false;
     }
-    /* Terraform sends [""] for a list that the user omitted. */
+    /* Check the items too, because Terraform sends [""] for a list that the user omitted. */
     for (size_t i = 0; i < json_array_size(value); i++) {
         inner = json_array_get(value, i);
         if (!json_is_null(inner) && (!json_is_string(inner) || json_string_length(inner)))
@@ -151,7 +151,8 @@ static json_t *read_list(struct field_parser *r, uint8_t type, json_t *value)
     for (size_t i = 0; text && !r->why && i < json_array_size(value); i++)
         if ((text = scalar_text(r, json_array_get(value, i))))
             add_item(r, type, list, span_text(text));
-    /* An unset variable in a script must not lift the restriction. */
+    /* Reject an address list with only blank entries. It probably comes from an unset variable in a
+     * script, and would allow all addresses. */
     if (text && type == 'c' && !json_array_size(list) &&
         (json_array_size(value) || json_string_length(value)))
         fail(r, NULL, "an address is blank; send an empty list to allow all addresses");
@@ -209,10 +210,10 @@ static json_t *read_value(struct field_parser *r, const struct field *f, json_t 
     return text ? read_scalar(r, f, text) : fail(r, NULL, "expected a single value without NUL");
 }
 
-/* Stores a value that was given as `name`, which is the field's current or old name. If both names
- * are given, an empty value is ignored. The exception is the current name of a role's token_ field:
- * as in Vault, it always wins, so that a client can read a role, clear the field and write it
- * back. */
+/* Stores a value under a field that has a current and an old name; `name` is the one used. If the
+ * request has both names, an empty value is ignored. For a role's token_ fields, however, the
+ * current name always wins, as in Vault. A client can then read a role, clear the field and write
+ * the role back. */
 static void set_field(json_t *out, const struct field *f, const char *name, json_t *value,
                       json_t *parameters)
 {

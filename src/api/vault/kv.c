@@ -25,7 +25,8 @@ static const char *parse_options(json_t *given, struct arena *arena, struct secr
     const char *cas = jsonr_get_string(options, "cas");
     if (!options)
         return arena_format(arena, "options.%s", why);
-    a->has_check = vault_has(options, "cas"); /* released clients may send null for "no check" */
+    /* A null "cas" means no check, because existing clients may send it. */
+    a->has_check = vault_has(options, "cas");
     if (a->has_check && !number_read(span_text(cas + (cas[0] == '-')), &a->check))
         why = "error parsing check-and-set parameter";
     a->check = cas[0] == '-' ? -a->check : a->check;
@@ -160,7 +161,8 @@ static void write_settings(struct jsonw *w, const struct secret_settings *s, str
     jsonw_put_number(w, "max_versions", s->versions_max);
 }
 
-/* The authors are null, as for a version that Vault wrote before it recorded them. */
+/* Writes a secret's metadata and versions. The author fields are null, as they are in Vault for
+ * versions written by its older releases. */
 static void write_versions(struct jsonw *w, const struct secret *s, struct arena *arena)
 {
     struct secret_settings own = { s->versions_max, s->delete_after_ms, s->check_required, false };

@@ -22,8 +22,8 @@ bool xds_parse_cluster_name(struct span text, struct xds_target *out)
            (out->tls || !text.len) && (!out->subset.len || mesh_is_valid_name(out->subset));
 }
 
-/* gRPC cannot mix TLS and plaintext endpoints in one cluster, so it switches between two
- * clusters. */
+/* Returns the name of an xDS cluster. gRPC cannot mix TLS and plaintext endpoints in one cluster,
+ * so it gets a separate cluster with the suffix "@tls" for mutual TLS. */
 struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_service *v,
                                     const struct mesh_share *share)
 {
@@ -88,7 +88,8 @@ static struct span breaker(struct arena *a, const struct mesh_traffic *t)
                    MSG(retry_budget, 8, PERCENT(budget_percent, 1, t->budget_percent))));
 }
 
-/* gRPC does not count consecutive failures; it ejects by the failure percentage in an interval. */
+/* Builds the outlier detection settings. gRPC cannot count consecutive failures, so it ejects
+ * endpoints by their failure percentage in an interval. */
 static struct span ejection(struct arena *a, const struct mesh_traffic *t, bool grpc)
 {
     struct span when = WRAPPED(consecutive_5xx, 1, t->eject_failures);
@@ -115,7 +116,8 @@ static struct span app_cluster(struct xds_builder *m)
                http_options(a, t->protocol, true));
 }
 
-/* With http_proxy set, an application's calls to hosts outside the mesh also pass through Envoy. */
+/* Builds the cluster that forwards calls to hosts outside the mesh. Those also pass through Envoy
+ * if the application sets http_proxy. */
 static struct span outside_cluster(struct arena *a)
 {
     return ALL(

@@ -4,8 +4,8 @@
 #include "base/hash.h"
 
 enum {
-    /* The client's zone gets all its calls while at least 1 / 1.4 (71%) of its instances are
-     * healthy. */
+    /* All of a client's calls stay in its own zone while at least 1 / 1.4 (71%) of that zone's
+     * instances are healthy. */
     OVERPROVISION_PERCENT = 140,
     WEIGHT_PER_PERCENT = 10000,
 };

@@ -97,8 +97,9 @@ static struct span manager(struct arena *a, struct span routes, struct span more
                    ANY(typed_config, 4, "extensions.filters.http.router.v3.Router", SPAN_NONE)));
 }
 
-/* Makes Envoy ignore every Upgrade header but WebSocket's (RFC 9110 7.8), instead of answering 403.
- * RE2 has no negation, so each pattern matches the names that first differ at one position. */
+/* Makes Envoy ignore every Upgrade header except "websocket" (RFC 9110 7.8), instead of answering
+ * 403. RE2 has no negation, so there is one pattern for each position at which a name can first
+ * differ from "websocket". */
 static struct span ignore_other_upgrades(struct arena *a)
 {
     static const char kept[] = "websocket";
@@ -136,8 +137,8 @@ static struct span tcp_filter(struct xds_builder *m, struct span name, struct sp
                    BYTES(stat_prefix, 1, name), to, logs(m, true, span_is(name, XDS_INBOUND))));
 }
 
-/* Makes a 403 name the caller, method and path, and marks connection failures with
- * XDS_UNREACHED. */
+/* Configures Envoy's own error responses. A 403 states the caller, method and path, and a failed
+ * connection to the application gets the header XDS_UNREACHED. */
 static struct span local_replies(struct arena *a)
 {
     struct span is_403 =
@@ -153,8 +154,9 @@ static struct span local_replies(struct arena *a)
                        MSG(header, 1, TEXT(key, 1, XDS_UNREACHED), TEXT(value, 2, "1")))));
 }
 
-/* Rules with paths match only normal paths, so "/v1/./pay" is rewritten for them. Other services
- * get the path as it was sent, because some APIs give "%2F" and "//" a meaning. */
+/* Turns on path normalization if the service has access rules with paths, because those would not
+ * match a path such as "/v1/./pay". Other services get the path unchanged, because some APIs give
+ * "%2F" and "//" a meaning. */
 static struct span normalization(struct xds_builder *m)
 {
     struct arena *a = m->arena;
@@ -180,8 +182,8 @@ static struct span inbound_http(struct xds_builder *m, uint32_t connection_ms)
     return http_filter(m, SPAN(XDS_INBOUND), more);
 }
 
-/* Envoy verifies a certificate once per connection, so a revoked certificate works until the
- * connection ends. */
+/* Builds the inbound filter chain. connection_ms limits the age of a connection: Envoy verifies a
+ * certificate only at the start, so a revoked one works until the connection ends. */
 static struct span inbound_chain(struct xds_builder *m)
 {
     struct arena *a = m->arena;

@@ -13,8 +13,9 @@ enum {
     XDS_CALLERS_MAX = 64, /* maximum number of lines in a sidecar's report of its callers */
 };
 
-/* The first four types are in make-before-break order. XDS_CALLERS is a confman extension: a
- * sidecar's report of its callers, sent as names of the form "RESULT COUNT CALLER METHOD PATH". */
+/* The first four types are listed in the order in which updates must be sent (make before break).
+ * XDS_CALLERS is a confman extension: a sidecar's report of its callers, sent as resource names of
+ * the form "RESULT COUNT CALLER METHOD PATH". */
 enum xds_type {
     XDS_CLUSTER,
     XDS_ENDPOINTS,

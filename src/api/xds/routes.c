@@ -22,7 +22,8 @@ struct span xds_encode_weighted_clusters(struct xds_builder *m, const struct xds
             xds_list_append(a, &clusters,
                             MSG(clusters, 1, BYTES(name, 1, xds_format_cluster_name(m, v, s)),
                                 tcp ? INT(weight, 2, s->percent) : WRAPPED(weight, 2, s->percent)));
-    /* Older gRPC releases require the total weight, but Envoy warns about it. */
+    /* Send the total weight only to gRPC. Its older releases require the field, but Envoy warns
+     * about it. */
     return ALL(LIST(clusters),
                WHEN(m->client->grpc, WRAPPED(total_weight, 3, total ? total : 100)));
 }
@@ -96,8 +97,9 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
                retry_policy(m, t), LIST(more));
 }
 
-/* The XDS_UNREACHED header is removed, because an application that passed it on would make its own
- * callers retry. `more` holds the domains, and any routes that precede the service's own. */
+/* Builds a service's virtual host. It strips XDS_UNREACHED from responses, because an application
+ * that passed the header on would make its own callers retry. `more` holds the domains, and any
+ * routes that precede the service's own. */
 static struct span virtual_host(struct xds_builder *m, struct mesh_name name, struct span more)
 {
     struct arena *a = m->arena;
@@ -111,8 +113,8 @@ static struct span virtual_host(struct xds_builder *m, struct mesh_name name, st
                TEXT(response_headers_to_remove, 11, XDS_UNREACHED));
 }
 
-/* Envoy rejects a duplicate domain, and names with dots can collide. The first service to claim a
- * domain keeps it. */
+/* Encodes a virtual host's domain, unless another service already has it. Service names with dots
+ * can produce the same domain, and Envoy rejects duplicates. */
 static struct span domain(struct arena *a, struct tree *taken, struct span host)
 {
     if (tree_find(taken, &host))

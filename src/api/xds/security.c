@@ -75,10 +75,10 @@ static struct span principal(struct xds_builder *m, struct mesh_name from)
         MSG(authenticated, 4, MSG(principal_name, 2, xds_encode_string_matcher(a, pattern))));
 }
 
-/* Builds a rule that rejects paths which a server may resolve to another path. The listener
- * normalizes most of them, but not on connections that are older than the first rule with paths. It
- * never normalizes "/..;/", which servlet containers read as "/../". In RE2, \C is any byte,
- * whereas a dot would not match invalid UTF-8. */
+/* Builds an RBAC rule that rejects unnormalized paths, which a server may resolve to a different
+ * path. The listener normalizes most paths, but not on connections opened before the service had
+ * rules with paths. It never normalizes "/..;/", which servlet containers read as "/../". The
+ * pattern uses \C for any byte, because in RE2 a dot does not match invalid UTF-8. */
 static struct span only_normal_paths(struct arena *a)
 {
     const char *ambiguous = "(?i)\\C*(//|\\\\|%2f|%5c|/(\\.|%2e){1,2}([/;]|$))\\C*";
@@ -110,7 +110,8 @@ static struct span policy(struct xds_builder *m, const struct mesh_rule *rule)
     return ALL(MSG(permissions, 1, MSG(and_rules, 1, all)), LIST(principals));
 }
 
-/* Over plain TCP, a rule with methods or paths allows no caller. */
+/* Builds one RBAC policy for each rule. For a TCP service, rules with HTTP methods or paths are
+ * skipped, and so allow no caller. */
 static struct span policies(struct xds_builder *m, const struct mesh_rules *rules, bool tcp)
 {
     struct arena *a = m->arena;

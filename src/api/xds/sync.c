@@ -97,9 +97,10 @@ struct response {
     bool news;
 };
 
-/* Determines the resources that a wildcard subscription covers. If keep is set, this includes the
- * old clusters that the client has, because routes may still use them. After a state-of-the-world
- * client reconnects, only its endpoint subscriptions reveal those clusters. */
+/* Determines the resources that a wildcard subscription covers. If `keep` is set, obsolete clusters
+ * that the client still has are included, because its routes may use them. When a
+ * state-of-the-world client reconnects, those clusters are inferred from its endpoint
+ * subscriptions. */
 static void expand_wildcard(struct xds_builder *m, bool keep)
 {
     struct xds_session *s = m->session;
@@ -124,8 +125,8 @@ static void expand_wildcard(struct xds_builder *m, bool keep)
     }
 }
 
-/* Envoy keeps a changed cluster warming until it receives the endpoints again, even if they are
- * unchanged. */
+/* Resends the endpoints of a changed cluster, even if they are the same. Envoy keeps the cluster in
+ * the warming state until it receives them. */
 static void resend_endpoints(struct xds_session *s, struct span name)
 {
     struct xds_watch *w = &s->watches[XDS_ENDPOINTS];
@@ -249,7 +250,8 @@ static bool is_acknowledged(const struct xds_watch *w)
     return !w->asked || (!w->dirty && !w->in_flight);
 }
 
-/* A client that rejected a listener or a route keeps using the previous one. */
+/* True if the client has rejected a resource of this type. It then still uses the previous version
+ * of that listener or route. */
 static bool has_rejected(const struct xds_watch *w)
 {
     struct xds_entry *e;
@@ -272,8 +274,9 @@ void xds_session_send_updates(struct xds_session *s, const struct xds_view *worl
         refresh_services(s, world);
     respond(&m, XDS_CLUSTER, true);
     respond(&m, XDS_ENDPOINTS, false);
-    /* Listeners and routes wait until Envoy has acknowledged the clusters, which it does once they
-     * are warm. gRPC requests clusters only after it has the route, so it cannot wait. */
+    /* Send listeners and routes only after Envoy has acknowledged the clusters, which it does once
+     * they are warmed up. Do not wait for a gRPC client, because it requests clusters only after it
+     * has the route. */
     if (!clusters->wildcard || is_acknowledged(clusters)) {
         respond(&m, XDS_LISTENER, false);
         respond(&m, XDS_ROUTES, false);

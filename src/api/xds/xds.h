@@ -14,7 +14,8 @@
 
 enum {
     XDS_SERVICES_MAX = 4096, /* services per stream */
-    /* Size of an endpoints response after which further services wait for the next response. */
+    /* Once an endpoints response reaches this size, the remaining services go into the next
+     * response. */
     XDS_RESPONSE_BYTES = 1 << 20,
     /* How many past versions of an invalid config are searched for a valid version. */
     XDS_HISTORY_MAX = 16,
@@ -86,7 +87,7 @@ void xds_session_send_updates(struct xds_session *s, const struct xds_view *view
 
 struct xds_upstream {
     struct mesh_name name;
-    struct span address; /* Envoy's listen address for it, such as "127.0.0.1:9001" */
+    struct span address; /* Envoy's listen address for this upstream, such as "127.0.0.1:9001" */
 };
 struct xds_client {
     struct span id, zone, agent;
@@ -94,7 +95,7 @@ struct xds_client {
      * name. */
     struct mesh_name name;
     bool grpc; /* gRPC supports only a subset of Envoy's features */
-    /* The remaining fields come from node.metadata.confman. */
+    /* The remaining fields come from node.metadata.confman in the client's first request. */
     bool identity; /* the client has a mesh certificate */
     /* The "IP:PORT" addresses of the application, the inbound listener and the HTTP proxy
      * listener. */

@@ -55,13 +55,16 @@ struct access_request {
     bool cookie;          /* for ACCESS_LOGIN: return the token only in a cookie, not in the body */
     struct auth_goal goal; /* the desired state of the user or role, for a set, grant or revoke */
     struct grant *revoked; /* for ACCESS_ROLE_REVOKE */
-    bool creates_role;     /* set by the node if a grant names a role that does not exist */
+    /* Set by the node if the request grants a permission to a role that does not exist yet. */
+    bool creates_role;
     /* The following fields are for service accounts. */
-    const struct span *listed_keys; /* the IDs in the "keys" field of a PUT; NULL without it */
+    const struct span *listed_keys; /* the API key IDs in a PUT's "keys" field; NULL if absent */
     size_t n_listed_keys;
-    bool disabled;   /* true to disable the service account */
-    bool rotates;    /* true if the account's other API keys expire after grace_s */
-    bool user_done;  /* set by the node if one command changes both the account and its user */
+    bool disabled; /* true to disable the service account */
+    bool rotates;  /* true if the account's other API keys expire after grace_s */
+    /* Set by the node if one command updates both the service account and its user, so that the
+     * user needs no separate update. */
+    bool user_done;
     int64_t ttl_s;   /* lifetime of the new API key; 0 if it never expires */
     int64_t grace_s; /* how long the old API keys stay valid after a rotation */
     struct span key_id;
@@ -74,13 +77,16 @@ _Static_assert((int)REST_USER_ROLES_MAX <= (int)AUTH_GOAL_ITEMS_MAX &&
                    (int)REST_GRANTS_MAX <= (int)AUTH_GOAL_ITEMS_MAX,
                "they must fit into a goal");
 
-/* True if the role has no grant on the revoked prefix, and keeps the right through a wider one. */
+/* True if a revocation would have no effect: the role has no grant on exactly that prefix, and
+ * keeps the permission through a grant on a wider one. */
 bool access_revocation_is_ineffective(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena);
-/* After an ACCESS_ROLE_REVOKE: returns a warning if the role keeps a revoked verb, or NULL. */
+/* Call after an ACCESS_ROLE_REVOKE. Returns a warning if the role still has one of the revoked
+ * permissions, or else NULL. */
 const char *access_revocation_warning(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena);
-/* Fills in the goal of an ACCESS_ROLE_REVOKE, from the permissions that the role has now. */
+/* Sets a->goal, the role's desired state after an ACCESS_ROLE_REVOKE, from its current
+ * permissions. */
 void access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena);
 
 /* The cookie that holds the web UI's login token. */

@@ -12,7 +12,8 @@ enum { RESOURCE_BYTES_MAX = 2048 };
 
 static const struct kind {
     const char *name, *verbs;
-    const char *scope, *default_scope; /* the parameter that names the scope, as in a grant */
+    /* The query parameter that names the environment or namespace, and its default value. */
+    const char *scope, *default_scope;
 } kinds[CAN_I_KINDS] = {
     [CAN_I_CONFIG] = { "config", CONFIG_VERBS, "environment", "default" },
     [CAN_I_FLAG] = { "flag", CONFIG_VERBS, "environment", "default" },
@@ -63,7 +64,8 @@ static enum err parse_parameter(void *context, struct span name, struct span val
     return ERR_OK;
 }
 
-/* Without "kind", the scope's parameter selects the kind, as it does in a grant. */
+/* Selects the kind of resource. Without the parameter "kind", it is inferred from the name of the
+ * scope parameter, as in a grant. Returns an error message, or NULL. */
 static const char *select_kind(struct parser *p)
 {
     struct can_i_query *q = p->query;

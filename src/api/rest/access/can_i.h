@@ -15,7 +15,7 @@ enum can_i_kind {
 
 struct can_i_query {
     struct span user; /* empty for the caller */
-    struct span verb; /* one of the kind's verbs */
+    struct span verb; /* the action to check; the valid verbs depend on `kind` */
     enum can_i_kind kind;
     struct span resource;
     struct span scope; /* the environment or namespace; empty if the kind has none */
@@ -23,16 +23,18 @@ struct can_i_query {
 
 struct can_i_result {
     bool allowed;
-    /* What decides: "role", "policy", "guard", "account", "authentication" or "default". */
+    /* What decided the result: "role", "policy", "guard", "account", "authentication" or
+     * "default". */
     const char *decided_by;
-    const struct span *names; /* of the roles, policies or guards */
+    const struct span *names; /* the roles, policies or guards that decided */
     size_t n_names;
     const char *reason;
     const char *remedy; /* NULL if allowed */
 };
 
-/* Parses the REST request that reads, puts or deletes a config or flag, or for "admin" sets its
- * schema. A put has a placeholder value. Returns the errors of rest_call. */
+/* Builds and parses the REST request that the verb stands for: a read, put or delete of a config or
+ * flag, or a schema change for "admin". A put gets a placeholder value. Returns the errors of
+ * rest_call. */
 enum err can_i_parse_request(const struct can_i_query *q, const char *verb, struct arena *arena,
                              struct rest_call *out, const char **detail) MUST_CHECK;
 /* Formats names as "a", "b". */

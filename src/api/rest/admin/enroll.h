@@ -20,10 +20,10 @@ enum { ENROLL_TEXT_MAX = 16384 }; /* maximum length of any string in a request *
 /* Omitted fields are empty or 0. */
 struct enroll_request {
     enum enroll_verb verb;
-    struct span certificate, key; /* the operator's own CA */
+    struct span certificate, key; /* a CA that the operator supplies */
     struct span token_id;
     int64_t uses, ttl_s;
-    struct span region, this_region; /* for a token that admits a region */
+    struct span region, this_region; /* for a join token that admits a region */
     struct span token, csr, name, host, replace;
     int64_t peer_port;
     bool own_seal; /* the joining machine has its own seal settings, and needs no key */

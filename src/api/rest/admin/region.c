@@ -81,7 +81,8 @@ static enum err parse_number(const struct request_parser *r, struct span value, 
     return query_number(value, 1, max, out);
 }
 
-/* An ID is four hexadecimal numbers with hyphens between them; only the third may be short. */
+/* A conflict ID is four hexadecimal numbers separated by hyphens. All but the third have a fixed
+ * width. */
 static bool is_conflict_id(struct span id)
 {
     enum { DIGITS = 16 };

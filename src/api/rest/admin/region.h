@@ -42,14 +42,14 @@ enum {
 
 enum conflict_policy { POLICY_NONE, POLICY_FIRST_WRITER, POLICY_HOME, POLICY_SIBLINGS };
 
-/* Whose lists of conflicts a request concerns: this region's, that of the first region which has
- * the conflict (?region=any), or all (?region=*). */
+/* Which regions' conflicts a request is about. HERE is this region. ANY (?region=any) is the first
+ * region that has the conflict. ALL (?region=*) is every region. */
 enum conflict_scope { CONFLICTS_HERE, CONFLICTS_ANY, CONFLICTS_ALL };
 
 struct region_rest_request {
     enum region_verb verb;
     struct span name; /* a region name or a conflict id */
-    /* The key prefix to share or move to another home, or by which conflicts are filtered. */
+    /* The key prefix to share, to move to another home region, or to filter conflicts by. */
     struct span prefix;
     struct span *list; /* Peer addresses for REGIONS_ADD, or region names for REGIONS_SHARE. */
     size_t n_list;
@@ -93,7 +93,8 @@ bool query_remove_param(struct span *query, const char *name, struct arena *aren
 #define REGION_HEADER "x-confman-region"
 enum { SESSION_BYTES_MAX = 16 << 10 }; /* total size of the tokens in a request */
 
-/* The position that a client has seen in one replication group, and the region that issued it. */
+/* The replication position that a client has seen in one replication group, and the region that
+ * issued the token. */
 struct session_token {
     struct span region;
     uint64_t revision, epoch;
@@ -121,12 +122,13 @@ struct span session_encode_tokens(const struct session *s, struct arena *arena);
 bool rest_needs_home_region(const struct rest_call *c);
 /* True if the route accesses plain key-value keys (/v1/keys). c->request then holds those keys. */
 bool rest_accesses_plain_keys(const struct rest_call *c);
-/* True if the write's condition is planned from the key's value, which must then be up to date. */
+/* True if building the write's version check requires reading the key's value. The local state must
+ * then be up to date. */
 bool rest_key_plan_reads_value(const struct rest_call *c);
 /* True if the request writes nothing but flags whose new definitions are switched off. */
 bool rest_switches_flags_off(const struct rest_call *c, struct arena *arena);
-/* Load shedding: true if a degraded region rejects this request. Applications depend on config
- * lists, so those are limited to short pages instead. */
+/* True if a degraded region rejects this request to shed load. Config lists are not rejected,
+ * because applications depend on them; their page size is reduced instead. */
 bool rest_should_shed_request(struct rest_call *c);
 /* True if the request changes state. POSTs that only evaluate or validate do not. */
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http);

@@ -8,7 +8,7 @@ enum {
     SEARCH_ITEMS_DEFAULT = 100,
     SEARCH_ITEMS_MAX = 1000,
     SEARCH_TAGS_MAX = 16,   /* tags reported for one service */
-    SEARCH_FIELD_MAX = 256, /* bytes reported of a description, an owner or a tag */
+    SEARCH_FIELD_MAX = 256, /* a description, owner or tag is truncated to this many bytes */
 };
 
 /* Results are sorted by kind, in this order, and then by position. */
@@ -18,8 +18,9 @@ struct search_query {
     struct span text;  /* empty matches everything */
     struct span scope; /* the environment or namespace; empty for all */
     enum search_kind first, last;
-    struct span after; /* a position within the first kind; empty for its beginning */
-    bool unhealthy;    /* only services with an instance that is critical or has a warning */
+    /* Where to resume within the first kind that is searched; empty to start at its beginning. */
+    struct span after;
+    bool unhealthy; /* only services with an instance that is critical or has a warning */
     int64_t limit;
 };
 
@@ -32,12 +33,13 @@ struct search_item {
     struct span tags[SEARCH_TAGS_MAX];
     size_t n_tags;
     bool more_tags;
-    bool deleted;                       /* the newest version of a secret cannot be read */
-    struct span address;                /* of the service's instance that matched by address */
-    size_t instances[CATALOG_STATUSES]; /* of a service, by status */
+    bool deleted;        /* the newest version of a secret cannot be read */
+    struct span address; /* if a service matched by an instance's address, that address */
+    size_t instances[CATALOG_STATUSES]; /* a service's instance counts, by status */
 };
 
 struct span search_encode_item(const struct search_item *item, struct arena *arena);
-/* `items` are encoded items. If `position` is not empty, the next page begins after it. */
+/* Encodes a page of search results from items that are already encoded. If `position` is not empty,
+ * the next page begins after it. */
 void search_encode_page(const struct span *items, size_t n, enum search_kind kind,
                         struct span position, struct arena *arena, struct http_answer *out);

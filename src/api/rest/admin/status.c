@@ -43,7 +43,8 @@ enum err rest_read_cluster_change(const struct http_request *http, struct arena 
     struct query q;
     enum err e = query_read(http, arena, c, &q, detail);
     c->request.type = REQUEST_MEMBER_CANCEL;
-    /* This request is not proposed, so it bypasses rest_check, which handles dry_run. */
+    /* Reject dry_run here. rest_check normally handles it, but runs only for requests that are
+     * proposed. */
     if (e == ERR_OK && c->dry_run)
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "this route has no dry_run; use confman member cancel --dry-run");

@@ -17,7 +17,8 @@ struct rollout_rest_request {
 /* Runtime status of a rollout that is not stored in its keys. */
 struct rollout_live_status {
     const struct rollout_census *census; /* NULL if the clients were not counted */
-    struct span report;                  /* the leader's gate status as JSON; may be empty */
+    /* The leader's status of the rollout's health gates, as JSON; may be empty. */
+    struct span report;
     const struct rollout_region_report *regions; /* reports of the other regions */
     size_t n_regions;
     int status;
@@ -37,9 +38,9 @@ void rest_respond_rollout_clients(const struct rest_call *call, const struct rol
 
 /* True if a rollout in the set changes a key within the subscription's scope. */
 bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct rollout_set *set);
-/* Input of rest_encode_rollout_update, which encodes the update for one subscriber: what differs
- * for that subscriber between two revisions, among the given changes and the keys of rollouts. If
- * `anew` is set, the keys of rollouts are sent even if they are unchanged. */
+/* Input of rest_encode_rollout_update, which encodes what has changed for one subscriber between
+ * two revisions. It compares the given changes and the keys that rollouts affect. If `anew` is set,
+ * the rollouts' keys are sent even if they are unchanged. */
 struct push_step {
     struct rollout_view before, after;
     const struct kv_change *const *changes;

@@ -65,7 +65,8 @@ static enum err parse_query_param(void *context, struct span name, struct span v
 
 /* ---- bodies ---- */
 
-/* The plan's fields are parsed later, when the store is available, because guards can set them. */
+/* Parses a request to start a rollout. The fields of the rollout's plan are parsed later, when the
+ * store is available, because stored guards can supply them. */
 static enum err read_start(struct request_parser *a, const struct jdoc *body, struct arena *arena)
 {
     struct rollout_start *s = &a->ask->start;

@@ -50,8 +50,8 @@ static void value_write(struct jsonw *w, const char *name, struct span value, ui
     }
 }
 
-/* Writes the old and new values; the old one only while the key's history has it. For a dry run,
- * `unstored` holds the new value. */
+/* Writes a change's old and new values. The old value is omitted once the key's history no longer
+ * has it. For a dry run, `unstored` holds the new value. */
 static void values_write(struct jsonw *w, const struct rollout *r, const struct rollout_change *c,
                          const struct change *unstored, const struct kv *kv)
 {
@@ -67,8 +67,8 @@ static void values_write(struct jsonw *w, const struct rollout *r, const struct 
         value_write(w, "to", kv_value(v), v->type);
 }
 
-/* Writes the value that a new config overrides, if the caller may read it. For a rollout that has
- * ended, this is the value at its start. */
+/* Writes the inherited value that a new config overrides, if the caller may read it. For a rollout
+ * that has ended, writes the value from when the rollout started. */
 static void inherited_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
                             const struct rollout_change *c, const struct kv *kv,
                             struct arena *arena)
@@ -164,7 +164,8 @@ static void clients_write(struct jsonw *w, const struct rollout *r, const struct
     jsonw_array_end(w);
 }
 
-/* Writes the totals of restarts and disconnections, and the processes that had any. */
+/* Writes how often client processes restarted or disconnected during a rollout: the totals, and
+ * each process that did. */
 static void roster_write(struct jsonw *w, const struct rollout_roster *r)
 {
     jsonw_put_number(w, "restarts", r->restarts);

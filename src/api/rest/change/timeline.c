@@ -27,8 +27,8 @@ struct query_parser {
 static const char time_format_error[] =
     "since, until and around must be times like 2026-11-21T09:00:00Z, or milliseconds since 1970";
 
-/* Parses a cursor like "1766480000000-120-2": the time, the revision and, unless it is 0, the rank
- * of the previous page's last event. */
+/* Parses a cursor such as "1766480000000-120-2". Its parts are the time, revision and rank of the
+ * previous page's last event. A rank of 0 is omitted. */
 static enum err parse_before(struct query_parser *a, struct span value)
 {
     struct timeline_position *p = &a->ask->before;
@@ -143,8 +143,8 @@ static void write_change(struct jsonw *w, const struct timeline_change *c)
     jsonw_object_end(w);
 }
 
-/* True if the event changed only configs, or only flags, of one environment, and none has changed
- * since. The response then includes the /v1/rollback body that undoes it. */
+/* True if the event can be undone: it changed only configs or only flags, all in one environment,
+ * and none of them has changed since. The response then includes a body for /v1/rollback. */
 static bool undoable(const struct timeline_change *c, size_t n)
 {
     bool good = c->place.revision > 1 && n <= CHANGES_LISTED &&

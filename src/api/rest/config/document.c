@@ -99,12 +99,13 @@ struct writer {
     const struct document *document;
     struct arena *arena;
     struct buf *out;
-    /* The configs in the order of nesting. The mark of a value in the tree is the index of its
-     * config here plus 1, or 0 if it is part of an enclosing config. */
+    /* The configs, sorted so that nested keys follow their parent. In the JSON tree, a value's
+     * `mark` is its config's index in this array plus 1, or 0 for a value inside a config. */
     struct document_config *sorted;
-    size_t values;    /* in all parsed configs */
-    struct map names; /* of a flat file: the config that has each, by the name's hash */
-    struct buf name;  /* of the current property */
+    size_t values; /* number of JSON values in all parsed configs */
+    /* For flat formats: maps the hash of each written name to the config that produced it. */
+    struct map names;
+    struct buf name; /* of the current property */
     enum err err;
     const char *detail;
 };
@@ -117,7 +118,8 @@ static void refuse(struct writer *w, const struct document_config *c, const char
     w->detail = arena_format(w->arena, "config %.*s %s", SPAN_ARG(c->key), why);
 }
 
-/* What an application gets would otherwise depend on which of two lines its parser prefers. */
+/* Records an output name, and fails if another config has produced the same name. With a duplicate,
+ * the value that an application gets would depend on its parser. */
 static void claim_name(struct writer *w, struct span name, const struct document_config *c)
 {
     uint64_t hash = hash_bytes(name, 0);
@@ -203,8 +205,8 @@ struct folder {
 
 static struct jdoc build_object(struct writer *w, struct folder f, const struct jdoc *base);
 
-/* Builds the field for the keys that are the same up to f.offset and end there or continue with a
- * slash. `base` is what an enclosing JSON config has under that name, or NULL. */
+/* Builds one JSON field from the keys that share their first f.offset bytes. Each key ends there or
+ * continues with a slash. `base` is the field of that name in an enclosing JSON config, or NULL. */
 static struct jdoc build_field(struct writer *w, struct folder f, const struct jdoc *base)
 {
     const struct document_config *c = &w->sorted[f.first];
@@ -227,8 +229,9 @@ static struct jdoc build_field(struct writer *w, struct folder f, const struct j
     return build_object(w, f, jdoc_is(base, JDOC_OBJECT) ? base : NULL);
 }
 
-/* The object has the fields of `base`, if there is one; longer keys replace them or add others. It
- * has no index of names, so it can only be written. */
+/* Builds the JSON object for a folder. It starts with the fields of `base`, if any; the folder's
+ * configs replace or add fields. The object has no index of field names, so it can be encoded but
+ * not searched. */
 static struct jdoc build_object(struct writer *w, struct folder f, const struct jdoc *base)
 {
     struct jdoc object = { .type = JDOC_OBJECT, .mark = base ? base->mark : 0 };
@@ -280,8 +283,9 @@ static struct span property_value(const struct jdoc *v)
     return v->type == JDOC_STRING || v->type == JDOC_NUMBER ? v->text : SPAN_NONE;
 }
 
-/* Names values as Spring does: {"a": [1, {"b": 2}]} becomes a[0] and a[1].b, and null and empty
- * containers are empty strings. `mark` is that of the nearest enclosing config. */
+/* Flattens JSON to properties as Spring does: {"a": [1, {"b": 2}]} becomes a[0] and a[1].b. Null
+ * and empty containers become empty strings. `mark` identifies the config that contains
+ * `parent`. */
 static void write_properties(struct writer *w, const struct jdoc *parent, uint32_t mark, bool root)
 {
     size_t len = w->name.len;

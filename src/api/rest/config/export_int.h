@@ -10,7 +10,7 @@ void export_end_yaml_key(struct buf *out, size_t start, int spaces);
 /* Readers of YAML 1.1, such as PyYAML, take 1e5 for a string, so this appends it as 1.0e+5.
  * Other JSON numbers and booleans are appended unchanged. */
 void export_write_yaml_literal(struct span text, struct buf *out);
-/* Rewrites each number of the tree in the same way. */
+/* Rewrites each number in the JSON tree for YAML 1.1 readers, as export_write_yaml_literal does. */
 void export_respell_exponents(struct jdoc *v, struct arena *arena);
 /* Returns the name of the environment variable for a key. */
 struct span export_env_name(struct span key, struct arena *arena);

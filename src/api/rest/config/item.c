@@ -46,7 +46,8 @@ enum err config_item_resolve(struct resolving *r, struct config_item *item)
     r->revealed = false;
     enum err e = resolve(r, item->mark.key, item->environment, item->value, item->type, &value);
     item->secret = r->revealed;
-    /* With the hash, a client can tell an unreadable secret from a change of its configs. */
+    /* Compute the template hash even if a secret could not be read. A client can then distinguish
+     * that failure from a change of its configs. */
     bool only_secret_failed = e != ERR_OK && r->needs_secret &&
                               resolve_complete_template_hash(r, item->mark.key, item->environment,
                                                              item->value, item->type);
@@ -71,8 +72,8 @@ void mark_write(struct jsonw *w, struct rollout_mark mark)
     }
 }
 
-/* Writes a field that follows another. `name` is a literal that needs no escapes, which spares a
- * long list the scan of each name. */
+/* Writes a JSON field that is not the first in its object. `name` must be a literal that needs no
+ * escaping. Not scanning the names speeds up long lists. */
 #define PUT(w, name, write, value)                                                                 \
     (buf_span((w)->out, SPAN(",\"" name "\":")), (w)->comma = false, write(w, value))
 
@@ -135,7 +136,8 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
         config_item_encode(&w, &x->items[0]);
         return;
     }
-    buf_room(out, PAGE_BYTES + x->n * ITEM_BYTES); /* saves most of the copying as it grows */
+    /* Reserve space first, to avoid most of the copying as the buffer grows. */
+    buf_room(out, PAGE_BYTES + x->n * ITEM_BYTES);
     jsonw_object(&w);
     jsonw_put_array(&w, "items");
     for (size_t i = 0; i < x->n && out->len - start <= x->bytes_max; i++)

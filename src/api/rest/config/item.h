@@ -7,20 +7,23 @@ struct config_item {
     struct rollout_mark mark;
     struct span environment; /* the requested environment, or empty */
     struct span value;
-    bool secret;               /* resolving its references has read a secret */
-    const char *template_hash; /* in a list, if it refers to a secret; else NULL */
-    const char *unresolved;    /* why resolving its references failed, or NULL */
+    bool secret; /* true if resolving the config's references read a secret */
+    /* A hash of the config without the values of its secrets. It is set only in a list, for a
+     * config that refers to a secret; otherwise NULL. */
+    const char *template_hash;
+    const char *unresolved; /* why resolving its references failed, or NULL */
     int64_t revision, updated_ms, created_ms;
     struct span updated_by, created_by, why;
     uint8_t type;
     bool has_birth;
 };
 
-/* Collects a config's value and metadata. `view` is the caller's rollout view from which version v
- * was selected, or NULL. */
+/* Collects a config's value and metadata. `view` describes the rollouts that apply to the caller,
+ * and was used to select version v. It may be NULL. */
 void config_item_load(const struct kv *kv, const struct rollout_view *view,
                       const struct kv_version *v, struct span environment, struct config_item *out);
-/* The two steps of config_item_load. The second adds the author, birth and change log. */
+/* The two steps of config_item_load. The first loads the value, and the second adds the author,
+ * creation time and change log. */
 void config_item_load_value(const struct rollout_view *view, const struct kv_version *v,
                             struct span environment, struct config_item *out);
 void config_item_load_history(const struct kv *kv, struct config_item *item);
@@ -59,15 +62,17 @@ void rest_respond_page_if_fits(const struct rest_call *call, struct buf *body, s
 
 uint64_t config_list_tag(const struct rest_call *call, const struct config_items *page);
 struct span config_list_tag_text(uint64_t tag, struct arena *arena);
-/* Responds with 304 and returns true if the client has this tag. */
+/* Responds with 304 and returns true if If-None-Match has this ETag. */
 bool config_list_is_unchanged(const struct rest_call *call, uint64_t tag, struct arena *arena,
                               struct http_answer *out);
-/* Returns a hash of the request, its caller and the current state; 0 if it is not cached. */
+/* Returns the cache key of a list request: a hash of the request, its caller and the current state.
+ * Returns 0 if the request must not be cached. */
 uint64_t config_list_cache_key(const struct rest_call *call);
 void config_list_cache_put(const struct rest_call *call, uint64_t key,
                            const struct config_items *page, uint64_t tag);
 bool config_list_cache_get(const struct rest_call *call, uint64_t key, uint64_t *tag);
-/* These two require that config_list_cache_get has found the key. */
+/* Store a response body in the cache, and respond from the cache. Call either function only after
+ * config_list_cache_get has found the key. */
 void config_list_cache_put_body(const struct rest_call *call, uint64_t key,
                                 const struct http_answer *answer);
 bool config_list_respond_from_cache(const struct rest_call *call, uint64_t key, int64_t revision,

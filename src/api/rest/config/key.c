@@ -13,7 +13,8 @@
 
 /* ---- versions ---- */
 
-/* Their product stays below 2^53, so that versions are exact in JavaScript. */
+/* The ranges of the hash and the write count that make up a version in rest_key_version. Their
+ * product is below 2^53, so that versions are exact in JavaScript. */
 enum { DIGESTS = 10000000, COUNTS = 900000000 };
 
 static bool has_many_writers(const struct rest_call *c, struct span key)
@@ -22,9 +23,9 @@ static bool has_many_writers(const struct rest_call *c, struct span key)
            c->world->has_many_writers(c->world->context, key);
 }
 
-/* Regions that write a key concurrently count the same number of writes. So the version of such a
- * key is that count followed by seven digits of the value's hash. It is still a number that rises
- * with each write, and that clients can send back as a condition. */
+/* Returns a key's version. If several regions can write the key, concurrent writes reach the same
+ * write count. The version is then that count followed by seven digits of the value's hash. It
+ * still rises with each write, and clients can send it back as a precondition. */
 int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v)
 {
     if (!v || !has_many_writers(c, kv_key(v)))
@@ -39,8 +40,9 @@ bool rest_key_plan_reads_value(const struct rest_call *c)
            has_many_writers(c, c->key);
 }
 
-/* The store cannot compare such a version. The first compare, which is that of the version, becomes
- * one of the revision that has it, or of a revision that no key has. */
+/* Rewrites the version check for a key that several regions write, because the store cannot compare
+ * versions that include a hash. The first compare checks mod_revision instead: the key's current
+ * one if the version matches, and otherwise an impossible one. */
 enum err rest_plan_key(struct rest_call *c, const struct kv *kv, struct arena *arena,
                        const char **detail)
 {

@@ -13,7 +13,8 @@ enum err rest_read_configs(const struct http_request *http, struct arena *arena,
         e = labels_read(http, arena, c, detail);
     if (e != ERR_OK)
         return e;
-    /* Resolved lists are how applications load their configuration, so they must be complete. */
+    /* Never filter a list with resolved references by permissions. Applications load their
+     * configuration from it, so it must be complete. */
     if (c->route == ROUTE_CONFIG_LIST && !c->resolve)
         c->filterable = !filter_is_application(http);
     if (c->route == ROUTE_CONFIG_LIST)
@@ -161,9 +162,9 @@ struct list_failure {
     const char *detail;
 };
 
-/* Fills in the items and sets page->n. Returns true if they contain a secret. The whole list fails
- * if an external Vault fails, so that clients keep their current values. It also fails on any
- * resolution error if the response format cannot mark a single item. */
+/* Fills in the items and sets page->n. Returns true if they contain a secret. If an external Vault
+ * fails, the whole list fails, so that clients keep their current values. Other unresolved
+ * references fail the list only if its format cannot report an error per item. */
 static bool items_gather(const struct rest_call *call, const struct kv *kv,
                          const struct rollout_view *view, const struct kv_range_result *range,
                          struct arena *arena, struct config_items *page,
@@ -196,7 +197,7 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
     return revealed;
 }
 
-/* Removes inherited configs that are overridden by ones that the caller may not read. */
+/* Removes each inherited config that is overridden by a config which the caller may not read. */
 static void drop_overridden(const struct rest_call *call, const struct kv *kv,
                             const struct rollout_view *view, struct alloc *alloc,
                             struct config_items *page)

@@ -1,9 +1,9 @@
-/* The ETag of a list of configs, and a cache of recent tags and bodies that spares repeated
- * requests the work of merging, resolving and encoding.
+/* Computes the ETag of a list of configs. Recent ETags and bodies are cached, so that repeated
+ * requests skip merging, resolving and encoding.
  *
- * The tag is a hash of the page as this caller gets it, so it covers inheritance, references,
- * permissions and rollouts without knowing about them. It is weak because it leaves out the page's
- * `revision`, which every write to the store changes. */
+ * The ETag is a hash of the page as this caller receives it, so it reflects inheritance,
+ * references, permissions and rollouts. It is a weak ETag because it leaves out the page's
+ * `revision`, which changes with every write to the store. */
 #include "api/rest/config/list_tag.h"
 #include "api/rest/config/item.h"
 #include "base/format.h"
@@ -14,7 +14,8 @@ static uint64_t hash_text(const char *text, uint64_t seed)
     return text ? hash_bytes(span_text(text), seed) : seed;
 }
 
-/* A version's revision and time stand for its author, birth and change log. */
+/* Hashes one config. Its author, creation time and change log are left out, because its revision
+ * and time already determine them. */
 static uint64_t hash_item(const struct config_item *i, const struct config_list_tags *tags,
                           uint64_t seed)
 {
@@ -22,7 +23,8 @@ static uint64_t hash_item(const struct config_item *i, const struct config_list_
                                 i->mark.local, i->mark.staged, i->type,        i->secret };
     uint64_t hash = hash_bytes(span_of(numbers, sizeof(numbers)), seed);
     hash = hash_text(i->template_hash, hash_text(i->unresolved, hash_bytes(i->mark.key, hash)));
-    /* With a plain hash, anybody who sees the tag could test guesses of a secret. */
+    /* Use a keyed hash for a secret. Otherwise anybody who sees the ETag could test guesses of
+     * it. */
     return i->secret ? siphash(tags->key, span_of(&hash, sizeof(hash)), i->value)
                      : hash_bytes(i->value, hash);
 }
@@ -58,8 +60,8 @@ static struct config_list_tag *slot_of(const struct rest_call *call, uint64_t ke
 void config_list_cache_put(const struct rest_call *call, uint64_t key,
                            const struct config_items *page, uint64_t tag)
 {
-    /* Secrets and external values change without a change of the state in the key, and so does the
-     * revision in a page token. */
+    /* Do not cache a page with secrets, external values or a page token. Those can change while the
+     * cache key stays the same. */
     bool cacheable = key && !page->next_page_token.len;
     for (size_t i = 0; i < page->n && cacheable; i++)
         cacheable = !page->items[i].secret && !page->items[i].unresolved;
@@ -84,7 +86,8 @@ void config_list_cache_put_body(const struct rest_call *call, uint64_t key,
     struct span text = answer->body;
     if (answer->status != 200 || answer->deferred || text.len > CONFIG_LIST_BODY_BYTES)
         return;
-    /* A cacheable page has no page token and is not filtered, so it ends with its revision. */
+    /* Cut off the value of "revision". It is the last field, because a cacheable page has no page
+     * token and is not filtered. */
     while (text.data[text.len - 1] != ':')
         text.len--;
     struct config_list_body *body = body_of(call, key);

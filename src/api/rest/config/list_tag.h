@@ -11,7 +11,7 @@ struct config_list_tag {
 
 struct config_list_body {
     uint64_t key;
-    struct buf text; /* an encoded page, up to the value of its last field, `revision` */
+    struct buf text; /* an encoded page, cut off before the value of its last field, `revision` */
 };
 
 struct config_list_tags {

@@ -1,10 +1,11 @@
-/* The routes of Spring Cloud Config: /spring/{application}/{profiles}[/{label}], which returns
- * property sources, and /spring[/{label}]/{application}-{profiles}.yml and its like, which merge
- * them. They follow EnvironmentController in spring-cloud-config-server.
+/* Implements the routes of Spring Cloud Config, following EnvironmentController in
+ * spring-cloud-config-server. /spring/{application}/{profiles}[/{label}] returns property sources.
+ * /spring[/{label}]/{application}-{profiles}.yml and the other file formats merge them.
  *
  * A profile is an environment, and an application is the first segment of a key: shop/db/url is the
- * property db.url of "shop". A property source has one application's own configs in one
- * environment, as a file of Spring's repository does, unless the config NUMBERS divides them. */
+ * property db.url of "shop". A property source holds one application's own configs in one
+ * environment, like a file in Spring's repository. The config "@on-profile" (NUMBERS) can split it
+ * into several sources. */
 #include "api/rest/config/spring_int.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
@@ -14,8 +15,9 @@
 
 #define SHARED "application"
 #define BASE "default"
-/* This config of an application maps properties to the numbers of the documents that set them, in
- * files without a profile. `import spring` writes it if documents have an on-profile condition. */
+/* The name of a special config of an application. For multi-document Spring files without a profile
+ * in their name, it maps each property to the number of the document that set it. `import spring`
+ * writes it if a document has an on-profile condition. */
 #define NUMBERS "@on-profile"
 
 enum {
@@ -26,18 +28,20 @@ enum {
      * every value nested under it, so a small config can produce an arbitrarily large response. */
     ANSWER_BYTES_MAX = 64 << 20,
     DOCUMENTS_MAX = 1000, /* in one response */
-    LOOKUP_COST = 32,     /* bytes charged for looking up a property's document, besides its name */
+    /* Budget in bytes charged for looking up a property's document, plus the length of its name. */
+    LOOKUP_COST = 32,
 };
 
 struct spring_ask {
     struct span name, label; /* as given in the path */
     struct span branch;      /* "@LABEL/" if the label is a branch, else empty */
     enum spring_format format;
-    bool placeholders; /* a merged file has Spring's placeholders replaced */
+    bool placeholders; /* true to replace Spring's ${...} placeholders in a merged file */
     /* In the order of the request, in which later names override earlier ones. */
     struct span applications[APPLICATIONS_MAX + 1], profiles[PROFILES_MAX];
     size_t n_applications, n_profiles;
-    /* In order of precedence, highest first. Each comes with the profile that it is read for. */
+    /* The environments to read, highest precedence first. owners[i] is the requested profile for
+     * which environments[i] is read. */
     struct span *environments, *owners;
     size_t n_environments;
     /* The profiles that have no parent other than "default". */
@@ -45,8 +49,8 @@ struct spring_ask {
     size_t n_flat;
 };
 
-/* Source i is read by operation i of the transaction. The first source has the highest
- * precedence. */
+/* Returns the index of a property source's environment. Sources are numbered like the transaction's
+ * read operations, highest precedence first. */
 static size_t level_of(const struct spring_ask *a, size_t source)
 {
     return source / a->n_applications;
@@ -104,7 +108,8 @@ static bool parse_names(struct span list, struct span *out, size_t *n, size_t ma
     return true;
 }
 
-/* Git's default branch names mean the latest revision, so existing client settings keep working. */
+/* Parses the label. Git's default branch names select the latest revision, so that existing client
+ * settings keep working. */
 static void parse_label(struct spring_ask *a, struct arena *arena, int64_t *revision)
 {
     int64_t number;
@@ -211,8 +216,9 @@ static struct kv_range range_of(const struct rest_call *c, struct span environme
                               .kept = true };
 }
 
-/* Appends an environment, or moves it to the end. A parent that several profiles share thus comes
- * after all of them, and what one profile inherits never overrides another's own value. */
+/* Appends an environment to the precedence list, or moves it to the end. A parent of several
+ * profiles thus ranks below all of them, so an inherited value never overrides another profile's
+ * own value. */
 static void place_last(struct spring_ask *a, struct span environment, struct span owner)
 {
     size_t n = 0;
@@ -227,7 +233,8 @@ static void place_last(struct spring_ask *a, struct span environment, struct spa
     a->n_environments = n + 1;
 }
 
-/* A role for an environment that has no parent needs no permission on "default". */
+/* True if the caller may read the requested applications in the environment "default". That is
+ * optional, because a role for an environment without a parent need not include it. */
 static bool may_read_base(const struct rest_call *c, struct arena *arena)
 {
     for (size_t i = 0; c->world && c->world->permits && i < c->spring->n_applications; i++) {
@@ -238,8 +245,9 @@ static bool may_read_base(const struct rest_call *c, struct arena *arena)
     return true;
 }
 
-/* In Spring every profile adds to the properties without a profile. That holds here too, unless
- * all profiles are environments that were declared with other parents or with none. */
+/* Lists the environments to read, by precedence. As in Spring, profiles add to the properties
+ * without a profile, which are in "default". "default" is left out if every profile is a declared
+ * environment that does not inherit from it. */
 static enum err order_environments(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     struct spring_ask *a = c->spring;
@@ -291,12 +299,15 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
 
 /* ---- properties ---- */
 
-/* A property source of the response. It has all or some of the configs of one source. */
+/* One property source in the response. It has all or some of the configs that were read for one
+ * application and environment (a "source"). */
 struct part {
     enum part_kind {
-        PART_MAIN,        /* what is not in a conditional document */
-        PART_CONDITIONAL, /* one document of a profile */
-        PART_COPY,        /* what a document of "default" sets, if a conditional one sets it too */
+        PART_MAIN,        /* the properties that are in no document with an on-profile condition */
+        PART_CONDITIONAL, /* one document with an on-profile condition */
+        /* A copy of those properties of an unconditional document that a conditional document also
+         * sets. */
+        PART_COPY,
     } kind;
     size_t source;
     size_t application; /* 0 has the highest precedence */
@@ -307,12 +318,14 @@ struct property_writer {
     const struct rest_call *call;
     struct arena *arena;
     struct resolving resolving;
-    struct kv_txn_result found;  /* the configs of each source */
-    VEC(struct part) parts;      /* highest precedence first */
-    size_t n_documents;          /* parts that come from NUMBERS */
-    const struct part *part;     /* the one being written */
-    json_t *numbers[KV_OPS_MAX]; /* each source's NUMBERS, or NULL if it has none that applies */
-    json_t *contested;           /* the set of roots (see root_len) in conditional documents */
+    struct kv_txn_result found; /* the configs of each source */
+    VEC(struct part) parts;     /* highest precedence first */
+    size_t n_documents;         /* number of parts that come from "@on-profile" configs */
+    const struct part *part;    /* the property source being written */
+    /* Each source's parsed "@on-profile" config, or NULL if none applies. */
+    json_t *numbers[KV_OPS_MAX];
+    /* The property names, up to the first '[', that documents with an on-profile condition set. */
+    json_t *contested;
     struct jsonw w;
     json_t *source;  /* collects the properties for a merged file; NULL if they go to w */
     struct buf name; /* name of the current property */
@@ -335,7 +348,8 @@ static bool may_continue(struct property_writer *x)
     return false;
 }
 
-/* Returns the length of the name before its first bracket. A list overrides another as a whole. */
+/* Returns the length of a property name before its first '['. Overrides compare only that part,
+ * because a list replaces another list as a whole. */
 static size_t root_len(struct span name)
 {
     return cut(&name, '[').len;
@@ -346,7 +360,7 @@ static bool is_base(const struct spring_ask *a, size_t source)
     return span_is(a->environments[level_of(a, source)], BASE);
 }
 
-/* Returns true if a property of the part's source belongs to the part. */
+/* Returns true if the named property, which is from p->source, is sent in the property source p. */
 static bool part_holds(struct property_writer *x, const struct part *p, struct span name)
 {
     if (p->kind == PART_MAIN && (!x->numbers[p->source] || is_base(x->call->spring, p->source)))
@@ -483,11 +497,14 @@ static bool is_object(const struct kv_version *v)
     return v->type == KV_JSON && span_starts(json, SPAN("{"));
 }
 
-/* Spring's server also sends the values that a higher source overrides. Two kinds are left out
- * here. A value with references could fail the request or reveal a secret that is not needed. An
- * inherited object is replaced as a whole, but the client would merge it; the exception is the key
- * "APPLICATION/", which holds unrelated properties. A copy does not count as a higher source,
- * because the client may discard it. */
+/* True if an overridden config is omitted from the response. Spring's server sends overridden
+ * values, and so does this one, with two exceptions:
+ *
+ * A value with references is omitted, because it could fail the request or reveal a secret
+ * needlessly. An inherited JSON object is omitted, because the client would merge it instead of
+ * replacing it. The object "APPLICATION/" is still sent, because it holds unrelated properties.
+ *
+ * A PART_COPY never counts as overriding, because the client may discard it. */
 static bool is_left_out(struct property_writer *x, size_t source, const struct kv_version *v)
 {
     const struct spring_ask *a = x->call->spring;
@@ -509,7 +526,8 @@ static bool is_left_out(struct property_writer *x, size_t source, const struct k
     return false;
 }
 
-/* The members of the object "APPLICATION/" are assigned to parts one by one, as it is flattened. */
+/* True if the config belongs to the property source being written. The JSON object at the key
+ * "APPLICATION/" always does; its fields are filtered one by one as it is flattened. */
 static bool is_in_part(struct property_writer *x, const struct kv_version *v)
 {
     struct span key = relative_key(x, x->part->source, v);
@@ -549,10 +567,10 @@ static void write_properties(struct property_writer *x, const struct part *part)
     }
 }
 
-/* The client acts on a source's name in two ways. It ranks the source above the application's own
- * application-PROFILE.properties only if the name contains "-PROFILE". And it first requests the
- * profile "default", whose sources replace later ones of the same name, although their references
- * were resolved without the profiles. */
+/* Returns a property source's name, which affects Spring's client in two ways. The client ranks the
+ * source above its local application-PROFILE.properties only if the name contains "-PROFILE". It
+ * also requests the profile "default" first, and uses those sources in place of later ones with the
+ * same name, even though their references were resolved without the profiles. */
 static struct span source_name(const struct spring_ask *a, size_t source, struct arena *arena)
 {
     struct span application = application_of(a, source);
@@ -580,7 +598,8 @@ static struct span part_name(const struct spring_ask *a, const struct part *p, s
 {
     if (p->kind == PART_MAIN)
         return source_name(a, p->source, arena);
-    /* Without hyphens, so that the client finds no "-PROFILE" in it. */
+    /* Remove hyphens, because Spring's client ranks a source higher if its name contains
+     * "-PROFILE". */
     char *profile = arena_text(arena, a->environments[level_of(a, p->source)]);
     for (char *at = profile; (at = strchr(at, '-')) != NULL;)
         *at = ' ';
@@ -605,8 +624,8 @@ static bool outranks(const struct part *p, const struct part *q)
     return p->document != q->document ? p->document > q->document : p->source < q->source;
 }
 
-/* Inserts a document at its rank among those at the end of the parts, unless it is there.
- * Returns true if it was inserted. */
+/* Inserts a document's property source among the documents at the end of x->parts, in order of
+ * precedence. Returns false if it is already there. */
 static bool insert_document(struct property_writer *x, struct part p)
 {
     size_t n = x->parts.n, at = n;
@@ -621,7 +640,8 @@ static bool insert_document(struct property_writer *x, struct part p)
     return true;
 }
 
-/* Reads a source's NUMBERS, and inserts its documents. Returns false if it is malformed. */
+/* Parses a source's "@on-profile" config, and adds a property source for each document in it.
+ * Returns false if the config is malformed. */
 static bool read_numbers(struct property_writer *x, size_t source, struct span json)
 {
     bool base = is_base(x->call->spring, source);
@@ -651,8 +671,9 @@ static bool read_numbers(struct property_writer *x, size_t source, struct span j
     return json_is_object(x->numbers[source]);
 }
 
-/* Adds the documents of the sources up to "default", whose first source is `base`. A profile with
- * another parent is not divided, because that parent would override its documents. */
+/* Adds a property source for each document that an "@on-profile" config lists. `base` is the first
+ * source of the environment "default"; later environments are skipped. So is a profile with a
+ * parent other than "default", because that parent would override its documents. */
 static void add_documents(struct property_writer *x, size_t base)
 {
     const struct spring_ask *a = x->call->spring;
@@ -711,7 +732,8 @@ static void write_sources(struct property_writer *x, int64_t revision)
     jsonw_put_string(w, "version", arena_format(x->arena, "%lld", (long long)revision));
     jsonw_put_raw(w, "state", SPAN("null"));
     jsonw_put_array(w, "propertySources");
-    /* Empty sources are sent too: on a refresh the client keeps a source that has disappeared. */
+    /* Send empty sources too. On a refresh, the client keeps the old values of a source that is
+     * missing from the response. */
     for (size_t i = 0; i < x->parts.n && may_continue(x); i++) {
         jsonw_object(w);
         jsonw_put_text(w, "name", part_name(a, &x->parts.items[i], x->arena));
@@ -758,9 +780,9 @@ static struct kv_range_result keys_below(const struct property_writer *x, struct
     return found;
 }
 
-/* A branch exists if it has a config, of any application, in "default" or in a requested or
- * declared environment. The client's first request, for "default", must also succeed if only
- * profiles have values. */
+/* True if the requested branch has a config of any application in "default", or in a requested or
+ * declared environment. Other environments count because the client first requests only "default",
+ * and that must succeed even if only profiles have values. */
 static bool branch_exists(const struct property_writer *x)
 {
     const struct spring_ask *a = x->call->spring;

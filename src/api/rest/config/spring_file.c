@@ -6,7 +6,7 @@
 #include "base/format.h"
 #include "base/number.h"
 
-enum { NESTING_MAX = 64 /* of the parts of a name, and separately of placeholders */ };
+enum { NESTING_MAX = 64 /* limits the parts of a name, and the nesting of placeholders */ };
 
 struct merging {
     const struct spring_file *file;
@@ -41,7 +41,7 @@ static json_t *get(const json_t *object, struct span name)
     return json_object_getn(object, name.len ? (const char *)name.data : "", name.len);
 }
 
-/* Takes over the reference to the value, and returns the value. */
+/* Sets a field, stealing the reference to `value`. Returns the value. */
 static json_t *set(json_t *object, struct span name, json_t *value)
 {
     json_object_setn_new_nocheck(object, name.len ? (const char *)name.data : "", name.len, value);
@@ -107,7 +107,9 @@ static json_t *merge(struct merging *m)
                 to = set(own, root, json_object());
             set(to, name, json_incref(json_object_iter_value(at)));
             set(m->lookup, name, json_incref(json_object_iter_value(at)));
-            if (to == merged) /* an empty list, or a list written as "a,b" */
+            /* A plain value replaces an earlier list of the same name. It stands for an empty list,
+             * or for one written as "a,b". */
+            if (to == merged)
                 json_object_deln(lists, (const char *)name.data, name.len);
         }
         for (void *at = json_object_iter(own); at; at = json_object_iter_next(own, at))
@@ -213,7 +215,8 @@ static size_t part_len(struct span name)
     return len;
 }
 
-/* Returns a new reference to what holds the rest of a name: the value itself if nothing is left. */
+/* Returns a new reference to the JSON node that the rest of a property name needs: an object for
+ * ".name", an array for "[0]", or the value itself if the name has ended. */
 static json_t *holder_for(struct span rest, json_t *value)
 {
     if (!rest.len)
@@ -241,7 +244,8 @@ static json_t *step_into_list(struct merging *m, json_t *list, struct span *rest
     return json_array_get(list, (size_t)index);
 }
 
-/* If "a" has a value, "a.b" stays one name beside it, as with the levels of loggers. */
+/* If "a" already has a value, "a.b" is not nested but kept as one dotted name next to it. Logger
+ * levels often have this form. */
 static json_t *step_into_map(json_t *map, struct span *rest, json_t *value)
 {
     struct span name = span_from(*rest, 1), key = span_of(name.data, part_len(name));
@@ -287,7 +291,8 @@ static size_t count_dots(struct span name)
     return n < NESTING_MAX ? n : NESTING_MAX;
 }
 
-/* Inserts the names with fewer dots first, so that "a" is never lost to an earlier "a.b". */
+/* Converts flat properties to a tree. Names with fewer dots are inserted first, so that an object
+ * for "a.b" never takes the place of the value of "a". */
 static json_t *nest(struct merging *m, json_t *merged)
 {
     json_t *root = json_object(), *by_dots[NESTING_MAX + 1] = { 0 };
@@ -423,8 +428,9 @@ static void write_yaml(struct merging *m, json_t *v, int indent)
     }
 }
 
-/* Spring's server escapes nothing. Line breaks are escaped here, or they would start a property.
- * So is an unpaired backslash at the end, which would join the next line. */
+/* Writes a name or value of a properties file. Spring's server escapes nothing, but two things are
+ * escaped here: a line break, which would start a new property, and an unpaired final backslash,
+ * which would join the next line. */
 static void write_line_part(struct buf *out, struct span text)
 {
     bool unpaired = false;

@@ -8,7 +8,8 @@
 enum spring_format { SPRING_SOURCES, SPRING_YAML, SPRING_PROPERTIES, SPRING_JSON };
 enum spring_kind { SPRING_TEXT = 't', SPRING_LITERAL = 'l' }; /* a literal is a number or boolean */
 enum { SPRING_NODE_COST = 128 }; /* bytes charged for each value that is kept in memory */
-enum { SPRING_NAME_COPIES = 4 }; /* tables that hold a property at once while a file is merged */
+/* Copies of each property name that are in memory at once while sources are merged. */
+enum { SPRING_NAME_COPIES = 4 };
 
 #define SPRING_TOO_LARGE                                                                           \
     "the properties of this application exceed 64 MiB or --answer-bytes-max: shorten the names "   \
@@ -26,5 +27,6 @@ struct spring_file {
 /* Adds a property to an object of spring_file.sources. */
 void spring_source_set(json_t *source, struct span name, enum spring_kind kind, struct span value,
                        struct alloc *alloc);
-/* Returns ERR_ANSWER_TOO_LARGE, or ERR_BAD_REQUEST if the properties have no such form. */
+/* Writes the merged file. Fails with ERR_ANSWER_TOO_LARGE, or with ERR_BAD_REQUEST if the format
+ * cannot represent the properties. */
 enum err spring_file_write(const struct spring_file *file, const char **detail) MUST_CHECK;

@@ -1,5 +1,5 @@
-/* Requests that switch flags off, which a region can carry out for itself while the home of flags
- * is unreachable. */
+/* Recognizes requests that only switch flags off. A region can apply those locally while the flags'
+ * home region is unreachable. */
 #include "api/rest/rest_int.h"
 #include "api/rest/admin/region.h"
 #include "base/format.h"

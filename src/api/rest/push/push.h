@@ -39,12 +39,13 @@ struct push_message {
     struct span instance;    /* identifies one process of the application, from the hello message */
     struct span labels;      /* the client's labels as a JSON object, from the hello message */
     bool waves;              /* true if the client takes part in the waves of rollouts */
-    bool fresh;              /* true if the client read `revision` with this connection's labels */
-    bool has_reads;          /* true if the subscribe message has the field "reads" */
+    /* True if the client read `revision` with the same client labels that this connection has. */
+    bool fresh;
+    bool has_reads; /* true if the subscribe message has the field "reads" */
     struct span reads;
-    bool resolve; /* true if the client wants views with resolved references */
+    bool resolve; /* true if the client wants configs with their references resolved */
     bool secrets; /* true if the client wants to be notified of changed secrets */
-    /* The field "uses_secrets": each "NAMESPACE/PATH" as written by buf_sized. */
+    /* The entries of the field "uses_secrets", as length-prefixed "NAMESPACE/PATH" strings. */
     struct span named_secrets;
     struct span error;   /* in an ack message: why the client could not apply the revision */
     struct span region;  /* the region that issued `revision`; empty if not given */
@@ -86,10 +87,9 @@ struct push_range push_get_enclosing_range(const struct delivery_scope *s);
 struct push_range push_get_environments_range(void);
 bool push_is_environment_key(struct span key);
 
-/*
- * Appends the body of a "changes" message for the changes of one revision. Returns false if none of
- * them affects the subscription. Each subscriber prepends its own push_begin_message.
- */
+/* Appends the body of a "changes" message for the changes of one revision. Returns false if none of
+ * them affects the subscription. The body can be shared; push_begin_message writes the start of
+ * each subscriber's message. */
 bool push_encode_changes(const struct kv *kv, const struct delivery_scope *s,
                          const struct kv_change *const *changes, size_t n, struct arena *arena,
                          struct buf *out);
@@ -100,11 +100,13 @@ void push_begin_message(enum push_server_type tell, int64_t id, struct buf *out)
 
 enum {
     PUSH_VIEW_CONFIGS_MAX = 10000,
-    PUSH_VIEW_BYTES_MAX = 8 << 20, /* of all encoded configs */
-    PUSH_VIEW_WORK_MAX = 32 << 20, /* as resolve_reset_limits counts it */
+    PUSH_VIEW_BYTES_MAX = 8 << 20, /* total size of a subscription's encoded configs */
+    /* Limits the work of resolving a subscription's references; see resolve_reset_limits. */
+    PUSH_VIEW_WORK_MAX = 32 << 20,
 };
 
-/* One config of a view. The spans are valid only during on_config. */
+/* One config of a subscription, with its references resolved. The spans are valid only during
+ * on_config. */
 struct push_view_config {
     struct span name, json, value;
     uint8_t type;
@@ -115,16 +117,17 @@ struct push_view_config {
 };
 struct push_view_reader {
     const struct kv *kv;
-    const struct config_callbacks *world; /* its context is also that of the callbacks below */
+    /* world->context is also passed to the callbacks below. */
+    const struct config_callbacks *world;
     const struct rollout_view *rollouts;
     const struct delivery_scope *scope;
     uint64_t seed;
     void (*on_lookup)(void *context, struct span key); /* see struct resolving */
     void (*on_config)(void *context, const struct push_view_config *config);
 };
-/* Visits the scope's current configs in the order of their names. The caller has authorized the
- * scope's ranges. Fails with ERR_VIEW_TOO_LARGE, or if this member cannot resolve a reference that
- * another one might; *detail is then in the arena, or NULL. */
+/* Calls on_config for each current config of the subscription, in name order. The caller must have
+ * authorized the subscription's key ranges. Fails with ERR_VIEW_TOO_LARGE, or if a problem of this
+ * member keeps it from resolving a reference. *detail is then a message in the arena, or NULL. */
 enum err push_read_view(const struct push_view_reader *reader, struct arena *arena,
                         const char **detail) MUST_CHECK;
 /* Appends the entry of a "view" message for a config that is gone. */
@@ -134,11 +137,12 @@ void push_encode_deleted_config(struct span name, struct span environment, struc
 
 enum {
     PUSH_NAMED_SECRETS_MAX = 100, /* entries of "uses_secrets" */
-    PUSH_STAGGER_RANGE = 1000,    /* the field "stagger" is below this */
+    PUSH_STAGGER_RANGE = 1000,    /* exclusive upper limit of "stagger" in a "secrets" message */
 };
 
-/* Describes which secrets a subscriber uses: those that its configs refer to, also through other
- * configs, and those that it has named. Only what world->permits allows to be read counts. */
+/* Describes which secrets a subscriber uses: those that it has named, and those that its configs
+ * refer to, directly or indirectly. Secrets that world->permits does not let it read are
+ * ignored. */
 struct secret_user {
     const struct kv *kv;
     const struct config_callbacks *world;
@@ -147,15 +151,15 @@ struct secret_user {
     size_t n_levels;
     struct span text; /* a prefix or, if `exact`, a key */
     bool exact;
-    struct span named; /* as push_message.named_secrets */
+    struct span named; /* encoded like push_message.named_secrets */
     int64_t since;     /* the revision to compare with; above 0 */
     int64_t now_ms;
 };
 struct secret_changes {
     int64_t revision; /* of the last write to one of the secrets; 0 if none has changed */
-    struct span json; /* an array with their names and versions */
+    struct span json; /* a JSON array with the names and versions of the changed secrets */
 };
-/* Finds the secrets in use whose newest version is not the one of revision user->since. */
+/* Finds the subscriber's secrets whose newest version has changed since revision user->since. */
 struct secret_changes push_find_secret_changes(const struct secret_user *user, struct arena *arena);
 /* Appends the body of a "secrets" message, which follows push_begin_message. */
 void push_encode_secret_changes(const struct secret_changes *c, int64_t revision, int stagger,

@@ -25,8 +25,9 @@ bool push_split_secret_name(struct span name, struct span *name_space, struct sp
     return secret_namespace_good(*name_space) && secret_path_good(*path);
 }
 
-/* Returns the ciphertext of the newest version, or nothing if it cannot be read. Each write has a
- * new nonce, so the ciphertext identifies a version; metadata changes and key rotations keep it. */
+/* Returns the ciphertext of a secret's newest version, or an empty span if it cannot be read. The
+ * ciphertext identifies the version: each write uses a new nonce, while metadata changes and key
+ * rotations leave it unchanged. */
 static struct span newest_ciphertext(struct search *x, const struct kv_version *v, int64_t *number)
 {
     if (!v || secret_read(kv_value(v), x->record) != ERR_OK)
@@ -57,7 +58,8 @@ static void examine_secret(void *context, struct span name_space, struct span pa
     const struct kv_version *now = kv_get(u->kv, *key, 0);
     if ((now && now->mod_revision <= u->since) || !may_read(u, *key))
         return;
-    /* After a compaction the earlier version is unknown, and any later write counts as a change. */
+    /* If u->since is compacted, the earlier version is unknown, so any later write counts as a
+     * change. */
     int64_t version = 0, earlier;
     struct span before = newest_ciphertext(x, kv_get(u->kv, *key, u->since), &earlier);
     if (span_equal(before, newest_ciphertext(x, now, &version)))
@@ -85,8 +87,8 @@ static bool is_overridden(const struct secret_user *u, size_t level, struct span
     return false;
 }
 
-/* Follows the references of one config as a read would. If one fails, so would the read, and the
- * secrets behind it are not in use. */
+/* Finds the secrets that one config uses by resolving its references, as a read would. Secrets
+ * behind a failing reference do not count, because a read would not reach them either. */
 static void examine_config(struct search *x, size_t level, const struct kv_version *v)
 {
     const struct secret_user *u = x->user;

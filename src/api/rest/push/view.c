@@ -1,4 +1,5 @@
-/* Reads the configs of a subscription with resolve, with the steps that a resolved list takes. */
+/* Reads the configs of a subscription that asks for resolved references, in the same way as a REST
+ * list that resolves them. */
 #include "api/rest/config/item.h"
 #include "api/rest/push/push.h"
 #include "base/check.h"
@@ -27,7 +28,8 @@ static struct kv_range_result list_configs(const struct push_view_reader *reader
     return merged;
 }
 
-/* Leaves out what a compaction can change, such as the time of creation. */
+/* Hashes a config to detect changes. Leaves out fields that a compaction can change, such as the
+ * creation time. */
 static uint64_t hash_item(const struct config_item *item, uint64_t seed)
 {
     uint64_t hash = hash_bytes(item->value, seed + (uint64_t)item->revision);
@@ -36,7 +38,7 @@ static uint64_t hash_item(const struct config_item *item, uint64_t seed)
     return hash_bytes(span_text(item->template_hash ? item->template_hash : ""), hash);
 }
 
-/* True if the error is about this member at this moment, and not about the config. */
+/* True if the error is a temporary problem of this member, not a problem of the config. */
 static bool is_local_failure(enum err e)
 {
     return e == ERR_SEALED || e == ERR_PROVIDER || e == ERR_UNHEALTHY;
@@ -49,7 +51,8 @@ static enum err visit_config(const struct push_view_reader *reader, struct resol
     struct span environment;
     struct jsonw w;
     config_item_load(reader->kv, reader->rollouts, v, reader->scope->environment, &item);
-    /* A client is not notified of a rollout before its wave, so this field would become stale. */
+    /* Omit the rollout's ID unless this client gets the new value. Other clients are not notified
+     * of the rollout, so their copy of the ID would become stale. */
     if (!item.mark.staged)
         item.mark.id = 0;
     enum err e = config_item_resolve(r, &item);

@@ -1,6 +1,6 @@
-/* Service registry changes in a transaction: the kinds register, deregister and maintenance, with
- * the same fields as those routes. node/discovery plans them, because it knows the caller's
- * address. */
+/* Parses the service registry changes in a transaction: the kinds register, deregister and
+ * maintenance, with the same fields as those routes. node/registry plans them, because it knows the
+ * caller's address. */
 #include "api/rest/change/change.h"
 #include "api/rest/service/service.h"
 #include "base/check.h"

@@ -322,7 +322,8 @@ enum err rest_read_register(const struct http_request *http, struct arena *arena
     enum err e = read_body(http, arena, c, SERVICE_REGISTER, detail);
     if (e != ERR_OK || c->service->record.client.len || c->service->record.instance.len)
         return e;
-    /* The client and instance labels let rollouts find the health of this client. */
+    /* Store the labels "client" and "instance", by which a rollout matches a client to this
+     * instance's health. */
     e = labels_read(http, arena, c, detail);
     c->service->record.client = rollout_get_label(c->labels, SPAN("client"));
     c->service->record.instance = rollout_get_label(c->labels, SPAN("instance"));
