@@ -1,8 +1,8 @@
 /* backup_format: a text that the server and the command line share. */
 #pragma once
 
-/* What a backup in etcd's format lacks of confman's own data. It has all keys, so secrets and the
- * keys of the seal and of the CAs are complete. */
+/* The message that lists which confman data a backup in etcd's format lacks. Such a backup has all
+ * keys of the store, so it includes secrets, encryption keys and CA keys. */
 #define DATABASE_LACKS                                                                             \
     "lacks the types of configs (they come back as strings), authors, times, history before the "  \
     "last compaction, quotas, the timeline, running rollouts and the membership of regions; for "  \

@@ -10,7 +10,7 @@ __attribute__((format(printf, 2, 0))) struct span arena_vformat(struct arena *a,
                                                                 va_list args);
 
 struct span arena_join(struct arena *a, const struct span *parts, size_t n);
-/* Concatenates the spans that follow the arena. */
+/* Concatenates the span arguments into the arena `a`. */
 #define ARENA_JOIN(a, ...)                                                                         \
     arena_join(a, (const struct span[]){ __VA_ARGS__ },                                            \
                sizeof((const struct span[]){ __VA_ARGS__ }) / sizeof(struct span))

@@ -2,7 +2,8 @@
 #include "base/poison.h"
 
 #if POISON_ENABLED
-/* UBSan's checks end in a trap instruction (see the Makefile); this reports it with a backtrace. */
+/* Makes AddressSanitizer print a backtrace for a trap instruction, which is how a failed UBSan
+ * check ends (see the Makefile). */
 const char *__asan_default_options(void)
 {
     return "handle_sigill=1:handle_sigtrap=1";

@@ -18,6 +18,6 @@
 bool quantity_duration(struct span text, int64_t unit, int64_t *out);
 
 /* Parses a size into bytes: a bare integer, or a number with B, kB, MB, GB, TB (powers of 1000) or
- * KiB, MiB, GiB, TiB (powers of 1024; the B is optional), in any letter case. "2G" is refused,
- * because tools disagree on what it means. So is a fraction of a byte. */
+ * KiB, MiB, GiB, TiB (powers of 1024; the B is optional), in any letter case. Rejects "2G", because
+ * tools disagree on what it means. Also rejects a size that is not a whole number of bytes. */
 bool quantity_size(struct span text, int64_t *out);

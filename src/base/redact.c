@@ -4,7 +4,8 @@
 #include <string.h>
 #include <strings.h>
 
-/* More bytes than this after a host's colon are not a port, but a password that was cut off. */
+/* Text after a host's colon that is longer than this is treated as a truncated password, not as a
+ * port. */
 enum { PORT_TEXT_MAX = 16 };
 
 /* Returns the length of the "://" at the start of text, or 0. JSON may escape the slashes. */
@@ -58,17 +59,18 @@ static size_t url_len_with_password(const char *text)
     return text[at] == '@' ? at + url_len(text + at) : len;
 }
 
-/* Writes the redacted form of url, which starts after its "://", to out, which may overlap it from
- * below. Returns the number of bytes written, at most len. */
+/* Writes the redacted form of a URL to `out`. `url` points just past the "://". The buffers may
+ * overlap if out <= url. Returns the number of bytes written, at most len. */
 static size_t redact_one(const char *url, size_t len, bool http, char *out)
 {
     size_t authority = find_any(url, len, "/?#"), query = find_any(url, len, "?");
     size_t colon = find_any(url, authority, ":"), from = 0, n = 0;
     bool has_colon = colon < authority && url[0] != '[';
-    /* A password may contain an unescaped "/", "?" or "#". */
+    /* If there may be a password, search the whole URL for "@", because the password may contain an
+     * unescaped "/", "?" or "#". */
     const char *at = len ? memrchr(url, '@', has_colon ? len : authority) : NULL;
     bool cut_off = !at && has_colon && find_any(url, authority, ",") - colon > PORT_TEXT_MAX;
-    if (cut_off || (at && at > url + query)) { /* there is no telling where the host is */
+    if (cut_off || (at && at > url + query)) { /* the host is ambiguous, so hide everything */
         out[0] = '*';
         return 1;
     }
@@ -128,7 +130,8 @@ const char *redact_url_if_sensitive(struct span url, struct arena *arena)
         sensitive = sensitive || strcasestr(query, words[i]);
     if (!sensitive)
         return copy;
-    for (char *at = copy; (at = strpbrk(at, " \"")) != NULL;) /* these would end the URL early */
+    /* A space or quote would make redact_urls end the URL early. */
+    for (char *at = copy; (at = strpbrk(at, " \"")) != NULL;)
         *at = '_';
     redact_urls(copy);
     return copy;

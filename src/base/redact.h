@@ -7,8 +7,9 @@
  * password is kept, except in HTTP URLs, where it may be a token. A URL ends at white space or a
  * double quote. The text never grows. */
 void redact_urls(char *text);
-/* The same, on a copy. */
+/* Like redact_urls, but returns a copy in the arena. */
 const char *redact_urls_copy(struct span text, struct arena *arena);
-/* Returns a copy of the URL, redacted only if it has an "@" or a word such as "token" or "key" in
- * its query. For health checks, whose queries usually say what is checked. */
+/* Returns a copy of the URL. It is redacted only if it has an "@", or a word such as "token" or
+ * "key" in its query. This suits health check URLs, whose queries are usually harmless and
+ * informative. */
 const char *redact_url_if_sensitive(struct span url, struct arena *arena);
