@@ -1,4 +1,5 @@
-/* Prints what a write changes and reaches, and checks the environment that it goes to. */
+/* Prints what a write changes and which environments it affects, and checks the name of its
+ * environment for typing errors. */
 #include "cli/changes.h"
 #include <string.h>
 #include <unistd.h>
@@ -101,7 +102,8 @@ static void print_source(FILE *to, const json_t *side, char sign)
     buf_close(&b);
 }
 
-/* A refusal lists only this many values per environment, so that its reason stays in view. */
+/* An error lists only this many inherited values per environment, so that its reason does not
+ * scroll out of view. */
 enum { REFUSAL_INHERITED_MAX = 5 };
 
 static void print_inherited(FILE *to, const json_t *reached)
@@ -216,7 +218,8 @@ int environment_check(const struct options *o)
         return EXIT_DONE;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/environments");
-    /* A user who may write may lack permission to list environments, or this one. */
+    /* The list may be missing or filtered, because a user who may write need not have permission to
+     * list environments. */
     json_t *list = door_try(o, "GET", &path, SPAN_NONE);
     bool told = list && !jsonr_get_bool(list, "filtered");
     const char *near = told ? meant(list, option_text(o, "environment")) : NULL;

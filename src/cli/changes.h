@@ -4,14 +4,16 @@
 #include "cli/door.h"
 
 void print_changes(const json_t *answer); /* prints the response's items as text */
-/* Prints the environments and guards that a dry run or a refused change reaches. */
+/* Prints the environments that a dry run or a refused change would affect, and the guards that
+ * apply. */
 void print_whole_reach(FILE *to, const json_t *answer);
-/* The same, but prints nothing if a list of the changes already shows all of it. */
+/* Like print_whole_reach, but prints nothing if the change affects only one environment, with no
+ * guards or dependent configs. */
 void print_reach(FILE *to, const json_t *answer);
 /* Sends a write that may take more than one transaction, and prints its progress and result. */
 int change_many(const struct options *o, struct buf *path, struct span body);
-/* The same without printing the result. Set `waits` if the request may take long although its body
- * is short. *out is the result or NULL; the caller must json_decref it. */
+/* Like change_many, but does not print the result. Set `waits` if the request may take long
+ * although its body is short. *out is the result or NULL; the caller must json_decref it. */
 int change_request(const struct options *o, struct buf *path, struct span body, bool waits,
                    json_t **out);
 /* Requests /v1/batches/ID followed by `verb`. The caller must json_decref the result. */

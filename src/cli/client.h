@@ -10,22 +10,25 @@ struct client;
  * and returns NULL if it cannot connect to any. */
 struct client *client_open(const struct options *o);
 void client_close(struct client *c);
-/* The endpoint of a process that a member started: its standard input is the connection. */
+/* The endpoint for a child process of a cluster member. The child's standard input is its
+ * connection to that member. */
 #define CLIENT_PARENT "parent:"
 bool client_answered(const struct client *c);        /* true if the server ended the last call */
 const char *client_endpoint(const struct client *c); /* the address that c is connected to */
-/* Logs in now, as the first call otherwise does. Returns an exit status. */
+/* Logs in now instead of at the first call. Returns an exit status. */
 int client_log_in(struct client *c);
 
-/* A member forgets password logins when it restarts, but the others still know them. Moves the
- * connection to the next endpoint that the stored login is for, or returns false and changes
- * nothing. The calls below do this themselves when their status says that the login is unknown.
- * A verb that is about one member never moves. If no member is left and the login is renewable,
- * it logs in again and reconnects to the same member. */
+/* Reconnects to the next endpoint for which the stored login is valid, or returns false and changes
+ * nothing. This helps because a member forgets password logins when it restarts, while the others
+ * keep them. The request functions below call it when a member does not know the login.
+ *
+ * A command about one specific member never switches. If no member is left and the login can be
+ * renewed, logs in again at the same member. */
 bool client_try_next_member(struct client *c);
-/* Moves the connection to the next endpoint that does not have this problem, ERR_NO_LEADER or
- * ERR_UNHEALTHY, or returns false and changes nothing. The calls below do this themselves after a
- * refusal that proves that nothing was changed. A verb that is about one member never moves. */
+/* Reconnects to the next endpoint that does not report `reason`, which is ERR_NO_LEADER or
+ * ERR_UNHEALTHY. Returns false and changes nothing if there is none. The request functions below
+ * call it after an error that proves that the request had no effect. A command about one specific
+ * member never switches. */
 bool client_try_healthy_member(struct client *c, enum err reason);
 
 /* Makes a unary gRPC call and returns an exit status. c owns *response, which is valid until the
@@ -47,7 +50,7 @@ int client_next(struct client *c, bool for_ever, struct span *message);
 int client_download(struct client *c, const char *path, int (*take)(void *, struct span),
                     void *context);
 
-/* The same for a stream that may be idle for a long time. */
+/* Like client_download, for a stream that may be idle for a long time. */
 int client_follow(struct client *c, const char *path, int (*take)(void *, struct span),
                   void *context);
 
@@ -55,7 +58,8 @@ int client_follow(struct client *c, const char *path, int (*take)(void *, struct
 int client_http(struct client *c, const char *method, const char *path, struct span body,
                 struct span *answer);
 
-/* True if the last client_http was a write that may take effect although it ended with `status`. */
+/* True if the last client_http call was a write that may still take effect, although it failed with
+ * the exit status `status`. */
 bool client_write_is_uncertain(const struct client *c, int status);
 
 /* Prints the error response that client_http has withheld because of o->quiet. */
@@ -90,8 +94,8 @@ int problem_report(const struct options *o, int http, const char *request_id, st
 #define OWN_PREFIX SPAN("confman/")
 #define OWN_END SPAN("confman0")
 
-/* Reports and returns EXIT_REFUSED if the range would delete stored keys below confman/ without
- * naming them. */
+/* Prints an error and returns EXIT_REFUSED if the deletion would include secrets, encryption keys
+ * or CAs. A range that lies entirely within their prefix counts as deliberate, and is allowed. */
 int own_keys_check(const struct options *o, const struct pb_delete_range_request *m,
                    struct arena *arena);
 
@@ -105,13 +109,16 @@ int report_key_count(const struct options *o, const struct pb_delete_range_reque
 /* ---- region_keys.c: keys that regions share ---- */
 
 struct http_header;
-const char *region_session(const struct options *o); /* the session token to send, or "" */
+/* Returns the session token for reads across regions, or "". */
+const char *region_session(const struct options *o);
 void region_session_hear(const struct options *o, const struct http_header *headers, size_t n);
-/* Forgets the token, unless the user keeps it with --session. Call it between a read and a write
- * that the home region carries out. The token covers all of this region's writes, so a home that
- * has paused their replication, as on a full disk, would refuse even an emergency write. */
+/* Forgets the session token, unless the user has given --session. Call this between a read and a
+ * write that is forwarded to the home region. The token makes that region wait for all of this
+ * region's writes. If it has paused replication, for example on a full disk, it would refuse even
+ * an emergency write. */
 void region_session_drop_implicit(const struct options *o);
-/* Deletes a range, in several steps if it has too many shared keys for one transaction. */
+/* Deletes a range. Uses several requests if the range has more keys replicated between regions than
+ * one transaction can delete. */
 int delete_range(const struct options *o, const struct pb_delete_range_request *m,
                  struct arena *arena, struct pb_delete_range_response *out);
 
@@ -126,4 +133,5 @@ int credentials_read(const struct options *o, struct span *user, struct span *pa
 int credentials_password(const char *file, const char *prompt, bool twice, struct buf *out);
 /* Appends the value of an Authorization header for HTTP Basic authentication (RFC 7617). */
 void credentials_write_basic(struct span user, struct span password, struct buf *out);
-bool credentials_are_basic(struct span token); /* true for such a value */
+/* True if the token is an Authorization value for HTTP Basic authentication. */
+bool credentials_are_basic(struct span token);

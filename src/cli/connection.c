@@ -14,7 +14,8 @@ enum { LOCAL_LIST_BYTES = 4096 }; /* holds several loopback addresses for each o
 
 /* ---- variables ---- */
 
-/* The server must know each name too: see has_other_use in node/params/param.c. */
+/* Returns an environment variable, or NULL if it is unset or empty. Each variable read here must
+ * also be listed in has_other_use in node/params/param.c. */
 static const char *variable(const char *name)
 {
     const char *value = getenv(name);
@@ -32,8 +33,8 @@ static bool needs_password(const struct options *o)
     return !o->user || !strchr(o->user, ':');
 }
 
-/* Settings that belong together come from one level: --user overrides CONFMAN_TOKEN, and --cacert
- * overrides CONFMAN_INSECURE_SKIP_TLS_VERIFY. */
+/* Reads credentials from environment variables. An option overrides related variables too: --user
+ * overrides CONFMAN_TOKEN, and --cacert overrides CONFMAN_INSECURE_SKIP_TLS_VERIFY. */
 static int read_credential_variables(struct options *o)
 {
     const char *insecure = variable("CONFMAN_INSECURE_SKIP_TLS_VERIFY");
@@ -91,14 +92,16 @@ static void apply_context(struct options *o, const struct context *c)
     }
     if (!o->timeout_given && c->timeout_ms)
         o->timeout_ms = c->timeout_ms;
-    /* A supervised program outlives a login, so the password is better if it is the same user's. */
+    /* A command that supervises a program can run longer than a login token lasts. It therefore
+     * uses the context's password instead, if the login belongs to the same user. */
     if (!o->token && (!c->token || (c->login_is_renewable && o->command)))
         default_to(&o->user, c->user);
     if (c->user && (!o->user || strcmp(o->user, c->user) == 0))
         default_to(&o->password_file, c->password_file);
 }
 
-/* Loads the context of that name, or the current one for NULL. *out is NULL if none is current. */
+/* Loads the named context, or the current context if name is NULL. Sets *out to NULL if there is no
+ * current context. */
 static int load_context(const char *name, struct arena *arena, struct context **out)
 {
     struct contexts all;
@@ -111,7 +114,8 @@ static int load_context(const char *name, struct arena *arena, struct context **
     return status;
 }
 
-/* Both --context and --endpoint are given, so the cluster is asked about an unknown address. */
+/* Asks the context's cluster whether --endpoint is one of its members. Called if --context is given
+ * with an endpoint that the context does not list. */
 static int confirm_member(const struct options *o, struct context *c, struct arena *arena)
 {
     struct options known = *o;
@@ -126,7 +130,8 @@ static int confirm_member(const struct options *o, struct context *c, struct are
                         o->endpoint, c->name, c->endpoint);
 }
 
-/* If the variables choose another cluster, their credentials are meant for that one. */
+/* True if credentials in environment variables may be used with this context. They may not if
+ * CONFMAN_ENDPOINT or CONFMAN_CONTEXT selects another cluster. */
 static bool variables_apply_to(const struct context *c, struct arena *arena)
 {
     const char *endpoint = variable("CONFMAN_ENDPOINT"), *name = variable("CONFMAN_CONTEXT");
@@ -152,12 +157,13 @@ static int resolve_current(struct options *o, struct arena *arena)
     int status = load_context(NULL, arena, &c);
     if (c && (!o->endpoint || covers(c, o->endpoint, arena)))
         apply_context(o, c);
-    /* A damaged file is reported, but does not stop a command that names its server. */
+    /* A damaged contexts file is reported, but does not stop a command that has an explicit
+     * endpoint. */
     return o->endpoint && status == EXIT_REFUSED ? EXIT_DONE : status;
 }
 
-/* A stored address may since have passed to another server, so the members are tried unasked only
- * if the context's CA verifies them. */
+/* Returns the endpoints for automatic failover, or NULL. The members stored in the context are used
+ * only if its CA verifies them, because a stored address may now belong to another server. */
 static const char *list_failover(const struct options *o, struct arena *arena)
 {
     const struct context *c = o->context;
@@ -172,7 +178,8 @@ static const char *list_failover(const struct options *o, struct arena *arena)
     return list;
 }
 
-/* Releases have always used TLS here, and plain text would expose the credentials. */
+/* Warns if TLS options override an http:// endpoint. TLS is still used, as in earlier releases,
+ * because plaintext would expose the credentials. */
 static void warn_of_http_with_tls(const struct options *o)
 {
     char one[TCP_ADDRESS_MAX];
@@ -218,7 +225,8 @@ static bool uses_stored_login(const struct options *o)
     return found;
 }
 
-/* The command still runs, but not as the user that these options suggest. */
+/* Warns if --user or --password-file has no effect. The command still runs, but not as the user
+ * that these options suggest. */
 static void warn_of_unused_password(const struct options *o, struct typed_credentials typed)
 {
     const char *dashes = o->is_source ? "--source-" : "--";
@@ -233,7 +241,8 @@ static void warn_of_unused_password(const struct options *o, struct typed_creden
     }
 }
 
-/* A certificate does not replace a login, because the server may need it just for the handshake. */
+/* Warns if the client certificate does not identify the user. A stored login takes precedence over
+ * it, because the server may need the certificate only for the TLS handshake. */
 static void warn_of_unused_certificate(const struct options *o, struct typed_credentials typed)
 {
     const char *dashes = o->is_source ? "--source-" : "--";
@@ -332,8 +341,9 @@ bool connection_forces_tls(const struct options *o)
     return o->cacert || o->insecure_skip_verify;
 }
 
-/* A local endpoint may be a tunnel or a container's port, which only the cluster's response
- * reveals. The cluster is asked only once, since a command may visit every member. */
+/* True if the cluster lists this local address as a member. The cluster must be asked, because the
+ * user's endpoint may be a tunnel or a container's port. The list is cached, since a command may
+ * visit every member. */
 static bool is_local_member(const struct options *o, const char *endpoint)
 {
     static char asked[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];
@@ -427,7 +437,8 @@ struct member_list connection_list_members(const struct options *o, struct arena
     return found;
 }
 
-/* If a member of a context is down, another member is a better next step than a new server. */
+/* If a context's member is down, suggests its other members. That is better advice than to start a
+ * new server. */
 bool connection_print_other_members(const struct options *o, const char *why)
 {
     const char *members = o->context ? o->context->members : NULL;

@@ -72,7 +72,8 @@ int contexts_open(struct contexts *c, bool to_change, struct arena *arena)
         status = user_file_read(&c->file, arena, &text);
     if (status != EXIT_DONE)
         return status;
-    /* Whoever can change an endpoint receives the password. */
+    /* Refuse a file that others can write, because they could change an endpoint to capture the
+     * password. */
     if (text.len && stat(path, &s) == 0 && s.st_mode & (S_IWGRP | S_IWOTH))
         return cli_complain(
             EXIT_REFUSED, "other users can write %s; check it, then run chmod 600 %s", path, path);

@@ -16,7 +16,8 @@ void document_print_warnings(const char *path, const struct docfile *file)
         cli_complain(EXIT_DONE, "warning: %s: %s", shown_name(path), file->warnings[i]);
 }
 
-/* A parser notices an unclosed quote or bracket only later. Some errors have their own advice. */
+/* Returns advice to append to a parse error, unless the error has its own. It says "at or before"
+ * because a parser detects an unclosed quote or bracket only later. */
 static const char *next_step(const char *why)
 {
     if (!why)
@@ -24,7 +25,8 @@ static const char *next_step(const char *why)
     return strchr(why, ';') ? "" : "; correct the text at or before that place";
 }
 
-/* JSON is accepted under any name but a YAML file's. */
+/* Chooses the format by the file's extension, or else by its content. Valid JSON is read as JSON
+ * whatever the extension, except in a YAML file. */
 static enum docfile_format choose_format(const char *path, struct span text, struct arena *arena)
 {
     struct docfile_options json = { .format = DOCFILE_JSON };

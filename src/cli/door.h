@@ -17,20 +17,21 @@ int door_text(const struct options *o, const char *method, struct buf *path, str
  * and must not be used again. */
 int door_ask(const struct options *o, const char *method, struct buf *path, struct span body,
              json_t **out);
-/* The same, but never prints the response. If o->quiet is set and the server refuses the request,
- * *out is the error response, provided that it is JSON. */
+/* Like door_ask, but never prints the response. If o->quiet is set and the server refuses the
+ * request, *out is the error response, provided that it is JSON. */
 int door_read(const struct options *o, const char *method, struct buf *path, struct span body,
               json_t **out);
-/* Like door_read for a POST, or like door_ask with `print`. If the request gets no definite
- * response, it says so and returns EXIT_UNREACHABLE. */
+/* Sends a POST like door_read or, if `print` is set, like door_ask. If the outcome of the write is
+ * unknown, prints that and returns EXIT_UNREACHABLE. */
 int door_write(const struct options *o, struct buf *path, struct span body, bool print,
                json_t **out);
 /* Like door_read, for an optional request: prints no error, and returns NULL on failure. */
 json_t *door_try(const struct options *o, const char *method, struct buf *path, struct span body);
 /* True if a GET request ends with status 404. Prints nothing. */
 bool door_is_missing(const struct options *o, struct buf *path);
-/* For a write that the server accepts although the name may be mistyped. `kind` is the command that
- * lists the collection, whose path ends with a slash. */
+/* Warns if the named object does not exist, for writes in which the server would accept a mistyped
+ * name. `collection` is its REST path up to the final slash. The warning suggests `confman KIND
+ * list`. */
 void door_warn_if_missing(const struct options *o, const char *collection, const char *kind,
                           const char *name);
 /* Says on stderr, once, that the server has filtered a list by permissions. */

@@ -15,13 +15,14 @@
 
 enum { DETAIL_BYTES = 512, FILE_START_BYTES = 16 << 10 };
 
-/* This belongs to the process, so that no copy of the options can lose it. */
+/* The state of the dry run. It is global, so that code which copies or rebuilds the options cannot
+ * lose it and write by mistake. */
 static struct {
     const struct options *options; /* NULL unless a dry run is active */
     bool confirming;               /* The report is for the confirmation, not for --dry-run. */
     bool reported;
     char detail[DETAIL_BYTES];
-    char *description; /* of dry_run_describe, or NULL */
+    char *description; /* set by dry_run_describe, or NULL */
     json_t *changes;
 } state;
 
@@ -61,10 +62,11 @@ static bool has_dry_run_field(struct span body)
 
 enum dry_run_action dry_run_http_action(const char *method, const char *path, struct span body)
 {
-    /* Every release makes a dry run of these, and responds with the changes. */
+    /* Routes on which every server release supports ?dry_run and responds with the changes. */
     static const char *const with_changes[] = { "/v1/config/", "/v1/schemas/", "/v1/guards/",
                                                 "/v1/txn", NULL };
-    /* Every release honors or refuses the parameter on these. */
+    /* Routes on which every server release either honors or rejects ?dry_run, and never ignores
+     * it. */
     static const char *const honored[] = { "/v1/rollback",      "/v1/import",   "/v1/rollouts?",
                                            "/v1/environments/", "/v1/regions/", NULL };
     static const char *const with_field[] = { "/v1/vault/sys/import/", NULL };
@@ -146,7 +148,7 @@ static void fill_template(const struct options *o, struct buf *out)
     append_options(o, out);
 }
 
-/* Ends the text with a zero byte. */
+/* Appends the description of the verb's effect, followed by a NUL. */
 static void describe(const struct options *o, struct buf *out)
 {
     if (state.description)
@@ -206,7 +208,8 @@ static int report(const char *unchecked, json_t *changes)
     }
     buf_close(&b);
     state.reported = true;
-    cli_hush(true); /* The verb treats EXIT_DRY_RUN as a failure. */
+    /* Suppress further messages, because the verb handles EXIT_DRY_RUN as an error. */
+    cli_hush(true);
     return EXIT_DRY_RUN;
 }
 
@@ -221,7 +224,8 @@ int dry_run_report_response(struct span json)
     json_t *response = NULL;
     if (json.len && jsonr_read_exact(json, &response, why) != ERR_OK)
         return cli_complain(EXIT_UNREACHABLE, "the response to the dry run cannot be decoded");
-    /* A request that has nothing to write gets its usual response. */
+    /* If the request has nothing to write, the server sends its normal response, without
+     * "dry_run". */
     bool checked = jsonr_get_bool(response, "dry_run");
     const json_t *unchecked = checked ? json_object_get(response, "unchecked") : NULL;
     if (checked && jsonr_get_string(response, "detail")[0])
@@ -271,7 +275,8 @@ static int read_confirmation(void)
 {
     char answer[16] = "";
     fflush(stderr);
-    clearerr(stdin); /* The verb may have read its own input up to an end of file. */
+    /* Clear the EOF flag, which is set if the verb has read its input from stdin. */
+    clearerr(stdin);
     if (!fgets(answer, sizeof(answer), stdin))
         fputc('\n', stderr);
     answer[strcspn(answer, "\r\n")] = 0;
@@ -296,7 +301,8 @@ int dry_run_confirm_file(const struct options *o, const char *path, const char *
     struct stat s;
     if (stat(path, &s) != 0)
         return EXIT_DONE;
-    if (!S_ISREG(s.st_mode)) /* Renaming the new file would replace a device or a pipe. */
+    /* Refuse a device or pipe, because renaming the new file into place would replace it. */
+    if (!S_ISREG(s.st_mode))
         return cli_complain(EXIT_REFUSED, "%s is not a regular file; name a file to write", path);
     if (!s.st_size || !dry_run_should_confirm(o))
         return EXIT_DONE;

@@ -11,10 +11,12 @@
 
 enum { EXIT_DRY_RUN = 64 }; /* never the exit status of the process */
 
-/* Servers know this prefix of a path from cluster version 12 on; all others refuse such a path. */
+/* The path prefix that requests a dry run. Servers support it from cluster version 12 on; older
+ * ones reject such a path. */
 #define DRY_RUN_PATH_PREFIX "/dry-run"
 
-/* Runs the verb: as a dry run, after a confirmation, or at once. Returns the exit status. */
+/* Runs the subcommand, as a dry run or after a confirmation if one is needed. Returns the exit
+ * status. */
 int dry_run_dispatch(const struct options *o, struct arena *arena);
 bool dry_run_is_active(void);
 
@@ -29,24 +31,29 @@ enum dry_run_action dry_run_http_action(const char *method, const char *path, st
 /* request is NULL for a stream. */
 enum dry_run_action dry_run_grpc_action(const char *path, const struct span *request);
 
-/* Both print what the verb would do, and return EXIT_DRY_RUN. */
+/* dry_run_report_response and dry_run_report print what the command would do, and return
+ * EXIT_DRY_RUN. */
 int dry_run_report_response(struct span json); /* the server has accepted the dry run */
 /* `unchecked` names what only a real run would check, or is NULL. */
 int dry_run_report(const char *unchecked);
 
 /* ---- for verbs ---- */
 
-/* For a verb with `confirms`: if dry_run_should_confirm, it prints what it would destroy on
- * standard error and calls dry_run_confirm, which returns EXIT_DONE if the user agrees. */
+/* For a subcommand that sets cli_verb.confirms. If dry_run_should_confirm returns true, the
+ * subcommand must print what it would destroy to standard error, and call dry_run_confirm. That
+ * returns EXIT_DONE if the user agrees. */
 bool dry_run_should_confirm(const struct options *o);
 int dry_run_confirm(const struct options *o);
-/* For a verb with `confirms` that writes a file. Returns EXIT_DONE if it may do so. On a terminal,
- * it asks before it replaces a file of another kind than the verb's own, such as "a backup". */
+/* Returns EXIT_DONE if the subcommand, which must set cli_verb.confirms, may write the file. On a
+ * terminal, asks before replacing a file that is_kind does not recognize. `kind` describes the
+ * expected content, such as "a backup". */
 int dry_run_confirm_file(const struct options *o, const char *path, const char *kind,
                          bool (*is_kind)(struct span start));
-/* Adds a diff to the report, for a route whose own dry run returns none. Takes the reference. */
+/* Adds a diff to the dry run's report, for a route that does not return one. Steals the reference
+ * to `changes`. */
 void dry_run_show_changes(json_t *changes);
-/* Replaces the verb's template in the report, where the effect depends on options or data. */
+/* Replaces the subcommand's fixed description (cli_verb.would) in the dry run's report. Use it if
+ * the effect depends on options or data. */
 void dry_run_describe(const char *format, ...) __attribute__((format(printf, 1, 2)));
 /* Adds a line about the present state to the report, such as the number of keys. */
 void dry_run_detail(const char *format, ...) __attribute__((format(printf, 1, 2)));

@@ -6,25 +6,32 @@
 /* Copies the next address to `one` and advances *list. Returns false at the end. */
 bool endpoints_next(const char **list, char one[TCP_ADDRESS_MAX]);
 
-/* True if the list has that address. Hosts are compared as text, and never resolved. An https://
- * entry matches only a connection with TLS; `tls` says that options turn it on for any address. */
+/* True if the list contains the address `one`. Hosts are compared as text, and never resolved. An
+ * https:// entry matches only a connection with TLS. `tls` means that the options turn on TLS for
+ * every address. */
 bool endpoints_include(const char *list, const char *one, bool tls);
-bool endpoints_include_all(const char *list, const char *others, bool tls); /* false if none */
-bool endpoints_overlap(const char *list, const char *others); /* with or without TLS */
+/* True if the list contains every address in `others`. False if `others` is empty. */
+bool endpoints_include_all(const char *list, const char *others, bool tls);
+/* True if the lists have an address in common, whether or not it uses TLS. */
+bool endpoints_overlap(const char *list, const char *others);
 
 bool endpoints_use_tls(const char *list); /* some address is https:// or unixs: */
-/* True if every address means "this machine", and so another server on each machine. */
+/* True if every address refers to the local machine, and so names a different server on each
+ * machine. */
 bool endpoints_are_local(const char *list);
 /* True if an endpoint in the list has an "@", other than in the path of a Unix socket. */
 bool endpoints_have_user_information(const char *list);
 
-/* Skips the address with which the errors of tcp_connect start, if it repeats the endpoint. */
+/* Returns an error message of tcp_connect without its leading address, if that only repeats the
+ * endpoint. */
 const char *endpoint_skip_in_error(const char *why, const char *endpoint);
-/* A command may connect several times, but reports an endpoint that it skips only once. */
+/* True the first time that this endpoint fails. A command may connect several times, but reports
+ * each failed endpoint only once. */
 bool endpoint_is_first_failure(const char *endpoint);
 
 /* Prints an error and returns EXIT_USAGE if the address is malformed. `origin` says where it was
  * given, such as "--endpoint". */
 int endpoint_check(const char *one, const char *origin);
-/* The same if the list has no usable address. The client reports and skips single bad ones. */
+/* Prints an error and returns EXIT_USAGE if the list has no usable address. If only some are
+ * malformed, the client reports and skips them later. */
 int endpoints_check(const char *list, const char *origin);

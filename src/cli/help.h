@@ -8,8 +8,10 @@ int cli_version(bool json);
 void help_overview(const struct cli_command *const *all);
 void help_markdown(const struct cli_command *const *all);
 void help_man(const struct cli_command *const *all);
-/* Describes the verbs that start with the words; all verbs if none does. */
+/* Prints help for the subcommands whose names start with `words`, or for all subcommands if none
+ * matches. */
 void help_command(const struct cli_command *c, const char *const *words, int n);
-/* Prints a line for each verb, with tabs between its name, its effect, whether it takes --dry-run,
- * whether it takes --yes, and its options, of which those with a value end with "=". */
+/* Prints one line for each subcommand, with these fields separated by tabs: name, effect, whether
+ * it takes --dry-run, whether it takes --yes, and options. An option that takes a value ends with
+ * "=". */
 void help_tables(const struct cli_command *const *all);

@@ -38,8 +38,9 @@ void cli_hint(const char *said)
     }
 }
 
-/* A member's peer port asks for a certificate, and may reset the connection without a reason. Its
- * metrics port has no TLS. */
+/* Prints hints for a failed `confman join`, which may have been given the wrong port. A member's
+ * peer port requires a certificate, and may reset the connection without a message. Its metrics
+ * port has no TLS. */
 void cli_hint_for_join(const char *said)
 {
     if (!said[0] || strstr(said, "certificate required") || strstr(said, "wrong version number") ||

@@ -1,4 +1,4 @@
-/* Asks members whether they have a leader, and recognizes refusals for the lack of one. */
+/* Asks members whether they have a leader, and recognizes "no leader" errors. */
 #include "cli/leader.h"
 #include <stdio.h>
 #include <string.h>
@@ -56,7 +56,8 @@ static struct span find_cluster_id(const char *page)
     return span_of(id, strcspn(id, "\n"));
 }
 
-/* A restore gives a cluster a new ID, which its configured endpoints then report. */
+/* True if an endpoint that the user configured reports this cluster ID. It can differ from the
+ * stored ID, because a restore gives the cluster a new one. */
 static bool is_reported_by_named_endpoint(const struct options *o, struct span id)
 {
     char one[TCP_ADDRESS_MAX], page[READINESS_BYTES_MAX];
@@ -68,7 +69,8 @@ static bool is_reported_by_named_endpoint(const struct options *o, struct span i
     return false;
 }
 
-/* The CA is not enough, because a test copy or a restored cluster has the same one. */
+/* Compares cluster IDs. Verifying the certificate is not enough, because a test copy or a restored
+ * cluster has the same CA. */
 bool readiness_confirms_cluster(const struct options *o, const char *endpoint, char *why)
 {
     char page[READINESS_BYTES_MAX];
@@ -78,7 +80,7 @@ bool readiness_confirms_cluster(const struct options *o, const char *endpoint, c
         return true;
     read_within(o, endpoint, o->timeout_ms, page);
     struct span id = find_cluster_id(page);
-    if (!id.len) { /* a member of an earlier release names only its leader */
+    if (!id.len) { /* a member of an earlier release reports its leader, but no cluster ID */
         snprintf(why, TCP_WHY_MAX, "it does not report which cluster it belongs to");
         return strstr(page, "\nleader: ") != NULL;
     }
@@ -101,8 +103,9 @@ static bool is_not_ready(const char *page)
 
 enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_NOT_READY, PROBE_SILENT };
 
-/* Some commands connect for each of many requests, so recent results are reused. A pass expires
- * before a request can have waited for readiness_timeout_ms. */
+/* Probes a member's readiness. Results are cached, because some commands reconnect for every
+ * request. A success is cached for less than readiness_timeout_ms, so a request that hangs that
+ * long leads to a new probe. */
 static enum probe_result probe_member(const struct options *o, const char *endpoint)
 {
     static struct {
@@ -142,7 +145,8 @@ enum err leader_check_member(const struct options *o, const char *endpoint)
     return r == PROBE_NO_LEADER ? ERR_NO_LEADER : r == PROBE_NOT_READY ? ERR_UNHEALTHY : ERR_OK;
 }
 
-/* Gives a member that missed the short probe the whole --timeout. The result is reused. */
+/* Probes a member again with the full --timeout, after the short probe has timed out. True if it
+ * has a leader. The result is cached. */
 static bool is_slow_with_leader(const struct options *o, const char *endpoint)
 {
     static struct {
@@ -197,8 +201,8 @@ bool leader_find_endpoint(const struct options *o, enum err reason, const char *
     return false;
 }
 
-/* A call of these services makes at most one proposal. A membership change or a lock may be
- * refused after an earlier attempt or step was proposed. */
+/* Only KV, Lease and Auth calls are safe to retry, because they make at most one proposal. A
+ * membership change or a lock can fail after an earlier attempt or step was proposed. */
 enum err leader_refused_grpc(const char *path, struct span status_text)
 {
     if (!strstr(path, "/etcdserverpb.KV/") && !strstr(path, "/etcdserverpb.Lease/") &&
@@ -209,7 +213,8 @@ enum err leader_refused_grpc(const char *path, struct span status_text)
     return span_is(status_text, err_text(ERR_UNHEALTHY)) ? ERR_UNHEALTHY : ERR_OK;
 }
 
-/* A REST write may consist of several proposals, of which only the last was refused. */
+/* Only a GET is safe to retry. A REST write may consist of several proposals, of which only the
+ * last was refused. */
 enum err leader_refused_http(const char *method, int status, struct span body)
 {
     char why[JSONR_WHY_MAX];
@@ -221,8 +226,8 @@ enum err leader_refused_http(const char *method, int status, struct span body)
     return e == ERR_NO_LEADER || e == ERR_UNHEALTHY ? e : ERR_OK;
 }
 
-/* Status 501 and 507 are refusals, and so is a 503 of confman that is not about a lost leader. Any
- * other 5xx, such as a gateway's, does not show how far the request got. */
+/* Status 501 and 507 mean that nothing was written. So does a 503 from confman, unless it reports
+ * that the leader was lost. After any other 5xx, such as a gateway's, the outcome is unknown. */
 bool leader_may_commit_http(int status, struct span body)
 {
     char why[JSONR_WHY_MAX];

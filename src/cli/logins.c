@@ -1,6 +1,7 @@
-/* Stores the tokens of `confman login`: in the context if one applies, and otherwise in the file
- * of sessions. Each line of that file is a list of addresses, a space and a token. A login has a
- * line for --endpoint as it was typed, which earlier releases look for, and one for the members. */
+/* Stores the tokens of `confman login`: in the context if one applies, and otherwise in the
+ * sessions file. Each line of that file is a list of addresses, a space and a token. A login writes
+ * two lines: one with --endpoint as it was typed, which earlier releases look for, and one with the
+ * addresses of all members. */
 #include <string.h>
 #include "base/format.h"
 #include "cli/connection.h"
@@ -64,9 +65,11 @@ bool login_find(const struct options *o, const char *endpoints, struct buf *out)
     if (!connection_trusts(o, endpoints))
         return false;
     arena_open(&arena, &cli_heap);
-    /* A context without a login must not act as whoever logged in outside of it. */
+    /* Do not fall back to the sessions file if a context is in use, because the login there may be
+     * another user's. */
     if (!o->context && read_sessions(&file, false, &arena, &lines) == EXIT_DONE) {
-        /* An address that the user did not name is a member that the named servers listed. */
+        /* If the user did not give this address, it is a member that the user's endpoints have
+         * listed. Try the token of those endpoints first. */
         bool referred = named && !endpoints_overlap(named, endpoints);
         token = find_token(lines, referred ? named : endpoints, tls);
         if (!token && referred)
@@ -78,7 +81,7 @@ bool login_find(const struct options *o, const char *endpoints, struct buf *out)
     return token != NULL;
 }
 
-/* A NULL token logs out. */
+/* Stores a login in the context. A NULL token removes the login. */
 static int store_in_context(const struct context *used, const char *user, const char *token,
                             struct member_list members, struct arena *arena)
 {
@@ -115,8 +118,8 @@ static bool is_token_of(const struct session_line *lines, const char *endpoints,
     return false;
 }
 
-/* A login replaces the lines of its addresses. A logout, with a NULL token, also removes the other
- * lines of the same login. */
+/* Stores a login in the sessions file, replacing the lines for the same addresses. A NULL token
+ * logs out, and also removes the other lines of that login. */
 static int store_in_sessions(const char *endpoints, const char *token, const char *members,
                              struct arena *arena)
 {

@@ -11,7 +11,8 @@ static bool is_about_flags(const struct options *o)
     return strcmp(o->of->name, "flag") == 0;
 }
 
-/* True if the response has this list, with no item and with none hidden. Closes path. */
+/* Requests `path`, and returns true if the named list in the response is empty and was not filtered
+ * by permissions. Closes path. */
 static bool is_empty(const struct options *o, struct buf *path, const char *list)
 {
     json_t *page = door_try(o, "GET", path, SPAN_NONE);
@@ -61,7 +62,8 @@ int missing_report_history(const struct options *o, int status, const char *name
 
 /* ---- environments ---- */
 
-/* The list of environments lacks those that have only flags. */
+/* True if the environment has flags. The server's list of environments omits those that have only
+ * flags. */
 static bool has_flags(const struct options *o, const char *name)
 {
     struct buf path;
@@ -146,7 +148,8 @@ static bool explain_secret(const struct options *o)
 {
     struct buf path;
     int64_t wanted = 0;
-    /* The --version of patch is a condition; patch reads the newest version. */
+    /* Only in `secret get` does --version select the version to read. In `secret patch` it is a
+     * precondition. */
     if (strcmp(o->args[0], "get") == 0 && option_text(o, "version") &&
         !options_number(option_text(o, "version"), &wanted))
         return false;

@@ -4,8 +4,8 @@
 #include "base/err.h"
 #include "cli/options.h"
 
-/* These are about flags if the command is `flag`, and otherwise about configs. What the environment
- * only inherits does not count. */
+/* True if the environment has no history for the name, or nothing below the prefix. Both functions
+ * look at flags for the command `flag`, and otherwise at configs. Inherited values do not count. */
 bool missing_history(const struct options *o, const char *environment, const char *name);
 bool missing_prefix(const struct options *o, const char *environment, const char *prefix);
 /* Prints that the name has no history, as a warning if status is EXIT_DONE. Returns status. */
@@ -14,7 +14,7 @@ int missing_report_history(const struct options *o, int status, const char *name
 /* Prints a note and returns true if there is no such environment. */
 bool missing_note_environment(const struct options *o, const char *name);
 
-/* Prints a note and returns true if a key or prefix has a "*", which matches only itself. */
+/* Prints a note and returns true if a key or prefix contains "*", which is not a wildcard. */
 bool missing_note_wildcard(const char *name);
 
 /* Prints the cause of a "not found" error and the next step. Returns false if it knows none. */

@@ -2,8 +2,8 @@
 #pragma once
 #include "base/arena.h"
 
-/* Converts a duration such as "1h30m" to the time that long ago, and "03:12" or "03:12:30" to the
- * most recent such local time, both in Unix milliseconds. Returns NULL and any other text
- * unchanged, for the server to parse. A bare number is such text: it already counts Unix
- * milliseconds. */
+/* Converts a time that the user typed to Unix milliseconds. A duration such as "1h30m" means that
+ * long ago, and "03:12" or "03:12:30" the most recent such local time. A date means the start of
+ * that day. Any other input is returned unchanged for the server to parse, including NULL and a
+ * bare number, which already counts Unix milliseconds. */
 const char *moment_resolve(const char *text, struct arena *arena);

@@ -12,14 +12,14 @@ struct option_list {
 
 struct option_value {
     struct option_list given; /* as typed; only an OPTION_LIST has more than one item */
-    int64_t number;           /* of all types that are not text; 0 or 1 for a flag */
+    int64_t number; /* the parsed value of an option that is not text; 0 or 1 for a flag */
 };
 
 /* To send a request to another server or with other settings, modify a copy of this struct. */
 struct options {
     const struct cli_command *of;
     const struct cli_verb *verb;         /* may be NULL only if help is set */
-    const char *args[VERB_ARGS_MAX + 1]; /* with the verb's name; ends with NULL */
+    const char *args[VERB_ARGS_MAX + 1]; /* includes the subcommand's name; ends with NULL */
     int n_args;
     char **command;                               /* what follows "--", or NULL; ends with NULL */
     struct option_value values[VERB_OPTIONS_MAX]; /* in the order of verb->options */
@@ -34,12 +34,13 @@ struct options {
     bool insecure_given, timeout_given;
     const char *context_name;      /* of --context */
     const struct context *context; /* NULL if none applies */
-    /* The endpoint as the user chose it. A copy that points to another member of that cluster keeps
-     * this field, and so keeps the login. For another cluster, use connection_resolve_source. */
+    /* The endpoint that the user chose, under which the stored login is found. Keep it when copying
+     * the options to contact another member of the same cluster. For another cluster, use
+     * connection_resolve_source. */
     const char *named_endpoint;
     /* The context's endpoints followed by its other members, or NULL. See connection_endpoints. */
     const char *failover;
-    bool is_source; /* the settings are those of that other cluster */
+    bool is_source; /* The options are for a second cluster; see connection_resolve_source. */
 
     bool quiet;   /* a refusal by the server is not printed */
     bool patient; /* a request may take minutes */
@@ -50,14 +51,15 @@ struct options {
 
 /* ---- parse.c ---- */
 
-extern const struct cli_verb cli_globals; /* its options are those of every command */
+/* Holds the global options, which every command accepts. */
+extern const struct cli_verb cli_globals;
 
 /* Parses the words that follow a command's name. Prints an error and returns EXIT_USAGE if they do
  * not fit its table. */
 int options_read(const struct cli_command *c, int argc, char **argv, struct options *out);
 /* The number of words at the start that are global options or their values. */
 int options_count_leading(int argc, char **argv);
-/* Moves the command's name, which follows those words, in front of them. */
+/* Moves the command's name in front of the `leading` words of global options that precede it. */
 void move_command_first(char **argv, int leading);
 /* The name of the option that a word such as --limit=3 or -e stands for, or NULL. The result is
  * valid until the next call. */
@@ -66,8 +68,9 @@ const char *option_name_of(const char *word);
 const char *option_with_attached_value(const char *word);
 /* The global option that a word such as -json or -env spells with one dash, or NULL. */
 const char *option_misspelled_global(const char *word);
-char option_letter(const char *name); /* of its short form, or 0 */
-/* The global option of that name, or that of any verb of the command, or NULL. */
+char option_letter(const char *name); /* returns the letter of an option's short form, or 0 */
+/* Finds an option by name, among the global options and those of all the command's verbs. Returns
+ * NULL if there is none. */
 const struct cli_option *option_lookup(const struct cli_command *c, const char *name);
 /* Prints which arguments the verb needs, or which verbs there are. Returns EXIT_USAGE. */
 int cli_usage(const struct options *o);
@@ -80,21 +83,23 @@ bool option_flag(const struct options *o, const char *name);
 const char *option_text(const struct options *o, const char *name);
 int64_t option_number(const struct options *o, const char *name); /* also durations and sizes */
 const struct option_list *option_list(const struct options *o, const char *name);
-bool option_given(const struct options *o, const char *name); /* also as --name=false or 0 */
-/* The same with a default for an option that is not given. */
+/* True if the option was given, even with the value false or 0. */
+bool option_given(const struct options *o, const char *name);
+/* Like option_text and option_number, but return `otherwise` if the option was not given. */
 const char *option_text_or(const struct options *o, const char *name, const char *otherwise);
 int64_t option_number_or(const struct options *o, const char *name, int64_t otherwise);
-/* Only for options that were released with 0 as another way to ask for the default. */
+/* Returns `otherwise` if the option is absent or 0. Use it only for options in which earlier
+ * releases treated 0 as the default. */
 int64_t option_nonzero_or(const struct options *o, const char *name, int64_t otherwise);
 
-/* For code that serves several verbs, of which only some declare the option. For the others it
- * counts as not given. */
+/* These getters treat an option that the verb does not declare as not given, instead of aborting.
+ * They are for code that several verbs share. */
 bool option_flag_if_declared(const struct options *o, const char *name);
 const char *option_text_if_declared(const struct options *o, const char *name);
 int64_t option_number_if_declared(const struct options *o, const char *name);
 
 /* Replaces the value of a declared option. Returns false if the text does not fit its type. */
 bool option_set(struct options *o, const char *name, const char *text);
-/* Parses text by a type. *number is 0 for the types that are text. */
+/* Parses an option's value according to its type. *number is 0 for the text types. */
 bool option_parse(enum option_type type, const char *text, int64_t *number);
 bool options_number(const char *text, int64_t *out); /* a decimal number, possibly negative */

@@ -24,5 +24,5 @@ void print_pair(const struct pb_key_value *kv, bool value_only, bool keys_only);
 
 /* Returns the end of the range that the options select, or "" for a single key. May change *key. */
 struct span range_end_of(const struct options *o, struct span *key, struct arena *arena);
-/* The same for all keys that start with *key. */
+/* Returns the end of the range of all keys that start with *key. May change *key. */
 struct span prefix_end_of(struct span *key, struct arena *arena);

@@ -51,8 +51,8 @@ int report_key_count(const struct options *o, const struct pb_delete_range_reque
     return status;
 }
 
-/* Counts the keys with a protected prefix that a deletion includes. A deletion that stays within
- * the prefix names those keys on purpose, so they count only with named_too. */
+/* Counts the keys with a protected prefix in a deletion's range. A range that lies entirely within
+ * the prefix is taken as deliberate, and is counted only if named_too is set. */
 static int count_included(const struct options *o, const struct pb_delete_range_request *m,
                           const char *prefix, bool named_too, struct arena *arena, int64_t *count)
 {

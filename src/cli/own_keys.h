@@ -2,7 +2,8 @@
 #pragma once
 #include "cli/client.h"
 
-/* Refuses if the server has such keys in the range, even if the range names them: another cluster's
- * copies cannot be decrypted in their place. Returns an exit status. */
+/* Fails if the range includes secrets, encryption keys or CAs on the server, even if it selects
+ * them deliberately. Copies from another cluster could not be decrypted here. Returns an exit
+ * status. */
 int own_keys_check_overwrite(const struct options *o, struct span key, struct span end,
                              struct arena *arena);

@@ -122,8 +122,8 @@ const struct cli_option *option_lookup(const struct cli_command *c, const char *
     return find_global(name);
 }
 
-/* The long option that a word with one dash spells or abbreviates, as -env does, or NULL. The verb
- * may be NULL. */
+/* Returns the long option that a word with a single dash, such as -env, spells or abbreviates, or
+ * NULL. `verb` may be NULL. */
 static const char *find_long_option(const struct cli_verb *verb, const char *word)
 {
     const struct cli_verb *tables[] = { &cli_globals, verb };
@@ -221,7 +221,8 @@ static int bad_value(const struct cli_option *option, const char *text)
                         examples[option->type], text);
 }
 
-/* The known verb that means what another tool calls `word`, or else the one spelled most alike. */
+/* Suggests a verb for an unknown word: a synonym if other tools use that word, or else the verb
+ * with the closest spelling. */
 static const char *suggest_verb(const char *word, const char *const *known, size_t n)
 {
     static const char *const synonyms[] = { "set put add create write",
@@ -233,7 +234,8 @@ static const char *suggest_verb(const char *word, const char *const *known, size
     return nearest_word(word, known, n);
 }
 
-/* The command that does what users of flags, gh or kubectl expect of this verb, or NULL. */
+/* Suggests the confman command for a verb that users expect from `confman flag`, gh or kubectl.
+ * Returns NULL if there is none. */
 static const char *suggest_command(const struct cli_command *c, const char *word)
 {
     if (strcmp(c->name, "config") == 0 && word_is_listed("rollback diff apply import export", word))
@@ -258,7 +260,7 @@ static int unknown_verb(const struct options *o)
     char words[COMMAND_VERBS_MAX][NAME_BYTES], list[1024] = "";
     const char *known[COMMAND_VERBS_MAX], *name = o->of->name;
     size_t n = 0;
-    bool begun = false; /* the first word is right, as in `quota set` */
+    bool begun = false; /* the first word matches a verb of several words, as in `quota set` */
     for (const struct cli_verb *v = o->of->verbs; v->usage; v++)
         begun = begun || (o->n_args && verb_starts_with(v, o->args, 1));
     for (const struct cli_verb *v = o->of->verbs; v->usage; v++) {
@@ -308,7 +310,7 @@ int cli_usage(const struct options *o)
 
 struct parser {
     struct options *out;
-    char **words; /* those that are left */
+    char **words; /* the words that have not been parsed yet */
     int left;
     struct typed {
         const struct cli_option *option; /* of any verb of the command, or a global one */
@@ -333,15 +335,15 @@ static int add_argument(struct options *o, const char *word)
     return EXIT_DONE;
 }
 
-/* The word stays a value, as in all releases. But a user who meant the option, such as --dry-run,
- * must learn that it did not apply. `of` is the option that gets the value, or NULL. */
+/* Warns that a word which looks like an option, such as --dry-run, was used as a value and did not
+ * apply. It stays a value for compatibility. `of` is the option that gets the value, or NULL. */
 static void warn_of_option_as_value(const struct options *o, const char *word,
                                     const struct cli_option *of)
 {
     const char *name = option_name_of(word);
     if (!name && word[0] == '-')
         name = find_long_option(o->verb, word);
-    /* What follows -e or -o may be part of a password. */
+    /* Do not print what follows -e or -o, because the word may be a password. */
     const char *hidden = name ? "" : "...";
     int shown = name ? (int)strcspn(word, "=") : 2;
     name = name ? name : option_with_attached_value(word);
@@ -373,7 +375,8 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
         return cli_complain(EXIT_USAGE, "--%s wants %s", option->name, option->value);
     else if (option->type != OPTION_FLAG)
         text = take_word(p);
-    /* An empty variable in a script leaves this behind, and the command would really write. */
+    /* Reject --dry-run as another option's value. It gets there if a script's variable for that
+     * value is empty, and the command would then really write. */
     if (!attached &&
         (strcmp(text, "--dry-run") == 0 || span_starts(span_text(text), span_text("--dry-run="))))
         return cli_complain(EXIT_USAGE,
@@ -475,7 +478,7 @@ static int given_twice(const struct cli_option *option, const char *first, const
                         option->name);
 }
 
-/* The verb of o declares the option. */
+/* Stores an option's value. o->verb must declare the option. */
 static int store(struct options *o, const struct typed *t)
 {
     const char *name = t->option->name;
@@ -498,7 +501,8 @@ static bool is_off(const struct cli_option *option, const char *text)
     return !text || (option->type == OPTION_FLAG && strcmp(text, "false") == 0);
 }
 
-/* The option belongs to another verb of the command, or is a global one that it has no use for. */
+/* Handles an option that this verb does not use: one of another verb of the command, or a global
+ * option that does not apply. */
 static int check_undeclared(const struct options *o, const struct typed *t)
 {
     const char *name = t->option->name, *verb = title(o);
@@ -531,7 +535,8 @@ static int bind_options(const struct parser *p)
     int status = EXIT_DONE;
     for (const struct typed *t = p->typed; t < p->typed + p->n_typed && status == EXIT_DONE; t++) {
         const char *name = t->option->name;
-        bool own = verb_find_option(o->verb, name) >= 0; /* --dry-run can be both */
+        /* An option can be both the verb's own and global, as --dry-run is. */
+        bool own = verb_find_option(o->verb, name) >= 0;
         bool shared = find_global(name) && verb_uses_global(o->verb, name);
         status = own ? store(o, t) : shared ? EXIT_DONE : check_undeclared(o, t);
         if (shared && status == EXIT_DONE)

@@ -8,7 +8,8 @@
 #include "cli/missing.h"
 #include "cli/output.h"
 
-/* In a hint, "#" stands for the given options that select an environment or a namespace. */
+/* Hints by error code. A "#" is replaced by the environment or namespace options that the user
+ * gave. */
 static const char *const hints[ERR_COUNT] = {
     [ERR_USER_EMPTY] = "log in with `confman login`, or give --user NAME",
     [ERR_AUTH_TOKEN] = ("the session has ended: run `confman login`, or correct --token. A member "
@@ -59,7 +60,8 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_REFERRED] = "add --force to make the change anyway",
 };
 
-/* The words of a usage whose arguments identify something. Other arguments may be secret. */
+/* The placeholders in usage strings whose arguments may appear in error messages. Other arguments
+ * may be secret. */
 static const char identifiers[] = "KEY NAME PATH PREFIX ID ROLE USER SERVICE REGION REVISION FILE "
                                   "MEMBER TTL SERIAL KIND FROM TO";
 
@@ -92,7 +94,8 @@ static int public_length(const struct options *o, const char *argument)
     return n < ARGUMENT_SHOWN_MAX ? (int)n : ARGUMENT_SHOWN_MAX;
 }
 
-/* True if the text after the colon is hidden although it belongs to a user's name. */
+/* True if a colon in this argument is part of the user name, not the start of a password. Error
+ * messages still hide the text after it. */
 static bool is_cut_name(const struct options *o, const char *argument)
 {
     return strcmp(o->of->name, "user") == 0 && strchr(argument, ':') &&
@@ -113,7 +116,8 @@ void refusal_write_subject(const struct options *o, struct buf *out)
         if (value)
             buf_format(out, " in %s %s", i ? "namespace" : "environment", value);
     }
-    /* A forgotten --environment is a common cause of "not found". */
+    /* Name the default environment in the message, because a forgotten --environment is a common
+     * cause of "not found". */
     if (word_is_listed("config flag", o->of->name) && !given_value(o, "environment"))
         buf_text(out, " in environment default");
 }
@@ -133,8 +137,8 @@ static void write_hint(const struct options *o, const char *hint, struct buf *ou
 
 #define INSTANCE_POINTER "/instance_id: "
 
-/* Skips a JSON pointer that means nothing on the command line: that of an instance's ID, and the
- * empty one of a whole document. */
+/* Skips a leading JSON pointer in an error message if it would not help a command line user. That
+ * applies to the pointer to an instance's ID, and to the empty pointer. */
 static const char *skip_pointer(const char *text, struct buf *out)
 {
     if (!span_starts(span_text(text), SPAN(INSTANCE_POINTER)))
@@ -143,7 +147,8 @@ static const char *skip_pointer(const char *text, struct buf *out)
     return text + strlen(INSTANCE_POINTER);
 }
 
-/* The given option that a message such as "/type: must be ..." is about, or NULL. */
+/* Returns the command line option that a server message such as "/type: must be ..." refers to, or
+ * NULL if the user gave no such option. */
 static const char *find_option_of_pointer(const struct options *o, const char *text)
 {
     char name[32];
@@ -155,7 +160,8 @@ static const char *find_option_of_pointer(const struct options *o, const char *t
     return given_value(o, name) ? o->verb->options[verb_find_option(o->verb, name)]->name : NULL;
 }
 
-/* The next step for an error that has no hint of its own, from the command's table. */
+/* Appends a hint for an error that has no entry in `hints`, based on the command's table of
+ * verbs. */
 static void write_general_hint(const struct options *o, enum err e, const char *text,
                                struct buf *out)
 {
@@ -187,7 +193,8 @@ static bool may_be_placeholder(const struct options *o, enum err e)
            !option_flag(o, "references-as-text");
 }
 
-/* These verbs read the flag before they write it. */
+/* True if `flag enable` or `flag disable` was denied. Both need read permission too, because they
+ * read the flag before they write it. */
 static bool is_denied_flag_switch(const struct options *o, enum err e)
 {
     return e == ERR_PERMISSION_DENIED && o->verb && strcmp(o->of->name, "flag") == 0 &&
@@ -218,7 +225,7 @@ void refusal_print_hint(const struct options *o, const char *code, const char *t
     buf_close(&b);
 }
 
-/* Appends the given option whose value the error is about. */
+/* Appends the command line option whose value caused the error. */
 static void write_culprit(const struct options *o, enum err e, struct buf *out)
 {
     static const char *const culprits[ERR_COUNT] = { [ERR_LEASE_NOT_FOUND] = "lease",
@@ -229,7 +236,8 @@ static void write_culprit(const struct options *o, enum err e, struct buf *out)
         buf_format(out, " with --%s %s", culprits[e], given_value(o, culprits[e]));
 }
 
-/* etcd's API has one error for two causes, and the verb shows which applies. */
+/* Returns a specific message for an etcd auth error that has two possible causes. The verb shows
+ * which cause applies. */
 static const char *explain_auth_error(const struct options *o)
 {
     bool is_role = strcmp(o->of->name, "role") == 0;
@@ -249,7 +257,7 @@ int refusal_print(const struct options *o, int status, const char *code, const c
     if (o->verb && !cli_has_subject()) {
         refusal_write_subject(o, &b);
         write_culprit(o, e, &b);
-        /* The bare name of the command would add nothing. */
+        /* Omit the summary if it is only the command's name. */
         if (span_is(buf_all(&b), o->of->name))
             buf_reset(&b);
         else
@@ -292,7 +300,8 @@ static bool same_field(const json_t *a, const json_t *b, const char *name)
     return x == y || json_equal(x, y);
 }
 
-/* Errors can differ only in fields that are not printed, such as the name of a guard. */
+/* True if this error would print the same as an earlier one. Two errors may differ only in a field
+ * that is not printed, such as a guard's name. */
 static bool repeats_earlier_error(const json_t *errors, size_t at)
 {
     const json_t *a = json_array_get(errors, at);

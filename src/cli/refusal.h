@@ -4,17 +4,17 @@
 #include "cli/options.h"
 #include "wire/json/json.h"
 
-/* Appends what the command line is about, such as "config get a/b in environment prod". Values and
- * passwords are left out. */
+/* Appends a summary of the command for an error message, such as "config get a/b in environment
+ * prod". Values and passwords are left out. */
 void refusal_write_subject(const struct options *o, struct buf *out);
-/* Prints the subject and the server's text in confman's own wording, and returns status. code is
- * that of a REST problem, or NULL. */
+/* Prints a summary of the command and the server's error, in confman's own wording. Returns
+ * `status`. `code` is the field "code" of a REST error, or NULL. */
 int refusal_print(const struct options *o, int status, const char *code, const char *text);
-/* Prints the next step, if one is known. */
+/* Prints a hint on what to do about the error, if one is known. */
 void refusal_print_hint(const struct options *o, const char *code, const char *text);
-/* Does both, for the text of a gRPC error. */
+/* Prints a gRPC error and its hint, with refusal_print and refusal_print_hint. */
 int refusal_report(const struct options *o, int status, struct span text);
-/* Explains an empty result, but only on a terminal, because scripts expect no output then. */
+/* Explains an empty result. Prints only on a terminal, because scripts expect empty output. */
 void refusal_note_empty(const struct options *o, const char *text);
-/* Prints a problem's list of errors, except for what the headline has said already. */
+/* Prints the list "errors" of a REST error response, except for items that repeat the headline. */
 void refusal_print_errors(const json_t *errors, const char *headline);

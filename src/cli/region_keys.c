@@ -14,17 +14,20 @@ enum {
     /* Keys deleted per request. This is half of a transaction's limit, since other clients may add
      * keys to the range meanwhile. */
     DELETE_STEP_KEYS = 5000,
-    DELETE_STEP_KEYS_MIN = 2, /* the last key that is read begins the next step */
+    /* At least 2, because the last key that is read only marks the start of the next request. */
+    DELETE_STEP_KEYS_MIN = 2,
 };
 
 /* ---- the session token: kept between requests, and between commands with --session ---- */
 
 static char session[SESSION_BYTES_MAX + 1];
-static bool is_other_file; /* --session names a file that holds more than one word. */
+/* The --session file has more than one word, so it is not a token file and must not be
+ * overwritten. */
+static bool is_other_file;
 
 const char *region_session(const struct options *o)
 {
-    if (o->is_source) /* The session belongs to the target cluster. */
+    if (o->is_source) /* Send no token to a source cluster, because it is for the target cluster. */
         return "";
     FILE *f = o->session && !session[0] ? fopen(o->session, "r") : NULL;
     if (f) {
@@ -105,7 +108,8 @@ static int limit_to_step(struct client *c, struct pb_delete_range_request *m, st
     return status;
 }
 
-/* The server's limit counts each element of a set, so a step that is too large is halved. */
+/* Deletes a range in several requests, and halves any that the server finds too large. That can
+ * happen because its limit counts each element of a set-valued key. */
 static int delete_in_steps(struct client *c, struct pb_delete_range_request rest,
                            struct arena *arena, struct pb_delete_range_response *out)
 {

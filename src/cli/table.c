@@ -14,7 +14,7 @@
 
 struct table {
     const struct column *columns;
-    size_t n_columns, next;            /* next: where the search for a cell to supply starts */
+    size_t n_columns, next; /* `next` is the first column that the next table_cell call may fill. */
     struct buf row[TABLE_COLUMNS_MAX]; /* the cells of the current row */
     /* Only for a terminal: */
     struct buf cells; /* of all finished rows, escaped, each ending with NUL */

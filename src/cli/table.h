@@ -18,9 +18,12 @@ enum column_kind {
 };
 
 struct column {
-    const char *heading; /* NULL: only for a pipe */
-    const char *pipe;    /* text around one %s, %9s or %-9s; NULL: only for a terminal */
-    const char *field;   /* of the row's JSON object; NULL: table_cell supplies the cell */
+    const char *heading; /* NULL if the column is printed only to a pipe */
+    /* The format for output to a pipe: text around one %s, %9s or %-9s. NULL if the column is
+     * printed only on a terminal. */
+    const char *pipe;
+    /* The field of the row's JSON object to print. If NULL, table_cell supplies the cell. */
+    const char *field;
     enum column_kind kind;
     const char *otherwise; /* replaces a missing or empty field */
     /* An empty cell is omitted in a pipe, with the text around it. A terminal omits the column if
@@ -31,23 +34,26 @@ struct column {
 
 struct table;
 
-#define TABLE_HEADINGS "" /* as pipe_heading: the columns' headings, laid out like a row */
+/* Pass this as pipe_heading to print the columns' headings, laid out like a row. */
+#define TABLE_HEADINGS ""
 
-/* `columns` ends with an empty one. A pipe first gets the line pipe_heading, unless it is NULL. */
+/* Starts a table. `columns` ends with an empty entry. Output to a pipe begins with the line
+ * pipe_heading, unless that is NULL. */
 struct table *table_open(const struct column *columns, const char *pipe_heading);
-/* Each of these supplies the next cell that has no field. Cells that are not supplied are empty. */
+/* Each of these functions fills the row's next column whose `field` is NULL. Cells that are not
+ * filled stay empty. */
 void table_cell(struct table *t, const char *format, ...) __attribute__((format(printf, 2, 3)));
 void table_bytes(struct table *t, struct span bytes);
 void table_words(struct table *t, const json_t *strings); /* an array, joined by spaces */
 struct buf *table_buffer(struct table *t); /* for the caller to append the cell's text to */
-/* Ends a row, whose other cells are the fields of `item`. The item may be NULL. */
+/* Ends a row. Columns that have a `field` take their cells from `item`, which may be NULL. */
 void table_row(struct table *t, const json_t *item);
 /* Prints the rows that were buffered for a terminal, and frees the table. t may be NULL. */
 void table_close(struct table *t);
 /* Prints a table with a row for each item of a JSON array. `cells` may be NULL. */
 void table_print(const struct column *columns, const char *pipe_heading, const json_t *items,
                  void (*cells)(struct table *t, const json_t *item));
-/* The same for a single item. */
+/* Like table_print, for a single item. */
 void table_print_one(const struct column *columns, const json_t *item,
                      void (*cells)(struct table *t, const json_t *item));
 

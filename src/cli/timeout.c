@@ -1,5 +1,5 @@
-/* Explains a timeout. A server without a leader holds a request for longer than the client waits,
- * in case an election ends, but it answers /health/ready at once. */
+/* Explains a timeout by querying /health/ready. A server without a leader answers that at once, but
+ * holds other requests for longer than the client waits, in the hope of an election. */
 #include <string.h>
 #include "cli/client.h"
 #include "cli/dry_run.h"

@@ -29,7 +29,7 @@ void user_file_find(struct user_file *f, const char *name, const char *variable)
     f->lock = NULL;
     if (n >= PATH_MAX)
         f->path[0] = 0;
-    else if (!realpath(path, f->path)) /* a symbolic link must survive the replacement */
+    else if (!realpath(path, f->path)) /* so that saving the file does not replace a symlink */
         memcpy(f->path, path, sizeof(path));
 }
 
@@ -37,13 +37,14 @@ int user_file_read(const struct user_file *f, struct arena *arena, struct span *
 {
     struct stat s;
     *text = SPAN_NONE;
-    /* A service may run with the HOME of another user, which it cannot enter. */
+    /* Treat any stat error as a missing file. A service may run with another user's HOME, which it
+     * cannot enter. */
     if (stat(f->path, &s) != 0)
         return EXIT_DONE;
     FILE *in = fopen(f->path, "re");
     if (!in)
         return cli_complain(EXIT_REFUSED, "%s cannot be read: %s", f->path, strerror(errno));
-    /* The file may have been replaced since stat. */
+    /* Get the size from the open file, because the path may have been replaced since stat. */
     bool ok = fstat(fileno(in), &s) == 0 && s.st_size <= USER_FILE_BYTES_MAX;
     if (ok) {
         uint8_t *bytes = arena_alloc(arena, (size_t)s.st_size + 1);
@@ -56,7 +57,8 @@ int user_file_read(const struct user_file *f, struct arena *arena, struct span *
                              USER_FILE_BYTES_MAX);
 }
 
-/* A failure shows when the lock file is opened. */
+/* Creates the parent directories. Errors are ignored, because opening the lock file reports
+ * them. */
 static void make_parents(const char *path)
 {
     char parent[PATH_MAX];
@@ -116,7 +118,7 @@ bool cli_replace_file(const char *path, struct span text)
     struct file *file = NULL;
     struct stat s;
     CHECK(!dry_run_is_active());
-    if (stat(path, &s) == 0 && !S_ISREG(s.st_mode)) { /* such as /dev/null */
+    if (stat(path, &s) == 0 && !S_ISREG(s.st_mode)) { /* never replace /dev/null or a pipe */
         errno = EINVAL;
         return false;
     }
@@ -124,7 +126,7 @@ bool cli_replace_file(const char *path, struct span text)
     int fd = mkostemp(fresh, O_CLOEXEC);
     if (fd < 0)
         return false;
-    close(fd); /* it has reserved the name */
+    close(fd); /* mkostemp was needed only to reserve the name */
     bool ok = file_open(fresh, FILE_DSYNC, &file) == ERR_OK &&
               file_write(file, 0, text) == ERR_OK && rename(fresh, path) == 0;
     int error = errno;

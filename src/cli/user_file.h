@@ -12,9 +12,10 @@ struct user_file {
     struct file *lock;
 };
 
-/* The variable, if it is set, overrides the path. */
+/* Sets the path of the named file. The environment variable `variable` overrides it, if set. */
 void user_file_find(struct user_file *f, const char *name, const char *variable);
-/* These three print an error and return an exit status. A missing file reads as empty. */
+/* These three functions return an exit status, after printing any error. A missing file reads as
+ * empty. */
 int user_file_read(const struct user_file *f, struct arena *arena, struct span *text);
 int user_file_lock(struct user_file *f);
 int user_file_write(const struct user_file *f, struct span text);

@@ -78,8 +78,8 @@ bool verb_takes_value_at(const struct cli_verb *v, int position)
     return position < max && (strncmp(word, "VALUE", 5) == 0 || strncmp(word, "ELEMENT", 7) == 0);
 }
 
-/* The number of words of the verb's name that the words match; -1 if one differs. *whole: the
- * name has no further word. */
+/* Returns how many words of the verb's name match `words`, or -1 if one differs. Sets *whole if the
+ * entire name matched. */
 static int match_name(const struct cli_verb *v, const char *const *words, int n, bool *whole)
 {
     const char *at = v->usage;
@@ -140,7 +140,8 @@ const struct cli_verb *command_find_verb(const struct cli_command *c, const char
 
 const char *command_resolve_alias(const struct cli_command *c, const char *word)
 {
-    /* The first row that fits counts: `secret rm` is delete, which can be undone. */
+    /* The first row whose verb the command has is used. `secret rm` therefore means delete, which
+     * can be undone. */
     static const char *const aliases[][2] = { { "ls", "list" },
                                               { "rm", "delete" },
                                               { "rm", "remove" } };

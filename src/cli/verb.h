@@ -14,12 +14,13 @@ enum option_type {
     OPTION_NUMBER,  /* a non-negative integer */
     OPTION_HEX,     /* a 64-bit ID in hexadecimal */
     OPTION_SECONDS, /* a duration such as 1h30m; a bare number counts seconds */
-    OPTION_MINUTES, /* the same in minutes */
+    OPTION_MINUTES, /* a duration; a bare number counts minutes */
     OPTION_MS,      /* a duration in milliseconds, such as 500ms; a bare number counts seconds */
     OPTION_SIZE,    /* bytes, or a size such as 2GiB */
 };
 
-/* Verbs of one command may have different options of one name, but these must have one type. */
+/* If several verbs of a command declare an option with the same name, they must give it the same
+ * type. */
 struct cli_option {
     const char *name;
     enum option_type type;
@@ -32,15 +33,17 @@ struct cli_option {
 enum verb_effect {
     VERB_READS,
     VERB_WRITES,
-    VERB_DESTROYS, /* removes something that no rollback restores, so it asks on a terminal */
+    /* Removes data that a rollback cannot restore, so it asks for confirmation on a terminal. */
+    VERB_DESTROYS,
 };
 
 struct options;
 
 struct cli_verb {
-    /* The lower-case words at the start name the verb; a command without verbs has one row with
-     * none. The rest are its arguments: KEY is required, [KEY] optional, and KEY... repeats.
-     * "-- COMMAND..." takes all that follows "--". A VALUE or ELEMENT may start with a dash. */
+    /* The usage string. Its leading lower-case words are the verb's name; a command without verbs
+     * has a single row without a name. The remaining words are arguments: KEY is required, [KEY]
+     * optional, and KEY... repeats. "-- COMMAND..." takes all that follows "--". A VALUE or ELEMENT
+     * may start with a dash. */
     const char *usage;
     enum verb_effect effect;
     /* Returns the exit status. The number of arguments has been checked against the usage. */
@@ -48,19 +51,22 @@ struct cli_verb {
     const char *text; /* NULL in a command without verbs */
     const struct cli_option *options[VERB_OPTIONS_MAX];
     const char *ignores; /* like cli_command.ignores, for this verb only */
-    /* For a verb that writes: the description of its effect in --dry-run and in the confirmation.
-     * $1 stands for args[1], and @1 for its part before a colon. A verb without it refuses
-     * --dry-run, unless it declares that option and handles it itself (dry_run.h). */
+    /* Describes a writing verb's effect, for --dry-run and the confirmation prompt. $1 stands for
+     * args[1], and @1 for the part of args[1] before a colon. If this is NULL, the verb rejects
+     * --dry-run, unless it declares and handles that option itself (dry_run.h). */
     const char *would;
-    const char *destroys_with; /* options that make a VERB_WRITES a VERB_DESTROYS */
-    /* The same where it depends on the stored data. It is called only on a terminal. */
+    const char *destroys_with; /* options that raise the effect from VERB_WRITES to VERB_DESTROYS */
+    /* Returns true if, given the stored data, the verb's effect is VERB_DESTROYS. Called only on a
+     * terminal. */
     bool (*destroys_if)(const struct options *o);
-    /* Makes a VERB_WRITES ask on a terminal, with this sentence about the consequence. */
+    /* If set, a VERB_WRITES verb asks for confirmation on a terminal, and shows this sentence about
+     * the consequence. */
     const char *risk;
-    /* It is about the member that answers, so another member's answer is no substitute. */
+    /* The verb concerns the specific member that it connects to, so it must not fail over to
+     * another. */
     bool per_member;
-    bool confirms; /* it calls dry_run_confirm itself, once it knows what it would destroy */
-    bool forwards; /* its etcd requests go to the home region of their keys */
+    bool confirms; /* The verb calls dry_run_confirm itself, once it knows what it would destroy. */
+    bool forwards; /* the verb's etcd requests are forwarded to the home region of their keys */
 };
 
 enum command_group {
@@ -76,14 +82,18 @@ struct cli_command {
     const char *name;
     enum command_group group;
     const char *summary, *text, *example;
-    /* Ends with an empty row. NULL for a command that is only listed, and parses its own words. */
+    /* Ends with an empty row. NULL for a command that parses its own arguments and is declared only
+     * to appear in the help. */
     const struct cli_verb *verbs;
-    /* A verb refuses the options of the command's other verbs, except these, which only cause a
-     * warning. The list is for options that a release has accepted and that cannot do harm. */
+    /* Options that only cause a warning if given to a verb that does not declare them. Any other
+     * such option is an error. List only harmless options that an earlier release accepted. */
     const char *ignores;
-    bool offline;  /* connects to no server, so --help is its only global option */
-    bool local;    /* gets the global options as typed, without variables and the context */
-    bool embedded; /* is a line of a file, and has neither global nor short options */
+    bool offline; /* connects to no server, so --help is its only global option */
+    /* Uses the global options as typed, without defaults from environment variables or the stored
+     * context. */
+    bool local;
+    /* The command is read from a line of a file, and accepts neither global nor short options. */
+    bool embedded;
 };
 
 /* True if the word is in the list, whose words are separated by spaces. The list may be NULL. */
@@ -91,7 +101,8 @@ bool word_is_listed(const char *list, const char *word);
 
 /* The length of the verb's name at the start of its usage; 0 if it has none. */
 int verb_name_length(const struct cli_verb *v);
-/* The usage from the word at this position on; "" if it has fewer words. */
+/* Returns the rest of the usage string, starting at word number `position`, or "" if it has fewer
+ * words. */
 const char *verb_word(const struct cli_verb *v, int position);
 /* The least and the greatest number of arguments, including the words of the name. */
 void verb_count_args(const struct cli_verb *v, int *min, int *max);
@@ -102,15 +113,16 @@ bool verb_starts_with(const struct cli_verb *v, const char *const *words, int n)
 /* The index of an option in v->options, or -1. */
 int verb_find_option(const struct cli_verb *v, const char *name);
 
-/* False for a global option that the verb ignores, and for --dry-run and --yes if they mean nothing
- * to it. */
+/* True if a global option applies to the verb. False if the verb ignores it, and for --dry-run and
+ * --yes if they have no effect on the verb. */
 bool verb_uses_global(const struct cli_verb *v, const char *name);
 
 bool command_has_verbs(const struct cli_command *c);
-/* The verb that the arguments name, or else the row without a name, or NULL. */
+/* Returns the verb that the arguments name. Without a match, returns the command's unnamed row, or
+ * NULL if it has none. */
 const struct cli_verb *command_find_verb(const struct cli_command *c, const char *const *args,
                                          int n);
 /* Translates "ls" and "rm" to the command's verb; returns any other word as it is. */
 const char *command_resolve_alias(const struct cli_command *c, const char *word);
-/* The option of that name of any of the command's verbs, or NULL. */
+/* Finds an option by name among all of the command's verbs. Returns NULL if there is none. */
 const struct cli_option *command_find_option(const struct cli_command *c, const char *name);

@@ -1,4 +1,4 @@
-/* `confman agent`: its table. The agent is in agent/host. */
+/* Declares the options of `confman agent`, which is implemented in agent/host. */
 #include "agent/host/host.h"
 #include "cli/cmd/cmd.h"
 

@@ -106,7 +106,8 @@ static int apply_path(const struct options *o, struct arena *arena)
     return apply_file(o, arena);
 }
 
-/* The exit status tells what has happened to the cluster, so lost output must not change it. */
+/* Runs `confman apply`. A failure to write the output does not change the exit status, which must
+ * report what happened to the cluster. */
 static int run_apply(const struct options *o, struct arena *arena)
 {
     signal(SIGPIPE, SIG_IGN);

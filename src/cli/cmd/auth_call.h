@@ -14,7 +14,7 @@ struct auth_call {
 struct auth_call *auth_call_begin(const struct options *o, struct arena *arena);
 /* Sends c->request, wipes and closes it, and sets c->answer. Returns an exit status. */
 int auth_call_send(struct auth_call *c, const char *path);
-/* The same, and prints the text if it succeeds. */
+/* Like auth_call_send, and prints `text` on success. */
 int auth_call_change(struct auth_call *c, const char *path, const char *text);
 int auth_call_bad_answer(void); /* prints an error and returns its exit status */
 /* `title` is "users" or "roles". */

@@ -140,7 +140,8 @@ static bool has_only_certificates(struct span start)
            !memmem(start.data, start.len, key, strlen(key));
 }
 
-/* The file is replaced atomically, so it may be the one that this command itself trusts. */
+/* Exports the CA certificates. The output file is replaced atomically, so it may be the same file
+ * as --cacert. */
 static int ca_export(const struct options *o, struct arena *arena)
 {
     struct options anonymous = *o;

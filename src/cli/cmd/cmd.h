@@ -13,8 +13,8 @@ int cli_man(void);    /* prints the commands' part of the man page */
 
 /* True for `snapshot status`, `snapshot restore` and `import etcd` with its options. */
 bool cli_is_offline_verb(int argc, char **argv);
-/* Removes the global options from such a command line, and appends --json if one asks for JSON.
- * Prints errors and warnings, and returns an exit status. */
+/* Removes the global options from a command line for which cli_is_offline_verb is true. Appends
+ * --json if they ask for JSON output. Prints errors and warnings, and returns an exit status. */
 int cli_take_globals(int *argc, char **argv);
 
 /* The requests that an import sends to a running etcd. argv holds global options. Both print errors
@@ -64,14 +64,16 @@ int cli_can_i(const struct options *o, struct arena *arena);
 int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and `role revoke` */
 /* Names the regions that did not answer a request about conflicts. */
 void region_warn_unreachable(const json_t *answer);
-/* Prints the conflicts that would be lost with a region, given the response of what-if-lost. */
+/* Prints the conflicts that would be lost if a region were lost. `exposure` is the response of
+ * `region what-if-lost`. */
 int region_print_exposed_conflicts(const struct options *o, const json_t *exposure);
 int region_restore_all(const struct options *o, struct arena *arena);
 int region_discard_all(const struct options *o, struct arena *arena);
 void service_print(const json_t *instance); /* prints one instance as a line */
 int service_watch(const struct options *o, struct arena *arena);
-/* Writes the field "value" for the arguments KEY VALUE, and "type" if typed. Without a type, it
- * keeps that of the stored config. Prints an error and returns EXIT_USAGE if the value is bad. */
+/* Writes the JSON field "value" from the arguments KEY VALUE, and the field "type" if `typed` is
+ * set. If `type` is NULL, the stored config's type is kept. Prints an error and returns EXIT_USAGE
+ * if the value is invalid. */
 int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bool typed,
                   struct arena *arena);
 /* Logs in with OIDC. `method` is the issuer's entry in the response of GET /v1/login. *token is in

@@ -41,7 +41,7 @@ static const struct cli_command version_command = {
     .local = true,
 };
 
-/* In the order of the overview, and so by group. */
+/* In the order in which the help overview lists them. The commands of a group are adjacent. */
 const struct cli_command *const cli_commands[] = {
     &config_command,     &environment_command, &run_command,
     &deliveries_command, &diff_command,        &apply_command,
@@ -143,7 +143,8 @@ static int help(int argc, char **argv)
     return EXIT_DONE;
 }
 
-/* With a misspelled variable, the command would go to another cluster. */
+/* Warns about misspelled CONFMAN_ variables, because ignoring one could send the command to the
+ * wrong cluster. */
 static void warn_of_misspelled_variables(void)
 {
     static const char *const names[] = { "ENDPOINT", "CONTEXT" };
@@ -161,8 +162,9 @@ static void warn_of_misspelled_variables(void)
     }
 }
 
-/* Scripts run beside applications that set these variables for an SDK, so reading them would
- * redirect the scripts' writes. The agent uses another API than the SDKs. */
+/* Warns about environment variables that the SDKs read but this command ignores. They are often set
+ * for an application, and must not redirect the writes of scripts that run beside it. `confman
+ * agent` ignores the connection variables because it uses a different API. */
 static void warn_of_sdk_variables(const struct options *o)
 {
     static const struct {
@@ -193,7 +195,8 @@ static void warn_of_sdk_variables(const struct options *o)
     }
 }
 
-/* No such variable exists, but whoever sets it expects that nothing is written. */
+/* True if a dry run is requested only by an environment variable. confman does not support that
+ * variable, but a user who sets it expects that nothing is written. */
 static bool dry_run_is_only_in_variable(const struct options *o)
 {
     const char *value = getenv("CONFMAN_DRY_RUN");
@@ -201,7 +204,8 @@ static bool dry_run_is_only_in_variable(const struct options *o)
            o->verb->effect != VERB_READS && verb_uses_global(o->verb, "dry-run") && !o->dry_run;
 }
 
-/* A mistyped environment reads as an empty one. Scripts are spared the further requests. */
+/* Prints a note if an environment does not exist, because a mistyped one looks empty. This takes
+ * extra requests, so it is done only on a terminal. */
 static void note_unknown_environments(const struct options *o)
 {
     static const char *const names[] = { "environment", "to-environment" };
@@ -241,12 +245,13 @@ static int run(const struct cli_command *c, int argc, char **argv)
     return written ? status : cli_complain(EXIT_REFUSED, "standard output cannot be written");
 }
 
-/* A connection would otherwise get the number of a closed stream, and receive what is printed. The
- * placeholder is opened for the other direction, so that using the stream still fails. */
+/* Opens a placeholder for each closed standard stream. A socket would otherwise get its descriptor,
+ * and receive what is printed. The placeholder is opened for the opposite direction, so that using
+ * the stream still fails. */
 static void reserve_closed_streams(void)
 {
     for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++)
-        if (fcntl(fd, F_GETFD) < 0) /* open returns the lowest free number. */
+        if (fcntl(fd, F_GETFD) < 0) /* open reuses fd, the lowest free descriptor. */
             (void)open("/dev/null", (fd == STDIN_FILENO ? O_WRONLY : O_RDONLY) | O_CLOEXEC);
 }
 

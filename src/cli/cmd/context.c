@@ -15,7 +15,8 @@ enum { CONTEXT_NAME_MAX = 64 };
 
 /* ---- add ---- */
 
-/* Symbolic links are kept, because certificates are often renewed by changing one. */
+/* Makes a path absolute without resolving symbolic links, because certificates are often renewed by
+ * changing a link. */
 static int make_absolute(const char **path, struct arena *arena)
 {
     char here[PATH_MAX];
@@ -153,7 +154,7 @@ static int delete_context(const struct options *o, struct contexts *all, struct 
     return EXIT_DONE;
 }
 
-/* Says where the next command will go. */
+/* Prints the current context, and warns if an environment variable overrides it. */
 static void print_outcome(const struct options *o, const struct contexts *all)
 {
     const char *current = contexts_current(all), *endpoint = getenv("CONFMAN_ENDPOINT");
@@ -174,7 +175,7 @@ static void print_outcome(const struct options *o, const struct contexts *all)
         cli_complain(EXIT_DONE, "warning: CONFMAN_ENDPOINT overrides the context; unset it");
 }
 
-/* Only `add` uses the connection options. */
+/* Rejects global options that would be ignored. Only `context add` uses the connection options. */
 static int check_globals(const struct options *o)
 {
     bool stored = o->endpoint || o->cacert || o->cert || o->key || o->user || o->password_file ||
@@ -194,8 +195,8 @@ static int check_globals(const struct options *o)
 
 typedef int context_edit(const struct options *o, struct contexts *all, struct arena *arena);
 
-/* The edit is first tried without the lock, so that one that fails or changes nothing creates no
- * file. */
+/* Edits the contexts file. The edit is first tried without the lock, so that a failed or empty edit
+ * creates no file. */
 static int change(const struct options *o, context_edit *edit, struct arena *arena)
 {
     int status = check_globals(o);

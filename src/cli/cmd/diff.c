@@ -8,7 +8,8 @@
 #include "cli/output.h"
 #include "cli/refusal.h"
 
-/* A mistyped name has no differences either. name is NULL for a prefix. */
+/* Checks whether a diff is empty only because a name is mistyped, and says so. name is NULL for a
+ * prefix. */
 static void explain_empty_diff(const struct options *o, const char *name)
 {
     const char *from = option_text_or(o, "environment", "default");

@@ -51,7 +51,8 @@ static void print_report(const json_t *report)
         puts("\nThe cluster is healthy.");
 }
 
-/* The fallback report, for when the caller cannot log in or the member is not ready to make one. */
+/* Builds a minimal report, for when the caller cannot log in or the member is not ready to produce
+ * a full one. */
 static json_t *report_only(const char *reason)
 {
     const char *action = "For a full report, log in, or try another member with --endpoint.";

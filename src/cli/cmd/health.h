@@ -6,9 +6,9 @@
 /* Returns the response of /v1/doctor, or NULL without a message: etcd and older releases have no
  * such route. The caller releases it with json_decref. */
 json_t *health_fetch_report(struct client *c);
-/* A member that was just cut off still names a leader, but its report finds no quorum. For such a
- * report, moves c to another member that has a leader, frees and clears *report, and returns true:
- * the caller then asks again. */
+/* If the report finds no quorum, reconnects c to another member that has a leader. It then frees
+ * and clears *report and returns true, and the caller fetches the report again. This catches a
+ * member that was just partitioned and still reports a leader. */
 bool health_try_other_member(struct client *c, json_t **report);
 /* Asks /health why writes fail, and returns NULL if it names no reason. It sends no credentials,
  * because a password cannot be verified without a quorum. */
@@ -17,7 +17,8 @@ const char *health_ask_anonymously(const struct options *o, struct arena *arena)
 /* Returns the state of a member of the report, with "stalled" in place of "up" if it is stalled. */
 const char *health_member_state(const json_t *member);
 
-/* The columns that health_add_cells fills, from a member of the report or NULL. */
+/* The table columns that health_add_cells fills from a member's entry in the health report, which
+ * may be NULL. */
 /* clang-format off */
 #define HEALTH_COLUMNS                                                                             \
     { "STATE", " state=%s", .optional = true },                                                    \

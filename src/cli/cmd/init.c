@@ -29,12 +29,13 @@ struct init {
     struct setup setup;
     struct arena *arena;
     const char *backup; /* the file to restore, or NULL */
-    struct buf shares;  /* of the backup's seal, one on each line */
+    struct buf shares;  /* the key shares that unseal the backup, one per line */
     struct span password, ca_request, token_request;
-    const char *cluster_token; /* makes the IDs differ from those of an earlier cluster */
-    char sockets[32];          /* the private directory */
-    int server;                /* the process ID, or 0 */
-    size_t relayed_bytes;      /* of its log */
+    /* Makes the cluster and member IDs differ from an earlier cluster's. */
+    const char *cluster_token;
+    char sockets[32];     /* the private directory */
+    int server;           /* the process ID, or 0 */
+    size_t relayed_bytes; /* how much of the server's log has been printed */
     struct options client;
     json_t *token; /* the response that has the join token */
 };
@@ -99,7 +100,8 @@ static int start_server(struct init *x)
                         strerror(errno));
 }
 
-/* Returns the server's exit status. SIGINT and SIGTERM are noticed here, and count as a failure. */
+/* Stops the temporary server and returns an exit status. A SIGINT or SIGTERM that has arrived
+ * counts as a failure. */
 static int stop_server(struct init *x)
 {
     int status = EXIT_DONE, how = 0, id;
@@ -152,7 +154,8 @@ static bool has_certificate(struct init *x)
     return access(setup_path(&x->setup, "tls/" ENROLL_MEMBER_FILE), F_OK) == 0;
 }
 
-/* Prints what the server has logged since the last call. Returns true if it has no space. */
+/* Prints what the server has logged since the last call. Returns true if the log says that the
+ * server is out of space. */
 static bool relay_log(struct init *x)
 {
     struct buf log;
@@ -278,7 +281,8 @@ static int run_child(const struct init *x, char *const argv[])
     return -1;
 }
 
-/* Repeats the warnings of `snapshot restore`. Its other lines describe steps that init replaces. */
+/* Prints the warnings of `snapshot restore`. Its other output is dropped, because it describes next
+ * steps that do not apply to `confman init`. */
 static void relay_warnings(const struct init *x)
 {
     static const char *const starts[] = { "warning: ", "The backup has ", "To revoke " };
@@ -294,8 +298,9 @@ static void relay_warnings(const struct init *x)
     }
 }
 
-/* The seal is checked first, because the member needs the CA's key for its certificate. A backup
- * with single damaged records is still restored. Shares are checked later, by the server. */
+/* Restores the backup. First verifies that its seal can be opened, because the member needs the
+ * encrypted CA key to get its certificate. A few damaged records do not stop the restore. Key
+ * shares are checked later, by the server. */
 static int restore_backup(const struct init *x)
 {
     const struct setup *s = &x->setup;
@@ -321,7 +326,8 @@ static int restore_backup(const struct init *x)
     if (verified != EXIT_DONE && verified != EXIT_REFUSED)
         return report_log(x, "the backup cannot be opened with this seal. If the key was replaced "
                              "since, add --set seal-key-file-previous=OLD_FILE");
-    /* Both commands report the same warnings and the same damage, so keep their logs apart. */
+    /* `snapshot verify` and `snapshot restore` report the same warnings and damage, so keep their
+     * logs separate. */
     const char *log = setup_path(s, "setup.log");
     struct buf verify_log;
     buf_open(&verify_log, &cli_heap);
@@ -452,8 +458,9 @@ static int import_seal(struct init *x, struct span config)
     return status;
 }
 
-/* Nobody knows root's password, so nobody can write keys that would keep the cluster from being
- * added. The other regions' root replaces it. */
+/* Root gets a random password that is never shown. Nobody can then write keys that would prevent
+ * this cluster from being added as a region. Once it is added, the other regions' root user
+ * replaces this one. */
 int init_prepare_region(const struct setup *s, struct span seal_config)
 {
     struct init x = { .setup = *s,

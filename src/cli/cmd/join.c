@@ -26,8 +26,8 @@ struct join {
     struct arena *arena;
     struct span token, fingerprint, key, csr;
     const char *endpoints;
-    bool may_be_recorded; /* the cluster may have accepted this key */
-    bool was_refused;     /* a member has given a reason, so the cluster runs */
+    bool may_be_recorded; /* the cluster may already have accepted this member's key */
+    bool was_refused;     /* a member has answered with an error, so the cluster is running */
     json_t *answer;
 };
 
@@ -63,7 +63,8 @@ static int read_token(struct join *j, const struct options *o)
     return endpoints_check(j->endpoints, "--server");
 }
 
-/* Takes the key and CSR of an earlier attempt from the marker file, or stores new ones there. */
+/* Loads the private key and CSR of an earlier attempt from the marker file "unfinished", or creates
+ * them and stores them there. */
 static int load_identity(struct join *j)
 {
     struct file *marker = j->setup.marker;
@@ -85,7 +86,8 @@ static int load_identity(struct join *j)
     return EXIT_DONE;
 }
 
-/* The empty token keeps stored logins from being sent. */
+/* Returns the options for connecting to a member. The token is empty, so that no stored login is
+ * sent. */
 static struct options connection(const struct join *j, const char *endpoint)
 {
     return (struct options){ .of = j->setup.o->of,
@@ -96,7 +98,8 @@ static struct options connection(const struct join *j, const char *endpoint)
                              .timeout_ms = REQUEST_TIMEOUT_S * 1000 };
 }
 
-/* Downloads the cluster's CAs without trusting the server, and stores the one that is pinned. */
+/* Downloads the cluster's CA certificates without verifying the server, and stores the one that the
+ * join token pins. */
 static int fetch_pinned_ca(struct join *j, const char *endpoint)
 {
     struct options o = connection(j, endpoint);
@@ -208,7 +211,8 @@ static const char *list_members(const struct join *j, const char *field)
     return arena_take_text(j->arena, &b);
 }
 
-/* The description has the encrypted seal key, so the cluster sends it only with an admission. */
+/* Checks this member's seal settings against the cluster's seal. That is possible only after
+ * admission, because the cluster's description of its seal includes the encrypted key. */
 static int check_own_seal(const struct join *j)
 {
     struct span seal = jsonr_get_text(j->answer, "seal");
@@ -247,8 +251,8 @@ static int store_answer(struct join *j)
     return status == EXIT_DONE ? setup_commit(s) : status;
 }
 
-/* The machine cannot renew its certificate until it is in the cluster, so the first start needs
- * both a valid admission and a valid certificate. */
+/* Describes the deadline for the new member's first start: when its admission or its certificate
+ * expires, whichever is first. It cannot renew the certificate before it has joined. */
 static const char *start_deadline(const struct join *j)
 {
     struct x509_cert_info info;

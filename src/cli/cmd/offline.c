@@ -52,7 +52,7 @@ static int check_global(int length, char **words, bool live_source, bool *json)
     if (status != EXIT_DONE)
         return status;
     *json = *json || o.json;
-    if (!name || word_is_listed("output json", name)) /* -ojson has no name */
+    if (!name || word_is_listed("output json", name)) /* name is NULL for the form -ojson. */
         return EXIT_DONE;
     if (live_source && word_is_listed(source_options, name))
         return cli_complain(EXIT_USAGE, "import etcd does not support --%s; use --source-%s", name,

@@ -316,7 +316,7 @@ static int run_region(const struct options *o, struct arena *arena)
     return cli_usage(o);
 }
 
-/* Lists the regions that `region share --force` takes off the prefix's list. */
+/* Lists the regions that `region share --force` removes from those that share the prefix. */
 static void list_dropped_regions(const struct options *o, struct buf *out)
 {
     struct buf path;
@@ -365,7 +365,8 @@ static int run_share(const struct options *o, struct arena *arena)
     return run_region(o, arena);
 }
 
-/* No dry run precedes the question, because older servers refuse that dry run after a split. */
+/* Asks for confirmation without the usual dry run, because older servers reject a dry run of
+ * `region rejoin` after a split between regions. */
 static int run_rejoin(const struct options *o, struct arena *arena)
 {
     const char *from = option_text(o, "from");

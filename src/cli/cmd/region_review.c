@@ -138,8 +138,8 @@ static int resolve_conflict(const struct options *o, const json_t *c, bool resto
     return status;
 }
 
-/* Restores one write that was set aside. Later writes to the same key follow the first: they are
- * restored over it if it succeeded, and stay set aside if it failed. */
+/* Restores one write that was set aside for review. Later writes to the same key share the outcome
+ * of the first: they overwrite it if it was restored, and otherwise stay set aside. */
 static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes,
                           bool *incomplete)
 {

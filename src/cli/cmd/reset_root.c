@@ -43,7 +43,7 @@ static int leave_request(const char *dir, const char *path, struct span password
                 : cli_complain(EXIT_REFUSED, "%s cannot be written: %s", path, strerror(error));
 }
 
-/* Returns false if the member has left no reason. */
+/* Reads why the member rejected the reset. Returns false if it has written no reason. */
 static bool read_refusal(const char *path, char why[REFUSAL_MAX])
 {
     FILE *f = fopen(path, "re");

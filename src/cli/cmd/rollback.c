@@ -54,8 +54,8 @@ static bool rollback_body(const struct options *o, struct buf *b, struct arena *
     return true;
 }
 
-/* The server accepts names that never existed. If all are such, the user would take the rollback
- * for done while the bad value is still served. */
+/* Reports names that never existed, which the server accepts silently. Fails if that is true of all
+ * names, because the user would otherwise believe that the bad value was rolled back. */
 static int check_names(const struct options *o, int64_t changed)
 {
     const char *environment = option_text_or(o, "environment", "default");
@@ -83,7 +83,8 @@ static void warn_of_empty_prefix(const struct options *o)
                      environment, o->of == &flag_command ? "flag" : "config", prefix);
 }
 
-/* The revision 1 is an easy slip for the version v1, and deletes whatever was created after it. */
+/* Warns if the rollback deletes anything. A user can easily type 1 (a revision) instead of v1 (a
+ * version), which deletes whatever was created after that revision. */
 static void warn_of_deletions(const struct options *o, const json_t *result)
 {
     bool flags = o->of == &flag_command;

@@ -1,4 +1,4 @@
-/* `confman run`: its table. The supervisor is in agent/run. */
+/* Declares the options of `confman run`, which is implemented in agent/run. */
 #include "agent/run/run.h"
 #include "cli/cmd/cmd.h"
 #include "cli/options.h"

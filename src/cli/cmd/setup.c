@@ -107,7 +107,8 @@ static const char *address(const struct setup *s, const char *host, int64_t port
                         (long long)port);
 }
 
-/* Only by its spelling: Debian resolves a machine's own name to a loopback address. */
+/* Looks only at the host's spelling. The name is not resolved, because Debian resolves a machine's
+ * own name to a loopback address. */
 bool setup_is_loopback(const char *host)
 {
     return word_is_listed("localhost ::1", host) ||
@@ -213,8 +214,8 @@ static bool names_path(const char *name)
                           name);
 }
 
-/* True for a file that may appear later: the server reads it at each use, or systemd provides it
- * only while the service runs. */
+/* True for a file that need not exist yet: either the server reads it at each use, or systemd
+ * provides it only while the service runs. */
 static bool may_appear_later(const char *name, const char *path)
 {
     return word_is_listed("reference-vault-token-file seal-transit-token-file "
@@ -223,7 +224,8 @@ static bool may_appear_later(const char *name, const char *path)
            span_starts(span_text(path), SPAN("/run/credentials/"));
 }
 
-/* The server reads these files at its start, when a join token is already used. */
+/* Checks that a file named in a setting is usable. The server would notice only when it starts,
+ * after the join token has been used. */
 static int check_input_file(const char *name, const char *path)
 {
     char why[CIPHER_WHY_MAX];
@@ -299,7 +301,7 @@ static int check_value(const struct setup *s, const char *name, const char *valu
 {
     if (strcmp(name, "managed-tls-hosts") == 0)
         return check_certificate_hosts(s, value);
-    /* Files in the member's directory are yet to be created. */
+    /* Skip files in the member's directory, because they have not been created yet. */
     if (span_starts(span_text(value), span_text(setup_path(s, ""))))
         return EXIT_DONE;
     if (strcmp(name, "audit-log") == 0 && value[0] == '/')
@@ -359,7 +361,8 @@ static int read_own_settings(struct setup *s)
             return EXIT_USAGE;
         warn_of_unmanaged_tls(s, name, value);
         setup_set(s, name, value);
-        /* A previous key is no seal by itself: it goes with the member's current key. */
+        /* seal-key-file-previous alone does not configure a seal; it only supplements the member's
+         * current key. */
         if (value[0] && strncmp(name, "seal-", 5) == 0 &&
             strcmp(name, "seal-key-file-previous") != 0)
             s->own_seal = true;
@@ -382,19 +385,22 @@ static int try_listeners(const struct setup *s, const struct setting *one, struc
         if (tcp_parse(item, &a, NULL) != ERR_OK ||
             (!a.port[0] && strcmp(one->name, "listen-dns") == 0))
             return cli_complain(EXIT_USAGE, "%s: %s is not HOST:PORT", one->name, item);
-        /* The service may get a socket's directory or a privileged port that this command lacks. */
+        /* Skip Unix sockets and privileged ports. The server may get access to them as a system
+         * service, even if this command has none. */
         if (strtol(a.port, NULL, 10) < UNPRIVILEGED_PORT_MIN)
             continue;
         enum err e = tcp_listen(&a, &held->fds[held->n], why);
         if (e == ERR_IO)
             return cli_complain(EXIT_USAGE, "%s: %s; check the addresses in --set", one->name, why);
-        held->n += e == ERR_OK; /* the server waits for a name that does not resolve yet */
+        /* An unresolved host name is not an error, because the server waits until it resolves. */
+        held->n += e == ERR_OK;
     }
     return EXIT_DONE;
 }
 
-/* The context, join tokens and other members use the advertised port. With --bind, NAT may forward
- * it to another port, so a mismatch is only a warning. */
+/* Checks that the listen port equals the advertised port, which the context, join tokens and other
+ * members use. With --bind a mismatch is only a warning, because NAT may forward one port to the
+ * other. */
 static int check_advertised_port(const struct setup *s, const struct setting *one, int64_t port)
 {
     char *rest = arena_format(s->arena, "%s", one->value);
@@ -431,7 +437,7 @@ static int check_listeners(const struct setup *s, int64_t client_port)
     return status;
 }
 
-/* A JSON string is also a YAML scalar. */
+/* Writes the settings file. Values are quoted as JSON strings, which are valid YAML scalars. */
 static int write_settings(const struct setup *s)
 {
     struct buf b;
@@ -500,7 +506,8 @@ static struct span read_certificates(const struct setup *s, const char *name)
     return found;
 }
 
-/* True if both are known, and the CAs have signed no certificate of the chain. */
+/* True if none of the CAs has signed a certificate of the chain. False if either argument is
+ * empty. */
 static bool is_untrusted(struct span chain, struct span cas, struct arena *arena)
 {
     struct x509_cert_info info;
@@ -529,7 +536,8 @@ int setup_check_peer_files(const struct setup *s, struct span cluster_cas)
     return EXIT_DONE;
 }
 
-/* The servers that this command starts must not follow the shell's variables to other data. */
+/* Unsets the server's environment variables, so that they cannot point the servers that this
+ * command starts at other data. */
 static void clear_server_variables(struct arena *arena)
 {
     for (char **entry = environ; *entry;) {
@@ -558,7 +566,8 @@ static int remove_entry(const char *path, const struct stat *s, int type, struct
     return remove(path);
 }
 
-/* A command that is killed in setup_write leaves FILE.XXXXXX, which may hold the seal key. */
+/* Removes a temporary file FILE.XXXXXX, which may hold the seal key. Such a file is left if the
+ * command is killed in setup_write. */
 static void remove_if_temporary(void *context, const char *name)
 {
     const struct setup *s = context;
@@ -594,8 +603,9 @@ static void note_entry(void *context, const char *name)
     c->other = c->other || !(half_written || word_is_listed(". .. lost+found " MARKER_FILE, name));
 }
 
-/* An attempt writes the pending settings file before its other files, and removes it after them.
- * The marker alone proves nothing about those files, because it outlasts a failed join. */
+/* Fails if the directory has files that are not from an interrupted setup. Such a setup is
+ * recognized by its pending settings file, which is written first and removed last. The marker file
+ * alone is not enough, because it remains after a failed join has cleaned up. */
 static int check_unused(const struct setup *s)
 {
     struct contents c = { 0 };
@@ -624,15 +634,16 @@ static int claim_directory(struct setup *s)
         return cli_complain(EXIT_REFUSED, "%s is in use by another confman init or join", s->dir);
     if (e != ERR_OK)
         return cli_complain(EXIT_REFUSED, "%s; run it as root, or give another --dir", file_why());
-    /* Another command may have completed the directory before this one got the lock. */
+    /* Check again, because another command may have set up the directory before this one got the
+     * lock. */
     int status = check_unused(s);
     if (status != EXIT_DONE)
         setup_end(s, EXIT_DONE, false);
     return status;
 }
 
-/* The server of a killed init writes a checkpoint as it stops. That file must not end up in the
- * new data directory. Returns false if the server keeps running. */
+/* Waits until the temporary server of a killed `confman init` has exited. It writes a checkpoint as
+ * it stops, which must not end up in the new data directory. Returns false if it keeps running. */
 static bool await_earlier_server(const struct setup *s)
 {
     for (int waited_ms = 0; waited_ms < CHECK_TIMEOUT_MS; waited_ms += LOCK_POLL_MS) {
@@ -733,8 +744,9 @@ static const char *choose_context_name(const struct setup *s, const struct conte
     }
 }
 
-/* The local member is the only endpoint. Unlike the other members, endpoints are not replaced by a
- * login, and are not checked against the cluster ID. */
+/* Only the local member is stored as the context's endpoint. The other members go into `members`,
+ * because that list is refreshed at each login and checked against the cluster ID, whereas
+ * endpoints are not. */
 void setup_store_context(struct setup *s, const char *members, const char *cluster,
                          const char *password_file)
 {
@@ -748,7 +760,8 @@ void setup_store_context(struct setup *s, const char *members, const char *clust
     bool good = contexts_open(&all, true, s->arena) == EXIT_DONE;
     if (good) {
         one.name = choose_context_name(s, &all, one.cacert);
-        /* A context that uses this directory was made for a member that is no longer here. */
+        /* Make the new context current if there is none, or if the current one uses this directory.
+         * Its member no longer exists. */
         const char *current = json_string_value(json_object_get(all.root, "current"));
         if (!current ||
             span_is(jsonr_get_text(json_object_get(all.all, current), "cacert"), one.cacert))

@@ -18,7 +18,7 @@ struct setup {
     const char *dir, *name, *host;
     int64_t peer_port;
     const char *peer, *client; /* HOST:PORT and https://HOST:PORT */
-    bool own_seal;             /* --set names a seal, so no key file is written */
+    bool own_seal;             /* --set configures a seal, so no seal key file is written */
     struct setting {
         const char *name, *value;
     } settings[SETUP_SETTINGS_MAX];
@@ -42,15 +42,17 @@ int setup_begin(struct setup *s, const struct options *o, struct arena *arena);
 void setup_set(struct setup *s, const char *name, const char *value);
 const char *setup_path(const struct setup *s, const char *file);
 int setup_write(const struct setup *s, const char *file, struct span text); /* with mode 0600 */
-/* Runs the server's validation. `seal` is the cluster's description of its seal, or empty. */
+/* Checks the settings with the server's own validation. `seal` describes how the cluster's
+ * encryption key is sealed, or is empty. */
 int setup_check_settings(const struct setup *s, struct span seal);
-/* Refuses peer certificates that this member or the cluster would not trust. Call it once the
- * managed files exist. `cluster_cas` are the CAs that another member trusts, or empty. */
+/* Rejects peer certificates that this member or the cluster would not trust. Call it after the
+ * certificate files that confman manages are written. `cluster_cas` are the CAs that another member
+ * trusts, or empty. */
 int setup_check_peer_files(const struct setup *s, struct span cluster_cas);
 /* Writes the settings file, which completes the setup. */
 int setup_commit(struct setup *s);
-/* Releases the directory. Unless the status is EXIT_DONE, removes what was written, except the
- * marker if `resumable` is set. */
+/* Unlocks the member's directory. Unless status is EXIT_DONE, removes the files that were written.
+ * The marker file "unfinished" is kept if `resumable` is set. */
 void setup_end(struct setup *s, int status, bool resumable);
 /* Stores a context for the user root. A failure only prints a warning. */
 void setup_store_context(struct setup *s, const char *members, const char *cluster,

@@ -102,8 +102,9 @@ static int fail_unwritable(const char *reason)
     return cli_complain(EXIT_REFUSED, "writes fail. %s. For advice, run: confman doctor", reason);
 }
 
-/* In etcd's status, confman reports the whole store as in use, because it needs no
- * defragmentation. Leaves *out unchanged if the server is etcd. */
+/* Fetches the size of the live data. etcd's Status call does not have it: confman reports the whole
+ * store as in use there, because it needs no defragmentation. Leaves *out unchanged if the server
+ * is etcd. */
 static void fetch_live_bytes(struct client *c, int64_t *out)
 {
     char why[JSONR_WHY_MAX];

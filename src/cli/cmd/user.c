@@ -21,7 +21,7 @@ static int new_password(struct auth_call *c, size_t known, struct span *password
     if (colon && !option_text(c->o, "new-password-file") && !option_flag(c->o, "no-password")) {
         *password = span_from(c->name, (size_t)(colon + 1 - c->name.data));
         c->name.len = (size_t)(colon - c->name.data);
-        if (!password->len) /* often an unset variable in a script */
+        if (!password->len) /* an empty password often comes from an unset variable in a script */
             cli_complain(EXIT_DONE,
                          "warning: the password of %.*s is empty; set one with confman user passwd",
                          SPAN_ARG(c->name));
@@ -40,7 +40,8 @@ static int new_password(struct auth_call *c, size_t known, struct span *password
     return status;
 }
 
-/* The verb's template would cut the name at its first colon. */
+/* Describes the dry run for a user name with a colon. The default description would cut the name
+ * there, to hide a password. */
 static void describe(const struct auth_call *c, const char *action)
 {
     if (dry_run_is_active() && c->name.len && memchr(c->name.data, ':', c->name.len))
@@ -66,8 +67,9 @@ static int user_add(const struct options *o, struct arena *arena)
     return auth_call_change(c, "/etcdserverpb.Auth/UserAdd", "the user is added");
 }
 
-/* A name can contain colons, such as "service:ci". Returns the length of the longest user name with
- * which NAME[:PASSWORD] starts, or 0. It lists the users, to keep the password out of a URL. */
+/* Returns the length of the longest existing user name with which NAME[:PASSWORD] starts, or 0. A
+ * name can itself contain colons, as in "service:ci". All users are listed, because looking up the
+ * text would put the password in a URL. */
 static size_t existing_name_length(const struct options *o, struct span text)
 {
     struct buf path;
@@ -90,7 +92,8 @@ static size_t existing_name_length(const struct options *o, struct span text)
     return longest;
 }
 
-/* Before cluster version 13, UserChangePassword reports success for such a user. */
+/* True if the user was created without a password. The client checks this because, before cluster
+ * version 13, UserChangePassword wrongly reports success for such a user. */
 static bool cannot_have_password(const struct options *o, const char *name)
 {
     struct buf path;

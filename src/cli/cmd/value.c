@@ -72,7 +72,8 @@ static int check_policy(const struct options *o, const struct verb *v, struct bu
     char policy[32] = " local ";
     json_t *a;
     struct options local = *o;
-    local.consistency = NULL; /* The region table is not a shared key. */
+    /* --consistency applies to keys shared between regions, not to the region table. */
+    local.consistency = NULL;
     buf_text(path, "/v1/regions");
     int status = door_read(&local, "GET", path, SPAN_NONE, &a);
     const json_t *prefixes = json_object_get(a, "prefixes");

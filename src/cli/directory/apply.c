@@ -4,7 +4,8 @@
 #include "cli/directory/directory_int.h"
 #include "cli/door.h"
 
-enum { ATTEMPTS_MAX = 8 }; /* of each request of an undo, so that it outlasts an election */
+/* Attempts for each request of an undo; enough to outlast a leader election. */
+enum { ATTEMPTS_MAX = 8 };
 
 static volatile sig_atomic_t interrupted;
 
@@ -46,8 +47,8 @@ static enum outcome_of_write outcome_of(const struct run *r, int status)
                : WRITE_REFUSED;
 }
 
-/* Writes an object that is not part of a transaction. The routes of kinds without versions have no
- * conditions, so such an object is compared just before the write. */
+/* Writes an object that is not part of a transaction. Unversioned kinds have no conditional write,
+ * so such an object is read and compared just before it is written. */
 static enum outcome_of_write write_object(struct run *r, struct planned *c, bool undo)
 {
     struct span from = value_of(undo ? c->after : c->before),
@@ -61,8 +62,9 @@ static enum outcome_of_write write_object(struct run *r, struct planned *c, bool
         cli_complain(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
     }
-    /* Vault's route would keep the restrictions of the added policy in force, in place of those of
-     * an earlier deleted policy of that name. */
+    /* To undo adding a Vault policy, delete its key directly. Vault's delete route keeps a deleted
+     * policy's restrictions in force, and these would replace the restrictions of an earlier
+     * deleted policy with the same name. */
     if (undo && c->kind == KIND(POLICY) && !to.len) {
         int deleted = directory_delete_stored(r, c->kind, c->name);
         c->written = deleted != EXIT_DONE;
@@ -100,7 +102,8 @@ static void note_written(struct step step, const struct jdoc *item, struct arena
     }
 }
 
-/* The server names a change whose condition has failed only by its index. */
+/* Prints the names of the objects whose version check failed. The server reports only their
+ * indexes. */
 static void report_conflicts(struct run *r, struct step step, const struct jdoc *answer)
 {
     const struct jdoc *errors = jdoc_get_typed(answer, "errors", JDOC_ARRAY);
@@ -112,7 +115,8 @@ static void report_conflicts(struct run *r, struct step step, const struct jdoc 
                              label_of(r, step.changes[i]));
 }
 
-/* An undo prints each kind of refusal once. Its summary names the objects. */
+/* True if the undo has already printed this kind of error. Each kind is printed once, and the final
+ * summary names the objects. */
 static bool repeats_refusal(struct run *r)
 {
     for (size_t i = 0; i < r->undo_refusals.n; i++)
@@ -137,7 +141,8 @@ static enum outcome_of_write write_transaction(struct run *r, struct step step, 
         step.changes[i]->written = false;
     for (uint32_t i = 0; status == EXIT_DONE && !undo && items && i < items->n; i++)
         note_written(step, &items->items[i], &r->scratch);
-    if (undo ? step.n > 1 : directory_must_split(r, step)) /* Its halves are tried next. */
+    /* Print no error, because the caller retries the step in two halves. */
+    if (undo ? step.n > 1 : directory_must_split(r, step))
         return outcome;
     if (undo && status == EXIT_REFUSED && repeats_refusal(r))
         return outcome;
@@ -170,8 +175,8 @@ static bool read_again(struct run *r, const struct planned *c, struct object *no
     return false;
 }
 
-/* Finds out what a request without a definite response has written. Returns false unless it has
- * certainly been applied, since it could otherwise still take effect later. */
+/* Reads a step's objects to learn the outcome of a request that got no definite response. Returns
+ * true only if the step was certainly applied; otherwise it could still take effect later. */
 static bool recover_step(struct run *r, struct step step)
 {
     bool applied = true;
@@ -181,7 +186,8 @@ static bool recover_step(struct run *r, struct step step)
         if (!read_again(r, c, &now))
             return false;
         if (span_equal(now.value, value_of(c->before))) {
-            /* A step is atomic, so any new values among its objects are someone else's. */
+            /* This object is unchanged, so the atomic step was not applied. New values in its other
+             * objects come from another writer. */
             while (i-- > 0)
                 step.changes[i]->written = false;
             return false;
@@ -193,7 +199,8 @@ static bool recover_step(struct run *r, struct step step)
     return applied;
 }
 
-/* The same for an undo. Returns false if the objects cannot be read. */
+/* Reads a step's objects to learn the outcome of an undo request that got no definite response.
+ * Returns false if they cannot be read. */
 static bool recover_undo(struct run *r, struct step step)
 {
     for (size_t i = 0; i < step.n; i++) {
@@ -225,14 +232,16 @@ static bool undo_step(struct run *r, struct step step)
     }
     if (outcome != WRITE_REFUSED || step.n == 1)
         return outcome != WRITE_UNKNOWN;
-    /* Halving finds a refused change in a few requests. It also suits a transaction that is only
-     * too large: a deletion makes the server read more keys than the creation did. */
+    /* Undo each half separately. That isolates a refused change in a few requests. It also helps if
+     * the undo is just too large, since a deletion makes the server read more keys than the
+     * creation did. */
     size_t cut = directory_find_cut(step), half = cut ? cut : step.n / 2;
     return undo_step(r, (struct step){ step.changes + half, step.n - half }) &&
            undo_step(r, (struct step){ step.changes, half });
 }
 
-/* The transactions come last, because the old values need the old schemas, guards and quotas. */
+/* Undoes the applied steps. Transactions are undone last, because the old values need the old
+ * schemas, guards and quotas. */
 static bool undo_steps(struct run *r)
 {
     bool answers = true;
@@ -243,8 +252,9 @@ static bool undo_steps(struct run *r)
     return answers;
 }
 
-/* The steps were ordered for the new schemas. Under the old ones, a value may be accepted only once
- * others are restored, so refused changes are tried again for as long as that helps. */
+/* Undoes the apply, and retries refused changes for as long as that makes progress. The steps were
+ * ordered for the new schemas; under the old ones, a value may be valid only after others are
+ * restored. */
 static void undo_all(struct run *r)
 {
     const struct step all = { r->changes.items, r->changes.n };
@@ -303,11 +313,13 @@ static size_t report_differences(struct run *r, const struct objects *stored)
     return n;
 }
 
-/* The conditions cover only the objects that a step writes. Others can change meanwhile, such as by
- * the undo of another apply, whose values this one has read and found correct. */
+/* Compares the cluster with the directory again after the apply. Version checks cover only the
+ * objects that were written. One that already matched may have changed since, for example because a
+ * concurrent apply was undone. */
 static int compare_again(struct run *r)
 {
-    const struct objects first = r->current; /* The changes point into this list. */
+    /* Keep the old list, because r->changes points into it. */
+    const struct objects first = r->current;
     r->current = (struct objects){ 0 };
     bool hushed = cli_hush(true);
     int status = directory_read_cluster(r);
@@ -315,7 +327,8 @@ static int compare_again(struct run *r)
     size_t n = status == EXIT_DONE ? report_differences(r, &r->current) : 0;
     VEC_CLOSE(&r->current, &cli_heap);
     r->current = first;
-    if (status != EXIT_DONE) /* The apply may have taken away the caller's own permission. */
+    /* Only warn, because the apply may have removed the caller's own read permission. */
+    if (status != EXIT_DONE)
         cli_complain(EXIT_DONE, "warning: all changes were written, but the cluster could not be "
                                 "read again; check it with confman plan");
     return n ? cli_complain(EXIT_DRIFT,
@@ -328,7 +341,8 @@ static int compare_again(struct run *r)
 static int write_all(struct run *r)
 {
     catch_signals();
-    r->keeps_steps |= r->steps.n == 1; /* The plan was shown as atomic. */
+    /* Never split a single step, because the plan was shown to the user as atomic. */
+    r->keeps_steps |= r->steps.n == 1;
     for (size_t i = 0; i < r->steps.n;) {
         if (interrupted)
             return undo(r, i, WRITE_DONE);
@@ -336,7 +350,7 @@ static int write_all(struct run *r)
         if (outcome == WRITE_DONE)
             i++;
         else if (directory_must_split(r, r->steps.items[i]))
-            directory_split_step(r, i); /* Its dry run did not see the earlier steps. */
+            directory_split_step(r, i); /* Earlier steps have made this one too large. */
         else
             return undo(r, i, outcome);
     }
@@ -359,8 +373,9 @@ static int check_proposal(struct run *r)
                : EXIT_DONE;
 }
 
-/* The server refuses a write to an object that a rollout is changing. But after a revert of the
- * commit that has started the rollout, there is nothing to write, and the rollout would go on. */
+/* Fails if an active rollout is changing an object whose stored value matches the directory. That
+ * happens after reverting the commit that started the rollout. There is then no write for the
+ * server to refuse, and the rollout would continue unnoticed. */
 static int check_rollouts(struct run *r)
 {
     for (size_t i = 0; i < r->rolling.n; i++)
@@ -411,8 +426,9 @@ static const char *find_plan_mismatch(struct run *r, const struct jdoc *saved)
     return NULL;
 }
 
-/* An environment that inherits from the directory's need not be among its objects. A plan of a
- * read-only user lists no environments, and so cannot be compared. */
+/* Returns an error if the changes now affect an environment that the saved plan does not list, such
+ * as a new child environment outside the directory. Skips a plan made by a read-only user, because
+ * it lists no environments. */
 static const char *find_new_reach(struct run *r, const struct jdoc *saved)
 {
     const struct jdoc *listed = jdoc_get_typed(saved, "reaches", JDOC_ARRAY);
@@ -495,7 +511,8 @@ static int apply(struct run *r)
         directory_print_text(r, true);
     if (fflush(stdout) != 0 || ferror(stdout))
         return cli_complain(EXIT_REFUSED, "standard output cannot be written; nothing was changed");
-    if (r->changes.n && (!o->dry_run || option_flag(o, "rollout"))) /* Rollouts have a dry run. */
+    /* A rollout is sent even with --dry-run, because its route has a dry run of its own. */
+    if (r->changes.n && (!o->dry_run || option_flag(o, "rollout")))
         status = proposal ? propose(r, proposal, &id) : write_all(r);
     if (status == EXIT_DONE)
         print_result(r, proposal, id);

@@ -1,4 +1,5 @@
-/* Reads objects from the cluster. A reader returns all that is selected, or an error. */
+/* Reads objects from the cluster. Each reader returns all selected objects or fails; it never
+ * returns a partial list. */
 #include <time.h>
 #include "base/text.h"
 #include "cli/directory/directory_int.h"
@@ -85,7 +86,7 @@ static int get_path(struct run *r, const char *text, const struct jdoc **out)
     return get(r, &path, out);
 }
 
-/* Sets *list to an array of the response, unless the server has left something out. */
+/* Sets *list to an array in the response. Fails if the server has filtered the list. */
 static int complete_list(const struct jdoc *answer, const char *field, const struct jdoc **list)
 {
     *list = jdoc_get_typed(answer, field, JDOC_ARRAY);
@@ -250,7 +251,7 @@ static int list_configs(struct run *r, struct span environment, struct span pref
     }
 }
 
-/* Includes the environments that have configs but no record. */
+/* Lists the environments, including those that have configs but were never declared. */
 static int list_environments(struct run *r, struct objects *out)
 {
     const struct jdoc *answer, *items = NULL;
@@ -310,7 +311,7 @@ static int add_role(struct run *r, const struct jdoc *role, struct objects *out)
     struct defect defect = { 0 };
     struct arena arena;
     int status = EXIT_DONE;
-    if (span_is(x.name, "root")) /* It has no settings. */
+    if (span_is(x.name, "root")) /* The role root has no settings to manage. */
         return EXIT_DONE;
     arena_open(&arena, &cli_heap);
     const struct jdoc *value = directory_parse(
@@ -370,7 +371,8 @@ int directory_read_quotas(struct run *r, struct selection s, struct objects *out
 static void add_rolling(struct run *r, const struct jdoc *rollout)
 {
     const struct jdoc *changes = jdoc_get_typed(rollout, "changes", JDOC_ARRAY);
-    if (jdoc_get_bool(rollout, "superseded")) /* Its values are no longer served. */
+    /* Skip a superseded rollout, because its values are no longer served. */
+    if (jdoc_get_bool(rollout, "superseded"))
         return;
     for (uint32_t i = 0; changes && i < changes->n; i++) {
         const struct jdoc *c = &changes->items[i];
@@ -425,7 +427,8 @@ static int read_selected(struct run *r, const struct object *x, bool is_prefix)
 {
     int status = x->kind->read(r, (struct selection){ x->kind, x->name, is_prefix }, &r->current);
     struct defect defect = { 0 };
-    if (status == EXIT_REFUSED && x->file) /* The cause may be an invalid name. */
+    /* Check whether an invalid name in the file caused the error. */
+    if (status == EXIT_REFUSED && x->file)
         x->kind->check(x, &r->scratch, &defect);
     if (defect.message) {
         directory_report(r, x, defect);
@@ -440,8 +443,9 @@ static int read_selected(struct run *r, const struct object *x, bool is_prefix)
     return status;
 }
 
-/* A REST list has U+FFFD in place of bytes that are not UTF-8. Such a name differs from a real one
- * in that it cannot be read, or is listed twice. */
+/* Rejects an object whose name is not valid UTF-8. A REST list shows invalid bytes as U+FFFD. A
+ * name with that character is genuine only if the object can be read by that name and is listed
+ * once. */
 static int check_encoding(struct run *r, size_t i)
 {
     const struct object *x = &r->current.items[i];
@@ -503,8 +507,9 @@ const struct object *directory_read_other(struct run *r, const struct kind *kind
     return at;
 }
 
-/* No route returns the version of shared rules, but a failed condition does, for every kind of a
- * transaction. */
+/* Gets an object's version. For the kinds that /v1/txn supports, it sends a dry run whose version
+ * check fails, and reads the version from the error. No other route returns the version of shared
+ * rules. */
 static int request_version(struct run *r, const struct object *x, int64_t *version)
 {
     const struct jdoc *answer;
@@ -527,7 +532,8 @@ static int request_version(struct run *r, const struct object *x, int64_t *versi
     return r->http_status == 412 ? EXIT_DONE : status;
 }
 
-/* etcd's version restarts when a key is deleted, so it is not the one that conditions compare. */
+/* Gets the version over REST. etcd's key version cannot be used in preconditions, because it
+ * restarts when the key is deleted. */
 int directory_load_version(struct run *r, struct object *x)
 {
     struct object now;

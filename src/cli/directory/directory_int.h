@@ -12,8 +12,8 @@
 #define DIRECTORY_CONFIG_KEYS "confman/config/"
 
 enum {
-    DIRECTORY_ERRORS_MAX = 20, /* that are printed */
-    DIRECTORY_DEPTH_MAX = 16,  /* of folders in one another */
+    DIRECTORY_ERRORS_MAX = 20, /* most errors that are printed */
+    DIRECTORY_DEPTH_MAX = 16,  /* deepest nesting of folders */
 };
 
 /* ---- objects ---- */
@@ -27,12 +27,12 @@ struct object {
     const struct kind *kind;
     struct span name;  /* ENVIRONMENT/KEY for a config or flag */
     struct span value; /* JSON in a normal form, so that equal values have equal texts */
-    int64_t version;   /* 0 if the kind has none, or until directory_load_version */
+    int64_t version;   /* 0 for an unversioned kind, and until directory_load_version is called */
     int64_t revision;
-    const struct source_file *file; /* NULL for an object of the cluster */
-    const struct jdoc *node;        /* in that file */
+    const struct source_file *file; /* NULL if the object was read from the cluster */
+    const struct jdoc *node;        /* the object's value in that file */
     struct planned *change;         /* NULL if the directory and the cluster agree */
-    struct schema *compiled;        /* of a schema, once it has been used */
+    struct schema *compiled;        /* for a schema: its compiled form, built on first use */
 };
 
 /* Lookups require the order of objects_sort: by kind, then by name. */
@@ -58,26 +58,29 @@ struct selection {
 
 enum kind_scope {
     SCOPE_CLUSTER,
-    SCOPE_IN_ENVIRONMENT,  /* an environment has many, named ENVIRONMENT/KEY */
-    SCOPE_PER_ENVIRONMENT, /* an environment has one, which has the environment's name */
+    SCOPE_IN_ENVIRONMENT,  /* many objects per environment, named ENVIRONMENT/KEY */
+    SCOPE_PER_ENVIRONMENT, /* one object per environment, named after it */
 };
 
 struct kind {
-    const char *section; /* the field of a file */
+    const char *section; /* the field of a YAML file that holds objects of this kind */
     const char *noun;
     enum kind_scope scope;
-    int set_phase, delete_phase; /* the order of the changes */
-    const char *txn_kind;        /* in /v1/txn; NULL if each object takes its own request */
-    const char *path;            /* of that request, without the name */
-    const char *dry_run_prefix;  /* of the path; NULL if the route has no dry run */
-    const char *body_field;      /* if set, the body has the value in this field, in base64 */
-    const char *stored;          /* the prefix of its keys, for directory_read_stored */
-    const char *permanent;       /* the name of an object that cannot be deleted */
-    bool versioned;              /* writes can be conditional */
+    /* When this kind's writes and deletions run, relative to other kinds. */
+    int set_phase, delete_phase;
+    /* The kind's name in /v1/txn; NULL if each object needs its own request. */
+    const char *txn_kind;
+    const char *path; /* the REST path for writing one object, without the object's name */
+    const char *dry_run_prefix; /* the path prefix for a dry run; NULL if the route has none */
+    const char *body_field;     /* if set, the body has the value in this field, in base64 */
+    const char *stored;         /* the prefix of its keys, for directory_read_stored */
+    const char *permanent;      /* the name of an object that cannot be deleted */
+    bool versioned;             /* writes can be conditional */
     bool rolls_out;
-    /* Appends the cluster's objects, all of them or an error. */
+    /* Appends all selected objects from the cluster. Fails instead of returning a partial list. */
     int (*read)(struct run *r, struct selection s, struct objects *out);
-    /* Returns the normal form of a value of a file, or sets the defect. NULL keeps the value. */
+    /* Converts a value from a file to its normal form, or sets *defect. If this pointer is NULL,
+     * values are used unchanged. */
     struct span (*normalize)(const struct jdoc *value, struct arena *arena, struct defect *defect);
     void (*check)(const struct object *x, struct arena *arena, struct defect *defect);
 };
@@ -103,7 +106,7 @@ extern const struct kind directory_kinds[KIND_COUNT];
 
 /* ---- plans ---- */
 
-/* An environment that a change reaches, and possibly one guard there. */
+/* An environment that a change affects, and optionally one guard that applies there. */
 struct reach {
     struct span environment, guard;
     bool guarded, hidden, rollout; /* hidden: the caller is not allowed to see the guard's name */
@@ -117,22 +120,23 @@ struct reaches {
 struct planned {
     const struct kind *kind;
     struct span name;
-    struct object *before, *after; /* NULL for a creation and a deletion, respectively */
-    size_t lookups;                /* keys that the server reads to resolve its references */
-    bool needs_earlier;            /* its new value may be valid only after another change */
-    bool entangled;                /* it can affect a value that another change affects too */
-    /* For finding the order: */
+    struct object *before, *after; /* `before` is NULL for a creation, `after` for a deletion */
+    size_t lookups;     /* number of keys that the server reads to resolve the value's references */
+    bool needs_earlier; /* the new value may be valid only after another change is applied */
+    bool entangled;     /* this change and another one can affect the same value */
+    /* State for ordering the changes (order.c): */
     struct watch *watches;
     size_t failed_in_pass;
     bool simulated, ordered;
-    bool joins_previous; /* it must be in the transaction of the change before it */
+    bool joins_previous; /* must be in the same transaction as the previous change */
 
     struct reaches reaches;
     bool written;
     int64_t written_version;
 };
 
-/* One request: a transaction, or the write of an object of another kind. */
+/* One request of an apply: a transaction, or the write of one object that /v1/txn does not
+ * support. */
 struct step {
     struct planned **changes;
     size_t n;
@@ -143,13 +147,15 @@ struct rolling {
     const struct kind *kind;
     struct span name;
     int64_t rollout;
-    bool unplanned; /* the stored value is the one that the directory wants */
+    /* The plan has no change for this object, because its stored value already matches the
+     * directory. */
+    bool unplanned;
 };
 
 struct run {
     struct options options; /* with `quiet` set */
     struct arena *arena;
-    struct arena scratch; /* of one response or one check */
+    struct arena scratch; /* holds one response, or the data of one check */
     size_t errors;
     VEC(const char *) warnings;
     struct span messages; /* the lines on standard error that explain a refused plan */
@@ -163,23 +169,25 @@ struct run {
      * value, and one that could not be read has the revision -1. */
     struct objects others;
     struct objects
-        schemas; /* all of the cluster, if there are several steps and they can be read */
-    VEC(struct rolling) rolling; /* of what the directory owns or defines */
-    const char *empty_path;      /* a file or field without a value, or a folder without files */
+        schemas; /* All of the cluster's schemas; read only if the apply has several steps. */
+    /* Objects in active rollouts that the directory owns or defines. */
+    VEC(struct rolling) rolling;
+    const char *empty_path; /* a file or field without a value, or a folder without files */
 
     struct client *client;
     int http_status;
     struct span error_code; /* of the last REST request, if it was refused */
-    bool uncertain;         /* that request was a write, and may take effect although it failed */
+    bool uncertain; /* the last request was a write that may take effect although it failed */
 
-    const struct jdoc *saved_plan; /* of apply --plan, or NULL */
+    const struct jdoc *saved_plan; /* the file given to apply --plan, or NULL */
     struct span change_log, cluster_id;
     VEC(struct planned *) changes;
     VEC(struct step) steps;
-    bool keeps_steps;     /* no step may be split, such as because atomicity was promised */
+    /* Transactions must not be split, for example because the plan was shown as atomic. */
+    bool keeps_steps;
     const char *disorder; /* why the steps cannot be applied in any order, or NULL */
     struct reaches reaches;
-    const char *advice; /* how to get the changes past the guards, or NULL */
+    const char *advice; /* what the user must do to satisfy the guards, or NULL */
     size_t unchecked;   /* changes that the server can check only when they are applied */
     VEC(struct span) undo_refusals; /* the error codes that the undo has printed */
     bool forbidden;                 /* the caller lacks the permission for a dry run */
@@ -196,7 +204,8 @@ struct object *objects_find(const struct objects *list, const struct kind *kind,
 void directory_own(struct run *r, struct selection s);
 void directory_finish_owning(struct run *r);
 bool directory_owns(const struct run *r, const struct kind *kind, struct span name);
-/* Returns the name without the environment, which is empty for a kind of the whole cluster. */
+/* Splits ENVIRONMENT/KEY, and returns KEY. For a kind without environments, returns the whole name
+ * and leaves *environment empty. */
 struct span directory_split_name(const struct kind *kind, struct span name,
                                  struct span *environment);
 /* Returns a text such as "config prod/app/timeout", with an unusual name in quotes. */
@@ -206,8 +215,8 @@ const struct jdoc *directory_parse(struct span json, struct arena *arena); /* NU
 /* ---- kinds.c ---- */
 
 const struct kind *directory_find_kind(struct span section);
-/* Converts between the value and type of a config in the REST API, and its normal form. The type is
- * NULL if it follows from the value. */
+/* These functions convert between a config's value and type in the REST API, and the normal form in
+ * which values are compared. The type is NULL if the value implies it. */
 struct span directory_wrap_config(const struct jdoc *value, struct span type, struct arena *arena);
 struct span directory_unwrap_config(struct span normal, const char **type);
 struct span directory_quota_limits(const struct jdoc *quota, struct arena *arena);
@@ -232,25 +241,26 @@ int directory_load(struct run *r, const char *path);
 /* True for hidden files and documentation, which a directory may contain. */
 bool directory_ignores(const char *file_name);
 void directory_report(struct run *r, const struct object *x, struct defect defect);
-void directory_warn(struct run *r, const char *message); /* copies it into r->warnings */
+void directory_warn(struct run *r, const char *message); /* Copies the message into r->warnings. */
 int directory_errors_status(const struct run *r);        /* EXIT_USAGE if any error was reported */
 
 /* ---- cluster.c ---- */
 
-/* Resets the scratch arena, which then holds *out: the response, also of a refusal, or NULL. A
- * refusal is not printed until directory_print_refusal. The path and body may be in that arena. */
+/* Sends a REST request. *out is the parsed response, even for an error status, or NULL. It is in
+ * r->scratch, which this call resets; `path` and `body` may still point into that arena. An error
+ * is not printed until directory_print_refusal is called. */
 int directory_request(struct run *r, const char *method, const char *path, struct span body,
                       const struct jdoc **out);
 int directory_print_refusal(struct run *r, int status); /* returns status */
 void directory_disconnect(struct run *r);
-void directory_pause(void); /* before a request is repeated */
+void directory_pause(void); /* waits before a request is retried */
 int directory_read_stored(struct run *r, struct selection s, struct objects *out);
 /* Deletes the object's key through etcd's API, without the side effects of the kind's own route. */
 int directory_delete_stored(struct run *r, const struct kind *kind, struct span name);
 int directory_read_configs(struct run *r, struct selection s, struct objects *out);
 int directory_read_roles(struct run *r, struct selection s, struct objects *out);
 int directory_read_quotas(struct run *r, struct selection s, struct objects *out);
-/* Fills r->current with what the directory owns or defines. */
+/* Reads the cluster's objects that the directory owns or defines into r->current. */
 int directory_read_cluster(struct run *r);
 void directory_read_environments(struct run *r);
 int directory_read_cluster_id(struct run *r);
@@ -258,7 +268,8 @@ int directory_read_rollouts(struct run *r); /* fills r->rolling */
 /* Reads one object as it is now. Its value is empty if it does not exist. */
 int directory_read_one(struct run *r, const struct kind *kind, struct span name,
                        struct object *out);
-/* Returns an object of r->others, which is valid until the next call, or NULL without a server. */
+/* Reads an object outside the directory, and caches it in r->others. The result is valid until the
+ * next call. Returns NULL if there is no server connection. */
 const struct object *directory_read_other(struct run *r, const struct kind *kind, struct span name);
 /* Sets x->version, or fails if the object has changed since it was read. Like directory_request,
  * it does not print a refusal for lack of permission. */
@@ -275,16 +286,17 @@ void directory_check(struct run *r);
 
 /* ---- schemas.c ---- */
 
-/* The message is NULL if the config is valid. */
+/* Validates a config against a schema. The result's message is NULL if the config is valid. */
 struct defect directory_find_violation(struct object *schema, const struct kv_put *config,
                                        struct arena *arena);
-/* The schemas of a config are those of its key, of its prefixes and of the empty name. */
+/* True if the first len bytes of a config's key can name one of its schemas: the whole key, a
+ * prefix that ends in a slash, or the empty name. */
 bool directory_ends_schema_name(struct span key, size_t len);
 void directory_read_schemas(struct run *r); /* fills r->schemas */
 /* Returns a bit for each schema that the config violates, before or after the apply. */
 uint32_t directory_violations(struct run *r, struct span key, const struct kv_put *config,
                               bool after, struct arena *arena);
-/* Warns if a schema would refuse an old value that an undo has to restore. */
+/* Warns if undoing a failed apply would have to restore an old value that a schema rejects. */
 void directory_check_undo(struct run *r);
 /* Warns of stored values that the apply keeps, and that violate a new schema. `survey` is the field
  * `values` of the schema's dry run. */
@@ -303,7 +315,8 @@ void directory_check_undo_permissions(struct run *r);
 /* ---- quotas.c ---- */
 
 int directory_check_quotas(struct run *r);
-/* Warns if a guard's size limit would refuse an old value that an undo has to restore. */
+/* Warns if undoing a failed apply would have to restore an old value that exceeds a guard's size
+ * limit. */
 void directory_check_undo_sizes(struct run *r);
 
 /* ---- flags.c ---- */
@@ -313,13 +326,16 @@ void directory_check_flags(struct run *r);
 
 /* ---- order.c ---- */
 
-/* Sorts r->changes and fills r->steps. Warns, or sets r->disorder, if a step breaks a value. */
+/* Orders r->changes and divides them into r->steps, one for each request. Warns, or sets
+ * r->disorder, if a value would be invalid between two steps. */
 void directory_divide(struct run *r);
-/* Returns an index near the middle that separates no changes that belong together, or 0. */
+/* Returns an index near the middle at which the step can be split without separating changes that
+ * must share a transaction. Returns 0 if there is none. */
 size_t directory_find_cut(struct step step);
-/* True if the last request may have been refused for the size of the step, which can be split. */
+/* True if the last request may have been refused because the step is too large, and the step can be
+ * split. */
 bool directory_must_split(const struct run *r, struct step step);
-/* Replaces step i by two, unless its changes prove to belong together. It may send requests. */
+/* Splits step i in two, unless all its changes must share a transaction. May send requests. */
 void directory_split_step(struct run *r, size_t i);
 
 /* ---- parents.c ---- */
@@ -327,41 +343,45 @@ void directory_split_step(struct run *r, size_t i);
 /* Refuses the deletion of a parent environment that is in use. The server checks this too, but each
  * dry run covers only one step, and an earlier step may delete the child. */
 int directory_check_deleted_parents(struct run *r);
-/* True if the change gives a record to an environment that already had children. Its undo must be
- * forced. */
+/* True if the change declares an environment that others already use as their parent. Undoing it
+ * then requires a forced deletion. */
 bool directory_declares_existing_parent(struct run *r, const struct planned *c);
-/* The configs whose references a change of a parent affects, as the server has named them. */
+/* The configs whose references are affected by changing an environment's parent, as reported by the
+ * server. */
 struct dependents {
     struct objects configs; /* only their names */
     bool needed, incomplete;
 };
-/* Adds those in the answer to a step's dry run. */
+/* Adds the dependent configs that the response to a step's dry run lists. */
 void directory_note_dependents(struct run *r, struct step step, const struct jdoc *answer,
                                struct dependents *out);
-/* Checks them and the directory's own configs. */
+/* Checks that the dependent configs in d, and the directory's own configs, still resolve. */
 int directory_check_dependents(struct run *r, const struct dependents *d);
 
 /* ---- plan.c ---- */
 
-/* Either object can be NULL. */
+/* True if the stored object differs from the desired one. Either may be NULL. */
 bool directory_differs(const struct run *r, const struct object *stored,
                        const struct object *desired);
 void directory_compare(struct run *r);
 /* Loads the directory, reads the cluster, validates, and divides the changes into steps. */
 int directory_prepare(struct run *r);
-/* Has the server check each step. With as_draft, guards do not ask for approvals or a rollout. */
+/* Sends a dry run of each step. With as_draft, guards do not require approvals or a rollout. */
 int directory_check_steps(struct run *r, bool as_draft);
 /* Returns why the changes cannot be one draft or one rollout, or NULL. */
 const char *directory_find_obstacle(struct run *r, bool rollout);
-/* The same for changes that a guard has stopped, with what to do. It asks the server too. */
+/* Like directory_find_obstacle, for changes that a guard has refused, but adds advice. For a
+ * rollout, it also sends a dry run to the server. */
 const char *directory_explain_obstacle(struct run *r, bool rollout);
-/* If a quota has refused the step, prints what the step writes. The server does not say that. */
+/* If the step exceeded a quota, prints what the step writes, because the server's error does not
+ * include that. */
 void directory_explain_quota(struct run *r, struct step step);
 /* Returns the path with the query that the options --confirm, --force and --now add. */
 const char *directory_change_path(struct run *r, const char *path);
 /* Returns the body of a transaction, a draft or a rollout. */
 struct span directory_txn_body(struct run *r, struct step step, bool undo);
-struct span directory_draft_body(struct run *r, struct step step); /* also has a title */
+/* Like directory_txn_body, with a title added. */
+struct span directory_draft_body(struct run *r, struct step step);
 struct span directory_digest(const struct objects *list, struct arena *arena);
 
 /* ---- print.c ---- */
@@ -369,6 +389,6 @@ struct span directory_digest(const struct objects *list, struct arena *arena);
 const char *directory_describe_rolling(const struct rolling *x, struct arena *arena);
 void directory_print_text(struct run *r, bool valid);
 void directory_print_markdown(struct run *r, bool valid);
-/* For a directory with errors, which has no plan. */
+/* Prints the errors of an invalid directory, for which there is no plan. */
 void directory_print_errors(struct run *r);
 void directory_write_json(struct run *r, bool valid, struct jsonw *w); /* the plan's fields */

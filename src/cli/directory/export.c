@@ -1,4 +1,5 @@
-/* Writes the objects of a cluster as a directory. Each file is read back before it is written. */
+/* Exports a cluster's objects to a directory. Each file's text is parsed again as a check before it
+ * is written. */
 #include <dirent.h>
 #include <errno.h>
 #include <strings.h>
@@ -98,7 +99,8 @@ static bool reads_back(struct span text, enum docfile_format format, struct span
     return same;
 }
 
-/* What the YAML reader would refuse or change, such as very deep nesting, is written as JSON. */
+/* Writes one file as YAML. Falls back to JSON if the YAML reader would reject or alter the content,
+ * as with very deep nesting. */
 static int write_document(struct run *r, const char *stem, struct span json)
 {
     const struct jdoc *root = directory_parse(json, &r->scratch);
@@ -210,7 +212,8 @@ static int write_objects(struct run *r, const char *folder)
     return status;
 }
 
-/* An export owns one name or prefix of each kind. */
+/* Writes confman.yaml, which lists the objects that the directory owns. An export has at most one
+ * name or prefix for each kind. */
 static int write_manifest(struct run *r, const char *folder)
 {
     const struct objects *lists[] = { &r->owned_names, &r->owned_prefixes };
@@ -229,7 +232,7 @@ static int write_manifest(struct run *r, const char *folder)
                        arena_take(r->arena, &b));
 }
 
-/* etcd's API can write keys that are the name of no object. */
+/* Rejects invalid object names, which can exist if their keys were written through etcd's API. */
 static int check_names(struct run *r)
 {
     for (size_t i = 0; i < r->current.n; i++) {
@@ -245,7 +248,8 @@ static int check_names(struct run *r)
     return EXIT_DONE;
 }
 
-/* An export of a mistyped environment would look like that of an empty one. */
+/* Checks that the environment exists, because the export of a mistyped one would just look
+ * empty. */
 static int check_environment(struct run *r)
 {
     const char *name = option_text(&r->options, "environment");
@@ -259,7 +263,7 @@ static int check_environment(struct run *r)
                         name);
 }
 
-/* The manifest comes last. Without it, an incomplete export cannot be applied. */
+/* confman.yaml is written last, so that an incomplete export cannot be applied. */
 int directory_export(const struct options *o, struct arena *arena)
 {
     const char *folder = option_text(o, "dir");

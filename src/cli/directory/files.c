@@ -1,5 +1,5 @@
-/* Reads the files of a directory into objects, and reports errors with their positions. Names of
- * files mean nothing, except that of the manifest. */
+/* Reads the files of a directory into objects, and reports errors with their positions. File names
+ * have no meaning, except for the manifest, confman.yaml. */
 #include <dirent.h>
 #include <errno.h>
 #include <stdlib.h>
@@ -55,7 +55,7 @@ static void refuse_path(struct run *r, const char *path, const char *message)
 void directory_report(struct run *r, const struct object *x, struct defect defect)
 {
     const char *end = defect.message[0] == '/' ? strstr(defect.message, ": ") : NULL;
-    if (end && !defect.pointer.len) /* Some parsers put the pointer in front of the message. */
+    if (end && !defect.pointer.len) /* Some parsers put the JSON pointer in front of the message. */
         defect =
             (struct defect){ end + 2, span_of(defect.message, (size_t)(end - defect.message)) };
     const char *message =
@@ -192,7 +192,8 @@ static bool refuse_respelled(void *context, const struct yaml_number *n)
     return false;
 }
 
-/* An import only warns of a number such as 0755. Here nobody would see the warning. */
+/* Rejects numbers that YAML would respell, such as 0755. `confman import` only warns about them,
+ * but here a warning would go unnoticed. */
 static void check_numbers(struct loader *l)
 {
     const struct yaml_number_filter filter = { refuse_respelled, l };

@@ -10,10 +10,10 @@ struct view {
     struct arena *arena;
     bool after;
     bool uncertain; /* the last search needed an object that could not be read */
-    int steps;      /* left for the search for a cycle */
+    int steps;      /* remaining budget for the search for a cycle */
 };
 
-/* A shared rule, or a variant of a flag. */
+/* What a flag depends on: a shared rule, or a variant of a prerequisite flag. */
 struct target {
     bool is_flag;
     struct span name, variant;
@@ -80,8 +80,9 @@ static bool has_target(struct view *v, struct span at, struct target t)
     return false;
 }
 
-/* A flag is evaluated with the rules and flags of the caller's environment. So a parent may leave
- * the target to its children, if all of them provide it. */
+/* True if the shared rule or prerequisite t is available to a flag in the environment `at`. It may
+ * be missing there if all child environments provide it, because an inherited flag is evaluated in
+ * the caller's environment. */
 static bool is_provided(struct view *v, struct span at, struct target t, int depth)
 {
     const struct objects *lists[] = { &v->run->desired, &v->run->environments };
@@ -115,7 +116,8 @@ static const char *describe_missing(struct target t, struct arena *arena)
     return arena_format(arena, "there is no shared rule %s", quote(t.name, arena));
 }
 
-/* A flag that does not change may keep an error that it already has. */
+/* Reports a missing shared rule or prerequisite, unless the flag is unchanged and already lacked it
+ * before the apply. */
 static void check_target(struct view *v, const struct object *x, const struct jdoc *node,
                          struct target t)
 {
@@ -189,8 +191,8 @@ static void check_flag(struct view *v, const struct object *x)
 
 /* ---- all flags ---- */
 
-/* The server refuses to delete what other flags need. It does not notice if they lose it with a
- * parent environment or a variant. */
+/* True if the change could break other flags by altering an environment or removing a variant. The
+ * server does not check those cases; it only refuses to delete what other flags need. */
 static bool may_break_others(const struct planned *c, struct arena *arena)
 {
     if (c->kind != KIND(FLAG) || !c->before || !c->after)
@@ -223,7 +225,7 @@ static void check_other_flags(struct view *v)
 
 void directory_check_flags(struct run *r)
 {
-    struct arena arena; /* Requests reset r->scratch. */
+    struct arena arena; /* Use a separate arena, because requests reset r->scratch. */
     struct view v = { .run = r, .arena = &arena, .after = true };
     bool concerned = false, others = false;
     arena_open(&arena, &cli_heap);

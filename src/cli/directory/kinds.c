@@ -41,7 +41,8 @@ const char *directory_path(const struct kind *kind, struct span name, struct are
     return arena_take_text(arena, &b);
 }
 
-/* Vault's API decodes any text that is valid base64, so only an encoded text arrives unchanged. */
+/* Builds the body that writes one object. A Vault policy is always sent in base64, because Vault's
+ * API decodes any text that happens to be valid base64. */
 struct span directory_body(const struct kind *kind, struct span value, struct arena *arena)
 {
     struct buf b;
@@ -109,7 +110,7 @@ static struct span normalize_config(const struct jdoc *value, struct arena *aren
     if (value->type != JDOC_STRING || !base64_decode(value->text, false, &b))
         defect->message = "$bytes must be a string in base64";
     struct jdoc text = { .type = JDOC_STRING, .text = arena_take(arena, &b) };
-    if (utf8_valid(text.text)) /* The server shows such bytes as a string. */
+    if (utf8_valid(text.text)) /* The server returns bytes that are valid UTF-8 as a string. */
         return directory_wrap_config(&text, SPAN_NONE, arena);
     buf_open(&b, &cli_heap);
     base64_encode(text.text, false, &b);

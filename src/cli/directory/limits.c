@@ -12,7 +12,8 @@ static bool adds(const struct run *r, const struct kind *kind)
     return false;
 }
 
-/* Appends the cluster's objects of a kind. If they cannot be listed, it appends the known ones. */
+/* Appends the cluster's objects of a kind. If they cannot be listed, appends only those that were
+ * read earlier. */
 static void read_existing(struct run *r, const struct kind *kind, struct objects *out)
 {
     size_t n = out->n;
@@ -28,7 +29,8 @@ static void read_existing(struct run *r, const struct kind *kind, struct objects
             objects_add(out, r->current.items[i]);
 }
 
-/* Counts the objects after each step. Without a cluster there are no steps, and only additions. */
+/* Checks the number of objects against `max` after each step. Without a server connection there are
+ * no steps, and every object counts as an addition. */
 static void check_count(struct run *r, const struct kind *kind, size_t max)
 {
     const struct step all = { r->changes.items, r->changes.n };
@@ -56,7 +58,8 @@ static void check_count(struct run *r, const struct kind *kind, size_t max)
     }
 }
 
-/* Only the names matter here. An invalid name is reported by the check of its object. */
+/* Adds or removes a quota in the table, to check how quotas nest; only their names matter. Invalid
+ * names are reported elsewhere, when the object is validated. */
 static bool simulate_quota(struct limit_table *table, const struct object *x, bool deletes)
 {
     const struct limit_rule rule = {

@@ -15,8 +15,8 @@ struct model {
 
     /* Of the config that is being checked: */
     const struct object *subject;
-    bool affected;  /* it, or something that it refers to, changes */
-    bool uncertain; /* it refers to something that the directory does not describe */
+    bool affected;  /* the config, or something that it refers to, changes */
+    bool uncertain; /* the config refers to something outside the directory */
 };
 
 /* ---- environments ---- */
@@ -48,8 +48,9 @@ static bool defines_objects_in(const struct run *r, struct span name)
     return false;
 }
 
-/* An environment needs no record, so a mistyped parent is valid. It just has nothing to inherit.
- * Without a cluster, it is unknown whether an owned parent has a record to delete. */
+/* Warns about a parent environment that is not declared. That is valid, but may be a typing error
+ * that leaves nothing to inherit. Without a server connection, also warns if the directory owns the
+ * parent, because apply might have to delete it. */
 static void check_parent(struct model *m, const struct object *x, struct span parent)
 {
     struct run *r = m->run;
@@ -144,7 +145,8 @@ static void on_lookup(void *context, struct span key)
     }
 }
 
-/* Only the server knows whether it has these sources, so their references are left to it. */
+/* True for references to an external Vault or to environment variables. They are not checked here,
+ * because only the server knows whether those sources are configured. */
 static bool is_outside(void *context, struct span name)
 {
     (void)context;
@@ -230,7 +232,8 @@ static void check_desired(struct run *r)
         kv_close(m.kv);
 }
 
-/* A * is a wildcard in "owns" and in Vault policies, so it is an easy mistake elsewhere. */
+/* Warns about a "*" that is taken literally. The mistake is easy to make, because "*" is a wildcard
+ * in "owns" and in Vault policies. */
 static void warn_of_wildcard(struct run *r, const struct object *x)
 {
     struct span text = x->kind == KIND(ROLE) ? x->value : x->name;
@@ -285,7 +288,7 @@ void directory_check(struct run *r)
     VEC_CLOSE(&seen, &cli_heap);
     if (!r->changes.n)
         return;
-    if (!r->errors) /* The flags must be well-formed. */
+    if (!r->errors) /* The next check requires well-formed flags. */
         directory_check_flags(r);
     check_desired(r);
 }

@@ -92,7 +92,8 @@ static bool has_prefix_of(const struct objects *prefixes, const struct kind *kin
     return x && span_starts(name, x->name);
 }
 
-/* Removes the entries that others cover, so that no object is read twice. */
+/* Removes the owned names and prefixes that a wider prefix covers, so that no object is read
+ * twice. */
 void directory_finish_owning(struct run *r)
 {
     struct objects *prefixes = &r->owned_prefixes, *names = &r->owned_names;

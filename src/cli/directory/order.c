@@ -1,17 +1,19 @@
-/* Divides the changes into steps, so that no step breaks a value in any environment.
+/* Divides the changes into steps, so that no step leaves a value invalid in any environment. No
+ * fixed order of kinds can do that, so the order is found by simulation.
  *
- * No fixed order of kinds can do that, so the order is found by simulation. A change is taken if no
- * value gets a new fault by it, and otherwise waits for others. When all remaining changes wait,
- * one is taken together with the changes that the values it breaks depend on, and that group stays
- * in one transaction. A value that depends on no further change has reached its final state, which
- * is for the validation to judge. */
+ * A change is scheduled next if it causes no new validation error, and is otherwise postponed. When
+ * only postponed changes remain, one of them is grouped with the changes that repair the values it
+ * breaks. That group stays in one transaction.
+ *
+ * A value that no remaining change affects is in its final state. Its errors are left to the
+ * validation of the directory. */
 #include <stdlib.h>
 #include "cli/directory/state.h"
 #include "core/config/config.h"
 
 enum {
     STEP_BYTES_MAX = 1400 << 10, /* leaves a margin below the default of --request-bytes-max */
-    ITEM_BYTES = 128,            /* of a change in a request, without its name and value */
+    ITEM_BYTES = 128,            /* size of one change in a request, excluding its name and value */
 };
 
 /* ---- the size of a transaction ---- */
@@ -26,7 +28,7 @@ static void add_load(const struct run *r, struct load *l, const struct planned *
            after = c->after ? c->after->value.len : 0;
     l->changes++;
     l->lookups += c->lookups;
-    /* The undo must fit as well, so the larger value counts. */
+    /* Count the larger of the old and new value, because the undo must fit into one request too. */
     l->bytes +=
         ITEM_BYTES + 2 * c->name.len + r->change_log.len + (before > after ? before : after);
 }
@@ -41,7 +43,7 @@ static bool fits(const struct run *r, struct load l)
 
 struct tracked {
     const struct value *value;
-    uint64_t faults; /* after the changes that have been taken */
+    uint64_t faults; /* the value's FAULT_ bits after the changes scheduled so far */
     struct watch *watches;
 };
 
@@ -51,7 +53,8 @@ struct watch {
     struct watch *next_of_change, *next_of_value;
 };
 
-/* What may be broken between two steps. Each level is used only if the one before it is stuck. */
+/* Which validation errors are tolerated between two steps. The next level is used only if no change
+ * can be scheduled at the current one. */
 enum tolerance { TOLERATE_NOTHING, TOLERATE_VARIANTS, TOLERATE_ABSENCE, TOLERATE_ALL };
 
 struct orderer {
@@ -62,7 +65,8 @@ struct orderer {
     struct planned *group[CHANGES_MAX + 1];
     size_t n_group, pass;
     enum tolerance tolerance, reported;
-    const struct value *broken; /* an example for the highest tolerance that was needed */
+    /* A value that needed the highest tolerance level, as an example for the message. */
+    const struct value *broken;
     bool changes_schemas;
 };
 
@@ -79,7 +83,8 @@ static void watch(struct orderer *o, struct tracked *t, struct planned *c)
     c->watches = t->watches = w;
 }
 
-/* Sets *next to the first change that can still alter the result, or to NULL. */
+/* Validates a value in the simulated state. Sets *next to the first pending change that can alter
+ * the result, or to NULL. */
 static struct evaluation evaluate(struct orderer *o, struct tracked *t, struct planned **next)
 {
     struct evaluation e = state_evaluate(&o->state, t->value);
@@ -92,7 +97,8 @@ static struct evaluation evaluate(struct orderer *o, struct tracked *t, struct p
     return e;
 }
 
-/* A value may keep a fault that it has, unless it is being written. */
+/* Returns the tolerance level that a value's errors require. Errors that it already had are
+ * ignored, unless the value itself is being written. */
 static enum tolerance tolerance_for(const struct tracked *t, struct evaluation e)
 {
     bool written = e.source && e.source->after && e.source->simulated && !e.source->ordered;
@@ -104,7 +110,8 @@ static enum tolerance tolerance_for(const struct tracked *t, struct evaluation e
 
 /* ---- groups ---- */
 
-/* Returns a change that a value needs, which the group has broken, or NULL. */
+/* If the current group of changes makes this value invalid, returns another change that may repair
+ * it. Otherwise returns NULL. */
 static struct planned *find_needed(struct orderer *o, struct tracked *t)
 {
     struct planned *next;
@@ -119,8 +126,8 @@ static void join_group(struct orderer *o, struct planned *c, struct load *load)
     state_simulate(&o->state, c, true);
 }
 
-/* Adds the changes that the value needs to the group. Returns false if the value stays broken. A
- * change whose own group was too large in this pass is not tried in another. */
+/* Adds changes to the current group until the value is valid again. Returns false if it stays
+ * invalid. Skips a change that has already led to an oversized group in this pass. */
 static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, struct load *load)
 {
     for (struct planned *c; (c = find_needed(o, t)) != NULL;) {
@@ -133,8 +140,8 @@ static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, st
     return true;
 }
 
-/* The values that the change breaks move to the front of its list. Otherwise each of many groups
- * that need the change would evaluate all the intact values before it fails. */
+/* Repairs the values that change c makes invalid, and moves them to the front of c's list. Later
+ * groups that need c then fail early, instead of first evaluating all the valid values. */
 static bool repair_values(struct orderer *o, struct planned *c, bool may_grow, struct load *load)
 {
     bool valid = true;
@@ -152,8 +159,8 @@ static bool repair_values(struct orderer *o, struct planned *c, bool may_grow, s
     return valid;
 }
 
-/* Simulates the change, and with may_grow those that it needs. Returns false if a value stays
- * broken. */
+/* Simulates the change `first`. With may_grow, adds the changes that repair the values it breaks.
+ * Returns false if a value stays invalid. */
 static bool form_group(struct orderer *o, struct planned *first, bool may_grow)
 {
     struct load load = { 0 };
@@ -188,7 +195,7 @@ static void take_group(struct orderer *o)
 
 enum pass { PASS_WRITES, PASS_DELETIONS, PASS_GROUPS };
 
-/* Returns true if it has taken a change. */
+/* Makes one pass over the pending changes. Returns true if it scheduled any. */
 static bool run_pass(struct orderer *o, enum pass pass)
 {
     size_t n = o->waiting.n;
@@ -265,8 +272,8 @@ static int compare_phases(const void *left, const void *right)
     return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
 }
 
-/* Returns how many changes at the start go into one transaction: whole groups, and at least one.
- * The server limits the keys that a transaction depends on, so lookups count as well. */
+/* Returns how many leading changes fit into one transaction. It takes only whole groups, and at
+ * least one group. Keys read to resolve references count too, because the server limits them. */
 static size_t count_fitting(const struct run *r, struct step rest)
 {
     struct load load = { 0 };
@@ -285,7 +292,8 @@ void directory_divide(struct run *r)
 {
     struct planned **changes = r->changes.items;
     struct load load = { 0 };
-    size_t first = 0; /* The changes of transactions are adjacent, and follow those of schemas. */
+    /* The changes that use /v1/txn are adjacent, and follow the schema changes. */
+    size_t first = 0;
     if (!r->changes.n)
         return;
     qsort(changes, r->changes.n, sizeof(struct planned *), compare_phases);
@@ -317,8 +325,8 @@ size_t directory_find_cut(struct step step)
     return cut;
 }
 
-/* The server's limits depend on its settings, and on environments and configs that the directory
- * does not describe, so count_fitting is only an estimate. */
+/* A step can be too large despite count_fitting, which only estimates. The server's limits depend
+ * on its settings, and on environments and configs outside the directory. */
 bool directory_must_split(const struct run *r, struct step step)
 {
     bool too_large = r->http_status == 413 ? !span_is(r->error_code, "guard_size")
@@ -334,7 +342,8 @@ void directory_split_step(struct run *r, size_t i)
         directory_read_schemas(r);
         directory_check_undo(r);
     }
-    if (!step.changes[0]->ordered) /* A single transaction needed no order. */
+    /* Order the changes now; that was skipped while they fitted into one transaction. */
+    if (!step.changes[0]->ordered)
         find_order(r, step, false);
     size_t cut = directory_find_cut(step);
     if (!cut)

@@ -1,6 +1,6 @@
-/* Checks that no parent in use is deleted, and that configs still resolve after an environment has
- * lost its parent or got another one. The server accepts the latter whatever it breaks, but its dry
- * run names the dependents. */
+/* Checks that no environment is deleted while it is a parent, and that configs still resolve after
+ * an environment's parent changes. The server accepts a new parent even if references break, but
+ * its dry run lists the affected configs. */
 #include "cli/directory/state.h"
 #include "core/config/config.h"
 

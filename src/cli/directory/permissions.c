@@ -1,5 +1,5 @@
-/* Finds out whether the caller may undo the steps of an apply. An undo deletes what was added, and
- * puts what was deleted, so it needs other verbs than the apply. */
+/* Checks whether the caller has the permissions to undo an apply. They differ from those for the
+ * apply, because an undo deletes what was added and writes what was deleted. */
 #include "base/text.h"
 #include "cli/directory/directory_int.h"
 #include "cli/door.h"
@@ -13,7 +13,8 @@ static struct span folder_of(struct span name)
     return name;
 }
 
-/* Grants usually cover whole folders, so one change stands for its neighbours. */
+/* True if two changes probably need the same permission, so that checking one is enough. Grants
+ * usually cover whole folders. */
 static bool is_like(const struct planned *a, const struct planned *b)
 {
     return a && a->kind == b->kind && !a->after == !b->after &&

@@ -1,5 +1,5 @@
-/* Compares a directory with the cluster, and has the server check the steps of the changes.
- * `confman validate` and `confman plan` end here. */
+/* Compares a directory with the cluster, and has the server check each step with a dry run.
+ * Implements `confman validate` and `confman plan`. */
 #include <errno.h>
 #include <openssl/evp.h>
 #include <stdlib.h>
@@ -53,8 +53,8 @@ void directory_compare(struct run *r)
     }
 }
 
-/* A submodule that was not checked out is an empty folder, and a generator that has failed leaves
- * an empty file. Neither must delete what it should have contained. */
+/* Refuses deletions if the directory has an empty file or folder. That may be a Git submodule that
+ * was not checked out, or the output of a failed generator, and its objects must not be deleted. */
 static int check_empty_path(struct run *r)
 {
     for (size_t i = 0; r->empty_path && i < r->changes.n; i++) {
@@ -98,7 +98,9 @@ int directory_prepare(struct run *r)
     int status = read_change_log(r);
     if (status == EXIT_DONE)
         status = directory_load(r, r->options.args[0]);
-    if (status == EXIT_DONE) /* First, so that one that ends meanwhile is not missed. */
+    /* Read the rollouts before the objects, so that a rollout that ends in between is not
+     * missed. */
+    if (status == EXIT_DONE)
         status = directory_read_rollouts(r);
     if (status == EXIT_DONE)
         status = directory_read_cluster(r);
@@ -208,7 +210,8 @@ static void add_reach(struct run *r, struct reaches *list, struct reach x)
     while (at && compare_reach(&list->items[at - 1], &x) > 0)
         at--;
     if (at && compare_reach(&list->items[at - 1], &x) == 0) {
-        struct reach *same = &list->items[at - 1]; /* Hidden guards share one entry. */
+        /* Guards whose names the caller may not see share one entry. */
+        struct reach *same = &list->items[at - 1];
         same->approvals = x.approvals > same->approvals ? x.approvals : same->approvals;
         same->rollout |= x.rollout;
         return;
@@ -243,7 +246,7 @@ struct checker {
     struct run *run;
     bool as_draft;
     size_t deleting_steps;
-    struct reaches deleted; /* what those steps reach */
+    struct reaches deleted; /* the environments and guards that the deleting steps affect */
     struct dependents dependents;
 };
 
@@ -264,9 +267,9 @@ static bool may_need_earlier_steps(const struct run *r)
            r->http_status == 422;
 }
 
-/* Repeats a dry run without the changes that depend on earlier steps. Deletions of configs are
- * forced instead, so that guards still see them. With `strictly`, it also leaves out the changes
- * whose effect on other values depends on earlier steps. */
+/* Repeats a dry run without the changes that depend on earlier steps. Config deletions stay in, but
+ * are forced, so that guards still check them. `strictly` also omits the changes whose effect on
+ * other values depends on earlier steps. */
 static int dry_run_independent(const struct checker *k, struct step step, bool strictly,
                                const struct jdoc **answer)
 {
@@ -295,7 +298,8 @@ static bool needs_approvals(const struct reaches *list)
     return false;
 }
 
-/* Finds the objections of guards in a refusal that an earlier step may otherwise remove. */
+/* Reports the guard violations in a failed dry run. Its other errors are ignored, because they may
+ * go away once earlier steps are applied. */
 static int check_guards(const struct checker *k, struct step step, const struct jdoc *refusal)
 {
     struct run *r = k->run;
@@ -309,7 +313,7 @@ static int check_guards(const struct checker *k, struct step step, const struct 
     for (uint32_t i = 0; errors && !guarded && i < errors->n; i++)
         guarded = jdoc_get(&errors->items[i], "guard") ? &errors->items[i] : NULL;
     if (guarded || approvals) {
-        r->http_status = 0; /* The other errors are not to be printed. */
+        r->http_status = 0; /* Keeps the response's other errors from being printed. */
         r->error_code = approvals ? SPAN("guard_approvals") : SPAN_NONE;
         if (!guarded)
             return cli_complain(EXIT_REFUSED, "a guard asks for approvals");
@@ -319,7 +323,8 @@ static int check_guards(const struct checker *k, struct step step, const struct 
                             SPAN_ARG(jdoc_get_text(guarded, "key")),
                             SPAN_ARG(jdoc_get_text(guarded, "detail")));
     }
-    /* With a full list of errors, the server stops before the guards. */
+    /* If the error list is full, the server has not checked the guards, so retry each half of the
+     * step. */
     if (!has_guards || !jdoc_get_bool(refusal, "more") || step.n < 2)
         return EXIT_DONE;
     const struct step halves[] = { { step.changes, step.n / 2 },
@@ -330,7 +335,7 @@ static int check_guards(const struct checker *k, struct step step, const struct 
         if (may_need_earlier_steps(r))
             status = check_guards(k, halves[i], refusal);
         else if (status == EXIT_REFUSED && !span_starts(r->error_code, SPAN("guard_")))
-            status = EXIT_DONE; /* One half may be invalid without the other. */
+            status = EXIT_DONE; /* Only guards count: half a step may be invalid on its own. */
     }
     return status;
 }
@@ -345,7 +350,8 @@ static int check_transaction(struct checker *k, struct step step, bool is_first)
         return status;
     read_reaches(r, answer, &r->reaches);
     directory_note_dependents(r, step, answer, &k->dependents);
-    /* Another parent can take values away from an environment too. */
+    /* A change to an environment counts as a deletion too, because a new parent can remove
+     * inherited values. */
     for (size_t i = 0; i < step.n; i++)
         deletes |= step.changes[i]->kind == KIND(CONFIG)
                        ? !step.changes[i]->after
@@ -359,7 +365,8 @@ static int check_transaction(struct checker *k, struct step step, bool is_first)
     if (status != EXIT_DONE)
         return status;
     status = dry_run_independent(k, step, false, &answer);
-    read_reaches(r, answer, &r->reaches); /* Older servers report none with a refusal. */
+    /* Older servers omit the affected environments from an error response. */
+    read_reaches(r, answer, &r->reaches);
     if (deletes)
         read_reaches(r, answer, &k->deleted);
     return status;
@@ -393,7 +400,8 @@ static int check_write(struct run *r, const struct planned *c)
                      prefix[0] ? "" : "?dry_run=true");
     int status = directory_request(r, c->after ? "PUT" : "DELETE", path,
                                    c->after ? c->after->value : SPAN_NONE, &answer);
-    bool is_apply = strcmp(r->options.of->name, "apply") == 0; /* plan accepts a 403 */
+    /* A 403 is an error only for apply, because a read-only user may run plan. */
+    bool is_apply = strcmp(r->options.of->name, "apply") == 0;
     if (status == EXIT_REFUSED && (r->http_status != 403 || is_apply))
         cli_complain(status, "%s is refused:", directory_label(c->kind, c->name, &r->scratch));
     if (status == EXIT_DONE && c->kind == KIND(SCHEMA) && c->after)
@@ -401,7 +409,8 @@ static int check_write(struct run *r, const struct planned *c)
     return status;
 }
 
-/* The server applies max_deleted_percent to each transaction, so steps would evade it. */
+/* Requires --confirm if deletions span several steps and a guard may set max_deleted_percent. The
+ * server checks each transaction separately, so several steps would evade that limit. */
 static int check_deletion_limits(const struct checker *k)
 {
     struct run *r = k->run;
@@ -431,7 +440,8 @@ static int check_deletion_limits(const struct checker *k)
     return EXIT_DONE;
 }
 
-/* Deleting a role also takes it from its users, which an undo could not restore. */
+/* Refuses to delete a role that a user has. The deletion would revoke it from that user, which an
+ * undo could not restore. */
 static int check_deleted_roles(struct run *r)
 {
     const struct jdoc *answer;
@@ -492,7 +502,8 @@ int directory_check_steps(struct run *r, bool as_draft)
     return status;
 }
 
-/* The server reports the reach of a whole transaction, so each change is also tried alone. */
+/* Finds the environments that each change affects, with one dry run per change. The server reports
+ * them only for a whole transaction. */
 static void find_reach_of_each(struct run *r)
 {
     const struct checker k = { .run = r, .as_draft = true };
@@ -535,14 +546,16 @@ const char *directory_explain_obstacle(struct run *r, bool rollout)
         return NULL;
     int status = directory_request(r, "POST", directory_change_path(r, "/v1/rollouts?dry_run=true"),
                                    directory_txn_body(r, r->steps.items[0], false), &answer);
-    if (status != EXIT_REFUSED || r->http_status == 403) /* Someone else may do the apply. */
+    /* A 403 is no obstacle, because another user may run the apply. */
+    if (status != EXIT_REFUSED || r->http_status == 403)
         return NULL;
     return arena_format(r->arena,
                         "it cannot start (%.*s); --now bypasses it, with the verb approve",
                         SPAN_ARG(jdoc_get_text(answer, "detail")));
 }
 
-/* Checks the steps as a plain apply does, without adding the findings to the plan. */
+/* True if a plain apply would be refused for lack of approvals. The results of this check are not
+ * added to the plan. */
 static bool lacks_approvals(struct run *r)
 {
     const size_t unchecked = r->unchecked, warnings = r->warnings.n;
@@ -554,8 +567,9 @@ static bool lacks_approvals(struct run *r)
     return status == EXIT_REFUSED && span_is(r->error_code, "guard_approvals");
 }
 
-/* Sets r->advice. Refuses changes that need a draft and cannot form one, since no apply can make
- * them. A rollout differs in that --now bypasses it. */
+/* Sets r->advice. Fails if a guard requires a draft and the changes cannot form one, because they
+ * can then never be applied. A required rollout does not cause a failure, because --now bypasses
+ * it. */
 static int advise(struct run *r)
 {
     const struct checker plain = { .run = r };
@@ -565,7 +579,7 @@ static int advise(struct run *r)
         draft |= r->reaches.items[i].approvals > 0;
         rollout |= r->reaches.items[i].rollout;
     }
-    /* A guard lets some changes pass, such as switching a flag off. */
+    /* Try a plain dry run, because guards exempt some changes, such as switching a flag off. */
     if ((!draft && !rollout) ||
         (r->steps.n == 1 && dry_run(&plain, r->steps.items[0], "", &answer) == EXIT_DONE))
         return EXIT_DONE;
@@ -680,7 +694,7 @@ int directory_validate(const struct options *o, struct arena *arena)
     cli_record(&messages);
     int status = directory_load(&r, o->args[0]);
     if (status == EXIT_DONE) {
-        directory_compare(&r); /* Without a cluster, every object counts as new. */
+        directory_compare(&r); /* Without a server connection, every object counts as new. */
         directory_check(&r);
         directory_check_limits(&r);
         status = directory_errors_status(&r);

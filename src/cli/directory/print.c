@@ -99,7 +99,7 @@ static void write_change(struct run *r, const struct planned *c, struct buf *out
     const char *sign = !c->before ? "+" : c->after ? "~" : "-";
     buf_format(out, "%s %s\n", sign, directory_label(c->kind, c->name, arena));
     write_difference(render(c->before, arena), render(c->after, arena), out);
-    if (c->reaches.n > 1) /* Otherwise the name says it all. */
+    if (c->reaches.n > 1) /* A single affected environment is already part of the object's name. */
         write_reaches(&c->reaches, "      reaches", out);
 }
 
@@ -131,7 +131,7 @@ const char *directory_describe_rolling(const struct rolling *x, struct arena *ar
                         : text;
 }
 
-/* Each sentence is a line with the given start. */
+/* Writes the plan's summary, one sentence per line. Each line begins with `start`. */
 static void write_summary(struct run *r, bool valid, const char *start, struct buf *out)
 {
     struct totals t = count(r);
@@ -207,8 +207,8 @@ static void write_markdown_errors(const struct run *r, struct buf *out)
     buf_text(out, "```\n");
 }
 
-/* No name or value can end the code block, because no line starts with less than four spaces and
- * a backtick. */
+/* Names and values cannot close the Markdown code block, because any line that starts with a
+ * backtick is indented by at least four spaces. */
 void directory_print_markdown(struct run *r, bool valid)
 {
     struct buf b;

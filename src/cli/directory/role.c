@@ -1,6 +1,7 @@
-/* The normal form of a role. The server stores only permissions on key ranges, and different grants
- * can give the same ones. So a role is expanded to those, and then written as the grants that they
- * contain, followed by the remaining permissions. */
+/* Converts a role to a normal form, so that it can be compared. The server stores only permissions
+ * on key ranges, and different grants can produce the same permissions. The role is therefore
+ * expanded to permissions, and then written as the grants that those cover, followed by any
+ * remaining permissions. */
 #include <stdlib.h>
 #include "api/rest/access/access.h"
 #include "base/text.h"
@@ -12,7 +13,7 @@ struct permissions {
     size_t n;
 };
 
-/* A verb precedes those that it includes, which are then left out. */
+/* Each verb is listed before the verbs that it implies, so that the normal form omits those. */
 static const struct place {
     const char *field, *keys, *verbs[10];
 } places[] = {
@@ -43,7 +44,8 @@ static ptrdiff_t find_including(const struct permissions *all, const struct auth
     return has && (has->right == p->right || has->right == AUTH_READ_WRITE) ? has - all->items : -1;
 }
 
-/* True if the role has all that the grant gives, and some of it is not yet explained. */
+/* True if the role has all of the grant's permissions, and earlier grants do not cover all of
+ * them. */
 static bool use_grant(struct permissions *all, struct span grant)
 {
     struct defect defect = { 0 };
@@ -64,7 +66,7 @@ static bool use_grant(struct permissions *all, struct span grant)
     return is_new;
 }
 
-/* Writes the grant, if any, on the place and prefix that are in `rest`. */
+/* Writes the role's grant, if any, on `rest`: an environment or namespace, a slash and a prefix. */
 static void write_grant(struct jsonw *w, struct permissions *all, const struct place *place,
                         struct span rest, struct arena *arena)
 {

@@ -31,7 +31,8 @@ bool directory_ends_schema_name(struct span key, size_t len)
 
 void directory_read_schemas(struct run *r)
 {
-    bool hushed = cli_hush(true); /* The caller may lack the permission. */
+    /* Print no errors, because the caller may lack permission to read schemas. */
+    bool hushed = cli_hush(true);
     (void)directory_read_stored(r, (struct selection){ KIND(SCHEMA), SPAN_NONE, true },
                                 &r->schemas);
     cli_hush(hushed);
@@ -58,7 +59,8 @@ uint32_t directory_violations(struct run *r, struct span key, const struct kv_pu
 
 /* ---- the undo ---- */
 
-/* An undo restores the cluster's schemas before the values. */
+/* True if an undo could restore this old value. It is checked against the cluster's old schemas,
+ * because an undo restores those first. */
 static bool can_restore(struct run *r, const struct object *x)
 {
     struct span environment, key = directory_split_name(x->kind, x->name, &environment);
@@ -88,14 +90,14 @@ void directory_check_undo(struct run *r)
 
 /* ---- stored values under a new schema ---- */
 
-/* The directory's own configs are validated, or deleted. */
+/* True if the apply leaves this config alone, because the directory neither defines nor owns it. */
 static bool stays_as_stored(const struct run *r, const struct object *x)
 {
     return !objects_find(&r->desired, x->kind, x->name) && !directory_owns(r, x->kind, x->name);
 }
 
-/* Returns false if something could not be read. A caller who cannot list the environments gets
- * those that the server has named. */
+/* Reads the stored configs that a schema covers. Returns false if some could not be read. If the
+ * caller cannot list environments, only those named in the schema's dry run (`survey`) are read. */
 static bool read_covered(struct run *r, struct span name, const struct jdoc *survey,
                          struct objects *out)
 {

@@ -8,7 +8,7 @@
 
 /* ---- objects ---- */
 
-/* Writes or deletes the key, unless it is so already. */
+/* Writes or deletes the key in the simulated store, unless it already has that state. */
 static void store(struct state *s, struct kv_put put, bool exists)
 {
     const struct kv_version *old = kv_get(s->kv, put.key, 0);
@@ -50,8 +50,8 @@ static void consult(struct state *s, struct planned *c)
         VEC_PUSH(&s->consulted, &cli_heap, c);
 }
 
-/* Returns an empty value if there is no such object. Without may_read, so does an object outside
- * the directory. */
+/* Returns an object's value in the simulated state, or an empty span if it does not exist. An
+ * object outside the directory is found only if may_read is set. */
 static struct span find_value(struct state *s, const struct kind *kind, struct span name,
                               bool may_read)
 {
@@ -67,7 +67,8 @@ static struct span find_value(struct state *s, const struct kind *kind, struct s
     return value_of(x);
 }
 
-/* Each text is parsed once. The texts of objects never move. */
+/* Parses JSON, and caches the result by the text's address. That is safe because the texts of
+ * objects never move. */
 static const struct jdoc *parse(struct state *s, struct span json)
 {
     const struct jdoc *tree = json.len ? map_get(&s->parsed, (uintptr_t)json.data) : NULL;
@@ -217,7 +218,8 @@ static uint64_t evaluate_rule(struct state *s, const struct environment_node *e,
     return faults;
 }
 
-/* Of a prerequisite's own faults, only a cycle counts for the flags that need it. */
+/* Validates a flag's prerequisites. An error within a prerequisite is passed on to the dependent
+ * flag only if it is a cycle. */
 static uint64_t evaluate_prerequisites(struct state *s, struct environment_node *e,
                                        const struct jdoc *flag, int depth)
 {
@@ -300,7 +302,8 @@ void state_simulate(struct state *s, struct planned *c, bool applied)
 
 /* ---- the values that can break ---- */
 
-/* Other objects are valid wherever they are seen. */
+/* True if the object could be invalid between two steps: it has references or prerequisites, or it
+ * is a stored config that violates a new schema. */
 static bool may_be_invalid(struct state *s, const struct object *x, struct span key)
 {
     struct kv_put config;

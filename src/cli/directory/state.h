@@ -5,23 +5,25 @@
 
 enum {
     FAULT_VARIANT = 1, /* a prerequisite lacks the required variant */
-    FAULT_ABSENT = 2,  /* it does not exist, although it will after the last change */
+    FAULT_ABSENT = 2,  /* the value does not exist yet, but will after the last change */
     FAULT_REFERENCE = 4,
     FAULT_CYCLE = 8,
     FAULT_RULE = 16,   /* a shared rule gives a variant that the flag lacks */
-    FAULT_SCHEMA = 32, /* Each schema has this bit or a higher one. */
+    FAULT_SCHEMA = 32, /* the first of the bits for schema violations, one for each schema */
 };
 
 struct environment_node {
     struct span name;
-    struct planned *change;               /* of its record, or NULL */
-    struct environment_node *parents[2];  /* before and after that change */
-    bool described;                       /* the directory owns or defines objects in it */
-    bool reparented;                      /* its ancestors change */
-    VEC(struct environment_node *) heirs; /* described ones that can inherit from it, and itself */
+    struct planned *change;              /* the change to this environment's record, or NULL */
+    struct environment_node *parents[2]; /* the parent before and after that change */
+    bool described;  /* the directory owns or defines objects in this environment */
+    bool reparented; /* its ancestors change */
+    /* This environment, and those that can inherit from it and have `described` set. */
+    VEC(struct environment_node *) heirs;
 };
 
-/* A config, flag or shared rule as one environment sees it, or that environment's ancestry. */
+/* Something to validate between steps: a config, flag or shared rule as one environment sees it, or
+ * that environment's chain of parents. */
 struct value {
     const struct kind *kind;
     struct environment_node *environment;
@@ -30,27 +32,29 @@ struct value {
 
 struct evaluation {
     uint64_t faults;
-    bool uncertain;         /* it depends on something that was not read */
+    bool uncertain;         /* the result depends on an object that was not read */
     struct planned *source; /* the change of the environment's own definition, or NULL */
 };
 
 struct state {
     struct run *run;
     struct arena arena, scratch;
-    struct kv *kv; /* has what was last looked up, so that the server's code can evaluate it */
+    /* A store with the objects last looked up, so that the server's code can evaluate them. */
+    struct kv *kv;
     struct map parsed;
     struct objects outside; /* configs whose values may be read from the cluster */
     VEC(struct environment_node *) environments;
-    VEC(struct value) values; /* those that some order of the changes could break */
+    VEC(struct value) values; /* the values that some order of the changes could make invalid */
 
     /* Of the last evaluation: */
     struct evaluation result;
-    VEC(struct planned *) consulted; /* the changes that can alter it, simulated or not */
-    int steps;                       /* left for following prerequisites */
+    /* The changes that can alter the result, whether or not they are simulated yet. */
+    VEC(struct planned *) consulted;
+    int steps; /* remaining budget for following flags' prerequisites */
 };
 
 void state_open(struct state *s, struct run *r);
-/* Adds configs, which need not be in the directory, to the values. */
+/* Adds configs to s->values, so that they are validated too. They need not be in the directory. */
 void state_add_outside(struct state *s, const struct objects *configs);
 void state_close(struct state *s);
 void state_simulate(struct state *s, struct planned *c, bool applied);

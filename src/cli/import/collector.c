@@ -137,7 +137,8 @@ void collector_add_bytes(struct import_collector *h, struct span environment, st
     struct buf b, escaped;
     buf_open(&b, &cli_heap);
     buf_open(&escaped, &cli_heap);
-    /* A binary value that is valid UTF-8 is resolved like a string. */
+    /* Escape "${" in a binary value that is valid UTF-8, because the server resolves references in
+     * such values too. */
     if (base64_decode(base64, false, &b) && utf8_valid(buf_all(&b))) {
         escape_references(buf_all(&b), &escaped);
         buf_reset(&b);

@@ -22,8 +22,9 @@ static void disconnect(struct move *m)
     m->rest.client = m->consul.client = NULL;
 }
 
-/* The Consul API has no login, so its connection uses the token of the other one. Only the role
- * root may list roles, and with that role no planned write lacks a permission. */
+/* Connects to the REST API and the Consul API. The Consul API has no login, so it uses the token
+ * from the REST login. Listing the roles verifies that the user has the role root, so that no
+ * planned write can lack a permission. */
 static int connect_both(struct move *m)
 {
     struct span answer;
@@ -215,7 +216,9 @@ static void plan_key(struct move *m, const struct jdoc *entry)
         move_leave_out(m, "key", name, import_check_consul_key(key));
         return;
     }
-    if (!move_parse_write(m, &w, &call)) /* Reading such a key would stop the import. */
+    /* Skip a key that the Consul API rejects, because even reading it would fail and stop the
+     * import. */
+    if (!move_parse_write(m, &w, &call))
         return;
     const struct jdoc *flags = jdoc_get_typed(entry, "Flags", JDOC_NUMBER);
     struct span value = jdoc_get_text(entry, "Value");
@@ -250,7 +253,7 @@ static void plan_keys(struct move *m)
         plan_key(m, &all->items[i]);
 }
 
-/* A query keeps its ID, because clients can execute it by that. */
+/* Plans the import of a prepared query. It keeps its ID, because clients can execute it by ID. */
 static void plan_query(struct move *m, const struct jdoc *query, const struct jdoc *existing)
 {
     struct move_write w = { "create", "query",     move_text(m, query, "Name"),    MOVE_CONSUL,
@@ -292,8 +295,8 @@ static bool is_left_out(struct move *m, const struct jdoc *query)
                            arena_format(m->arena, "query %s", move_text(m, query, "Name")));
 }
 
-/* A name without a query goes to the template with the longest prefix of it. Returns that, if it is
- * in the list and longer than `best`; or else `best`. */
+/* Returns the query template in `list` whose name is the longest prefix of `name`, or `best` if
+ * none is longer than that. Such a template serves names that match no query. */
 static const struct jdoc *find_template(struct move *m, const struct jdoc *list, bool imported,
                                         struct span name, const struct jdoc *best)
 {
@@ -350,7 +353,8 @@ enum { PARTS = sizeof(parts) / sizeof(*parts) };
 
 /* ---- writing ---- */
 
-/* No REST route takes the hash of a key, so a new account's record goes through etcd's API. */
+/* Writes a new service account's record through etcd's API, because no REST route accepts the hash
+ * of an API key. */
 static int put_raw(struct move *m, const struct move_write *w)
 {
     struct options before = m->rest.options;

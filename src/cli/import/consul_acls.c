@@ -1,7 +1,6 @@
-/* Plans a service account for each of Consul's tokens, and a role for each set of policies.
- *
- * A role's name ends with a hash of its permissions. So a changed policy, or one of the same name
- * in another Consul, never changes the role of a token that is not part of this import. */
+/* Plans a service account for each of Consul's tokens, and a role for each set of policies. A
+ * role's name ends with a hash of its permissions. Importing a changed policy, or one with the same
+ * name from another Consul cluster, therefore never alters the roles of tokens imported earlier. */
 #include "cli/import/consul_int.h"
 #include <time.h>
 #include "api/consul/acl.h"
@@ -25,7 +24,7 @@ struct acls {
     struct move *m;
     struct acl settings;
     struct span datacenter;
-    bool has_regions;  /* roles and accounts hold in all regions */
+    bool has_regions;  /* regions are in use, so roles and accounts apply in all of them */
     json_t *documents; /* Consul's policies and roles as JSON texts, by path */
     json_t *planned;   /* the names of the roles and accounts that were looked at */
 };
@@ -56,7 +55,7 @@ static const struct jdoc *read_linked(struct acls *x, const char *kind, const st
     return doc;
 }
 
-/* True if a policy or an identity holds in this datacenter. If so, adds it to the label. */
+/* True if a policy or identity applies in this datacenter. If so, appends its name to t->label. */
 static bool applies(struct acls *x, struct token *t, const struct jdoc *item, const char *field)
 {
     const struct jdoc *list = move_list(item, "Datacenters");
@@ -80,7 +79,8 @@ static void add_policy(struct token *t, const struct jdoc *holder, bool legacy, 
     t->fault = fault ? fault : t->fault;
 }
 
-/* Adds what a token or a role links to. Returns the number of links. */
+/* Adds the rules of the policies and identities that a Consul token or role links to. Returns the
+ * number of links. */
 static size_t add_links(struct acls *x, struct token *t, const struct jdoc *holder)
 {
     struct move *m = x->m;
@@ -187,7 +187,8 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     return span_text(name);
 }
 
-/* A permission on such a name covers neither the node of that address nor the agent's. */
+/* Reports write rules on node names that confman maps to an IP address. Such a rule has no effect:
+ * it covers neither the node stored under that address nor the node NAME-agent. */
 static void omit_rules_on_addresses(struct move *m, const struct acl *a)
 {
     struct catalog_address ip;
@@ -234,8 +235,9 @@ static bool has_role(const struct jdoc *roles, struct span name)
     return false;
 }
 
-/* Keeps what an operator has decided: other roles, and whether the account is disabled. Returns an
- * empty span if the account has its roles already. */
+/* Encodes a service account with its imported roles. Keeps the roles that an operator has added,
+ * and whether the account is disabled. Returns an empty span if the account already has the
+ * imported roles. */
 static struct span encode_account(struct move *m, const struct token *t, const struct jdoc *old)
 {
     const struct jdoc *held = move_list(old, "roles");
@@ -264,7 +266,8 @@ static struct span encode_account(struct move *m, const struct token *t, const s
     return same && imported == t->n_roles ? SPAN_NONE : body;
 }
 
-/* Only a new account gets the key, so a key that was revoked here stays revoked. */
+/* Plans the service account for a token. Only a new account gets the token as its API key, so a key
+ * that was revoked in confman stays revoked. */
 static void plan_account(struct move *m, const struct token *t, const struct consul_token *key,
                          const char *token_name, int64_t expires_ms)
 {
@@ -367,7 +370,8 @@ static void warn_of_other_accounts(struct acls *x)
 
 /* ---- Consul's settings ---- */
 
-/* Returns false if Consul has no ACLs. Version 1.11 moved the default policy. */
+/* Reads Consul's ACL settings, and returns false if ACLs are off. Since Consul 1.11, the default
+ * policy is in a different field. */
 static bool read_settings(struct acls *x)
 {
     struct move *m = x->m;
@@ -391,8 +395,8 @@ static bool read_settings(struct acls *x)
     return true;
 }
 
-/* Reports what has no counterpart here. Consul refuses these requests if it lacks the feature, or
- * if the feature is off. Intentions can exist without ACLs. */
+/* Reports the Consul objects that confman cannot import. Errors are ignored, because Consul rejects
+ * these requests if a feature is missing or off. Intentions can exist even without ACLs. */
 static void report_unsupported(struct move *m)
 {
     static const struct {
@@ -429,7 +433,8 @@ void move_plan_acls(struct move *m)
         struct span accessor = jdoc_get_text(&all->items[i], "AccessorID");
         struct token t = { .acl = x.settings };
         int64_t expires_ms;
-        if (has_expired(&all->items[i], &expires_ms)) { /* Consul refuses to read it. */
+        /* Consul refuses to read an expired token. */
+        if (has_expired(&all->items[i], &expires_ms)) {
             move_leave_out(m, "token", name_token(m, &all->items[i]), "it has expired");
             continue;
         }

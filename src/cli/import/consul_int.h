@@ -27,11 +27,11 @@ struct move {
     struct import_collector *source; /* after an error, every read returns JSON null */
     struct arena *arena;
     struct move_connection rest, consul;
-    int status; /* of the first request to the cluster that failed */
+    int status; /* exit status of the first failed request to the cluster */
     VEC(struct move_write) writes;
-    json_t *left_out; /* the reason, by "KIND NAME" */
+    json_t *left_out; /* maps "KIND NAME" to the reason why that item is not imported */
     VEC(const char *) warnings;
-    const struct jdoc *datacenters; /* of the cluster, its own first */
+    const struct jdoc *datacenters; /* the cluster's datacenters, the local one first */
     struct catalog *members;        /* has only the members' nodes */
 };
 
@@ -44,16 +44,19 @@ __attribute__((format(printf, 3, 4))) const struct jdoc *
 move_read_target(struct move *m, enum move_api api, const char *format, ...);
 /* Returns the array in that field, or an empty one. */
 const struct jdoc *move_list(const struct jdoc *object, const char *name);
-/* Returns a field for the report. It is not the exact text; see import_printable. */
+/* Returns a field's text for the report, with NUL bytes escaped by import_printable. */
 const char *move_text(struct move *m, const struct jdoc *object, const char *name);
-const char *move_escape(struct move *m, struct span text); /* for one segment of a path */
+/* Percent-encodes text for one segment of a URL path. */
+const char *move_escape(struct move *m, struct span text);
 bool move_is_same(const struct jdoc *a, const struct jdoc *b);
-/* Plans a write. One that the Consul API would not accept is left out, with the API's reason. */
+/* Adds a write to the plan. If confman's Consul API would reject it, skips it and reports the API's
+ * reason. */
 void move_plan(struct move *m, struct move_write w);
 /* Parses a write of the Consul API as the server would. If that fails, leaves the item out. */
 bool move_parse_write(struct move *m, const struct move_write *w, struct consul_call *out);
 __attribute__((format(printf, 2, 3))) void move_warn(struct move *m, const char *format, ...);
-/* True if the node name stands for an address here, as that of a member does. Sets *ip. */
+/* True if confman maps this node name to an IP address, as it does with a member's name. Sets
+ * *ip. */
 bool move_name_is_address(struct move *m, struct span node, struct catalog_address *ip);
 void move_leave_out(struct move *m, const char *kind, const char *name, const char *why);
 

@@ -12,7 +12,7 @@ struct instance {
     struct span id, address; /* the address is the node's */
     bool has_agent;
     struct span node_name; /* here */
-    bool by_address;       /* That name stands for the address `ip`. */
+    bool by_address;       /* confman maps the node's name to the address `ip`. */
     struct catalog_address ip;
 };
 
@@ -82,8 +82,9 @@ static const char *endpoint_of(struct move *m, const struct instance *i)
                         (long long)jdoc_get_count(i->service, "Port", 0));
 }
 
-/* Only an agent knows the definitions of its checks, and a copied status would never change. Until
- * `confman agent` takes over the node, the members check its port. */
+/* Writes a TCP check of the instance's port, which the members run until `confman agent` takes over
+ * the node. The original checks cannot be copied: only Consul's agent knows their definitions, and
+ * a copied status would never change. */
 static void write_port_check(struct move *m, struct jsonw *w, const struct instance *i)
 {
     jsonw_put_object(w, "Check");
@@ -129,8 +130,8 @@ static struct span encode_registration(struct move *m, const struct instance *i)
 
 /* ---- checks that will not work as they do in Consul ---- */
 
-/* Follows the rules of node/health/probe_address.c, as far as they need no settings of the members.
- * Returns why the members are likely to fail the check, or NULL. */
+/* Returns why the members are likely to fail this check, or NULL. Applies those rules of
+ * node/health/probe_address.c that do not depend on the members' settings. */
 static const char *predict_failure(struct move *m, const struct instance *i,
                                    const struct catalog_check *c)
 {
@@ -165,7 +166,8 @@ static const char *predict_failure(struct move *m, const struct instance *i,
                                 : "it resolves to the instance's address or one in --probe-allow");
 }
 
-/* Consul's servers neither run the checks of catalog/register nor act on their results. */
+/* Warns if an imported check may turn critical or deregister its instance. Unlike Consul's servers,
+ * confman runs the checks of catalog/register and acts on their results. */
 static void warn_about_check(struct move *m, const struct instance *i, const char *name,
                              const struct consul_external_check *external)
 {
@@ -215,7 +217,8 @@ static void warn_about_port_check(struct move *m, const struct instance *i, cons
                   name);
 }
 
-/* Consul's catalog does not say whether an instance came from a file or from the agent's API. */
+/* Warns that `confman agent` will remove the instances that its files do not define. All instances
+ * are listed, because Consul's catalog does not say which came from a file. */
 static void warn_about_takeover(struct move *m, json_t *ids_by_node)
 {
     const char *node;
@@ -244,7 +247,8 @@ static void note_for_takeover(struct move *m, const struct instance *i, json_t *
 
 /* ---- planning ---- */
 
-/* An instance that exists is left alone, because its host may have registered it since. */
+/* Plans the registration of an instance, unless confman already has it. Its host may have
+ * registered it since an earlier import. */
 static void plan_instance(struct move *m, const struct jdoc *entry, const struct jdoc *existing,
                           json_t *ids_by_node)
 {
@@ -305,7 +309,8 @@ void move_plan_services(struct move *m)
                                                   move_escape(m, name));
         const struct jdoc *existing = move_read_target(
             m, MOVE_CONSUL, "/v1/catalog/service/%s?consistent", move_escape(m, name));
-        /* Consul's lookup ignores letter case, while its list has every spelling. */
+        /* Use only instances with exactly this name. Consul's lookup ignores letter case, but its
+         * list of services has each spelling separately. */
         bool found = false;
         for (uint32_t i = 0; i < all->n; i++) {
             if (!span_equal(jdoc_get_text(jdoc_get(&all->items[i], "Service"), "Service"), name))

@@ -144,7 +144,8 @@ static json_t *rules_after_import(const struct options *o, const json_t *file)
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/flags?rules=true");
     path_query(&path, "environment", option_text(o, "environment"));
-    cli_hush(true); /* The import itself reports a server that cannot be reached. */
+    /* Print no errors here; the import request will report an unreachable server. */
+    cli_hush(true);
     (void)door_read(&quiet, "GET", &path, SPAN_NONE, &answer);
     cli_hush(false);
     const json_t *levels = json_object_get(answer, "rules");

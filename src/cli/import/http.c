@@ -19,7 +19,9 @@ struct http_source {
     struct import_collector *h;
     const char *header; /* HTTP header with the credentials, or NULL */
     int status;         /* HTTP status of the last response */
-    bool forbidden;     /* true if that status was 403; unlike it, stays set after an error */
+    /* True if the last response had the status 403. Unlike `status`, it stays set after an
+     * error. */
+    bool forbidden;
 };
 
 static const struct jdoc null_value = { .type = JDOC_NULL };
@@ -155,7 +157,8 @@ static bool reads_everything(const struct jdoc *holder)
     return false;
 }
 
-/* Consul filters lists without saying so. Without ACLs, it answers this request with 401. */
+/* Checks the token's policies, because Consul silently omits what a token may not read. If ACLs are
+ * off, Consul answers this request with 401. */
 const char *import_check_consul_token(struct import_collector *h)
 {
     struct http_source s = consul_source(h);
@@ -246,8 +249,8 @@ static const char *namespaces_path(struct http_source *s, const struct apollo_cl
                         escaped(s, p->env), escaped(s, p->app), escaped(s, cluster));
 }
 
-/* Imports what Apollo's clients get: the latest release, without unpublished edits. A cluster that
- * has no release uses the release of the default cluster. */
+/* Imports what Apollo's clients get: the latest release, without unpublished edits. An Apollo
+ * cluster that has no release uses the release of the cluster "default". */
 static void import_namespace(struct http_source *s, const struct apollo_cluster *p,
                              const struct jdoc *about)
 {
@@ -284,7 +287,8 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
     }
 }
 
-/* Adds the environment that stands for a cluster, unless --environment names another one. */
+/* Adds the confman environment that corresponds to an Apollo cluster, unless --environment selects
+ * another one. */
 static void add_environment(struct http_source *s, struct apollo_cluster *p, const char *cluster)
 {
     const char *chosen = option_text(s->h->o, "environment");
@@ -311,8 +315,9 @@ static json_t *set_at(json_t *parent, const char *name)
 
 struct apollo_import {
     struct http_source source;
-    /* Clusters are keyed by their names in lower case, as the environments for them are named. */
-    json_t *apps;     /* each cluster's own spelling, by application and environment */
+    /* Apollo clusters are keyed by their lower-case names, which are also used in confman's
+     * environment names. */
+    json_t *apps;     /* each Apollo cluster's original name, by application and environment */
     json_t *clusters; /* the set of the clusters of all applications, by environment */
     json_t *noted;
 };
@@ -334,8 +339,9 @@ static void list_clusters(struct apollo_import *a, const char *app)
     }
 }
 
-/* Apollo's clients use the default cluster if their application lacks that of their data center.
- * It is copied and not inherited, because a cluster's release replaces it as a whole. */
+/* Imports an application's clusters in one Apollo environment. For each cluster that the
+ * application lacks, its default cluster is copied, because Apollo's clients fall back to it.
+ * Inheritance would be wrong, because a cluster's release replaces the default as a whole. */
 static void import_environment(struct apollo_import *a, const char *app, const char *env,
                                json_t *own)
 {
@@ -368,8 +374,9 @@ static void import_app(struct apollo_import *a, const char *app)
     }
 }
 
-/* After a 403, leaves out an application for which the token has no role. An import that deletes
- * fails instead, or a lost permission would delete the application's configs. */
+/* After a 403, skips an application that the token may not read. If the import also deletes
+ * configs, it fails instead, because a lost permission would otherwise delete the application's
+ * configs. */
 static void skip_if_unauthorized(struct apollo_import *a, const char *app)
 {
     struct import_collector *h = a->source.h;

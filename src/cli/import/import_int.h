@@ -35,8 +35,8 @@ void collector_add_jdoc(struct import_collector *h, struct span environment, str
                         const struct jdoc *value);
 void collector_add_bytes(struct import_collector *h, struct span environment, struct span name,
                          struct span base64);
-/* Stands in for a value that is encrypted at the source: adds a config that refers to a confman
- * secret, which the user must write separately. Two names that give one path are an error. */
+/* Handles a value that is encrypted at the source: adds a config that refers to a confman secret,
+ * which the user must write separately. It is an error if two names map to the same secret path. */
 void collector_add_secret(struct import_collector *h, struct span environment, struct span name);
 void collector_add_flag(struct import_collector *h, struct span environment, struct span name,
                         struct span json);
@@ -59,10 +59,12 @@ void import_read_apollo(struct import_collector *h);
 void import_read_nacos(struct import_collector *h);
 void import_read_spring(struct import_collector *h);
 
-/* Returns a value of that type, or JSON null after an error or for a prefix without keys. */
+/* Reads a JSON value of the given type from Consul. Returns JSON null after an error, or for a
+ * prefix without keys. */
 const struct jdoc *import_get_from_consul(struct import_collector *h, const char *path,
                                           enum jdoc_type type);
-/* The same for an object, but an error status is no error and gives JSON null. */
+/* Reads a JSON object from Consul. An HTTP error status gives JSON null, and does not fail the
+ * import. */
 const struct jdoc *import_try_consul(struct import_collector *h, const char *path);
 /* Returns why a key in Consul's list may not be the real name, or else NULL. */
 const char *import_check_consul_key(struct span key);

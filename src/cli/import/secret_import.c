@@ -29,7 +29,7 @@ struct import {
     /* A copy of the options with `quiet` set, because errors go into the final report instead of
      * stderr. */
     struct options options;
-    const char *url; /* of the Vault's API */
+    const char *url; /* base URL of the source Vault's API */
     struct arena *arena;
     struct client *client;
     struct fetch source;
@@ -237,7 +237,8 @@ static json_t *read_or_skip(struct import *im, const char *path)
     return data;
 }
 
-/* Reads something that Vault need not have. Any other failure is added to the report. */
+/* Reads a path that may be missing in Vault. Any failure other than "not found" is added to the
+ * report. */
 static json_t *read_optional(struct import *im, const char *path, const char *query)
 {
     json_t *data = request_vault(im, path, query);
@@ -447,7 +448,7 @@ static bool is_untuned(const json_t *v)
     return is_unset(v) || span_is(jsonr_span(v), "default-service");
 }
 
-/* Copies what is tuned in Vault to a mount that confman has already, such as auth/token/. */
+/* Copies Vault's tuning settings to a mount that already exists in confman, such as auth/token/. */
 static void sync_tuning(struct import *im, const char *path, const json_t *there,
                         const json_t *here)
 {
@@ -565,7 +566,8 @@ static void copy_engines(struct import *im, bool auth)
 
 /* ---- identities ---- */
 
-/* Vault creates an entity for every login name. Only those that change access are reported. */
+/* Reports a Vault identity entity only if it affects access, because Vault creates an entity for
+ * every login name. */
 static void report_entity(struct import *im, const char *path)
 {
     json_t *entity = read_optional(im, path, "");

@@ -17,8 +17,10 @@
 
 #define SHARED "application"
 #define BASE "default"
-#define NUMBERS "@on-profile" /* the config from which /spring learns the order of documents */
-#define ANY "/"               /* stands for any application */
+/* The config that records which document of a multi-document file set each property. The /spring
+ * routes use it to order property sources. */
+#define NUMBERS "@on-profile"
+#define ANY "/" /* stands for any application */
 #define REPOSITORY_TOO_LARGE "the properties of all files and profiles exceed 256 MiB"
 enum { FILES_MAX = 20000, DEPTH_MAX = 8 };
 enum extension { YAML, YML, PROPERTIES, OTHER }; /* in increasing order of precedence */
@@ -39,10 +41,12 @@ struct repository {
     json_t *stems, *profiles; /* JSON objects used as sets */
     /* Keyed by profile, application and property; the values are strings that contain JSON. */
     json_t *values;
-    /* An index of `values`, so that a document costs no more than its own size. Keyed by profile,
-     * root (see root_len), application and property. */
+    /* An index of `values`, so that adding a document takes time proportional to its own size.
+     * Keyed by profile, property name up to the first index, application, and full property
+     * name. */
     json_t *index;
-    /* Keyed by application, or ANY, and root: what documents with a condition have set. */
+    /* The properties that documents with a profile condition have set. Keyed by application (or
+     * ANY), then by property name up to the first index. */
     json_t *conditional;
     /* Keyed like `values`: the number of the document that set each property. See record_number. */
     json_t *numbers;
@@ -156,7 +160,8 @@ static void classify_file(struct repository *r, struct source_file *f)
         f->application = f->folder;
 }
 
-/* dev/shop.yml and prod/shop.yml are merged if nothing shows that the folders are profiles. */
+/* Prints a note if files such as dev/shop.yml and prod/shop.yml are merged because their folders
+ * were not recognized as profiles. */
 static void note_merged_folders(struct repository *r)
 {
     struct arena *arena = &r->h->arena;
@@ -215,15 +220,16 @@ static struct span root_of(const char *name)
     return span_of(name, root_len(name));
 }
 
-/* A value, or the first item of a list, replaces the whole list. */
+/* True if the property replaces a whole earlier list of the same name, as a plain value or the item
+ * [0] does. */
 static bool replaces_root(const char *name)
 {
     struct span rest = span_text(name + root_len(name));
     return !rest.len || span_starts(rest, SPAN("[0]"));
 }
 
-/* Removes from an application's properties what `name` overrides. `indexed` is the application's
- * entry in the index for the root of that name, or NULL. */
+/* Removes the application's properties that the property `name` overrides. `indexed` is the
+ * application's entry for that name in repository.index, or NULL. */
 static void remove_overridden(json_t *properties, json_t *indexed, const char *name)
 {
     const char *other;
@@ -240,7 +246,8 @@ static void remove_overridden(json_t *properties, json_t *indexed, const char *n
         json_object_clear(indexed);
 }
 
-/* A profile's shared property overrides what any application has set for that profile so far. */
+/* Removes the properties that `name` overrides from all applications. In a profile, a property
+ * shared by all applications overrides what each has set so far. */
 static void remove_from_all(json_t *applications, json_t *holders, const char *name)
 {
     const char *application;
@@ -280,9 +287,9 @@ static void add_document(struct repository *r, const char *profile, const char *
 
 /* ---- documents ---- */
 
-/* An application's documents are numbered from 1, lowest precedence first. Those in a profile's own
- * file get 0. Those of the profile "default" get -1, so that they override no other profile. The
- * profile is NULL for a document that always applies. */
+/* Records which document set each property. An application's documents are numbered from 1, lowest
+ * precedence first. Documents in a profile's own file get 0. Those of the profile "default" get -1,
+ * so that they override no other profile. `profile` is NULL for a document that always applies. */
 static void record_number(struct repository *r, const char *profile, const struct source_file *f,
                           json_t *document)
 {
@@ -329,7 +336,8 @@ static bool depends_on_platform(json_t *document)
     return false;
 }
 
-/* Counts a document for one profile. Returns false if the repository has become too large. */
+/* Adds a document's size to the total, for one profile. Returns false if the repository has become
+ * too large. */
 static bool charge_document(struct repository *r, const char *profile, json_t *document)
 {
     const char *name;
@@ -363,7 +371,8 @@ static char *take_condition(json_t *document, struct arena *arena)
     return profiles[strspn(profiles, "[]\" ")] ? profiles : NULL;
 }
 
-/* Spring's server evaluates these properties itself, to find more files. */
+/* Prints a note about properties with which Spring's server would find more files. confman does not
+ * act on them. */
 static void note_directives(struct repository *r, const struct source_file *f, json_t *document)
 {
     const char *name;
@@ -414,8 +423,9 @@ static const char *add_to_profiles(struct repository *r, const struct source_fil
     return NULL;
 }
 
-/* Spring reads a properties file as ISO 8859-1. It would take a byte order mark for part of the
- * first name, so a file that has one is read as Unicode. */
+/* True if the file must be decoded as ISO 8859-1, which Spring uses for properties files. A file
+ * with a byte order mark is read as Unicode instead, or the mark would become part of the first
+ * name. */
 static bool is_latin1(struct repository *r, const struct source_file *f, struct span bytes)
 {
     size_t ascii = 0;
@@ -492,8 +502,9 @@ static void import_file(struct repository *r, const struct source_file *f)
 
 /* ---- converting properties to configs ---- */
 
-/* Spring binds max-size, maxSize and max_size to one field, from the strongest file. In one
- * property source there is no such order. Both stay, because they may be two keys of a map. */
+/* Prints a note if a property has several spellings, such as max-size and maxSize. Spring uses the
+ * one from the file with the highest precedence, but that order is lost when files are merged. Both
+ * are imported, because they may be different keys of a map. */
 static void note_spellings(struct import_collector *h, json_t *own)
 {
     const char *name;
@@ -519,7 +530,8 @@ static void note_spellings(struct import_collector *h, json_t *own)
     json_decref(seen);
 }
 
-/* The members' values are strings that contain JSON. */
+/* Adds a config whose value is a JSON object. Each value in `members` is a string that contains
+ * JSON. */
 static void add_object(struct import_collector *h, const char *profile, const char *key,
                        json_t *members)
 {
@@ -561,9 +573,9 @@ static void add_configs(struct import_collector *h, const char *profile, const c
     json_decref(slashed);
 }
 
-/* Adds the config NUMBERS, with the properties whose rank depends on their document. An application
- * with conditional documents has it in "default" even if it is empty: /spring needs to know of them
- * when it answers for "default". */
+/* Adds the config "@on-profile", which lists the properties whose precedence depends on their
+ * document. An application with conditional documents gets it in "default" even if it is empty,
+ * because /spring must know that they exist when it answers for "default". */
 static void add_numbers(struct repository *r, const char *profile, const char *application,
                         json_t *own)
 {

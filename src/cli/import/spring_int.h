@@ -13,9 +13,9 @@ enum {
 };
 #define SPRING_FILE_TOO_LARGE "it is larger than 64 MiB with its aliases and names expanded"
 
-/* The text must be UTF-8. bytes_max limits the size of the documents, which aliases and repeated
- * names can make arbitrarily larger than the text. `warnings` is an array that gets a string for
- * each of the first values that lose their spelling. */
+/* Parses a YAML file, which must be UTF-8. bytes_max limits the size of the documents, which
+ * aliases and repeated names can make arbitrarily larger than the text. Adds a string to the array
+ * `warnings` for each of the first few values whose spelling is changed by parsing. */
 const char *spring_parse_yaml(struct span text, size_t bytes_max, json_t *documents,
                               json_t *warnings, struct arena *arena);
 const char *spring_parse_properties(struct span text, size_t bytes_max, json_t *documents,

@@ -95,7 +95,7 @@ static void on_comment(json_t *documents, struct span line, bool follows_comment
         json_array_remove(documents, n - 1);
 }
 
-/* Returns the number of the line on which the text ends. */
+/* Returns the number of the text's last line. */
 static size_t last_line(struct span text)
 {
     size_t line = 1;

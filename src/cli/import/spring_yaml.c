@@ -114,7 +114,8 @@ static void write_real(const char *text, struct buf *out)
         write_double(text[0] == '-' ? -value : value, out);
 }
 
-/* Compiling a pattern takes longer than reading a typical file, so it is done on demand. */
+/* True if the scalar matches the type's pattern. Patterns are compiled on first use, because that
+ * takes longer than reading a typical file. */
 static bool has_type(struct reader *r, const char *text, enum scalar_type type)
 {
     static const char *const first_bytes[TEXT] = { "~nN", "yYtToO", "nNfFoO", "-+0123456789",
@@ -235,7 +236,7 @@ static const char *take_document(void *context, struct span json)
     bool fits = r->cost <= r->bytes_max &&
                 jdoc_read_large(json, &scratch, &root, &fault) == ERR_OK &&
                 flatten(r, root, &name, document);
-    /* Spring serves such a file like any other, so it is not refused. */
+    /* Only warn about a Kubernetes Secret, because Spring serves such a file like any other. */
     if (fits && docfile_check_kubernetes(&(struct docfile){ .root = root }))
         cli_complain(EXIT_DONE, "warning: a file of the repository has a Kubernetes Secret, whose "
                                 "values become unencrypted configs");

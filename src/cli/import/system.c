@@ -24,7 +24,8 @@
 #define LABEL_MARK "@"
 
 enum { PAUSE_MIN_MS = 1000, PAUSE_FACTOR = 4, CATCH_UP_PASSES_MAX = 10 };
-enum { COMPARE_EVERY = 5 }; /* passes of --follow, to undo edits that were made in confman */
+/* --follow compares everything once in this many passes, to undo edits made in confman. */
+enum { COMPARE_EVERY = 5 };
 enum { DRY = 1, REPLACE = 2, SHOW = 4 };
 
 static const struct kind {
@@ -52,7 +53,7 @@ struct import_state {
      * compare everything. */
     json_t *written;
     unsigned passes;
-    int64_t added, removed; /* what this pass would do to the owned sets */
+    int64_t added, removed; /* values that this pass would add and remove in the `owned` sets */
 };
 
 /* ---- the marker key, which records the environments that this import mirrors ---- */
@@ -107,8 +108,9 @@ static bool has_flags(const char *id)
     return span_starts(span_text(id), SPAN("flags/"));
 }
 
-/* Spring's labels are stored below "@", inside the prefix of the main branch, whose import must not
- * delete them. Older servers refuse the parameter "keep", so it is sent only if it is needed. */
+/* True if the import must send the parameter "keep" to protect other Git branches of a Spring
+ * repository. Their configs are stored under "@BRANCH/", and an import of the main branch would
+ * delete them. Older servers reject "keep", so it is sent only if such configs may exist. */
 static bool must_keep_labels(const struct import_state *m, const char *id)
 {
     struct buf path;
@@ -279,8 +281,9 @@ static int read_source(struct import_state *m)
     return EXIT_DONE;
 }
 
-/* A source that has lost its data is empty only until the next write to it. So a pass is refused
- * if the source is nearly empty and has none of the imported values. */
+/* Refuses a pass if the source is nearly empty and has none of the values imported earlier, because
+ * it has probably lost its data. Testing for an empty source is not enough, since a single new
+ * write would hide the loss. */
 static int check_deletions(const struct import_state *m)
 {
     int64_t kept = -m->added;
@@ -318,7 +321,8 @@ static int run_pass(struct import_state *m, int64_t *changed)
 static void on_interrupt(int number)
 {
     (void)number;
-    _exit(EXIT_DONE); /* the server finishes an import that it has accepted */
+    /* Exiting at once is safe, because the server finishes an import that it has accepted. */
+    _exit(EXIT_DONE);
 }
 
 /* Runs the import. Once the first pass has succeeded, --follow reports failures and retries. */
@@ -368,7 +372,8 @@ static int read_credentials(struct import_collector *h, struct arena *arena)
     return status;
 }
 
-/* Refuses a prefix that is meant for a Spring label, but that /spring would never read. */
+/* Rejects a prefix that looks like a Spring label (a Git branch), but that /spring would never
+ * read. */
 static int check_label(const struct import_state *m)
 {
     struct span label = span_text(m->below ? m->below : "");
