@@ -10,7 +10,7 @@ bool consul_token_derive(struct span secret, void (*sha256)(struct span data, ui
 {
     uint8_t digest[ACCOUNT_HASH], name[2 * NAME_BYTES];
     struct buf b;
-    /* Simple, signed and Vault tokens all contain a dot. */
+    /* Reject confman's own tokens. Its login tokens and Vault tokens all contain a dot. */
     if (secret.len < CONSUL_TOKEN_SECRET_MIN || memchr(secret.data, '.', secret.len) ||
         span_starts(secret, SPAN(ACCOUNT_TOKEN_PREFIX)))
         return false;

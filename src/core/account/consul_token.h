@@ -8,7 +8,8 @@
 #define CONSUL_TOKEN_ACCOUNTS "consul-" /* the prefix of the accounts' names */
 #define CONSUL_TOKEN_KEY_ID "00000000"
 
-/* An account's name is not secret, and would allow guessing a shorter secret offline. */
+/* Minimum length of a token's secret. The account's name is a public hash of the secret, so a
+ * shorter secret could be guessed offline. */
 enum { CONSUL_TOKEN_SECRET_MIN = 22 };
 
 struct consul_token {

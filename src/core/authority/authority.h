@@ -66,16 +66,17 @@ size_t authority_signer_count(const struct authority *a);
 const struct authority_signer *authority_active_signer(const struct authority *a);
 struct authority_trust {
     struct span roots, revocations, issuers;
-    struct span renewers; /* issuers accepted for renewal, including the retired issuer */
-    int64_t version;      /* increases whenever the roots, revocation lists or issuers change */
+    /* Issuers whose certificates can be renewed, including the retired issuer. */
+    struct span renewers;
+    int64_t version; /* increases whenever the roots, revocation lists or issuers change */
 };
 void authority_trust(const struct authority *a, struct arena *arena, struct authority_trust *out);
 
 enum authority_task { AUTHORITY_WAIT, AUTHORITY_ADVANCE, AUTHORITY_NEW_ISSUER, AUTHORITY_NEW_ROOT };
 enum authority_task authority_next_rotation_task(const struct authority *a, int64_t now_s);
-/* Moves the CA to the next rotation step. When a rotation starts (the step is AUTHORITY_STEADY),
- * the new signer must already be in signers[1]. forced means that the old issuer may be
- * compromised, so its certificates cannot be renewed once it is removed. */
+/* Moves the CA to the next rotation step. To start a rotation from AUTHORITY_STEADY, the caller
+ * must first put the new signer in signers[1]. Set `forced` if the old issuer may be compromised.
+ * Its certificates then cannot be renewed after it is removed. */
 void authority_advance_rotation(struct authority *a, int64_t now_s, bool forced);
 
 bool authority_is_revoked(const struct authority *a, struct span serial);
@@ -102,8 +103,8 @@ void authority_encode_join_token(const struct authority_join *j, struct buf *out
  * Until then the shared issuer signs. */
 
 enum {
-    /* Issuers per region: one for each of the two shared signers, and one for the retired
-     * issuer. */
+    /* Intermediate CAs per region: one for each of the two all-region signers that exist during a
+     * rotation, and one for the retired issuer. */
     AUTHORITY_ISSUERS_MAX = 3,
     AUTHORITY_KNOWN_MAX = 64,
     AUTHORITY_REGION_REVOKED_MAX = 100,
@@ -124,8 +125,8 @@ struct authority_region {
     int64_t version; /* increases when the revocation lists that this region distributes change */
     int64_t lists_mark;   /* hash of all the revocation lists that this region distributes */
     int64_t serials_mark; /* hash of the serials on this region's own lists */
-    /* The latest rotation step that this region has seen, and the time at which its certificates
-     * from earlier steps expire. */
+    /* epoch is the latest CA rotation step that this region has seen. epoch_until_s is when the
+     * certificates that it issued in earlier steps expire. */
     int64_t epoch, epoch_until_s;
     int64_t done_epoch; /* the latest rotation step that all sidecars of the region have received */
     struct authority_issuer issuers[AUTHORITY_ISSUERS_MAX];
@@ -175,9 +176,9 @@ struct authority_serials authority_list_revoked_serials(const struct authority *
 /* Removes from the region's record the issuers whose shared (all-region) issuer no longer exists,
  * and the revoked serials that the home region has already stored. */
 void authority_prune_region_record(const struct authority *a, struct authority_region *regional);
-/* Updates the local region's CA record from the shared record and those of the other regions.
- * Returns true if the current rotation step can be marked done in this region, provided that all
- * its sidecars have received the step. */
+/* Updates this region's CA record from the all-region record and those of the other regions.
+ * Returns true if this region can finish the current rotation step as soon as all its sidecars have
+ * received that step. */
 bool authority_update_region_record(const struct authority *a, struct authority_regions *all,
                                     int64_t now_s);
 /* True if a rotation is waiting for this region. */

@@ -38,7 +38,8 @@ bool balance_update_ejections(struct balance_target *const *targets, size_t n,
         }
         out += targets[i]->out;
     }
-    /* Too many targets are ejected, because others have been removed. */
+    /* Restore targets early if too many are ejected. That can happen when other targets are
+     * removed. */
     for (; out > most; changed = true) {
         struct balance_target *first = NULL;
         for (size_t i = 0; i < n; i++)
@@ -52,7 +53,7 @@ bool balance_update_ejections(struct balance_target *const *targets, size_t n,
         struct balance_target *t = targets[i];
         if (!t->out && t->failures >= rules->failures) {
             bool may = out + 1 <= most;
-            t->failures = 0; /* The count restarts even if the target cannot be ejected. */
+            t->failures = 0; /* Reset the failure count even if the target cannot be ejected. */
             if (may)
                 eject_target(t, rules->ms, now_ms);
             out += may;

@@ -21,7 +21,8 @@ static bool is_less_loaded(const struct balance_slot *b, const struct balance_sl
     return (uint64_t)(calls_of(b) + 1) * a->share <= (uint64_t)calls_of(a) * b->share;
 }
 
-/* A target without a measured latency gets one call, and no more until it has responded. */
+/* Returns the cost of sending a call to a target. A target without a measured latency gets one
+ * call, and no more until it has responded. */
 static uint64_t cost_of(const struct balance_slot *s)
 {
     uint64_t mean = atomic_load_explicit(&s->target->mean_us, memory_order_relaxed);

@@ -48,7 +48,7 @@ static struct zones zone_multipliers(struct balance_target *const *targets, size
 
 static void make_alias(struct balance_table *t, struct alloc *alloc)
 {
-    /* Remaining share of each slot, times n. */
+    /* Each slot's share that is not assigned yet, multiplied by the number of slots. */
     uint64_t *left = mem_alloc(alloc, t->n * sizeof(*left));
     uint32_t *work = mem_alloc(alloc, t->n * sizeof(*work));
     /* `work` holds two stacks: small shares from the front, large ones from the back. */

@@ -126,7 +126,7 @@ static struct catalog_touch *touch(struct catalog *c, struct span ns, struct spa
     return &c->touched.items[c->touched.n - 1];
 }
 
-/* Returns the notification entry for the whole namespace, adding it if needed. */
+/* Returns the namespace's entry in the list of changed queries, adding it if needed. */
 static struct catalog_touch *touch_ns(struct catalog *c, struct catalog_ns *ns)
 {
     for (size_t i = 0; i < c->touched.n; i++)
@@ -201,7 +201,8 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     struct catalog_agent *a = i->agent;
     if (i->record)
         catalog_unindex_checks(c, i);
-    /* An instance whose address is a host name has no entry in the address index. */
+    /* Remove the instance from the address index by giving it a host name address, which is never
+     * indexed. */
     catalog_set_instance_address(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
     if (i->service) {
         struct catalog_service *s = i->service;
@@ -273,8 +274,8 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
     catalog_list_add(hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_compare_by_agent);
 }
 
-/* Gives a service the revisions of a node's own keys, as touch_all does when they change. A rebuild
- * can index the node before its instances. */
+/* Raises a service's revision to that of the keys of a node that runs it. touch_all does this when
+ * the node changes, but a rebuild can index the node before its instances. */
 static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
                                    const struct catalog_instance *node)
 {
@@ -316,7 +317,8 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     }
     bool was_hidden = !fresh && i->hidden;
     place_instance(c, i, s, fresh, h.hidden);
-    /* Hashing a service visits all its instances, so most changes should not need it. */
+    /* Invalidate the service list hash only if it may change, because recomputing it visits all of
+     * the service's instances. */
     if (fresh ? h.hidden || !catalog_has_twin(i)
               : !had_record || !same_tags || h.hidden != was_hidden)
         catalog_list_hash_invalidate(c, s);
@@ -418,7 +420,8 @@ static const struct kv_version *read_version(struct catalog *c, const struct kv 
     return c->overlay.shadows.root ? catalog_get_through_overlay(c, kv, key) : v;
 }
 
-/* Permissions apply to the key, so a record that names another service is invalid. */
+/* True if the record names the same service as its key. Any other record is invalid, because
+ * permissions are checked only on the key. */
 static bool name_matches_key(struct catalog *c, const struct catalog_record *r,
                              const struct catalog_key_parts *p)
 {
@@ -445,7 +448,8 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
         name_matches_key(c, &r, p)) {
         set_instance(c, p, &l, &r);
     } else if (i && i->record) {
-        /* An agent that is not a cluster member may be freed with its last instance. */
+        /* Read a->member first, because removing the last instance frees an agent that is not a
+         * cluster member. */
         bool of_member = a->member != NULL;
         catalog_instance_remove(c, i);
         if (of_member)
@@ -476,7 +480,8 @@ static void list_changed(struct catalog *c, struct span name, const struct kv_ve
         name.len > suffix.len && span_equal(span_from(name, name.len - suffix.len), suffix);
     name.len -= is_floor ? suffix.len : 0;
     struct catalog_ns *ns = catalog_find_or_add_namespace(c, name);
-    if (is_floor) { /* No response changes, so no query is woken. */
+    /* A write to the floor key changes no response, so it wakes no blocking query. */
+    if (is_floor) {
         ns->floor = now->mod_revision;
         ns->newest = ns->floor > ns->newest ? ns->floor : ns->newest;
         return;

@@ -29,7 +29,8 @@
 #include "core/kv/kv.h"
 #include "core/txn/txn.h"
 
-#define CATALOG_GONE "{\"gone\":true}" /* the value of a tombstone */
+/* The value that replaces a deregistered instance's record. */
+#define CATALOG_GONE "{\"gone\":true}"
 
 #define CATALOG_SERVICES "confman/service/"
 #define CATALOG_HEALTH "confman/health/"
@@ -77,7 +78,7 @@ struct catalog_tagged { /* a named additional address */
     struct span name, address;
     uint16_t port;
 };
-/* The reason why a check's status does not follow its latest result yet. */
+/* Why a check's status has not changed yet, although its latest result differs. */
 enum catalog_held {
     CATALOG_NOT_HELD,
     /* Many instances timed out at once, so a second member must confirm this failure. */
@@ -102,12 +103,13 @@ struct catalog_check {
     /* tls turns on TLS for probe kinds whose target has no URL scheme, such as "tcp". */
     bool tls, skip_verify;
     /* The number of consecutive probe results needed before the check becomes critical (failures),
-     * warning (warnings) or passing (successes). 0 means at once for failures and successes, and
-     * never for warnings. */
+     * warning (warnings) or passing (successes). For failures and successes, 0 means that the first
+     * result counts. For warnings, 0 means never. */
     uint16_t failures, warnings, successes;
     int64_t interval_ms, timeout_ms; /* for checks that members probe */
-    /* A ttl_ms of 0 means no TTL. The instance is deregistered when the check has been critical for
-     * hide_after_ms; if that is 0, it is hidden after CATALOG_HIDE_MS. */
+    /* A ttl_ms of 0 means no TTL. If hide_after_ms is set, the instance is deregistered once the
+     * check has been critical for that long. If it is 0, the instance is only hidden from lookups,
+     * after CATALOG_HIDE_MS. */
     int64_t ttl_ms, hide_after_ms;
     enum catalog_status initial;
     /* catalog_read_instance fills in the remaining fields from the health record. */
@@ -124,7 +126,8 @@ struct catalog_check {
 /* An HTTP check whose URL ends in this fragment follows no redirects. */
 #define CATALOG_NO_REDIRECTS "#no-redirects"
 bool catalog_check_follows_redirects(const struct catalog_check *c);
-struct span catalog_check_url(const struct catalog_check *c); /* the target without that fragment */
+/* Returns the check's target without the fragment CATALOG_NO_REDIRECTS. */
+struct span catalog_check_url(const struct catalog_check *c);
 
 struct catalog_change { /* a past status of a check */
     struct span check, output;
@@ -133,7 +136,7 @@ struct catalog_change { /* a past status of a check */
 };
 struct catalog_record {
     struct span name;    /* the service name as the client spelled it, such as "Web" */
-    struct span address; /* empty means the agent's address */
+    struct span address; /* if empty, the registering host's address is used */
     struct span kind, zone;
     /* The registering client's identity, from its X-Confman-Client header. */
     struct span client, instance;
@@ -210,11 +213,12 @@ struct catalog_service {
     struct catalog_list hidden;
     struct catalog_list by_id; /* visible and hidden instances, by ID and agent */
     int64_t revision;
-    /* The last change that reported this service, so that one change never reports it twice. */
+    /* The value of catalog.turn when this service was last added to the list of changed queries. It
+     * prevents duplicate entries. */
     uint64_t touched;
     uint32_t n_tombstones; /* number of recently deregistered instances */
-    /* True if `listed`, this service's contribution to the hash of the service list, must be
-     * recomputed. */
+    /* `listed` is this service's part of the hash of the service list. `stale` means that it must
+     * be recomputed. */
     bool stale;
     uint64_t listed;
     int64_t buried; /* revision of the service's newest tombstone (deregistration) */
@@ -222,7 +226,8 @@ struct catalog_service {
 
 struct catalog_agent {
     struct tree_node node;
-    struct tree_node spelling; /* in the namespace's `spellings`, if `named` is set */
+    /* Node in the namespace's case-insensitive index of node names; used if `named` is set. */
+    struct tree_node spelling;
     struct catalog_ns *ns;
     struct span text; /* the IP address or, if `named` is set, the node name that a client chose */
     bool named;
@@ -317,8 +322,8 @@ catalog_agent_namespace(const struct catalog_agent *a); /* the namespace as stor
 enum { CATALOG_NODE_NAME = 256 };
 struct span catalog_node_name(const struct catalog_agent *a, char out[CATALOG_NODE_NAME]);
 const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns, struct span name);
-/* Like catalog_node, but ignores letter case, as DNS does. Of nodes whose names differ only in
- * case, returns the last in byte order, which is the one in lower case if that exists. */
+/* Like catalog_node, but ignores letter case, as DNS does. If several nodes match, returns the last
+ * in byte order, so an all-lower-case name wins. */
 const struct catalog_agent *catalog_node_ignoring_case(const struct catalog *c, struct span ns,
                                                        struct span name);
 /* Returns the AGENT key component for a node name, whether or not the node exists. The name must
@@ -328,13 +333,13 @@ struct span catalog_agent_key_for_node(const struct catalog *c, struct span ns, 
 /* Reads the host's own record: address, metadata, tagged addresses and checks. */
 void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
                         struct catalog_record *out);
-/* Returns the service's instances with this ID, also hidden ones, as a view that is valid until the
- * next change. Unless `agent` is empty, only the instance at the agent with that text counts. */
+/* Returns the service's instances with this ID, including hidden ones. The list is valid until the
+ * catalog changes. If `agent` is not empty, only the instance on that host is returned. */
 struct catalog_list catalog_service_find_id(const struct catalog_service *s, struct span id,
                                             struct span agent);
 /* Returns the agent's newest instance with this ID, even if it is hidden, or NULL. */
 const struct catalog_instance *catalog_instance(const struct catalog_agent *a, struct span id);
-/* True if the agent has this ID under several services. */
+/* True if the host has instances of several services with this ID. */
 bool catalog_has_duplicate_id(const struct catalog_agent *a, struct span id);
 
 /* Returns any instance with this address, whichever agent registered it, or NULL. */
@@ -370,8 +375,10 @@ struct catalog_ttl {
     uint32_t state; /* digest of the check's stored result */
     /* The hash of the stored output, and the low bits of the time of the last status change. */
     uint32_t output, since;
-    int64_t output_ms; /* when the allowance for writes of output is whole again */
-    uint8_t at;        /* index of the check in its instance */
+    /* Rate limit on writes that change only the check's output: when its token bucket is full
+     * again. */
+    int64_t output_ms;
+    uint8_t at; /* index of the check in its instance */
     uint8_t via;
     bool active; /* true if members probe the check, false if the check waits for heartbeats */
     bool soon;   /* an early probe is scheduled because the last result is not stored yet */
@@ -394,9 +401,10 @@ void catalog_set_default_heartbeat_time(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_ttl_expiry(const struct catalog *c);
 /* Returns the timer of a check whose TTL has expired. The caller must pass it to
- * catalog_timer_postpone, or to catalog_timer_cancel, which stops it until the check's next
- * heartbeat. If NULL is returned, call again at the time given by catalog_next_ttl_expiry. That
- * time may be now, because one call examines a limited number of timers. */
+ * catalog_timer_postpone or catalog_timer_cancel; a canceled timer restarts at the next heartbeat.
+ *
+ * If NULL is returned, call again at catalog_next_ttl_expiry. That time may be now, because one
+ * call examines a limited number of timers. */
 struct catalog_ttl *catalog_next_expired_ttl(struct catalog *c);
 void catalog_timer_postpone(struct catalog *c, struct catalog_ttl *t, int64_t until_ms);
 void catalog_timer_cancel(struct catalog *c, struct catalog_ttl *t);
@@ -411,7 +419,7 @@ void catalog_timer_cancel(struct catalog *c, struct catalog_ttl *t);
 #define CATALOG_PROBERS "confman/probes"
 enum {
     CATALOG_PROBERS_MAX = 32,
-    /* How long a check may go unprobed while it moves between members. */
+    /* How long a check may go unprobed while another member takes over probing it. */
     CATALOG_HANDOVER_MS = 5000,
     CATALOG_MEMBER_TEXT = 17,
 };
@@ -458,8 +466,8 @@ void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t);
 bool catalog_must_store_probe_result(const struct catalog_instance *i, size_t at,
                                      enum catalog_status found);
 
-/* True if the output of a result that repeats the check's status is worth a write: it differs from
- * the stored one, and neither the check nor the cluster has used up its allowance of writes. */
+/* True if a result with an unchanged status should be stored for its output. The output must differ
+ * from the stored one, and the rate limits of the check and the cluster must allow the write. */
 bool catalog_should_store_output(const struct catalog *c, const struct catalog_instance *i,
                                  size_t at, struct span output);
 
@@ -496,8 +504,9 @@ struct catalog_guard;
 struct catalog_guard *catalog_failure_guard_open(struct alloc *alloc);
 void catalog_failure_guard_close(struct catalog_guard *g);
 void catalog_failure_guard_tick(struct catalog_guard *g, int64_t now_ms); /* call periodically */
-/* True if a single member's probe is enough to mark this unresponsive instance critical. If so, the
- * instance is counted against its service's limit on such unconfirmed failures. */
+/* True if one member's timed-out probe is enough to mark this instance critical, without
+ * confirmation by a second member. Each service has a limit on such failures, and a true result
+ * counts against it. */
 bool catalog_may_mark_critical(struct catalog_guard *g, const struct catalog_instance *i,
                                int64_t now_ms, int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
@@ -533,16 +542,16 @@ void catalog_visit_deregistered_since(const struct catalog *c, struct span ns, i
 
 int64_t catalog_service_revision(const struct catalog *c, struct span ns, struct span service);
 int64_t catalog_service_list_revision(const struct catalog *c, struct span ns);
-/* Returns the revision of the namespace's list of nodes, which is also that of its lists of
- * checks. */
+/* Returns the revision of the namespace's list of nodes. Its lists of checks use the same
+ * revision. */
 int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
-/* Returns the blocking-query index for a response that includes provisional (uncommitted) writes,
- * or 0 if it includes none. It lies between those of two revisions, which are revision << 8. An
- * empty service means the whole namespace. */
+/* Returns the blocking-query index of a response that includes provisional (uncommitted) writes, or
+ * 0 if it includes none. A committed revision has the index revision << 8, and this index lies
+ * between two of those. An empty service means the whole namespace. */
 uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns,
                                          struct span service);
-/* Returns the blocking-query index of a response with this revision. It rises whenever the response
- * changes, also when a provisional write is dropped. */
+/* Returns the blocking-query index of a response with this revision. The index rises whenever the
+ * response changes, even if the cause is a dropped provisional write. */
 uint64_t catalog_query_index(const struct catalog *c, struct span ns, struct span service,
                              int64_t revision);
 
@@ -587,10 +596,12 @@ struct catalog_scope {
     struct arena *arena; /* holds the transaction that is built */
 };
 
-/* Registers or re-registers an instance. Existing checks that r omits are kept unless replace is
- * set, which also ends maintenance. Checks keep their status and output, matched by ID. The agent's
- * instance with the same ID under another service is deregistered, and a check with the same ID is
- * removed from any other instance.
+/* Builds the transaction that registers or re-registers an instance. Existing checks that r omits
+ * are kept, unless `replace` is set; `replace` also ends maintenance. Checks keep their status and
+ * output, matched by ID.
+ *
+ * IDs are unique on a host. An instance of another service with the same ID is deregistered, and a
+ * check with the same ID is removed from any other instance.
  *
  * Like all planning functions, returns ERR_BAD_REQUEST if the record exceeds CATALOG_RECORD_MAX or
  * CATALOG_CHECKS_MAX or is not valid UTF-8, and ERR_CHANGES if the transaction would be too
@@ -648,8 +659,8 @@ struct catalog_result {
 /* Applies a probe result, subject to the check's thresholds. */
 enum err catalog_store_probe_result(const struct catalog_scope *x, const struct catalog_result *r,
                                     struct txn *out) MUST_CHECK;
-/* Moves all keys of an instance to another agent address of its host. If the instance is already
- * registered there, only deletes the old keys. */
+/* Moves an instance's keys to another IP address (`agent`) of the same host. If the instance is
+ * already registered there, only deletes the old keys. */
 enum err catalog_move_instance(const struct catalog_scope *x, const struct catalog_instance *i,
                                struct span agent, struct txn *out) MUST_CHECK;
 /* Builds the transaction that hides an instance from service lookups, because it has been critical
@@ -667,13 +678,14 @@ enum catalog_op {
     CATALOG_MAINTAIN,
     CATALOG_CHECK_ADD,
     CATALOG_CHECK_REMOVE,
-    /* A client reports its check's status; only a heartbeat if the status is unchanged. */
+    /* A client reports its check's status. If the status is unchanged, this counts only as a
+     * heartbeat. */
     CATALOG_CHECK_UPDATE,
 };
 
 struct catalog_write {
     enum catalog_op op;
-    struct span ns, agent; /* ns is in the client's spelling */
+    struct span ns, agent; /* ns is not escaped or converted to lower case */
     /* For registering, deregistering, maintenance and adding a check: the instance ID, or empty for
      * the host itself. */
     struct span id;
@@ -696,8 +708,9 @@ struct catalog_write {
     bool anew;
     bool on; /* for CATALOG_MAINTAIN: true turns maintenance on, false turns it off */
     enum catalog_status status; /* for CATALOG_CHECK_UPDATE: the check's new status */
-    /* The reason for CATALOG_MAINTAIN, or the check's output for CATALOG_CHECK_UPDATE. With `anew`,
-     * a reason puts the registered instance in maintenance. */
+    /* For CATALOG_MAINTAIN, the reason. For CATALOG_CHECK_UPDATE, the check's output. For
+     * CATALOG_REGISTER with `anew`, a non-empty text puts the instance in maintenance with that
+     * reason. */
     struct span text;
 };
 
@@ -718,21 +731,23 @@ enum {
     /* Default time for which an instance may be critical before it is hidden from lookups. */
     CATALOG_HIDE_MS = 24 * 3600 * 1000,
     CATALOG_HIDE_MS_MIN = 60 * 1000,
-    CATALOG_PROBE_INTERVAL_MS_MIN = 100, /* a check with a shorter interval is probed at this one */
+    CATALOG_PROBE_INTERVAL_MS_MIN = 100, /* shorter check intervals are raised to this */
 };
 /* Time after which a hidden instance is deregistered. */
 #define CATALOG_FORGET_MS (INT64_C(7) * 24 * 3600 * 1000)
 #define CATALOG_TOMBSTONE_MS (INT64_C(3600) * 1000) /* minimum lifetime of a tombstone */
 
-/* Hides an instance that has been critical for too long. Deregisters one that has been hidden for
- * too long, or critical for as long as its check allows. Otherwise the transaction is empty. */
+/* Builds the transaction that hides an instance which has been critical for too long. Deregisters
+ * it instead if it has been hidden for too long, or critical for its check's hide_after_ms.
+ * Otherwise the transaction is empty. */
 enum err catalog_expire_instance(const struct catalog_scope *x, const struct catalog_instance *i,
                                  struct txn *out) MUST_CHECK;
-/* Builds a transaction that deletes a batch of old tombstones. It keeps those from which a query's
- * index is derived, so that the index never goes back. */
+/* Builds a transaction that deletes a batch of old tombstones. A tombstone whose revision
+ * determines a blocking query's index is kept, so that the index never decreases. */
 void catalog_purge_tombstones(const struct catalog_scope *x, struct txn *out);
 /* Adds a write to the transaction for each namespace whose stored service list hash is outdated. */
 void catalog_put_service_list_hashes(struct catalog *c, struct txn *out);
-/* After provisional writes, a query can have a higher index at this member than at the others. Adds
- * writes to an empty transaction that make the indexes equal again. Call it periodically. */
+/* Provisional writes can leave this member with a higher blocking-query index than the other
+ * members. Adds writes to the empty transaction `out` that make the indexes equal again. Call it
+ * periodically. */
 void catalog_realign_indexes(struct catalog *c, struct txn *out);

@@ -7,9 +7,9 @@
 /* Writes a name in its key form and returns the length. out must hold 3 * name.len bytes. */
 size_t catalog_escape_name_into(struct span name, uint8_t *out);
 
-/* The three keys of an instance. */
+/* The three keys of an instance. CATALOG_KEY_KINDS is their number; catalog_key_kind returns it for
+ * any other key. */
 enum catalog_key_kind {
-    /* The number of kinds; catalog_key_kind also returns it for a key that is none of them. */
     CATALOG_KEY_RECORD,
     CATALOG_KEY_HEALTH,
     CATALOG_KEY_MAINTENANCE,
@@ -21,13 +21,14 @@ enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_key_parts
 /* The JSON prefix of a value that was accepted without a quorum and committed later. The field
  * holds the milliseconds from the client's request to the commit. */
 #define CATALOG_LATE "{\"late_ms\":"
-/* Replaces it if only checks were edited, which does not change the age of the registration. */
+/* Used instead of CATALOG_LATE if the write only edited checks, because such a write does not count
+ * as a newer registration. */
 #define CATALOG_CHECK_LATE "{\"check_late_ms\":"
 #define CATALOG_AGE_MS_MAX (INT64_C(1) << 48)
-/* Returns either field's value, or 0 without one. Sets *rest to the remaining JSON fields and the
- * closing brace. */
+/* Returns the value of "late_ms" or "check_late_ms" at the start of a stored value, or 0 if it has
+ * neither. Sets *rest to the remaining JSON fields and the closing brace. */
 int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest);
-/* Compares two values, ignoring these fields of the stored value. */
+/* Compares two values, ignoring "late_ms" and "check_late_ms" in the stored one. */
 bool catalog_value_equal(struct span stored, struct span value);
 
 /* The instance-wide fields of a health record. */
@@ -75,7 +76,7 @@ struct catalog_ns {
     struct tree_node node;
     struct span name;
     struct tree services, agents;
-    struct tree spellings; /* the named agents, ordered by their names in lower case first */
+    struct tree spellings; /* the hosts that have a node name, sorted by that name in lower case */
     int64_t newest;        /* highest revision of any instance key; at least `floor` */
     /* Revision reported for services that do not exist: that of the newest tombstone or hidden
      * instance. */
@@ -107,7 +108,7 @@ struct catalog_heap { /* min-heap by due time */
 
 struct catalog_shadow {
     struct tree_node node;
-    /* next overlay value that the same group of provisional writes owns. */
+    /* The next uncommitted value that results from the same instance's provisional writes. */
     struct catalog_shadow *next;
     struct kv_version *version; /* an empty value means that the key is deleted */
     int64_t late_ms;
@@ -131,15 +132,18 @@ struct catalog {
     struct catalog_member_node *members;
     size_t n_members;
     struct tree namespaces, tombstones;
-    struct map last_tombstones;  /* from the hash of a namespace, agent and ID */
+    /* Maps the hash of a namespace, agent and ID to its newest tombstone. */
+    struct map last_tombstones;
     struct catalog_heap dues[2]; /* [0]: TTL timers; [1]: probe timers */
     /* The caller's monotonic time, and the heartbeat time assumed for checks that have had none. */
     int64_t now_ms, floor_ms;
-    int64_t expiring_ms; /* since when this member expires checks as the leader */
-    int64_t output_ms;   /* when the cluster's allowance for writes of output is whole again */
+    int64_t expiring_ms; /* when this member began to expire checks as the leader */
+    /* Cluster-wide rate limit on writes that change only a check's output: when its token bucket is
+     * full again. */
+    int64_t output_ms;
     /* Secondary index of checks and addresses: hash to a chain of struct catalog_named. */
     struct map named;
-    struct map addressed; /* from an instance's pointer to its entry in an address's chain */
+    struct map addressed; /* maps an instance's pointer to its entry in the address index */
     /* Services changed since the list hashes were last computed. */
     VEC(struct catalog_service *) stale;
     /* Counts the scans of services' tags, so that one scan visits each shared tag set only once. */
@@ -174,8 +178,8 @@ struct span catalog_last_tombstone_key(const struct catalog *c, const struct cat
 /* overlay.c */
 void catalog_overlay_open(struct catalog *c);
 void catalog_overlay_close(struct catalog *c);
-/* The revision of the key CATALOG_LISTS + namespace + this suffix is a lower limit for the
- * revisions of the namespace's services and nodes. Its value is empty. */
+/* Suffix of the key CATALOG_LISTS + namespace + "/floor", whose value is empty. Queries for the
+ * namespace's services and nodes never report a revision below this key's revision. */
 #define CATALOG_FLOOR_SUFFIX "/floor"
 /* Like catalog_service_revision, for an escaped name. */
 int64_t catalog_service_key_revision(const struct catalog_ns *ns, struct span key);
@@ -193,13 +197,13 @@ void catalog_overlay_reindex(struct catalog *c, const struct kv *kv,
  * about to be closed. */
 void catalog_overlay_remove(struct catalog *c, const struct kv *kv, struct catalog_shadow **list);
 
-/* Updates the address of an agent that is identified by a node name from the agent's own record r,
- * which is NULL if it has none. */
+/* Sets the address of a host that is identified by a node name. r is the host's own record, or NULL
+ * if it has none. */
 void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_record *r);
 
 /* Returns a check's output, truncated to CATALOG_OUTPUT_MAX bytes. */
 struct span catalog_truncate_output(const struct catalog_scope *x, struct span output);
-/* Extends the transaction that registers an instance, so that it is also in maintenance. An
+/* Extends a registration's transaction so that it also puts the instance in maintenance. An
  * existing maintenance keeps its reason. */
 enum err catalog_add_maintenance(const struct catalog_scope *x, struct span service, struct span id,
                                  struct span reason, struct txn *t) MUST_CHECK;
@@ -258,8 +262,8 @@ int catalog_compare_by_agent(const struct catalog_instance *a, const struct cata
 int catalog_compare_by_id(const struct catalog_instance *a, const struct catalog_instance *b);
 int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
                                     const struct catalog_instance *b);
-/* True if a neighbour in the service's list is registered with the same tags as this visible
- * instance. Then the hash of the service list is the same with and without it. */
+/* True if an adjacent instance in the service's list has the same tags as this visible instance.
+ * Adding or removing this instance then does not change the hash of the service list. */
 bool catalog_has_twin(const struct catalog_instance *i);
 typedef int catalog_order(const struct catalog_instance *a, const struct catalog_instance *b);
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,

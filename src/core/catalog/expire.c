@@ -12,14 +12,16 @@ static bool is_critical_for(const struct catalog_instance *i, const struct catal
                             int64_t ms, int64_t now)
 {
     int64_t since = c->since_ms ? c->since_ms : kv_updated_ms(i->record);
-    /* A record restored from an etcd-format backup has no timestamp, so it is unknown for how long
-     * the check has been critical. */
+    /* Never expire a check without a timestamp, as in a record restored from an etcd-format backup.
+     * It is unknown how long such a check has been critical. */
     return c->status == CATALOG_CRITICAL && since && now - since >= ms;
 }
 
-/* True if a check has been critical for as long as its registration allows. A check without a type
- * is set by hand and never removes its instance. Results could not be stored while there was no
- * leader, so a new leader first waits for them. A damped check already passes. */
+/* True if the check has been critical for long enough to deregister its instance.
+ *
+ * A check without a type is set by hand, and never deregisters it. Neither does a flapping check
+ * (CATALOG_DAMPED), whose probes already pass. A new leader first waits for fresh results, because
+ * none could be stored while there was no leader. */
 static bool should_deregister(const struct catalog_scope *x, const struct catalog_instance *i,
                               const struct catalog_check *c)
 {
@@ -29,7 +31,8 @@ static bool should_deregister(const struct catalog_scope *x, const struct catalo
            x->catalog->now_ms - x->catalog->expiring_ms >= CATALOG_HIDE_MS_MIN;
 }
 
-/* The transaction fails if a result is stored before it. */
+/* Builds the deregistration of an expired instance. The transaction fails if a new check result is
+ * stored first. */
 static enum err deregister(const struct catalog_scope *x, const struct catalog_instance *i,
                            struct txn *out)
 {

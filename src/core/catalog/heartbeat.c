@@ -9,8 +9,8 @@
 enum {
     TIMERS_PER_CALL = 1000, /* timers examined per call of catalog_next_expired_ttl */
     SPREAD_MS = 2000,
-    /* Writes that change only a check's output: so many at once, then one per period. A check's
-     * period is the default of Consul's check_update_interval. */
+    /* Rate limits on writes that change only a check's output: BURST writes at once, then one per
+     * PERIOD. The period for one check is the default of Consul's check_update_interval. */
     OUTPUT_CHECK_BURST = 3,
     OUTPUT_CHECK_PERIOD_MS = 5 * 60 * 1000,
     OUTPUT_CLUSTER_BURST = 100,
@@ -104,8 +104,8 @@ void catalog_schedule_probe(struct catalog *c, struct catalog_ttl *t)
     schedule(c, t, c->now_ms + t->ttl_ms - phase_ago(c, t));
 }
 
-/* The results of one instance share a key, so only one of several simultaneous writes succeeds. The
- * jitter keeps the others from conflicting again. */
+/* The retry has jitter, so that the checks of one instance do not conflict again. Their results
+ * share a key, so only one of several simultaneous writes succeeds. */
 void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t)
 {
     CHECK(t->active);
@@ -121,8 +121,8 @@ static void probe_soon(struct catalog *c, struct catalog_ttl *t)
     schedule(c, t, c->now_ms + jitter_ms(t, t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS));
 }
 
-/* Runs for all checks of an instance whenever one of them is written. A pending retry is therefore
- * canceled only if this check's own result has changed. */
+/* Updates a check's probe timer. This runs for all checks of an instance whenever any of them is
+ * written, so it cancels a pending retry only if this check's own result has changed. */
 static void set_probe_timer(struct catalog *c, struct catalog_ttl *t,
                             const struct catalog_check *check)
 {
@@ -130,7 +130,7 @@ static void set_probe_timer(struct catalog *c, struct catalog_ttl *t,
     bool stored = state != t->state;
     t->state = state;
     if (check->second && check->second == c->self)
-        schedule(c, t, c->now_ms); /* This member must confirm another member's timeout. */
+        schedule(c, t, c->now_ms); /* Probe now, to confirm another member's timeout. */
     else if (!t->place && (check->status != CATALOG_PASSING || check->failed))
         probe_soon(c, t);
     else if (!t->place || (t->soon && stored))
@@ -194,7 +194,8 @@ static void note_output(struct catalog *c, struct catalog_ttl *t, const struct c
     t->since = since;
 }
 
-/* A write to a hidden instance would postpone its deregistration. */
+/* The output of a hidden instance is never stored, because the write would postpone its
+ * deregistration. */
 bool catalog_should_store_output(const struct catalog *c, const struct catalog_instance *i,
                                  size_t at, struct span output)
 {
@@ -252,7 +253,7 @@ void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
         note_output(c, t, check, is_new);
         t->next = first;
         first = t;
-        /* A probe in flight may belong to an older definition of the check. */
+        /* Forget a probe in flight if the check may have been redefined since the probe began. */
         t->busy = t->busy && t->at == k && !heard;
         t->at = (uint8_t)k;
         t->ttl_ms = every < UINT32_MAX ? (uint32_t)every : UINT32_MAX;

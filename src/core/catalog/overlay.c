@@ -10,18 +10,19 @@
 /* Marks a service or a whole namespace whose responses differ from the committed state. */
 struct mark {
     size_t shadows;
-    uint64_t index;   /* The blocking-query index as of the last change of the shadows. */
-    int64_t revision; /* The namespace's newest revision when a shadow was last written. */
-    uint8_t removals; /* Shadows removed since then; stops at REMOVALS_MAX. */
+    uint64_t index;   /* the blocking-query index when the uncommitted values last changed */
+    int64_t revision; /* the namespace's newest revision at the last uncommitted write */
+    uint8_t removals; /* uncommitted values removed since that write; at most REMOVALS_MAX */
 };
 
-/* Keeps an index from falling when the last shadow of a mark is removed without a commit that
- * changes the response. */
+/* A lower limit for the blocking-query index of a service or namespace. It keeps the index from
+ * decreasing when the last uncommitted value is dropped without a commit that changes the
+ * response. */
 struct index_floor {
     uint64_t index;
-    int64_t revision; /* The namespace's newest revision when the shadow was removed. */
+    int64_t revision; /* the namespace's newest revision when the limit was set */
     size_t ns_len, service_len;
-    uint8_t names[]; /* The escaped namespace, followed by the mark's service. */
+    uint8_t names[]; /* the escaped namespace, followed by the service */
 };
 
 enum { INDEX_SHIFT = 8 };
@@ -84,9 +85,12 @@ static uint64_t mark_key(struct span ns, struct span service)
     return catalog_hash(service, catalog_hash(ns, ns.len));
 }
 
-/* `revision` is that of the response. After a commit the index stays just below the committed one,
- * and reaches it when the last shadow is removed. It is above the previous revision's index, which
- * a client may have got from another member for an older result. */
+/* Returns the blocking-query index of a response that has this revision and includes uncommitted
+ * values.
+ *
+ * After a new commit, the index stays just below that revision's normal index until the last
+ * uncommitted value is removed. It is above the previous revision's index, which a client may have
+ * received from another member for an older result. */
 static uint64_t mark_index(const struct mark *m, int64_t revision)
 {
     if (revision <= m->revision)
@@ -116,9 +120,12 @@ static void set_floor(struct catalog *c, struct span ns, struct span service, ui
         c->overlay.index = index;
 }
 
-/* Uncommitted changes take the indexes between the newest revision and the next one, so that a
- * later commit has a higher index. Members start at different offsets, since their shadows differ.
- * `more` is the change in the number of shadows. */
+/* Raises the blocking-query indexes of a key's service and namespace after an uncommitted change.
+ * `more` is the change in the number of uncommitted values.
+ *
+ * The indexes lie between those of the newest revision and the next one, so that a later commit has
+ * a higher index. Each member starts at a different offset, because members have different
+ * uncommitted values. */
 static void mark(struct catalog *c, struct span key, int more)
 {
     struct catalog_key_parts p;
@@ -132,7 +139,9 @@ static void mark(struct catalog *c, struct span key, int more)
     if (more >= 0 && c->overlay.index < lowest)
         c->overlay.index = lowest;
     c->overlay.index++;
-    uint64_t highest = 0; /* A service reports the namespace's index while an agent has a mark. */
+    /* Track the higher of both indexes, because a service reports the namespace's index while a
+     * host's own keys have uncommitted values. */
+    uint64_t highest = 0;
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
         if (!m)
@@ -151,7 +160,8 @@ static void mark(struct catalog *c, struct span key, int more)
     }
 }
 
-/* Returns the mark key of a service, or of the whole namespace if the service is empty. */
+/* Returns the key in overlay.marks for a service, or for the whole namespace if the service is
+ * empty. */
 static uint64_t query_key(const struct catalog_ns *in, struct span service)
 {
     uint8_t bytes[3 * CATALOG_NAME_MAX];
@@ -166,7 +176,8 @@ uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns
     const struct catalog_ns *in = c->overlay.marks.n ? catalog_find_namespace(c, ns) : NULL;
     if (!in || service.len > CATALOG_NAME_MAX)
         return 0;
-    /* An agent's own checks or maintenance can affect any service. */
+    /* Use the namespace's index if a host's own checks or maintenance are uncommitted, because they
+     * can affect any service. */
     bool whole = map_get(&c->overlay.marks, mark_key(in->name, SPAN_NONE));
     const struct mark *m = map_get(&c->overlay.marks, query_key(in, whole ? SPAN_NONE : service));
     if (!m)
@@ -174,7 +185,9 @@ uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns
     return mark_index(m, service.len ? catalog_service_revision(c, ns, service) : in->newest);
 }
 
-/* More than 255 uncommitted changes overtake later commits, which must still raise the index. */
+/* Returns the lower limit of a blocking-query index at this revision. The limit grows with each
+ * revision: after more than 255 uncommitted changes it exceeds the indexes of later commits, and
+ * those must still raise the index. */
 static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 {
     return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
@@ -206,7 +219,8 @@ static bool floor_is_ahead(const struct index_floor *f, int64_t revision)
     return floor_index(f, revision) > (uint64_t)revision << INDEX_SHIFT;
 }
 
-/* Returns the lowest revision of the responses that a floor covers, apart from the service list. */
+/* Returns the lowest revision among the responses to which an index_floor for this service applies,
+ * not counting the service list. */
 static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
 {
     if (span_equal(service, ALL_SERVICES))
@@ -233,7 +247,7 @@ void catalog_realign_indexes(struct catalog *c, struct txn *out)
         if (floor_is_ahead(f, lowest_revision(in, service)))
             lagging = in;
     }
-    if (lagging) { /* Later calls handle the other namespaces. */
+    if (lagging) { /* One namespace per call; later calls handle the others. */
         struct buf empty;
         buf_open(&empty, out->arena->alloc);
         txn_put(

@@ -25,9 +25,8 @@ static void delete_if_present(struct txn *t, struct span key, const struct kv_ve
         txn_delete(t, key, SPAN_NONE);
 }
 
-/* True if the transaction can still hold the changes to two instances: one more instance that is
- * affected, and the instance that the request names. Each needs at most three compares and three
- * writes. */
+/* True if the transaction has room for two more instances: the one that the request names, and one
+ * other that it affects. Each needs at most three compares and three writes. */
 static bool txn_has_capacity(const struct txn *t)
 {
     return t->n_ops + 6 <= TXN_MAX && t->n_compares + 6 <= TXN_MAX;
@@ -119,7 +118,8 @@ static enum err save(const struct catalog_scope *x, const struct draft *d, struc
         put(p, d->key[RECORD], record);
     if (!same_health)
         put(p, d->key[HEALTH], health);
-    /* A deregistration leaves the key of a maintenance that began after it was planned. */
+    /* For a new instance, delete any leftover maintenance key. One remains if a maintenance began
+     * between the planning and the commit of an earlier deregistration. */
     if (!d->there && maintained(x, d))
         txn_delete(p, d->key[MAINTENANCE], SPAN_NONE);
     return ERR_OK;
@@ -183,7 +183,7 @@ static const struct catalog_instance *other_check_owner(const struct catalog_sco
     return i && !span_equal(catalog_instance_id(i), id) ? i : NULL;
 }
 
-/* The instances that own a check ID which the instance being registered takes over. */
+/* The instances that lose a check because a new registration uses the same check ID. */
 struct previous_owners {
     const struct catalog_instance *items[CATALOG_CHECKS_MAX + 1];
     size_t n;
@@ -264,7 +264,8 @@ static enum err merge(const struct catalog_scope *x, struct span id, const struc
             copy_results(c, before);
         else
             adopt_check(x, id, c, &others);
-        /* As in Consul, an instance that registers again gets the whole time to recover. */
+        /* Registering again restarts the time until a critical instance is deregistered, as in
+         * Consul. */
         if (before && c->hide_after_ms && c->status == CATALOG_CRITICAL)
             c->since_ms = x->now_ms;
     }
@@ -301,7 +302,8 @@ enum err catalog_register(const struct catalog_scope *x, struct span id,
     if (!is_valid_name_and_id(service, id))
         return ERR_BAD_REQUEST;
     open_draft(x, service, id, &d);
-    /* A new service name does not change which checks, results and maintenance are kept. */
+    /* An instance that changes its service name keeps its checks, results and maintenance, as in
+     * any other re-registration. */
     struct draft former;
     bool inherits = !d.there && open_by_id(x, id, &former);
     if (inherits)
@@ -338,7 +340,7 @@ static void apply_statuses(const struct catalog_scope *x, struct catalog_record 
         if (before && before->status != told->status)
             catalog_change_check_status(&checks[i], &d->h, told->status, told->output, x->now_ms,
                                         x->arena);
-        else if (!told->target.len && !told->ttl_ms) /* nothing else sets this check's output */
+        else if (!told->target.len && !told->ttl_ms) /* no probe or heartbeat sets the output */
             checks[i].output = told->output;
     }
     d->r.checks = checks;
@@ -402,7 +404,8 @@ enum err catalog_move_instance(const struct catalog_scope *x, const struct catal
     for (int k = 0; k < 3; k++) {
         guard_key(out, from.key[k], from.was[k]);
         guard_key(out, to.key[k], to.was[k]);
-        if (from.was[k] && !to.there) /* A registration at the new address is newer, so it stays. */
+        /* Do not overwrite a registration at the new address, because it is newer. */
+        if (from.was[k] && !to.there)
             put(out, to.key[k], kv_value(from.was[k]));
         delete_if_present(out, from.key[k], from.was[k]);
     }
@@ -468,7 +471,8 @@ enum err catalog_add_maintenance(const struct catalog_scope *x, struct span serv
         return ERR_OK;
     if (!txn_has_capacity(t))
         return ERR_CHANGES;
-    /* A transaction writes a key once, so this replaces the removal of a leftover key. */
+    /* Drop the pending deletion of a leftover maintenance key. The put below replaces it, and a
+     * transaction may write a key only once. */
     if (maintained(x, &d) && t->n_ops && t->ops[t->n_ops - 1].type != KV_OP_PUT)
         t->n_ops--;
     guard_key(t, d.key[RECORD], d.was[RECORD]);

@@ -113,9 +113,9 @@ static int64_t period_of(const struct catalog_write *w)
     return most < UINT32_MAX ? most : UINT32_MAX;
 }
 
-/* Removes the older entries that are superseded by the entry at index `at`. The first registration
- * stays, because later entries need the instance. An entry that was also proposed to Raft (stamp is
- * set) stays, because that proposal may still commit. */
+/* Removes the instance's older pending writes that the one at index `at` supersedes. The first
+ * registration is kept, because later writes need the instance. A write that was also proposed to
+ * Raft (stamp is set) is kept, because that proposal may still commit. */
 static void supersede(struct provisional *p, struct provisional_group *g, size_t at)
 {
     const struct provisional_entry *e = g->entries.items[at];
@@ -140,8 +140,8 @@ static bool is_full(const struct provisional *p, const struct provisional_group 
     return p->stats.entries >= PROVISIONAL_ENTRIES_MAX || p->stats.bytes >= PROVISIONAL_BYTES_MAX;
 }
 
-/* True if the group already has this entry. If the local copy's age is an estimate and the new
- * copy's age is exact, removes the local copy and returns false. */
+/* True if this pending write is already stored. If the stored copy's age is an estimate and the new
+ * copy's age is exact, removes the stored copy and returns false. */
 static bool is_known(struct provisional *p, struct provisional_group *g,
                      const struct provisional_entry *head)
 {
@@ -217,8 +217,8 @@ enum err provisional_add_write(struct provisional *p, const struct catalog_write
     const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* longer output would only fill the journal */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
-    /* Unless `on` is set, a registration ends maintenance only if the instance was already in
-     * maintenance when the registration was accepted. It may also begin one. */
+    /* For a registration, `on` means that its merge may change the maintenance state. Set it if the
+     * instance is in maintenance now, or if the registration itself begins one. */
     if (w->op == CATALOG_REGISTER)
         b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
     return add(p, (struct provisional_entry){ .accepted_ms = o->accepted_ms, .stamp = o->stamp },

@@ -60,17 +60,17 @@ enum err provisional_add_write(struct provisional *p, const struct catalog_write
 bool provisional_has_entries(struct provisional *p, const struct catalog_write *w);
 /* Records a heartbeat or a passed check for the instance. Does not update the index. */
 void provisional_on_heartbeat(struct provisional *p, const struct catalog_instance *i);
-/* Records a probe result obtained while this member has no leader. Such a result (a verdict) is
- * visible only on this member and is never stored, copied or merged. A failure counts only from the
- * second consecutive one, and only if trusted is set. */
+/* Records a probe result obtained while this member has no leader. Such a result (a "verdict") is
+ * visible only on this member, and is never stored, copied or merged. A failure changes the status
+ * only if `trusted` is set and the previous probe failed too. */
 void provisional_on_probe_result(struct provisional *p, const struct catalog_instance *i,
                                  const struct catalog_report *f, bool trusted);
 
 /* ---- tracking the committed state ---- */
 
 /* Updates the pending writes after a commit; call it after catalog_apply_kv_changes. just_committed
- * is false if the command is being replayed. For committed writes that this member accepted,
- * appends to `ages` how long ago it accepted them, to be sent to the other members. */
+ * is false during log replay. For each committed write that this member accepted, appends the time
+ * since then to `ages`, which is sent to the other members. */
 void provisional_on_kv_changes(struct provisional *p, const struct kv_change *changes, size_t n,
                                bool just_committed, struct buf *ages);
 void provisional_on_catalog_rebuild(struct provisional *p); /* call after catalog_begin_rebuild */
@@ -97,15 +97,16 @@ enum err provisional_load_entries(struct provisional *p, struct span in, int64_t
 void provisional_record_accept_time(struct provisional *p, enum catalog_op op,
                                     const struct catalog_key_parts *at, int64_t accepted_ms,
                                     struct buf *out);
-/* The same for an update of a TTL check. */
+/* Records the time at which a client's update of a TTL check was accepted. */
 void provisional_record_status_time(struct provisional *p, const struct catalog_write *w,
                                     const struct catalog_key_parts *at, int64_t accepted_ms,
                                     struct buf *out);
-/* The same for the checks and maintenance that a write defines or replaces. It needs no record. */
+/* Records the time at which a client's write defined or replaced checks or maintenance. w->record
+ * may be NULL. */
 void provisional_record_definition_time(struct provisional *p, const struct catalog_write *w,
                                         const struct catalog_key_parts *at, int64_t accepted_ms);
-/* Selects the next batch of pending writes to merge. Appends a request that asks other members for
- * the ages of the committed versions that those writes conflict with. */
+/* Selects the next batch of pending writes to merge. They may conflict with committed writes, so
+ * this appends a request that asks the other members how long ago those were accepted. */
 void provisional_request_write_ages(struct provisional *p, struct buf *out);
 void provisional_report_write_ages(const struct provisional *p, struct span request,
                                    struct buf *out);

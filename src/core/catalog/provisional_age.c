@@ -1,4 +1,5 @@
-/* Tracks when the client write behind each committed version was accepted.
+/* Tracks when the client write behind each committed version was accepted, to resolve conflicts
+ * with provisional writes.
  *
  * A member that applies a newly committed command uses the current time minus the delay stored in
  * the value (late_ms). That is an estimate, because a proposal may commit long after it was made.
@@ -39,7 +40,8 @@ struct provisional_arrival provisional_arrival(const struct provisional *p, stru
 
 /* ---- events, which leave no version if they repeat the committed state ---- */
 
-/* The events of a check are its statuses and CHECK_DEFINED. The others belong to an instance. */
+/* Kinds of event whose time is recorded. For a check, they are each reported status (enum
+ * catalog_status) and CHECK_DEFINED. The two REPLACED events are recorded for a whole instance. */
 enum { CHECK_DEFINED = CATALOG_CRITICAL + 1, CHECKS_REPLACED, MAINTENANCE_REPLACED };
 
 static uint64_t event_id(const struct catalog_key_parts *at, struct span id, int event)
@@ -79,8 +81,9 @@ void provisional_record_definition_time(struct provisional *p, const struct cata
         note_arrival(p, event_id(at, at->id, MAINTENANCE_REPLACED), a);
 }
 
-/* Lists the events that override a write, and returns their number. A check that is added after a
- * winning registration stays, because that registration may remove the committed definition. */
+/* Lists the events that override this pending write if they happened later, and returns their
+ * number. `registered` means that an earlier pending registration has won. An added check is then
+ * not overridden by a committed definition, because that registration may remove the definition. */
 static size_t list_overrides(const struct provisional_body *b, bool registered, uint64_t out[2])
 {
     const struct catalog_write *w = &b->write;
@@ -241,9 +244,8 @@ bool provisional_is_check_edit(struct provisional *p, const struct kv_version *b
     return same;
 }
 
-/* If the committed version results from the Raft proposal of one of the pending entries, removes
- * that entry. The later entries then count as written on top of this version, so they do not
- * conflict with it. */
+/* If version v was committed by the Raft proposal of a pending write, removes that write. The later
+ * pending writes then count as based on v, so they do not conflict with it. */
 static void match_own_proposal(struct provisional *p, struct provisional_group *g,
                                const struct kv_version *v, struct provisional_arrival *a)
 {
@@ -266,8 +268,9 @@ static void match_own_proposal(struct provisional *p, struct provisional_group *
     p->stats.merges++;
 }
 
-/* If the committed version results from the Raft proposal of a pending entry, the check updates
- * from that entry on do not conflict with the health that the same transaction wrote. */
+/* Handles a pending write whose own Raft proposal has committed as version v. If that transaction
+ * also wrote the health key, the pending check updates from that write on count as based on it, and
+ * so do not conflict with it. */
 static void rebase_check_updates(struct provisional *p, struct provisional_group *g,
                                  const struct kv_version *v, const struct catalog_key_parts *at)
 {

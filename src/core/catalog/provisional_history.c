@@ -16,7 +16,7 @@ bool provisional_has_later_timestamp(const struct provisional *p, const struct k
            provisional_entry_wall_ms(p, e);
 }
 
-/* Returns NULL if there is none, or if it is compacted. */
+/* Returns the key's version before v, or NULL if there is none or it is compacted. */
 static const struct kv_version *previous_version(const struct provisional *p,
                                                  const struct kv_version *v)
 {
@@ -99,7 +99,7 @@ struct catalog_key_parts provisional_committed_place(struct provisional *p,
     const struct catalog_instance *const *all = NULL;
     size_t n = a ? catalog_find_instances_by_id(a, at.id, &all) : 0;
     for (size_t i = 0; i < n; i++) {
-        /* A change to the overlay can free the service. */
+        /* Copy the name, because a change to the uncommitted values can free the service. */
         struct span service = arena_copy(&p->scratch, all[i]->service->key);
         struct catalog_key_parts other = { at.ns, service, at.agent, at.id };
         const struct kv_version *v = committed(p, CATALOG_REGISTER, &other);
@@ -109,8 +109,9 @@ struct catalog_key_parts provisional_committed_place(struct provisional *p,
     return at;
 }
 
-/* A host's record also ends with its last check or its maintenance. That does not conflict with a
- * write to something else. */
+/* True if a tombstone is a real deregistration for the pending write e. A host's own record also
+ * gets a tombstone when its last check or its maintenance is removed, which does not conflict with
+ * unrelated writes. */
 static bool is_deregistration(const struct provisional_entry *e, const struct catalog_key_parts *at,
                               const struct catalog_record *before)
 {
@@ -131,12 +132,14 @@ struct provisional_history provisional_read_history(struct provisional *p,
                             &(struct catalog_health){ .hidden = false });
     h.health_changed = health && health->mod_revision != e->seen;
     for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
-        /* A rename writes both records in one revision, and the history continues in the old one.
-         * If the old one was deregistered separately, it continues with that tombstone. */
+        /* Follow the history across a change of the service name. A rename writes the old and the
+         * new record in one revision, so continue with the old record's previous version. If the
+         * old record was deregistered separately, continue with its tombstone. */
         before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
         if (!before && own && own->mod_revision < v->mod_revision)
             before = own;
-        /* A registration that has won is newer than the others, whatever their timestamps say. */
+        /* Stop at a committed registration. The pending one has already won against it, and so
+         * counts as newer whatever the timestamps say. */
         if (e->op == CATALOG_REGISTER && !provisional_is_check_edit(p, before, v))
             break;
         if (!provisional_has_later_timestamp(p, v, e))

@@ -17,7 +17,7 @@ struct provisional_entry {
      * one. */
     uint64_t slot;
     int64_t accepted_ms; /* when the write was accepted, on this member's monotonic clock */
-    int64_t seen;        /* revision of the entry's key when the write was accepted */
+    int64_t seen; /* revision of the key that this write changes, when the write was accepted */
     int64_t stamp;
     int64_t period_ms; /* for a registration: the longest TTL or probe interval of its checks */
     enum catalog_op op;
@@ -98,10 +98,12 @@ struct provisional_arrival {
 };
 struct provisional_arrival provisional_arrival(const struct provisional *p, struct span key,
                                                int64_t revision);
-/* True if the newest known update of the entry's check reported another status than the entry. */
+/* True if the newest known update of the check reported a different status than the pending write
+ * e. */
 bool provisional_has_later_status(const struct provisional *p, const struct provisional_entry *e,
                                   const struct provisional_body *b);
-/* True if a later write has defined or replaced the check or maintenance that the entry sets. */
+/* True if a later write has defined or replaced the check or maintenance that the pending write e
+ * sets. */
 bool provisional_has_later_definition(const struct provisional *p,
                                       const struct provisional_entry *e,
                                       const struct provisional_body *b, bool registered);
@@ -114,7 +116,8 @@ struct provisional_edit {
     struct span check; /* ID of a check that was added, removed or redefined */
     const struct provisional_edit *next;
 };
-/* The committed changes to an instance whose timestamps are later than a journal entry's. */
+/* The committed changes to an instance that are newer, by timestamp, than one of its pending
+ * writes. */
 struct provisional_history {
     struct catalog_record record; /* as committed now, with statuses; empty if there is none */
     const struct provisional_edit *edits;
@@ -124,16 +127,18 @@ struct provisional_history {
 struct provisional_history provisional_read_history(struct provisional *p,
                                                     const struct provisional_entry *e,
                                                     const struct catalog_key_parts *at);
-/* Returns `at` with the service name that the ID has in the committed state. */
+/* Returns the key parts `at`, with the service name under which that instance ID is committed. */
 struct catalog_key_parts provisional_committed_place(struct provisional *p,
                                                      struct catalog_key_parts at);
 bool provisional_was_edited(const struct provisional_history *h, struct span check);
 const struct catalog_check *provisional_find_check(const struct catalog_record *r, struct span id);
-/* Returns the newest version of a record, up to v, that did more than edit checks. */
+/* Returns the newest version of an instance's record, at or before v, that changed more than its
+ * checks. */
 const struct kv_version *provisional_last_registration(struct provisional *p,
                                                        const struct kv_version *v);
 int64_t provisional_entry_wall_ms(const struct provisional *p, const struct provisional_entry *e);
-/* Compares the wall clocks of two members, so it is only for versions whose age is unknown. */
+/* True if the committed version v has a later timestamp than the pending write e. This compares the
+ * wall clocks of two members, so use it only if v's age is unknown. */
 bool provisional_has_later_timestamp(const struct provisional *p, const struct kv_version *v,
                                      const struct provisional_entry *e);
 

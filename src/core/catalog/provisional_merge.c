@@ -7,7 +7,8 @@ enum { GRACE_MS = 5000 }; /* added to two check periods when waiting for a heart
 
 /* ---- conflict resolution ---- */
 
-/* True if the committed value of key comes from a write that was accepted after the entry. */
+/* True if the key's committed value comes from a write that was accepted after the pending write
+ * e. */
 static bool was_written_later(const struct provisional *p, struct span key,
                               const struct provisional_entry *e)
 {
@@ -19,7 +20,8 @@ static bool was_written_later(const struct provisional *p, struct span key,
                                       : at_ms > e->accepted_ms;
 }
 
-/* The timestamp of a record may be that of a check edit, to which a registration does not lose. */
+/* True if e is a pending registration, and all later committed writes to its record only edited
+ * checks. Such edits update the record's timestamp, but do not override a registration. */
 static bool has_only_later_check_edits(struct provisional *p, struct span key,
                                        const struct provisional_entry *e)
 {
@@ -39,8 +41,9 @@ static int64_t last_activity_ms(const struct provisional_group *g)
     return last;
 }
 
-/* Decides on a registration that could restore a dead instance. Only a silent instance waits, so a
- * wait never holds up a new write. */
+/* Decides whether to merge a pending registration that could bring back a dead instance. It wins if
+ * the instance was active recently; otherwise it waits for a heartbeat, and loses if none comes. A
+ * new write counts as activity, so this wait never delays one. */
 static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
                                                const struct provisional_group *g,
                                                const struct provisional_entry *e)
@@ -56,8 +59,8 @@ static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
     return over ? PROVISIONAL_LOSES : PROVISIONAL_WAITS;
 }
 
-/* Decides whether the entry wins, loses or must wait in a conflict with the committed version of
- * key. Sets *sure if the entry loses regardless of what other members report about that version's
+/* Decides whether the pending write e wins, loses or must wait in a conflict with the key's
+ * committed version. Sets *sure if it loses whatever other members report about that version's
  * age. */
 static enum provisional_fate compete(struct provisional *p, const struct provisional_group *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
@@ -86,7 +89,8 @@ static bool is_check_edit(const struct provisional_entry *e)
     return e->op == CATALOG_CHECK_ADD || e->op == CATALOG_CHECK_REMOVE;
 }
 
-/* True if an entry before e registered the instance or added a check, and has lost. */
+/* True if an earlier pending write registered the instance or added a check, and has lost its
+ * conflict with the committed state. */
 static bool follows_lost_definition(const struct provisional_group *g,
                                     const struct provisional_entry *e)
 {
@@ -99,8 +103,9 @@ static bool follows_lost_definition(const struct provisional_group *g,
     return false;
 }
 
-/* True if a later committed write has replaced the maintenance, check or status that the entry
- * sets, in a way that the age of the entry's own key does not show. */
+/* True if a later committed write has replaced the maintenance, check or status that the pending
+ * write e sets. This covers conflicts that the age of e's own key does not reveal, such as a
+ * deregistration. */
 static bool is_outdated(struct provisional *p, const struct provisional_group *g,
                         const struct provisional_entry *e, const struct provisional_body *b,
                         bool registered)
@@ -116,7 +121,8 @@ static bool is_outdated(struct provisional *p, const struct provisional_group *g
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
         return h.deregistered || provisional_was_edited(&h, id);
-    /* A new check has its initial status without a write to the health key. */
+    /* Drop a status update if its check was removed or redefined since. The health key does not
+     * show that, because a new check gets its initial status without a write to it. */
     if ((h.deregistered && !registered) ||
         (provisional_was_edited(&h, id) && follows_lost_definition(g, e)))
         return true;
@@ -124,8 +130,8 @@ static bool is_outdated(struct provisional *p, const struct provisional_group *g
     return h.health_changed && c && c->since_ms > provisional_entry_wall_ms(p, e);
 }
 
-/* True if a check update is younger than its check's TTL, and than an hour. After the TTL, either a
- * heartbeat has replaced the update or the check has expired. */
+/* True if a pending check update is younger than both its check's TTL and one hour. After the TTL,
+ * either a heartbeat has replaced the update or the check has expired. */
 static bool is_within_ttl(struct provisional *p, const struct provisional_group *g,
                           const struct provisional_entry *e, const struct provisional_body *b)
 {
@@ -141,8 +147,9 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_group 
     return c && age_ms < c->ttl_ms && age_ms < CATALOG_TOMBSTONE_MS;
 }
 
-/* True if a check update loses to a later update, or is too old. If the health has changed, a later
- * registration may have reset the status; is_outdated covers the other changes. */
+/* True if a pending check update is too old, or a later update has replaced it. If the health key
+ * has changed, it also loses to a later registration, which may have reset the status. is_outdated
+ * handles the other conflicts. */
 static bool is_stale_update(struct provisional *p, const struct provisional_group *g,
                             const struct provisional_entry *e, const struct provisional_body *b,
                             bool registered)
@@ -160,9 +167,9 @@ static bool is_stale_update(struct provisional *p, const struct provisional_grou
     return !is_within_ttl(p, g, e, b) || was_written_later(p, record, e);
 }
 
-/* Decides for each entry whether it wins against the committed state, and returns true if the group
- * must wait for a heartbeat. Until the merge, an entry stays visible unless it has certainly
- * lost. */
+/* Decides for each of an instance's pending writes whether it wins against the committed state.
+ * Returns true if the merge must wait for a heartbeat. Until the merge, a write stays visible
+ * unless it has certainly lost. */
 static bool decide(struct provisional *p, struct provisional_group *g, bool merging)
 {
     bool registered = false, waits = false, sure;
@@ -218,8 +225,8 @@ static int64_t delay_ms(const struct provisional *p, int64_t accepted_wall_ms)
     return p->now.wall_ms > accepted_wall_ms ? p->now.wall_ms - accepted_wall_ms : 1;
 }
 
-/* Copies the transaction's writes into the overlay, skipping the keys of other instances than the
- * group's own. */
+/* Stores the transaction's writes as uncommitted values in the catalog. Skips keys that belong to
+ * an instance other than g's. */
 static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
                              const struct catalog_scope *x, const struct catalog_write *w,
                              const struct txn *t)
@@ -240,8 +247,8 @@ static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
     }
 }
 
-/* Rewrites the key of an entry that won its conflict, even if the value is unchanged, so that older
- * entries on other members lose to it. */
+/* Writes the key of a pending write that won its conflict, even if the value is unchanged, so that
+ * older pending writes on other members lose to it. */
 static void rewrite_winner(struct provisional *p, struct provisional_group *g,
                            const struct catalog_scope *x, const struct provisional_entry *e,
                            struct span key)
@@ -264,8 +271,9 @@ static bool is_final_removal(const struct provisional_group *g, const struct pro
     return e->op == CATALOG_DEREGISTER;
 }
 
-/* An entry also writes keys that it has not competed for. Removes its write to a later maintenance.
- * Returns false if the entry loses to a later write to its ID under another service. */
+/* Protects later committed writes from the side effects of the pending write e, whose conflict
+ * check covered only its main key. Removes from t any operation on a maintenance that was written
+ * later. Returns false if e loses to a later write to the same ID under another service name. */
 static bool keep_later_writes(const struct provisional *p, const struct provisional_group *g,
                               const struct provisional_entry *e,
                               const struct catalog_key_parts *own, struct txn *t)
@@ -360,7 +368,8 @@ static void merge_registration(struct provisional *p, struct provisional_group *
     }
 }
 
-/* After a rename, an entry does not compete with the maintenance under the committed name. */
+/* Reapplies a maintenance change that was committed after the pending write e, under the instance's
+ * committed service name. If the instance was renamed, e's conflict check missed that key. */
 static void restore_later_maintenance(struct provisional *p, struct provisional_group *g,
                                       const struct provisional_entry *e, struct provisional_body b,
                                       const struct catalog_key_parts *committed)
@@ -375,7 +384,8 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
     apply(p, g, &step, &b, true);
 }
 
-/* A deregistration or a replacing registration that has lost still ends an earlier maintenance. */
+/* Ends an older maintenance for a pending deregistration, or a registration with `replace`, even
+ * though that write has lost its conflict. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_group *g,
                                     const struct provisional_entry *e, struct provisional_body b)
 {
@@ -391,8 +401,8 @@ static void end_earlier_maintenance(struct provisional *p, struct provisional_gr
     apply(p, g, &off, &b, true);
 }
 
-/* Hides a registration that waits for a heartbeat. It stays in the index so that a heartbeat can
- * find it. */
+/* Hides an instance whose pending registration waits for a heartbeat. The instance stays in the
+ * index so that a heartbeat can find it. */
 static void hide(struct provisional *p, struct provisional_group *g,
                  const struct provisional_entry *e)
 {
@@ -423,7 +433,7 @@ void provisional_replay_group(struct provisional *p, struct provisional_group *g
     for (size_t k = 0; k < g->entries.n; k++) {
         struct provisional_entry *e = g->entries.items[k];
         struct provisional_body b = provisional_body(p, e);
-        if (k == 0) /* before the overlay hides it */
+        if (k == 0) /* Find the committed service name first, before the pending writes hide it. */
             committed = provisional_committed_place(p, b.place);
         if (merging && e->fate == PROVISIONAL_LOSES)
             end_earlier_maintenance(p, g, e, b);

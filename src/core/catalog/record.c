@@ -322,7 +322,8 @@ static void text_put(struct writer *o, const char *name, struct span v)
     }
 }
 
-/* A check's output may be any bytes, such as an HTTP body that is compressed or cut off. */
+/* Writes a check's output, replacing invalid UTF-8. The output may be any bytes, such as a
+ * compressed or truncated HTTP body. */
 static void output_put(struct writer *o, struct span output)
 {
     if (output.len) {

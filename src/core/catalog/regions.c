@@ -61,14 +61,17 @@ static void write_instance(const struct catalog_instance *i, struct arena *scrat
 {
     struct catalog_record r, host;
     catalog_read_instance(i, scratch, &r);
-    if (!r.address.len && i->agent->named) { /* Older releases do not read the node's address. */
+    /* Copy the node's address into the instance, because older releases do not read published
+     * nodes. */
+    if (!r.address.len && i->agent->named) {
         catalog_agent_read(i->agent, scratch, &host);
         r.address = host.address;
     }
     write_entry(i->agent->text, catalog_instance_id(i), catalog_instance_status(i), &r, out);
 }
 
-/* A node's health is part of the status of its instances. */
+/* Encodes a node for other regions. Its health is left out, because each instance's status includes
+ * it. */
 static void write_node(const struct catalog_agent *a, struct arena *scratch, struct buf *out)
 {
     struct catalog_record r;
@@ -78,9 +81,9 @@ static void write_node(const struct catalog_agent *a, struct arena *scratch, str
 }
 
 /* Returns the number of keys (pieces) over which the service is published, or 0 if it has no
- * instance. The number is a power of two and never shrinks while the service exists. Instances
- * therefore move only to higher-numbered pieces, which are written first, so no instance is ever
- * missing in between. */
+ * instance. The number is a power of two and never shrinks while the service exists, so instances
+ * move only to higher-numbered pieces. Those are written first, so that no instance is missing
+ * during the update. */
 static uint32_t count_pieces(const struct catalog_service *s, const struct kv *kv,
                              const struct catalog_piece *of, struct arena *arena)
 {
@@ -116,7 +119,7 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
             uint32_t at = crc32c(crc32c(0, agent.data, agent.len), id.data, id.len) & (n - 1);
             if (i->record && !nodes) {
                 write_instance(i, &scratch, &pieces[at]);
-            } else if (i->record && last[at] != i->agent) { /* The list is sorted by agent. */
+            } else if (i->record && last[at] != i->agent) { /* a node's instances are adjacent */
                 write_node(i->agent, &scratch, &pieces[at]);
                 last[at] = i->agent;
             }
@@ -214,7 +217,8 @@ static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struc
     buf_close(&value);
 }
 
-/* Writing a node raises the index of all its services, so an unchanged one is skipped. */
+/* Stores a remote region's node unless it is unchanged, because writing it raises the
+ * blocking-query index of all its services. */
 static void put_node(struct kv *kv, const struct entry *e, int64_t revision, struct arena *arena)
 {
     const struct kv_version *old = kv_get(kv, e->key, revision);
@@ -225,7 +229,7 @@ static void put_node(struct kv *kv, const struct entry *e, int64_t revision, str
         CHECK(kv_put(kv, &(struct kv_put){ .key = e->key, .value = e->record }, &result) == ERR_OK);
 }
 
-/* True if one of the instances that the index has for the node is left at this revision. */
+/* True if at least one of the node's indexed instances still exists at this revision. */
 static bool node_is_used(const struct catalog_mirror *m, struct span ns, struct span agent,
                          int64_t revision)
 {
@@ -236,7 +240,8 @@ static bool node_is_used(const struct catalog_mirror *m, struct span ns, struct 
     return false;
 }
 
-/* Call it after the piece's instances are updated, in the same transaction. */
+/* Updates the remote nodes listed in one published key. Call it after updating that key's
+ * instances, in the same transaction. */
 static void update_nodes(struct catalog_mirror *m, const struct catalog_piece *p,
                          struct span before, struct span now, int64_t revision, struct arena *arena)
 {
@@ -265,8 +270,8 @@ void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_
     const struct kv_change *changes;
     struct entry e;
     size_t n;
-    /* The copy's revisions follow those of the replicated store, so that all members report the
-     * same X-Consul-Index. */
+    /* Advance the local copy of the remote catalog to the main store's revision, so that all
+     * members report the same X-Consul-Index. */
     CHECK(behind <= 0 || kv_skip(m->kv, behind) == ERR_OK);
     int64_t old = kv_revision(m->kv);
     kv_begin(m->kv, 0, SPAN(""));

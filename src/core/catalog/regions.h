@@ -22,7 +22,8 @@ enum {
     CATALOG_PIECE_BYTES = 64 << 10,
     /* Limit on the number of keys (pieces) over which one service is published. */
     CATALOG_PIECES_MAX = 1 << 16,
-    /* Responses about a region that has been silent for longer report the age of the data. */
+    /* If a region has been silent for longer than this, responses about its services report the age
+     * of the data. */
     CATALOG_AWAY_MS = 3000,
 };
 
@@ -34,9 +35,8 @@ struct catalog_piece {
 };
 bool catalog_piece_key_read(struct span key, struct catalog_piece *out);
 
-/* Sets *out to the puts and deletes that update the keys (pieces) in which a service is published
- * to other regions, in the order in which they must be written. Returns their count. of->number is
- * ignored. */
+/* Builds the puts and deletes that publish a service to other regions, and returns their count.
+ * They must be written in the order of *out. `of` names the service; of->number is ignored. */
 size_t catalog_build_publish_ops(const struct catalog *c, const struct kv *kv,
                                  const struct catalog_piece *of, struct arena *arena,
                                  struct kv_op **out);
@@ -107,6 +107,6 @@ struct catalog_choice {
     struct span region;
     const struct catalog_service *service; /* the service in the chosen region, or NULL */
 };
-/* Returns the named region that can serve the query best; the first region wins a tie. */
+/* Returns the region among `names` that can serve the query best. The first one wins a tie. */
 struct catalog_choice catalog_choose_region(const struct catalog_region_query *w,
                                             const struct span *names, size_t n);

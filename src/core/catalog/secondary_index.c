@@ -108,7 +108,8 @@ static bool needs_address_entry(const struct catalog_instance *i)
 void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
                                   const struct catalog_address *address)
 {
-    /* Thousands of instances may share an address, so its chain is not searched. */
+    /* Find the entry by the instance's pointer, not by searching its address's chain, because
+     * thousands of instances may share an address. */
     remove_entry(c, map_remove(&c->addressed, (uintptr_t)i));
     i->address = *address;
     if (needs_address_entry(i))

@@ -46,7 +46,8 @@ static enum err plan_check_update(const struct catalog_scope *x, const struct ca
     return catalog_update_check(x, w->check_id, w->status, w->text, true, out);
 }
 
-/* The maintenance begins in the same transaction, so the instance is never in service. */
+/* Builds a registration that replaces the old record. A requested maintenance begins in the same
+ * transaction, so that the instance never gets traffic in between. */
 static enum err plan_overwrite(const struct catalog_scope *x, const struct catalog_write *w,
                                struct txn *out)
 {

@@ -11,14 +11,16 @@
 
 enum {
     CLOCK_TOLERANCE_MS = 10000, /* clocks that are at most this far apart agree */
-    /* How long a sample counts, and how long a sole voter distrusts its clock after a jump. */
+    /* How long a reading of another member's clock stays valid, and how long a cluster's only voter
+     * distrusts its own clock after a jump. */
     CLOCK_MEMORY_MS = 600000,
 };
 
 enum clock_state {
-    CLOCK_UNKNOWN,  /* too few voters have answered */
-    CLOCK_TRUSTED,  /* a majority agrees with it, or there is no other voter and it is steady */
-    CLOCK_JUMPED,   /* it has jumped, and there is no other voter to compare it with */
+    CLOCK_UNKNOWN, /* too few voters have answered */
+    /* A majority agrees with our clock, or this is the only voter and its clock has not jumped. */
+    CLOCK_TRUSTED,
+    CLOCK_JUMPED,   /* our clock has jumped, and there is no other voter to compare with */
     CLOCK_DISPUTED, /* another voter disagrees, and no time has a majority */
     CLOCK_OUTVOTED, /* a majority agrees on another time */
 };
@@ -26,16 +28,19 @@ enum clock_state {
 struct clock_poll {
     int64_t now_ms; /* monotonic */
     int64_t own_base_ms;
-    const int64_t *bases_ms; /* of the other voters that have answered */
+    /* For each other voter that has answered: its wall clock minus our monotonic clock. */
+    const int64_t *bases_ms;
     size_t n_bases;
-    size_t electorate; /* all clocks that have a vote, including ours and the silent ones */
+    size_t electorate; /* number of voting clocks, including ours and those that did not answer */
 };
 
-/* Starts zeroed. */
+/* The result of the vote on this member's wall clock. Initialize it to zero. */
 struct clock_verdict {
     enum clock_state state;
-    int64_t trusted_base_ms, trusted_at_ms; /* our base when it was last trusted; 0 if never */
-    bool has_majority;                      /* at least two members agree on majority_base_ms */
+    /* Our wall clock's offset from the monotonic clock when it was last trusted, and that time; 0
+     * if it never was. */
+    int64_t trusted_base_ms, trusted_at_ms;
+    bool has_majority; /* at least two members agree on majority_base_ms */
     int64_t majority_base_ms;
 };
 

@@ -73,7 +73,8 @@ bool environment_name_is_valid(struct span s);
  * current one). out must hold ENVIRONMENT_LEVELS_MAX entries. Returns their number. */
 size_t environment_load_chain(const struct kv *kv, struct span name, int64_t revision,
                               struct arena *arena, struct span *out);
-/* Returns false if the chain's environment records at that revision have been compacted. */
+/* True if the records of these environments can still be read at `revision`; false if they have
+ * been compacted. */
 bool environment_chain_is_retained(const struct kv *kv, int64_t revision, struct arena *arena,
                                    const struct span *chain, size_t n);
 /* Fills out with the environment and its current ancestors, nearest first, and returns their
@@ -112,20 +113,20 @@ struct rollout_index;
 struct rollout_view;
 struct config_callbacks {
     struct config_list_tags *list_tags; /* NULL if lists of configs get no ETag */
-    /* Returns a hash of the caller and of the state of configs and permissions; 0 if unknown. */
+    /* Returns a hash of the caller's identity and the current configs and permissions, for caching
+     * lists; 0 if unknown. */
     uint64_t (*list_state)(void *context);
     struct schemas *schemas;
     const struct links *links; /* index of references; NULL is treated as empty */
     /* NULL if the cluster version does not support rollouts yet. */
     const struct rollout_index *rollouts;
     bool reporters; /* true if the cluster version allows the field "reporters" in a rollout plan */
-    /*
-     * True from cluster version 11 on. Guards can then have the fields "flags" and "refuse_raw", a
-     * change can be of the kind "environment", and writes detect concurrent changes of dependencies
-     * through the fence key (fence.c).
-     */
+    /* True from cluster version 11 on. Guards can then have the fields "flags" and "refuse_raw",
+     * and a change can be of the kind "environment". Writes also compare the key "confman/fence",
+     * to detect references that are added concurrently (fence.c). */
     bool guards_11;
-    bool approval_digests; /* true if approvals can store the digest of a draft's dependencies */
+    /* True if a draft's approval can store a digest of the values that the draft depends on. */
+    bool approval_digests;
     /* True if the cluster version is below 9; passed on to the parser of mesh configs. */
     bool mesh_before_9;
     /* Authorizes a request for the caller. If NULL, everything is allowed. */
@@ -133,7 +134,8 @@ struct config_callbacks {
     /* Authorizes a request against the current permissions of the named user instead of the caller.
      * Must be set if the `permits` callback is set. */
     enum err (*permits_user)(void *context, struct span user, struct request *r);
-    /* Returns any other error that the write would hit: capacity, quotas or alarms. May be NULL. */
+    /* Returns the error that the write would get from capacity limits, quotas or alarms. May be
+     * NULL. */
     enum err (*would)(void *context, const struct request *r);
     /* Returns the latest version of a secret, valid for this event loop iteration. The caller must
      * wipe it after use. The callback is NULL if secrets are unavailable. Errors: authorization
@@ -142,15 +144,16 @@ struct config_callbacks {
     /* True if the service has an instance with this tag (any instance if the tag is empty). If the
      * callback is NULL, the service is assumed to have one. */
     bool (*registered)(void *context, const struct mesh_name *name, struct span tag);
-    /* True if several regions may write the plain key, so that its REST version depends on its
-     * value (api/rest/config/key.c). May be NULL. */
+    /* True if several regions may write this key of /v1/keys. Its REST version then includes a hash
+     * of its value (api/rest/config/key.c). May be NULL. */
     bool (*has_many_writers)(void *context, struct span key);
-    /* Returns the era in which this region writes configs (core/region/era.h). May be NULL. */
+    /* Returns this region's era: the number of the range from which it assigns config versions. It
+     * is 0 unless the home region was moved by force (core/region/era.h). May be NULL. */
     int64_t (*era)(void *context);
-    /* Callbacks for references to external sources of values (Vault, environment variables).
-     * `provides` returns true if the name in "${name:...}" is a source configured on this member;
-     * it is NULL if there are none. `provided` fetches the value, which the caller must wipe: a
-     * JSON object for "vault" and a JSON string for "env". */
+    /* Callbacks for references to external sources: Vault and environment variables. `provides`
+     * returns true if this member has the source named in "${name:...}". It is NULL if no source is
+     * configured. `provided` fetches the value: a JSON object for "vault", a JSON string for "env".
+     * The caller must wipe that value. */
     bool (*provides)(void *context, struct span name);
     enum err (*provided)(void *context, struct span name, struct span path, struct span *data,
                          const char **why);
@@ -159,8 +162,9 @@ struct config_callbacks {
     void *context;
 };
 
-/* Returns the number above which new IDs lie, if each era has `per_era` of them. After a forced
- * move, this keeps two homes from storing different drafts, rollouts or batches under one ID. */
+/* Returns the start of this region's range of IDs for drafts, rollouts or batches. Each range has
+ * `per_era` IDs. After a forced change of the home region, the old and the new home may both write,
+ * and separate ranges keep their IDs from colliding. */
 static inline int64_t config_id_base(const struct config_callbacks *world, int64_t per_era)
 {
     return world->era ? world->era(world->context) * per_era : 0;
@@ -170,15 +174,19 @@ struct config_write_options {
     /* True if the write is one step of a batch that was validated in advance, so its references may
      * point to configs that later steps will write. */
     bool judged;
-    int64_t judged_revision; /* the revision at which that batch was stored */
+    int64_t judged_revision; /* the revision at which the validated batch was stored */
     struct span judged_author;
     bool confirmed; /* the caller confirmed a mass deletion */
     bool forced;    /* the caller allows deleting keys that are still referenced */
-    bool as_draft;  /* checking a draft: needs no approvals, and only the permission to propose */
-    bool now;       /* the caller bypasses an active rollout, or a guard that requires one */
-    bool rollout;   /* the write comes from a rollout */
-    bool accepted;  /* the flags were accepted before: a rollback, or the end of a rollout */
-    bool restores_all;    /* a rollback of everything, which restores every environment's parent */
+    /* The write is validated as a draft, so it needs no approvals, and only the permission to
+     * propose. */
+    bool as_draft;
+    bool now;     /* the caller bypasses an active rollout, or a guard that requires one */
+    bool rollout; /* the write comes from a rollout */
+    /* True for a rollback or the end of a rollout. Their feature flags passed validation earlier,
+     * so the check for missing variants is skipped. */
+    bool accepted;
+    bool restores_all; /* the write is a full rollback, which also restores environments' parents */
     bool keeps_unchanged; /* a value is written even if the key already has it */
     int64_t approvals;    /* approvals of the draft being published */
 };
@@ -261,22 +269,26 @@ struct resolving {
     const struct rollout_view *view; /* the rollout values that this reader gets, or NULL */
     bool secrets;          /* true to decrypt secrets, false to leave their references unresolved */
     bool hashes_templates; /* true to compute template_hash even without secrets */
-    /* Optional: the environments in which a reference that names none is looked up, instead of one
-     * environment and its parents. Pass chain[0] itself to resolve as the environment. */
+    /* If set, references without an environment are looked up in this list of environments, instead
+     * of in one environment and its parents. The caller must then pass chain[0] itself as the
+     * `environment` argument of resolve(). */
     const struct span *chain;
     size_t levels;
-    /* If set, it is called for each reference to a secret that is left unresolved. */
+    /* Optional; called for each reference to a secret that is left unresolved. */
     void (*on_secret)(void *context, struct span name_space, struct span path);
     void *on_secret_context;
-    /* If set, it is called with each store key of a config that is looked up, found or not. */
+    /* Optional; called with the store key of each config that is looked up, whether or not it
+     * exists. */
     void (*on_lookup)(void *context, struct span key);
     void *on_lookup_context;
     /* The remaining fields are outputs of resolving: running totals for the limits, and errors. */
     size_t n, bytes;
-    size_t parsed;          /* bytes of JSON parsed in referenced configs and secrets */
-    bool revealed;          /* true if a secret was decrypted */
-    bool needs_secret;      /* true if resolve() has tried to read a secret */
-    uint64_t template_hash; /* with secrets: of all config texts that resolve() has used */
+    size_t parsed;     /* bytes of JSON parsed in referenced configs and secrets */
+    bool revealed;     /* true if a secret was decrypted */
+    bool needs_secret; /* true if resolve() has tried to read a secret */
+    /* A hash of the unresolved texts of all configs that resolve() has used. Computed if `secrets`
+     * or hashes_templates is set. */
+    uint64_t template_hash;
     enum err err;
     struct span pointer; /* JSON Pointer to the string that could not be resolved */
     const char *detail;
@@ -288,8 +300,9 @@ bool resolve_has_references(struct span value);
  * ERR_PERMISSION_DENIED, and those of reading a secret. */
 enum err resolve(struct resolving *r, struct span key, struct span environment, struct span value,
                  uint8_t type, struct span *out) MUST_CHECK;
-/* After resolve() has failed with needs_secret, sets template_hash to what it would be if the
- * secrets were readable. Returns false if another reference cannot be resolved either. */
+/* Call this after resolve() has failed with needs_secret set. It computes the template_hash that
+ * resolve() would give if the secrets were readable. Returns false if a reference to something
+ * other than a secret fails too. */
 bool resolve_complete_template_hash(struct resolving *r, struct span key, struct span environment,
                                     struct span value, uint8_t type);
 /* Resets the limits for the next config of a response. Returns the work done since the last call,
@@ -323,13 +336,14 @@ void links_find_secret_referrers(const struct config_callbacks *world, struct sp
 
 enum {
     GUARD_APPROVALS_MAX = 10,
-    /* Changes per transaction: KV_OPS_MAX minus a reserve for compares and extra operations. With a
-     * change log, each change counts twice. */
+    /* Maximum changes per transaction: KV_OPS_MAX minus a reserve for compares and extra
+     * operations. Each change counts twice if it has a change log message, which is stored in a
+     * second key. */
     CHANGES_MAX = KV_OPS_MAX - 8,
     /* Maximum total size of the values in one transaction. A larger import or rollback is split
      * into several transactions (a batch). */
     CHANGE_BYTES_MAX = 24 << 20,
-    CHANGE_LOG_MAX = 1000,  /* bytes of a change log */
+    CHANGE_LOG_MAX = 1000,  /* bytes in the message that explains a change */
     CHANGE_FAULTS_MAX = 20, /* errors reported per response */
     /* Maximum number of keys scanned under a prefix, at each of the two revisions being
      * compared. */
@@ -377,7 +391,7 @@ struct change_set {
     size_t n_given;
     /* Number of changes without effect that the batch planner has already dropped. */
     size_t so_before;
-    struct span log; /* change log; empty if none was given */
+    struct span log; /* the change log message; empty if none was given */
     bool dry_run;
     /*
      * True if the request allows partial success. Changes are atomic anyway, so the response's list
@@ -411,9 +425,9 @@ struct change_set {
     struct span environment;     /* default for changes that name no environment */
     struct import *import;       /* NULL unless this is an import */
     struct draft_request *draft; /* NULL unless this is a draft request */
-    /* The service registrations, deregistrations and maintenance changes in the request, or NULL if
-     * it has none or allows none. Other modules parse and plan them, and put the resulting
-     * operations in the transaction `more`. */
+    /* The service registry changes in the request, or NULL if it has none or its route allows none.
+     * Other modules parse and plan them, and put the resulting operations in the transaction
+     * `more`. */
     struct service_changes *services;
     struct kv_txn more;
     struct kv_op *ops;         /* extra operations, at most CHANGE_EXTRA_MAX */
@@ -476,9 +490,11 @@ struct span change_log_of_version(const struct kv *kv, const struct kv_version *
 struct kv_op change_log_build_put_op(struct span key, struct span why, struct arena *arena);
 
 /* One of the two key sets that change_scan_two_key_sets compares: the keys under some prefixes at
- * one revision. That function calls its callback for every key in either set, and pairs keys by the
- * part after the prefix. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX keys, or an error
- * of kv_page. */
+ * one revision.
+ *
+ * change_scan_two_key_sets pairs keys by the part after the prefix, and calls its callback for
+ * every key in either set. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX keys, or an
+ * error of kv_page. */
 struct change_walk {
     /* If a name exists under several prefixes, the first prefix wins. */
     struct span prefixes[ENVIRONMENT_LEVELS_MAX];
@@ -497,21 +513,22 @@ enum err change_scan_two_key_sets(const struct kv *kv, const struct change_walk 
  * the store are not rewritten. */
 struct import {
     struct span prefix;
-    struct span keep; /* unless empty, "replace" spares the names that start with it */
+    struct span keep; /* If not empty, the mode "replace" does not delete names with this prefix. */
     bool flags;
     bool nested, replace;
     bool texts;                               /* the file format has only string values */
     bool no_bytes;                            /* the file format has no binary values */
     bool numbers_as_text, references_as_text; /* see struct docfile_options */
-    struct span warnings;                     /* about the file, as a JSON array; or empty */
-    const struct jdoc *document;              /* NULL until the file is parsed */
+    struct span warnings;        /* warnings from parsing the file, as a JSON array; may be empty */
+    const struct jdoc *document; /* NULL until the file is parsed */
 };
 enum err change_set_plan_import(struct change_set *c, const struct kv *kv,
                                 struct arena *arena) MUST_CHECK;
 /* Returns the key prefix that the import writes under. An import in "replace" mode deletes the keys
  * under this prefix that are not in the file. */
 struct span import_key_prefix(const struct change_set *c, struct arena *arena);
-/* True if "replace" must not delete this name, which is relative to the prefix. */
+/* True if an import in the mode "replace" must not delete this name, which is relative to the
+ * import's prefix. */
 bool import_keeps(const struct import *m, struct span name);
 /* Converts the file to items sorted by key, without reading the store. */
 void import_convert_to_changes(struct change_set *c, struct arena *arena);
@@ -536,10 +553,11 @@ void import_convert_to_changes(struct change_set *c, struct arena *arena);
 
 enum {
     BATCH_CHANGES_MAX = 500000,
-    BATCH_FILE_MAX = 64 << 20,     /* size of an import file in bytes */
-    BATCH_BYTES_MAX = 256 << 20,   /* total size of all keys and values */
-    BATCH_STEP_BYTES = 128 << 10,  /* size limit of a step; a larger value gets a step of its own */
-    BATCHES_RUNNING_MAX = 64,      /* batches served round-robin; the others wait */
+    BATCH_FILE_MAX = 64 << 20,   /* size of an import file in bytes */
+    BATCH_BYTES_MAX = 256 << 20, /* total size of all keys and values */
+    /* Size limit of one transaction of a batch. A larger value gets a transaction of its own. */
+    BATCH_STEP_BYTES = 128 << 10,
+    BATCHES_RUNNING_MAX = 64,      /* batches that run at once, in turns; the others wait */
     BATCHES_KEPT = 100,            /* finished batches that are retained */
     BATCH_INLINE_BYTES = 64 << 10, /* files up to this size are parsed immediately */
     BATCH_INLINE_KEYS = 1000,      /* changes of up to this many keys are planned immediately */
@@ -554,15 +572,14 @@ struct batch {
     struct span why; /* the reason, if the batch is stopped */
     int64_t changes, unchanged;
     int64_t undoes; /* id of the earlier batch that this batch undoes, or 0 */
-    /*
-     * true if the request did not set now=true to bypass rollouts; unknown before cluster version
-     * 11
-     */
+    /* True if the request did not set now=true, which bypasses rollouts. Batches stored before
+     * cluster version 11 do not record this, and have false. */
     bool without_now;
-    const struct kv_version *head; /* the stored head record */
+    const struct kv_version *head; /* the batch's main record in the store */
 };
-/* The three kinds of keys of a batch. batch_key_range returns the range of one kind for one batch,
- * or the range of all heads for BATCH_HEAD with id 0. */
+/* A batch has three kinds of keys: its main record (the head), its pending steps and its completed
+ * steps. batch_key_range returns the keys of one kind for one batch. With BATCH_HEAD and id 0, it
+ * returns the heads of all batches. */
 enum batch_place { BATCH_HEAD, BATCH_OPEN, BATCH_DONE_KEYS };
 struct kv_range batch_key_range(enum batch_place place, int64_t id, struct arena *arena);
 bool batch_find(const struct kv *kv, int64_t id, struct arena *arena, struct batch *out);
@@ -576,11 +593,12 @@ int64_t batch_next_id(const struct config_callbacks *world, const struct kv *kv,
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);
 struct span batch_state_name(enum batch_state state);
 
-/* Builds the transaction that stores b as the batch's head, provided that the stored head is still
- * b->head (or does not exist, if b->head is NULL). */
+/* Builds the transaction that stores b as the batch's main record. It succeeds only if the stored
+ * record is still b->head, or is absent if b->head is NULL. */
 void batch_build_put_head_txn(const struct batch *b, struct arena *arena, struct kv_txn *out);
-/* Builds the transaction that stores the next step from the start of items, and returns how many
- * items it used. The transaction fails if the head is no longer at `revision`. */
+/* Builds the transaction that stores the leading items as the batch's next step, and returns how
+ * many items it used. The transaction fails if the batch's main record is no longer at
+ * `revision`. */
 size_t batch_build_store_step_txn(const struct batch *b, int64_t revision, int64_t step,
                                   const struct change *items, size_t n, struct arena *arena,
                                   struct kv_txn *out);
@@ -615,10 +633,13 @@ void batch_planner_close(struct gather *g);
 
 /* ---- validating a write ---- */
 
-/* Validates the top-level operations of the success branch against the current state. Adds
- * compares, up to KV_OPS_MAX in total, that fail if the state it read has changed. *guards is set
- * to the added compares, which live in the arena; if guards is NULL, none are added. It may also
- * append a put of the fence key. Guards and schemas apply to every value that the write reaches.
+/* Validates the top-level operations of a transaction's success branch against the current state.
+ * Guards and schemas apply to every value that the write affects, also through inheritance or
+ * references.
+ *
+ * Adds compares, up to KV_OPS_MAX in total, that fail if the state it read has changed. *guards is
+ * set to the added compares, which live in the arena; if guards is NULL, none are added. It may
+ * also append a put of the key "confman/fence" (see fence.c).
  *
  * Errors: ERR_SCHEMA_VIOLATED, ERR_SCHEMA_STEPS, ERR_SCHEMA_INVALID, ERR_GUARD_INVALID,
  * ERR_RULES_TOO_MANY, ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_GUARD_SIZE, ERR_GUARD_DELETES,
@@ -636,8 +657,9 @@ void config_validate_request(const struct config_callbacks *world,
                              struct request *r, struct arena *arena, struct kv_txn *guards,
                              struct outcome *out);
 
-/* True if `key` is a schema that the caller may not change because of a guard. Changing a schema
- * needs the verb admin in every environment where its configs need approvals or a rollout. */
+/* True if `key` is a schema that a guard forbids the caller to change. The caller needs the
+ * permission "admin" in every environment where a guard requires approvals or a rollout for the
+ * schema's configs. */
 bool guard_forbids_schema_change(const struct config_callbacks *world, const struct kv *kv,
                                  struct span key, struct arena *arena, struct config_fault *out);
 /*
@@ -677,11 +699,10 @@ bool guard_raw_write_needs_check(const struct links *links, const struct kv *kv,
 /* Returns the names of the guards that lack "refuse_raw", which point into the store. */
 const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n);
 enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };
-/*
- * Checks a raw (key-value API) write against the guards that have "refuse_raw" set. If the
- * `permits` callback is NULL, no caller is allowed to override a guard. `fence`, unless NULL,
- * receives the conditions under which the verdict holds; they point into the arena and into r.
- */
+/* Checks a raw (key-value API) write against the guards that have "refuse_raw" set. If the
+ * `permits` callback is NULL, no caller may override a guard. If `fence` is not NULL, it receives
+ * the compares that must still hold when the write is applied. They point into the arena and into
+ * r. */
 enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *world,
                                              const struct kv *kv, const struct request *r,
                                              struct request_fence *fence, struct arena *arena);
@@ -749,11 +770,15 @@ struct draft_event {
     const struct kv_version *stands;
     struct span type, text, by;
     int64_t edit, at_ms;
-    struct span dependencies; /* of an approval: see draft_dependencies.c; may be empty */
-    /* The environments that the draft reached when it was approved; NULL in older approvals. */
+    /* For an approval: a digest of the values that the draft depended on (draft_dependencies.c).
+     * May be empty. */
+    struct span dependencies;
+    /* The environments that the draft affected when it was approved; NULL in approvals from older
+     * releases. */
     const struct jdoc *reached;
-    /* Set by draft_collect_approvals if the dependencies have changed, or if the draft now needs
-     * approvals in an environment that is not in `reached`. */
+    /* True if this approval no longer counts. draft_collect_approvals sets it if the values that
+     * the draft depends on have changed, or if the draft now needs approvals in an environment that
+     * is not in `reached`. */
     bool outdated;
 };
 
@@ -768,8 +793,9 @@ struct draft {
     const struct jdoc *changes, *base;
     const struct jdoc *earlier_authors; /* the authors of its earlier edits; may be NULL */
     enum draft_state state;
-    int64_t at_ms;              /* scheduled publication time */
-    int64_t scheduled_edit;     /* the edit that was scheduled; 0 if an older release did it */
+    int64_t at_ms; /* scheduled publication time */
+    /* The draft's edit number when it was scheduled; 0 if an older release scheduled it. */
+    int64_t scheduled_edit;
     struct draft_event *events; /* filled in by draft_load_events */
     size_t n_events;
 };
@@ -784,7 +810,8 @@ bool draft_find_requested(const struct change_set *c, const struct kv *kv, struc
 /* Loads the draft's comments and reviews, oldest first. */
 void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena);
 struct span draft_author(const struct kv *kv, const struct kv_version *v);
-/* Writes the field "earlier_authors", with `added` if that is not empty. Omits an empty list. */
+/* Writes the field "earlier_authors": the authors of the draft's earlier edits, plus `added` if
+ * that is not empty. Writes nothing if there are none. */
 void draft_write_earlier_authors(struct jsonw *w, const struct draft *d, struct span added);
 struct span draft_state_name(enum draft_state s);
 /* Parses the draft's changes into c's items, in their original order. */
@@ -800,7 +827,8 @@ enum err draft_not_found_error(const struct change_set *c, struct arena *arena) 
 enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
                               struct arena *arena) MUST_CHECK;
 /* Checks that the caller can propose, approve or publish a draft that changes only this key.
- * Approving the waves of a required rollout also counts as DRAFT_APPROVE. */
+ * DRAFT_APPROVE is also allowed if the caller can approve the waves of a rollout that a guard
+ * requires. */
 enum err draft_authorize_key(const struct config_callbacks *world, const struct kv *kv,
                              enum draft_verb verb, struct span key, struct arena *arena) MUST_CHECK;
 /* Whether the caller can approve the waves of the rollout that guards require for this key. */
@@ -815,16 +843,14 @@ bool draft_approval_counts(const struct config_callbacks *world, const struct kv
 struct draft_required_approvals {
     int64_t approvals;
     bool author_too; /* true if the author's own approval counts */
-    bool over;       /* true if the draft affects too many values to find all of their guards */
+    bool over; /* true if the search for guards stopped because the draft affects too many values */
 };
 /* Returns the approvals that a draft needs. `c` must hold the draft's changes. */
 struct draft_required_approvals draft_required_approvals(const struct change_set *c,
                                                          const struct kv *kv, struct arena *arena);
-/*
- * Stores the draft's valid approvals in `given`, which must hold DRAFT_EVENTS_MAX entries, and
- * returns their number. Each reviewer counts once, and needs the permission for the guarded
- * environments. `c` must hold the draft's changes.
- */
+/* Stores the draft's valid approvals in `given`, which must hold DRAFT_EVENTS_MAX entries, and
+ * returns their number. Each reviewer counts once, and must be allowed to approve changes in the
+ * guarded environments. `c` must hold the draft's changes. */
 size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
                                const struct draft *d, bool author_too,
                                const struct draft_event **given, struct arena *arena);

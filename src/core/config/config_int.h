@@ -12,34 +12,35 @@
 size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, struct span name,
                                int64_t revision, struct arena *arena, struct span *out);
 
-/* True if the environment with this record key has no children, and the transaction puts no other
- * record. Returns false without searching if the transaction is NULL or a large batch. */
+/* True if the environment with this record key is certain to have no children after the
+ * transaction: it has none now, and the transaction writes no other environment. Returns false
+ * without checking if the transaction is NULL or a large batch. */
 bool environment_stays_leaf(const struct links *links, const struct kv_txn *txn, struct span key,
                             struct arena *arena);
-/* Checks the record that the transaction puts under this key against the limits on inheritance and
- * on the number of environments. Errors: ERR_ENVIRONMENTS, ERR_CYCLE. */
+/* Checks an environment record that the transaction writes against the limits on inheritance and on
+ * the number of environments. Errors: ERR_ENVIRONMENTS, ERR_CYCLE. */
 enum err environment_check_record(const struct links *links, const struct kv *kv,
                                   const struct kv_txn *txn, struct span key, struct arena *arena,
                                   const char **detail) MUST_CHECK;
-/* Returns ERR_REFERRED if the transaction deletes this record and leaves an environment that has
- * it as its parent. *detail names the children that the caller may read. */
+/* Returns ERR_REFERRED if the transaction deletes this environment while another one still has it
+ * as its parent. *detail names the children that the caller may read. */
 enum err environment_check_deletion(const struct config_callbacks *world, const struct kv *kv,
                                     const struct kv_txn *txn, struct span key, struct arena *arena,
                                     const char **detail) MUST_CHECK;
 
 /* ---- rule.c ---- */
 
-/* Returns a compare that fails if any schema, guard or environment record, as `keys` selects, is
- * written after the current revision. It covers the whole prefix, so it detects new ones too;
- * RULES_MAX and ENVIRONMENTS_MAX limit its cost. */
+/* Returns a compare that fails if any key under a prefix is written after the current revision,
+ * including a new key. `keys` selects schemas, guards or environment records. RULES_MAX and
+ * ENVIRONMENTS_MAX limit the compare's cost. */
 struct kv_compare config_prefix_unchanged(const struct kv *kv, enum keys_name keys);
 
 /* Compares added to a write to detect changed schemas and guards; references add more. */
 enum { CONFIG_RULE_COMPARES = 2 };
 
-/* Iterates over the rule names that can match a config key: the key itself, then each prefix that
- * ends with a slash, longest first, and finally the empty name. config_rule_walk_next_name returns
- * false at the end. */
+/* Iterates over the names of the schemas or guards that can apply to a config key: the key itself,
+ * then each prefix that ends with a slash, longest first, and finally the empty name.
+ * config_rule_walk_next_name returns false at the end. */
 struct rule_walk {
     struct span key, name; /* name is set by config_rule_walk_next_name */
     bool begun, over;
@@ -68,7 +69,7 @@ struct guard {
     bool names_rollout, names_reporters;
     bool flags;                      /* the guard also covers flags */
     bool refuse_raw;                 /* raw writes need the permission "override" */
-    bool needs_version_11;           /* the JSON contains one of these two fields */
+    bool needs_version_11;           /* the guard's JSON contains "flags" or "refuse_raw" */
     const struct jdoc *environments; /* array of environment names; NULL for all */
 };
 extern const struct guard guard_none;
@@ -118,9 +119,9 @@ struct read_set {
     bool over; /* true if keys were dropped because the set is full */
 };
 void read_set_add(struct read_set *s, struct span key, int64_t mod_revision);
-/* Builds compares that fail if a key of the set changes, except for keys that the caller cannot
- * read. If the keys do not fit, one range compare replaces them, which does not detect deletions.
- * Returns false if that is not possible either. */
+/* Builds compares that fail if a key of the set changes. Keys that the caller cannot read are
+ * skipped. If there are too many keys, one range compare is used instead, which cannot detect
+ * deletions. Returns false if that is not possible either. */
 bool read_set_build_compares(const struct read_set *s, const struct config_callbacks *world,
                              const struct kv *kv, struct kv_compare *out, size_t max_compares,
                              size_t *n);
@@ -163,27 +164,28 @@ enum link_kind {
     LINK_RULE, /* a named targeting rule ($evaluators) that an environment's flags share */
     LINK_SECRET,
 };
-/* Splits a config, flag or flagset key, and returns false for any other key. *name is empty for a
- * flagset (LINK_RULE). */
+/* Splits the store key of a config, a flag or an environment's shared flag rules. Returns false for
+ * any other key. *name is empty for shared rules (LINK_RULE). */
 bool link_parse_store_key(struct span key, enum link_kind *kind, struct span *environment,
                           struct span *name);
 /* False if the definition of a flag certainly has no prerequisites and uses no shared rules. */
 bool link_flag_may_refer(struct span value);
-/* Returns an index of the guards alone, which the caller closes. */
+/* Builds an index that covers only guards, not references. The caller must close it. */
 struct links *links_open_for_guards(const struct kv *kv, struct alloc *alloc);
-/* These three are exact, except that they return true if the index is NULL. */
+/* These three functions return true if the index is NULL. Otherwise their result is exact, despite
+ * the "may" in their names. */
 bool links_guard_may_refuse_raw(const struct links *l);
 bool links_may_cross_environments(const struct links *l); /* a reference names an environment */
 bool links_may_have_children(const struct links *l, struct span environment, struct arena *arena);
-/* Visits each environment that is listed by a guard that restricts changes, until the callback
- * returns false. */
+/* Visits each environment that a guard lists by name, if that guard restricts changes. Stops when
+ * the callback returns false. */
 void links_for_each_guarded_environment(const struct links *l,
                                         bool (*visit)(void *context, struct span name),
                                         void *context);
 
-/* Calls the callback for each key that refers to the target, until it returns false. place is the
- * referrers' own environment or, if `exactly` is set, the environment named in their reference. For
- * a secret, place is the namespace. */
+/* Calls the callback for each key that refers to the target, until the callback returns false.
+ * `place` is the environment of the referring keys. If `exactly` is set, it is instead the
+ * environment that their references name. For a secret, it is the namespace. */
 size_t links_for_each_referrer(const struct links *l, enum link_kind kind, bool exactly,
                                struct span place, struct span name, struct arena *arena,
                                bool (*tell)(void *context, struct span key), void *context);
@@ -195,14 +197,15 @@ struct fval prerequisites_of(struct span definition, struct arena *arena);
 
 /* ---- variants.c ---- */
 
-/* Roughly the bytes that one write may examine to follow shared rules. Beyond it, a missing variant
- * in a shared rule is reported only by evaluation. */
+/* Approximate limit on the bytes of shared flag rules that validating one write may examine. If a
+ * rule beyond the limit names a missing variant, the error appears only when the flag is
+ * evaluated. */
 enum { VARIANT_WORK_MAX = 16 << 20 };
 struct variant_check *variant_check_open(const struct config_callbacks *world, const struct kv *kv,
                                          const struct kv_txn *txn, struct arena *arena);
 void variant_check_close(struct variant_check *c);
-/* True if the put, of a flag or of shared rules, makes a rule name a variant that its flag lacks.
- * The error's message is allocated in `arena`. */
+/* True if, after this put of a flag or of shared rules, a targeting rule would return a variant
+ * that its flag does not define. The error's message is allocated in `arena`. */
 bool variant_check_find_error(struct variant_check *c, const struct kv_put *put,
                               struct arena *scratch, struct arena *arena, struct config_fault *out);
 
@@ -243,8 +246,9 @@ void dangling_build_error(const struct config_callbacks *world, enum link_kind k
 struct change *change_set_add_item(struct change_set *c, struct arena *arena);
 void change_set_sort_by_key(struct change_set *c,
                             struct arena *arena); /* Sorts the items by key. */
-/* During a rollout, some clients have another value than the stored one. True if writing this value
- * ends a rollout even if it is the stored value: it is a kill switch, or it has now=true. */
+/* True if this write ends the key's active rollout, because it switches a flag off or has now=true.
+ * Such a write matters even if it equals the stored value, since some clients have the rollout's
+ * value. */
 bool change_ends_rollout(const struct change_set *c, struct span key, struct span value,
                          struct arena *arena);
 /* Returns the keys of the flags that scheduled drafts will delete or leave switched on. Defined in
@@ -291,8 +295,9 @@ enum err draft_authorize_propose(const struct change_set *c, struct span as_user
 /* Checks that, for every key, as_user (empty for the caller) can both put and delete it or has the
  * "approve" permission. */
 enum err draft_authorize_review(const struct change_set *c, struct span as_user) MUST_CHECK;
-/* Checks that the caller can review the changes, or can read them and review the guarded values
- * that they reach. */
+/* Checks that the caller may review the draft. It needs review permission on the changed keys. Read
+ * permission on them is enough if it has review permission on the guarded values that they
+ * affect. */
 enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *kv,
                                   struct arena *arena) MUST_CHECK;
 /* Checks that the caller can edit, delete or unschedule the draft: its author and reviewers can. */
@@ -329,8 +334,8 @@ void import_preserve_stored_form(const struct import *m, const struct kv *kv, st
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 
-/* Validates a large transaction against schemas, guards and references in small steps. The
- * transaction must be sorted by key and contain only puts and deletes. */
+/* An incremental validator that checks a large transaction against schemas, guards and references.
+ * The transaction must be sorted by key and contain only puts and deletes. */
 struct review;
 struct review *config_validator_open(const struct config_callbacks *world,
                                      const struct config_write_options *options,

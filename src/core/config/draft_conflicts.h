@@ -8,6 +8,7 @@ struct draft_conflicts {
     struct span first_replaced, last_replaced;
 };
 
-/* `c` must hold the draft's changes, in their original order. */
+/* Finds the draft's changes that conflict with later writes. `c` must hold those changes, in their
+ * original order. */
 struct draft_conflicts draft_find_conflicts(const struct change_set *c, const struct draft *d,
                                             const struct kv *kv, struct arena *arena);

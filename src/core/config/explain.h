@@ -2,6 +2,7 @@
 #pragma once
 #include "core/config/config.h"
 
-/* Returns a value for an environment's shared rules that defines every rule that is referred to.
- * If a guard refuses any raw write of those rules, it refuses this one. links may be NULL. */
+/* Builds a placeholder for an environment's shared flag rules, which defines every rule that a flag
+ * refers to. It is the worst case for guards: if one would refuse any raw write of the shared
+ * rules, it refuses this value. links may be NULL. */
 struct span links_define_referenced_rules(const struct links *links, struct arena *arena);

@@ -2,6 +2,7 @@
 #pragma once
 #include "wire/jdoc/jdoc.h"
 
-/* True for {"$bytes": STRING}, also inside any number of {"$json": ...}. An export wraps such a
- * JSON config in one more {"$json": ...}, and an import removes one. */
+/* True if a JSON config would be mistaken for a binary value in an export: it is {"$bytes":
+ * STRING}, possibly nested in {"$json": ...} wrappers. An export adds one such wrapper, and an
+ * import removes one. */
 bool file_value_needs_wrapper(const struct jdoc *v);
