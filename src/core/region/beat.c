@@ -146,7 +146,8 @@ bool sync_chain_differs(const struct region_sync *y, uint32_t group, uint64_t or
            chain != tail.chain;
 }
 
-/* True if no hash can prove that a peer's record `number` is the one that this region has. */
+/* True if it cannot be verified that a peer's record `number` equals ours: not all regions have
+ * confirmed the record, and its chain hash is not available. */
 static bool record_is_unverified(const struct region_sync *y, uint32_t group, uint64_t origin,
                                  uint64_t number)
 {
@@ -156,8 +157,9 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
            !sync_lookup_chain(y, group, origin, number, &chain);
 }
 
-/* Only this region can notice that its disk was rolled back. So a position in its own stream that
- * it cannot verify counts as a fork, which renew.c resolves as BRANCH_UNKNOWN. */
+/* True if a peer reports a position in this region's own stream that cannot be verified. This is
+ * treated as a fork, because no other region could detect that our disk was rolled back. renew.c
+ * handles it as BRANCH_UNKNOWN. */
 static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
                             struct tail tail)
 {
@@ -265,8 +267,9 @@ bool region_sync_may_send(const struct region_sync *y, struct span region, uint3
     return shares_group(y, p, group) && !p->groups[group].forked;
 }
 
-/* A region that lacks records which the peer knows all regions had was rolled back. It may have
- * missed deletions whose tombstones are gone, so it must not resume the stream. */
+/* If the peer knows that all regions had a record which we now lack, our disk was rolled back. We
+ * must not resume the stream then, because we may have missed deletions whose tombstones are
+ * gone. */
 bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -325,8 +328,9 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 
 /* ---- the stable vector: records that every region has ---- */
 
-/* True if a peer is behind in a stream, and no hash is left to show that it has the same records.
- * Comparisons rely on stable records being the same in all regions. */
+/* True if a peer is behind in a stream, and we no longer have the hash that would prove that its
+ * records match ours. Such records must not count as present in all regions, because anti-entropy
+ * assumes that those are identical everywhere. */
 static bool has_unverified_position(const struct region_sync *y, uint32_t group,
                                     const struct region_vector *theirs)
 {

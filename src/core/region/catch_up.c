@@ -18,8 +18,8 @@ void region_sync_schedule_repair(struct region_sync *y, struct span region)
     }
 }
 
-/* Schedules the repairs that other regions have asked for. The count of rechecks is kept, so that
- * two regions that cannot agree stop asking each other. */
+/* Schedules the repairs that other regions have requested. It does not reset `rechecks`, so two
+ * regions that cannot agree eventually stop requesting repairs from each other. */
 static void schedule_asked_repairs(struct region_sync *y, struct region_state *s)
 {
     const struct region_table *t = state_table(s);
@@ -118,7 +118,8 @@ static void compare_if_needed(struct region_sync *y, uint32_t group)
             most = points;
         }
     }
-    /* This region once confirmed the records that a peer has as stable. */
+    /* Count a disk rollback if we lack records that the peer knows all regions, including ours,
+     * once confirmed. */
     if (best && !joining && !state_has_applied_vector(s, group, &best->groups[group].heads.stable))
         y->status.rollbacks++;
     if (best)

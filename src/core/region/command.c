@@ -96,7 +96,7 @@ static enum err apply_table_change(struct execution *x, const struct regions_con
     if (region_change_decode(x->c->bytes, x->arena, &c) != ERR_OK)
         return ERR_BAD_REQUEST;
     if (c.kind == REGION_CHANGE_SWITCH && x->c->chain != state_table(x->s)->epoch)
-        return ERR_REGION_PENDING; /* the leader decided under another table */
+        return ERR_REGION_PENDING; /* the region table changed after the proposal */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
     enum err err = check_keys_of_prefix(x->s, &c);

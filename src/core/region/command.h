@@ -12,7 +12,7 @@ enum region_command_kind {
     /* node/replication proposes the kinds from here to REGION_DO_RESTAMP. CHANGE, GOSSIP and CLOCK
      * also use the fields `cluster` and `proof`. */
     /* Changes the region table. bytes: from region_change_encode; chain: for REGION_CHANGE_SWITCH,
-     * the epoch that it was decided in. */
+     * the table version on which the leader based the change. */
     REGION_DO_CHANGE = 1,
     /* Applies another region's gossip about the region table. bytes: the message; flag: adopt the
      * sender's table after a split brain; number: from region_sync_unverified_groups. */
@@ -45,28 +45,29 @@ enum region_command_kind {
     /* Ends an anti-entropy comparison of `group`. chain: the comparison's id; number: how many
      * entries it merged. */
     REGION_DO_JOINED,
-    /* Repairs a damaged entry of `group`. number: the region table's epoch; bytes: the correct
-     * entry. With `flag` it changes nothing, and only asks the leader for a repair against the
-     * region named in bytes. */
+    /* Repairs a damaged entry of `group`. number: the region table's version; bytes: the correct
+     * entry.
+     *
+     * If `flag` is set, the command changes nothing. It only requests that the leader run a repair
+     * against the region named in `bytes`. */
     REGION_DO_REPAIR,
     /*
      * Reports that a peer region has different records from the writer `origin` in `group`. number:
      * the peer's last record; flag: the peer's cumulative hash of those records differs.
      */
     REGION_DO_FORKED,
-    /*
-     * Switches this region to a new writer id. number: regions_version; bytes: the last records
-     * written under the old id, and those that may be in both histories; chain: after a restamp,
-     * the highest timestamp that remains valid.
-     */
+    /* Switches this region to a new writer id. number: regions_version. bytes: the last records
+     * written under the old id, and the records that may exist on both sides of a fork. chain:
+     * after REGION_DO_RESTAMP, the highest timestamp that remains valid. */
     REGION_DO_ORIGIN,
     /* Resumes writes after the switch to a new writer id, which is in `origin`. */
     REGION_DO_RESUME,
     REGION_DO_PURGE, /* Deletes a batch of shared keys after this region has left the federation. */
-    /* Remembers where another region has authentication on. number: bit id - 1 for each group. */
+    /* Records the replication groups in which another region has authentication enabled. number: a
+     * mask in which bit (id - 1) stands for a group. */
     REGION_DO_AUTH_GROUPS,
-    /* Deletes a stale entry (reshare.c). number: enum region_space; bytes: the key; flag: from
-     * reshare_is_outdated. */
+    /* Deletes an entry left over from an earlier sharing rule of its prefix (reshare.c). number:
+     * enum region_space; bytes: the key; flag: from reshare_is_outdated. */
     REGION_DO_LEFTOVER,
     REGION_DO_KINDS
 };

@@ -34,7 +34,7 @@ struct comparison {
     enum phase phase;
     uint32_t group;
     bool repair, voids;
-    bool source_is_wrong; /* a repair found an entry that the source should have, but has not */
+    bool source_is_wrong; /* a repair found that the source lacks an entry it should have */
     bool asks_for_repair;
     int64_t began_ms;
     uint64_t jumps, entries;
@@ -72,7 +72,8 @@ static uint64_t key_hash(const struct region_sync *y, const struct entry *e)
     return siphash((struct siphash_key){ y->exchange.id, e->space }, e->key, SPAN_NONE);
 }
 
-/* `replaced` is NULL, or an entry for the key that the command replaces or removes. */
+/* Proposes an anti-entropy command. `replaced` is an entry for the key that the command replaces or
+ * removes, or NULL. */
 static void propose_for(struct region_sync *y, const struct entry *replaced, uint8_t kind,
                         uint64_t number, struct span bytes)
 {
@@ -225,8 +226,9 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
     return true;
 }
 
-/* A region that missed the sharing of a prefix may have plain keys below it that the other phases
- * do not see. This turns them into conflicts. Below cluster version 18, the keys also stay. */
+/* Stores as conflicts the unreplicated local keys below a shared prefix. They can exist if this
+ * region missed the table change that shared the prefix, and the other phases do not see them.
+ * Below cluster version 18 the keys themselves are not deleted. */
 static enum progress step_save_strays(struct region_sync *y, struct comparison *c)
 {
     enum { STEP_KEYS = 1024 };
@@ -335,7 +337,8 @@ static void restore_hidden_winner(struct region_sync *y, const struct entry *the
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* Stores the entry that `theirs` replaces as a conflict, if the source may never have had it. */
+/* If the source region may never have had the local entry that `theirs` replaces, saves that local
+ * entry as a conflict. */
 static void keep_unverified_entry(struct region_sync *y, const struct entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -351,7 +354,8 @@ static void keep_unverified_entry(struct region_sync *y, const struct entry *the
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* True if the source has applied the record of our entry, and yet has one that loses to it. */
+/* True if the source region's entry is older than ours, although the source has applied the record
+ * that wrote ours. */
 static bool source_is_outdated(const struct region_state *s, const struct comparison *c,
                                const struct entry *theirs)
 {
@@ -422,8 +426,9 @@ static struct entry replacement_entry(struct region_sync *y, const struct entry 
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
-    /* All regions had this entry when its rule changed, so it was deleted since. A tombstone
-     * replaces it without a conflict. The tombstone is stale too, so reshare.c removes it. */
+    /* All regions had this entry when its prefix's sharing rule changed, so the source must have
+     * deleted it since. Replace it with a tombstone, which avoids a conflict. reshare.c later
+     * removes the tombstone as a leftover of the old rule. */
     if (reshare_was_handed_over(*y->state, &here) && c->theirs.n) {
         next.there = THERE_DELETED;
         next.hlc = here.hlc;
@@ -461,8 +466,9 @@ static bool visit_prune(void *context, const struct entry *e)
         struct entry next = replacement_entry(y, e);
         entry_encode(&next, sync_bytes(y));
         c->entries++;
-        /* The source keeps a tombstone until the deletion is stable, and with it the deleted value.
-         * So it never had this value: its history has forked unnoticed. */
+        /* If the source had deleted this value, it would keep the tombstone at least until all
+         * regions have the value's record. So if that point is not reached, the source never had
+         * the value, and its history has forked unnoticed. */
         bool never_had = !e->fate && !entry_is_in_vector(e, &c->their_stable);
         propose_for(y, e, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
     }
@@ -522,7 +528,8 @@ static void finish_repair(struct region_sync *y, struct comparison *c)
         g->recheck_ms = y->now_ms + (SYNC_RETRY_MS << g->rechecks++);
     if (!g->differs)
         g->rechecks = 0;
-    /* Regions that were compared earlier may have the same wrong entries as this one had. */
+    /* If this repair corrected entries, check the other regions again: they may have the same wrong
+     * entries. */
     for (size_t i = 0; c->entries && i < y->peers.n; i++)
         if (y->peers.items[i] != y->exchange.peer)
             y->peers.items[i]->groups[c->group].repair = y->peers.items[i]->groups[c->group].told;
@@ -536,8 +543,9 @@ static void finish(struct region_sync *y, struct comparison *c)
         return;
     }
     y->status.comparisons++;
-    /* The source may have lacked a value that a discarded entry overwrote. After a fork, it may
-     * have values whose record numbers this region had already applied. */
+    /* Schedule a repair, because this run may have missed values. The source may have lacked a
+     * value that a discarded entry overwrote. After a fork, it may also have different values under
+     * record numbers that we had already applied. */
     if (c->voids || c->verification.unverified.n)
         region_sync_schedule_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;

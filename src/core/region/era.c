@@ -1,17 +1,17 @@
-/* Records forced moves, and computes the era of a prefix (era.h).
- *
- * A forced move is recorded as the takeover of a second name, the prefix followed by a NUL byte.
- * So it is stored, replicated and rewound like any other change of a home. */
+/* Records forced moves of a home region, and computes a prefix's era, its range of version numbers
+ * (era.h). A forced move is recorded as a takeover of a pseudo-prefix: the prefix followed by a NUL
+ * byte. That way it is stored, replicated and undone like any other change of a home region. */
 #include "core/region/era.h"
 #include "core/region/state_int.h"
 
 enum {
     ERA_RANKS = REGIONS_MAX,
-    ERA_TAKEOVERS_MAX = 1000, /* that one command adds to raise an era */
+    ERA_TAKEOVERS_MAX = 1000, /* maximum home takeovers that one command writes */
     ERA_MAX = 90000000,       /* keeps versions below 2^53, so that they are exact in JavaScript */
 };
 
-/* A prefix of the maximum length is its own marker, so each of its moves counts as forced. */
+/* Returns the name under which the prefix's forced moves are recorded: the prefix plus a NUL byte.
+ * A prefix of the maximum length is returned unchanged, so all its moves count as forced. */
 static struct span marker_name(struct span prefix, uint8_t bytes[REGION_PREFIX_MAX])
 {
     if (prefix.len >= REGION_PREFIX_MAX)
@@ -49,8 +49,9 @@ static uint64_t count_takeovers(const struct regions *r, struct span name)
     return n;
 }
 
-/* Returns the position of a name among those of all present and former regions. Unlike a place in
- * the table, it is the same in two parts of a federation that have removed each other. */
+/* Returns the rank of a name among the names of all present and former regions. Unlike a table
+ * index, the rank is the same on both sides of a split brain in which the sides have removed each
+ * other. */
 static uint64_t rank_of(const struct region_table *t, struct span name)
 {
     uint64_t rank = 0;
@@ -66,7 +67,8 @@ static uint64_t rank_of(const struct region_table *t, struct span name)
     return rank % ERA_RANKS;
 }
 
-/* Returns the rule of a key that only its prefix's home writes, if all regions know eras. */
+/* Returns the key's sharing rule if only the home region writes the key and all regions support
+ * eras (era.h). Otherwise returns NULL. */
 static const struct region_rule *rule_with_eras(const struct regions *r, struct span key)
 {
     const struct region_rule *rule = table_find_rule(r, key);
@@ -76,9 +78,13 @@ static const struct region_rule *rule_with_eras(const struct regions *r, struct 
     return row < 0 || keys_rows[row].region == KEYS_REGION_HOME ? rule : NULL;
 }
 
-/* A write arrives after the takeovers and the table that its writer knew. So a home's era is above
- * that of every other home whose writes it has, and the rank separates homes that do not know of
- * each other. The epoch keeps the era rising when an expelled region's takeovers are discarded. */
+/* The era is computed from the number of home takeovers, the table's epoch and the home region's
+ * rank.
+ *
+ * A write arrives only after the takeovers and the table that its writer knew. So a home region's
+ * era is higher than that of any earlier home whose writes it has. The rank separates two homes
+ * that do not know of each other. The epoch keeps the era rising when an expelled region's
+ * takeovers are discarded. */
 int64_t regions_version_era(const struct regions *r, struct span key)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -107,8 +113,8 @@ static void start_eras(struct region_state *s, const struct region_rule *rule, i
     write_takeover(s, rule->group, era_mark_forced_move(s->table, rule->prefix, &s->out), now_ms);
 }
 
-/* True if the region was ever restored, rolled back or removed. Nobody can tell whether it lost
- * writes then, because it may have been cut off before. */
+/* True if the region was ever restored, rolled back or removed. It must then be assumed to have
+ * lost writes, because it may have accepted some while it was cut off. */
 static bool may_have_lost_writes(const struct region_table *t, struct span name, uint32_t group)
 {
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
@@ -118,7 +124,8 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
     return false;
 }
 
-/* Retiring the origin has raised the epoch, so a prefix that is already marked has a new era. */
+/* A prefix that already uses eras needs no action: retiring the writer id raised the table's epoch,
+ * which started a new era. */
 void era_start_after_loss(struct region_state *s, const struct region_rule *rule,
                           struct span earlier_home, int64_t now_ms)
 {
@@ -131,7 +138,8 @@ void era_start_after_loss(struct region_state *s, const struct region_rule *rule
         start_eras(s, rule, now_ms);
 }
 
-/* The switch to the new origin has raised the epoch, so neither history has used the era. */
+/* The current era's version numbers are unused on both sides of the fork, because switching to the
+ * new writer id raised the table's epoch. */
 void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms)
 {
     const struct regions *r = s->table;
@@ -147,8 +155,9 @@ void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t 
     e->version = next.version;
 }
 
-/* A forced move becomes stable only after all that was written in ignorance of it has arrived. A
- * region with discarded records was expelled or rolled back, and may have acted as a home. */
+/* Writes of a second home region are possible in two cases. If not all regions have a forced move
+ * yet, writes made without knowledge of it can still arrive. If this region has discarded records,
+ * it was expelled or rolled back, and may itself have acted as a home. */
 bool era_had_two_homes(const struct region_state *s, const struct entry *e)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -169,8 +178,9 @@ struct era_carry era_before_new_rule(const struct region_state *s, struct arena 
     return (struct era_carry){ arena_copy(arena, prefix), count_takeovers(s->table, prefix) };
 }
 
-/* A new rule starts without takeovers. Its founder writes as many again, in the command that lets
- * it write, so that regions of all releases compute an era above the earlier ones. */
+/* A new sharing rule resets the count of home takeovers, from which the era is computed. So the
+ * region that shares the prefix writes the old number of takeovers again, in the command that lets
+ * it write. Regions of all releases then compute an era above the earlier ones. */
 void era_after_new_rule(struct region_state *s, struct era_carry carry, int64_t now_ms)
 {
     const struct regions *r = s->table;
@@ -198,8 +208,9 @@ static bool note_version(void *context, struct span key, const struct kv_version
     return true;
 }
 
-/* Two homes would both count on from a version that is above their eras. Takeovers are forgotten
- * while a prefix is local or replicated, so only the keys show how far the eras had risen. */
+/* If a key's version were above the current era, two home regions would both increment it and
+ * produce equal versions. The keys must be scanned to find the highest era used, because the
+ * takeover count is forgotten while a prefix has no home region. */
 void era_exceed_stored_versions(struct region_state *s, const struct region_rule *rule,
                                 int64_t now_ms)
 {
@@ -227,7 +238,8 @@ void era_resume_in_new_rules(struct region_state *s, int64_t now_ms)
             regions_is_joining(r, rule->group) || regions_version_era(r, rule->prefix) ||
             !span_equal(regions_get_home(r, rule).region, regions_own_name(r)))
             continue;
-        /* The heir replaces a home that was removed, and that may still be writing. */
+        /* Treat this as a forced move: this region replaces a removed home region, which may still
+         * be writing. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
         era_exceed_stored_versions(s, rule, now_ms);

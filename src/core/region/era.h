@@ -13,6 +13,6 @@
 
 struct regions;
 
-/* Returns the era in which the home of the key writes, as far as this region knows. r may be
- * NULL. */
+/* Returns the era (the range of version numbers) that the key's home region uses, as far as this
+ * region knows. r may be NULL. */
 int64_t regions_version_era(const struct regions *r, struct span key);

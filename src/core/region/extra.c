@@ -2,15 +2,19 @@
  * Compaction drops deletions from the store, so tombstones are kept here until every region has
  * them. A removed entry stays in its list while a pinned snapshot may still visit it.
  *
- * A removed region may be alive and have removed this one too. If this side then rejoins that one,
- * its records since the split are discarded, and only their tombstones can make the deletions
- * conflicts and the revocations win. So tombstones are held longer while a region is removed. */
+ * Tombstones are kept longer while a region is removed, because there may be a split brain. If our
+ * side later rejoins the other side, our records since the split are discarded. The tombstones are
+ * then needed to report our deletions as conflicts and to enforce our revocations. */
 #include "core/region/state_int.h"
 
 enum {
-    COLLECT_MAX = 20000,            /* the most tombstones that one command drops */
-    HOLD_MS = 7 * 24 * 3600 * 1000, /* as long as regions try to reach a removed one */
-    HOLD_MAX = 50000,               /* per list, for revocation markers and for other tombstones */
+    COLLECT_MAX = 20000, /* the most tombstones that one command drops */
+    /* How long tombstones are kept for a removed region. Regions try to reach it for the same
+     * time. */
+    HOLD_MS = 7 * 24 * 3600 * 1000,
+    /* Maximum tombstones kept per list for a removed region. Revocation markers are counted
+     * separately. */
+    HOLD_MAX = 50000,
 };
 
 struct extra_name {
@@ -204,8 +208,9 @@ struct collection {
     size_t budget;
 };
 
-/* To hold the newest tombstones, the list is scanned from its end. Markers have a limit of their
- * own, so that deletions of plain keys cannot displace them. */
+/* Drops a list's tombstones that are no longer needed. The scan starts at the end, so that the
+ * newest are the ones kept for a removed region. Revocation markers have a separate limit, so that
+ * deletions of plain keys cannot displace them. */
 static void collect_tombstones(struct region_state *s, const struct group *list,
                                struct collection *c)
 {

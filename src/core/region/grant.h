@@ -12,16 +12,18 @@
 #include "core/region/state_int.h"
 
 enum {
-    GRANT_EXISTS = 1,   /* the id of an entry's existence */
-    GRANT_CONTENTS = 2, /* that of all the keys of a Vault mount (parent.h) */
+    GRANT_EXISTS = 1,   /* the grant id that stands for the entry's existence */
+    GRANT_CONTENTS = 2, /* the grant id for all keys of a Vault mount (parent.h) */
 };
 
-bool grants_are_tracked(uint8_t space, struct span key); /* false if such an entry has none */
+/* False if this kind of entry never has grants. */
+bool grants_are_tracked(uint8_t space, struct span key);
 /* True for users, roles, service accounts and the records of Vault auth methods. */
 bool grants_are_of_identity(uint8_t space, struct span key);
-uint64_t grant_of_role(struct span role); /* the id of membership in the role */
-/* Returns the id that the removal of a secret revokes besides its versions. It depends on the
- * secret's settings, so that settings which another home has changed are not removed. */
+uint64_t grant_of_role(struct span role); /* Returns the grant id for membership in the role. */
+/* Returns the grant id for a secret's settings, which removing the secret revokes along with its
+ * versions. The id is a hash of the settings, so the revocation does not apply if another home
+ * region has changed them. */
 uint64_t grant_of_secret_settings(const struct entry *e, struct arena *arena);
 
 bool grants_include(const struct entry *e, uint64_t id, bool deletions, struct alloc *alloc);
@@ -33,8 +35,8 @@ typedef void grant_change(void *context, uint64_t id, bool revoked, struct span 
 void grants_compare(const struct entry *before, const struct entry *after, bool deletions,
                     struct arena *arena, grant_change *changed, void *context);
 
-/* Removes from e the grants whose ids are keys of `revoked`, and returns true if it had any. The
- * map's values point to spans; that of a revoked password is the hash that replaced it. */
+/* Removes from e the grants whose ids are keys of `revoked`, and returns true if any was removed.
+ * Each map value points to a span. For a revoked password, the span is the new password's hash. */
 bool grants_remove(struct entry *e, const struct map *revoked, bool deletions, struct arena *arena);
 
 /* True if the secret `kept` has the settings and versions of `lost`, each in the same state. */

@@ -1,11 +1,10 @@
-/* Keeps the entries that a comparison has overwritten ahead of the version vector.
+/* Saves the entries that an unfinished anti-entropy run has overwritten. If the source region is
+ * lost before the run ends, the copied entries are discarded and the saved ones are restored. The
+ * store's history cannot provide them: it may be compacted, and users, roles and CRDT parts have no
+ * history.
  *
- * If the source region is lost before the comparison ends, its entries are discarded and the
- * overwritten ones must return. The store's history cannot provide them: it may be compacted, and
- * users, roles and CRDT parts have none.
- *
- * A hidden entry is stored as the value of an item that has the stamp of the entry that hides it.
- * So the item has no effect once the key is written again, and can be dropped at leisure. */
+ * A saved ("hidden") entry is stored in an item that has the stamp of the overwriting entry. So the
+ * item is ignored once the key is written again, and can be dropped at any later time. */
 #include "core/region/state_int.h"
 
 static struct non_kv_item *find_item(const struct region_state *s, const struct entry *e)
@@ -13,7 +12,7 @@ static struct non_kv_item *find_item(const struct region_state *s, const struct 
     return non_kv_item_find(s, e->space | SPACE_HIDDEN, e->key);
 }
 
-/* Returns the encoded entry that `here` hides, or an empty span. */
+/* Returns the saved, encoded entry that `here` overwrote, or an empty span. */
 static struct span hidden_by(const struct region_state *s, const struct entry *here)
 {
     const struct non_kv_item *x = find_item(s, here);

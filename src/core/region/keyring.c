@@ -1,5 +1,6 @@
-/* Keeps the encryption keys of a write that lost (core/secret/keyring.h). They go to a local key,
- * because this region may be unable to write records now; the leader replicates them later. */
+/* Saves the encryption keys in a write that lost a conflict (core/secret/keyring.h). They are
+ * stored under a local store key, because this region may be unable to write replication records
+ * now. The leader replicates them later. */
 #include "core/secret/keyring.h"
 #include "base/format.h"
 #include "core/region/state_int.h"
@@ -19,7 +20,8 @@ bool keyring_keep_loser(struct region_state *s, const struct entry *lost, const 
     if (lost->space != REGION_KEY || lost->there != THERE_VALUE || !regions_upgraded(s->table))
         return false;
     if (span_starts(lost->key, SPAN(KEYRING_KEPT))) {
-        /* Two regions have written the same entry, or its record was discarded. */
+        /* The losing write is itself a saved key. Either two regions saved the same key, or its
+         * record was discarded and the key must be saved again. */
         struct span rest = span_from(lost->key, strlen(KEYRING_KEPT));
         struct keyring_entry again = { ARENA_JOIN(&s->out, SPAN(KEYRING_NEW), rest), lost->value };
         if (won->there == THERE_NOTHING)
@@ -33,7 +35,7 @@ bool keyring_keep_loser(struct region_state *s, const struct entry *lost, const 
     return loss.only_keys;
 }
 
-/* Encryptions leave no replicated trace, so nobody can tell whether the key was used. */
+/* Assume that the destroyed key was used, because encrypting leaves no replicated trace. */
 void keyring_keep_destroyed(struct region_state *s, const struct entry *here,
                             const struct entry *next)
 {

@@ -90,7 +90,7 @@ int64_t region_compaction_limit(const struct region_state *s)
 {
     if (!s || !has_unsettled_group(s))
         return INT64_MAX;
-    /* Compacting to that revision again drops nothing. */
+    /* Always allow the current compact revision, because compacting to it again drops nothing. */
     int64_t compacted = kv_compact_revision(s->kv);
     return compacted > s->settled_revision ? compacted : s->settled_revision;
 }
@@ -186,9 +186,9 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
     return false;
 }
 
-/* The store keeps only the first of two consecutive deletions, so the time and author must show
- * that the discarded entry is the newest stored version. Older deletions have no replication
- * timestamp and count as valid. */
+/* The store records only the first of two consecutive deletions. So the time and author are
+ * compared to verify that the discarded entry is the newest stored version. Older deletions have no
+ * replication timestamp and count as valid. */
 bool merge_find_overwritten_value(const struct region_state *s, const struct entry *here,
                                   struct entry *out)
 {
@@ -207,7 +207,8 @@ bool merge_find_overwritten_value(const struct region_state *s, const struct ent
 static void replace(struct region_state *s, uint32_t group, const struct entry *here,
                     const struct entry *theirs, bool conflict)
 {
-    /* The source's entry under a newer rule is this one or a successor of it. */
+    /* If all regions had our entry when the sharing rule changed, the source's entry is the same or
+     * newer, so replacing ours is no conflict. */
     bool superseded = theirs->there && reshare_was_handed_over(s, here);
     hidden_keep(s, group, here, theirs);
     entry_store(s, group, theirs);
@@ -246,7 +247,8 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
     }
 }
 
-/* Replaces a backup's outdated value without a conflict. Returns false if the key has none. */
+/* Replaces an outdated value that was restored from a backup, without storing a conflict. Returns
+ * false if the key has no such value. */
 static bool replace_outdated(struct region_state *s, uint32_t group, const struct entry *theirs)
 {
     struct entry here = entry_find(s, theirs->space, theirs->key);

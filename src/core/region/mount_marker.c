@@ -3,8 +3,9 @@
 #include "base/format.h"
 #include "core/mount/mount.h"
 
-/* As in node/vault/mount.c. The UUID is the start of the SHA-256 of "auth/TYPE". The built-in
- * secrets engines issue no leases, so their TTLs restrict nothing. */
+/* The built-in auth methods, which must match node/vault/mount.c. The UUID is the start of the
+ * SHA-256 of "auth/TYPE". The built-in secrets engines are omitted: they issue no leases, so their
+ * TTLs restrict nothing. */
 static const struct {
     const char *type, *uuid, *description;
 } built_in[] = {

@@ -7,15 +7,16 @@
 
 #define MOUNT_MARKERS "confman/mount//"
 
-/* Returns the marker key of a mount's record, or an empty span for any other entry. */
+/* If e is a mount record, returns the UUID-based key under which its revocation markers are stored.
+ * Otherwise returns an empty span. */
 struct span mount_marker_key(const struct region_state *s, const struct entry *e,
                              struct arena *arena);
 /* True if the write of a mount's record only moved the mount to this path. */
 bool mount_marker_is_move(const struct entry *before, const struct entry *after);
-/* Appends the keys of the records that may have this marker key. */
+/* Appends the keys of the mount records for which mount_marker_key may return `key`. */
 void mount_marker_list_records(const struct region_state *s, struct span key, struct arena *arena,
                                struct children *out);
-/* If the key names a built-in auth method that is in use without a record, returns the record that
- * tuning would start from. Otherwise returns an empty entry. */
+/* If the marker key names a built-in auth method that is active but has no stored record, returns
+ * that method's default mount record. Otherwise returns an empty entry. */
 struct entry mount_marker_built_in_record(const struct region_state *s, struct span key,
                                           struct arena *arena);

@@ -42,16 +42,17 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
 }
 
 /* True if this region has just learned that its writer id was retired, and may have written under
- * that id since its disk was rolled back. A restored region has not: it stops writing at once. */
+ * that id after a disk rollback. False for a region restored from backup, which stops writing at
+ * once. */
 static bool wrote_unaware(const struct region_state *s, const struct region_ended *e,
                           struct before_table before)
 {
     return e->origin == before.origin && e->origin != s->table->origin && !before.restored;
 }
 
-/* Discards the unconfirmed end of this region's own stream, if the writer id was retired and the
- * other regions have more of its records. The disk was then rolled back, and later writes may
- * reuse record numbers. */
+/* Discards this region's own unconfirmed records if its disk was rolled back, because writes since
+ * then may have reused record numbers. The sign of a rollback is that the other regions have more
+ * records of our retired writer id than we do. */
 static void rewind_own_if_rolled_back(struct region_state *s, const struct region_ended *e,
                                       uint64_t applied, struct before_table before)
 {
@@ -64,9 +65,12 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
 }
 
-/* Discards the records after a fork point. A region that learns of its own fork only from the table
- * was rolled back again, perhaps to before that point. If it was restored, the other regions have
- * both of its histories, so nothing is lost. */
+/* Discards a retired writer's records after the point where its history forked.
+ *
+ * If this region learns of its own fork only from the table, its disk was rolled back a second
+ * time, perhaps to before the fork. All its unconfirmed records are then discarded. If it was
+ * restored from backup, no conflicts are stored, because the other regions have both of its
+ * histories. */
 static void rewind_to_fork(struct region_state *s, const struct region_ended *e,
                            struct before_table before)
 {
@@ -81,8 +85,9 @@ static void rewind_to_fork(struct region_state *s, const struct region_ended *e,
               wrote_unaware(s, e, before) && stable.number < common.number ? stable : common, fate);
 }
 
-/* Discards the records after a retired writer's final one. If the earlier ones may belong to
- * another history, because the writer's disk was rolled back, all that are not stable go too. */
+/* Discards the records after a retired writer's final record. If `unverified` is set, earlier
+ * records may come from a history that diverged in a disk rollback. Then every record that not all
+ * regions have confirmed is discarded too. */
 static void rewind_to_end(struct region_state *s, const struct region_ended *e, bool unverified)
 {
     struct tail stable = { region_vector_get(&s->groups[e->group].stable, e->origin), 0 };
@@ -129,14 +134,15 @@ void origin_on_table_changed(struct region_state *s, struct before_table before)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         merge_abort_comparison(s, group);
-        /* A removed region may be back, so that tombstones need not be held any longer. */
+        /* Check the tombstones again: a removed region for which they were kept may have
+         * rejoined. */
         s->groups[group].unswept |= s->rewind_rules;
     }
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
             reconcile_row_with_table(s, s->rows.items[i], before);
-    /* Discarded entries that this region had not yet replicated again when it lost its writer id
-     * become conflicts. */
+    /* This region may have lost its writer id while it was replicating discarded entries again.
+     * Turn the remaining ones into conflicts. */
     for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate == FATE_REISSUE && !s->table->reissuing) {
             row->fate = FATE_REVIEW;
@@ -149,8 +155,9 @@ void origin_on_fork_detected(struct region_state *s, const struct region_command
     const struct group *g = &s->groups[c->group];
     uint64_t applied = region_vector_get(&g->applied, c->origin);
     if (c->origin == s->table->origin) {
-        /* Check for the fork again: the leader may merely have lagged behind the member that sent
-         * records to the peer. */
+        /* A peer has reported records of our writer id that differ from ours or that we lack. Stop
+         * writes only if that is still true: when the leader proposed this command, it may simply
+         * not have applied those records yet. */
         if (!s->table->renewing && (c->flag || c->number > applied))
             table_freeze_writes(s->table, REGION_END_FORKED, now_ms);
         return;
@@ -194,8 +201,8 @@ static bool endings_read(struct span bytes, struct ending *endings)
     return take_is_complete(&in);
 }
 
-/* Turns the discarded records that may be in both histories into conflicts. Writing them again
- * could bring back a value whose deletion all regions have applied and forgotten. */
+/* Stores as conflicts the discarded records that may exist on both sides of a fork. Replicating
+ * them again could bring back a value whose deletion all regions have applied and forgotten. */
 static void review_uncertain_records(struct region_state *s, uint64_t origin,
                                      const struct ending *endings)
 {
@@ -305,7 +312,8 @@ static bool collect_shared_key(void *context, struct span key, const struct kv_v
     struct purge *p = context;
     if (!span_starts(key, p->prefix) || p->n == PURGE_MAX)
         return false;
-    /* Without these, a disabled account or a token that was logged out would work again. */
+    /* Keep service accounts and logout records. Otherwise a disabled account or a logged-out token
+     * would work again. */
     if (p->keeps_revocations && (span_starts(key, keys_prefix(KEYS_ACCOUNT)) ||
                                  span_starts(key, keys_prefix(KEYS_REVOKED))))
         return true;
@@ -323,8 +331,8 @@ bool origin_has_replicated_data(const struct region_state *s)
     return false;
 }
 
-/* Deletes shared keys locally, without writing records. Users and roles are kept so that operators
- * can still log in, and conflicts because no other region may have them. */
+/* Deletes shared keys locally, without writing replication records. Users and roles are kept so
+ * that operators can still log in. Conflicts are kept because this may be their only copy. */
 void origin_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena)
 {
     const struct region_table *t = state_table(s);

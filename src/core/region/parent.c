@@ -1,5 +1,5 @@
-/* Finds the parents of a key and the children of a parent (parent.h). The keys' names are those
- * that node/vault/mount.c and node/vault/approle.c use. */
+/* Maps between a Vault mount or AppRole and the keys that belong to it (parent.h). The key layout
+ * must match node/vault/mount.c and node/vault/approle.c. */
 #include "core/region/parent.h"
 #include "base/format.h"
 #include "core/mount/mount.h"
@@ -11,7 +11,7 @@
 #define SECRET_IDS "confman/vault/secret-id/"
 #define BUILT_IN_APPROLE "auth:approle"
 
-/* Where the keys below a prefix name their store. */
+/* Where to find the storage name of the Vault mount that a key belongs to. */
 enum naming { IN_KEY, IN_VALUE, IN_RECORD, BUILT_IN };
 
 /* The first matching row applies. */
@@ -62,7 +62,7 @@ static const struct place *place_of(struct span key)
     return NULL;
 }
 
-/* Returns the store that a key belongs to, or an empty span. */
+/* Returns the storage name of the Vault mount that a key belongs to, or an empty span. */
 static struct span store_of(struct span key, struct span value, struct arena *arena)
 {
     const struct place *p = place_of(key);
@@ -80,7 +80,8 @@ static struct parent mount_of(struct span store, struct arena *arena)
     return (struct parent){ ARENA_JOIN(arena, SPAN(MOUNT_STORES), store), GRANT_CONTENTS };
 }
 
-/* Returns what precedes the names of a store's roles in their keys. */
+/* Returns the part of a role's key that precedes the role name, for the mount with this storage
+ * name. */
 static struct span roles_of(struct span store, struct arena *arena)
 {
     return span_is(store, BUILT_IN_APPROLE) ? keys_prefix(KEYS_APPROLE)
@@ -142,7 +143,8 @@ void parent_list_children(const struct region_state *s, struct parent p, struct 
     }
 }
 
-/* The key may also be put by a tool that copies or restores all keys. That must delete nothing. */
+/* A put of KEYS_DISABLED_STORE counts only if none of the mount's keys remain. A tool that copies
+ * or restores all keys also puts that key, and must not cause deletions. */
 bool parent_was_disabled(const struct region_state *s, const struct entry *e, struct arena *arena,
                          struct parent *out)
 {

@@ -10,7 +10,7 @@
 #pragma once
 #include "core/region/state_int.h"
 
-/* The key and the grant of a parent's marker. */
+/* Identifies the revocation marker of a Vault mount or AppRole, by key and grant id. */
 struct parent {
     struct span key;
     uint64_t grant;
@@ -23,12 +23,13 @@ size_t parents_find(const struct entry *e, struct arena *arena, struct parent ou
 struct children {
     VEC(struct span) keys; /* the keys are in the arena; the caller closes the vector */
 };
-/* Appends the existing children of p. There are none if the marker is not that of a parent. */
+/* Appends the existing keys that belong to the Vault mount or AppRole p. Appends nothing if p is
+ * neither. */
 void parent_list_children(const struct region_state *s, struct parent p, struct arena *arena,
                           struct children *out);
 
 /* True if the write e, which has been applied, disabled a mount and left none of its keys. */
 bool parent_was_disabled(const struct region_state *s, const struct entry *e, struct arena *arena,
                          struct parent *out);
-/* True if the key is the record that marks a store as in use. */
+/* True for the key that marks a mount's storage name as in use. */
 bool parent_is_store(struct span key);

@@ -5,7 +5,7 @@
  * the peer would drop it as an anti-entropy source and never catch up. */
 enum {
     PIN_STEP = 4096,       /* entries visited per step */
-    PIN_ENTRY_BYTES = 256, /* each this many bytes of an entry count as one more entry */
+    PIN_ENTRY_BYTES = 256, /* a large entry counts as one more entry per this many bytes */
 };
 
 struct region_pin *pin_open(struct region_state *s, uint32_t group)

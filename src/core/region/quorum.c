@@ -27,7 +27,8 @@ struct region_quorum {
     bool has_request, has_run, early; /* early: the request runs before this member has caught up */
     uint64_t id, epoch, turns;
     int64_t deadline_ms;
-    /* The stream positions that a majority of regions must reach, and when it reached them. */
+    /* The stream positions that a majority of regions must reach, and the time at which a majority
+     * reached them. */
     struct span heads;
     int64_t reached_ms;
     struct ballot ballots[REGIONS_MAX]; /* indexed by position in this epoch's table */
@@ -264,9 +265,9 @@ bool region_quorum_skipped_catch_up(const struct region_quorum *q)
 
 /* ---- after the request has run ---- */
 
-/* For a read of one key, writes the position of the record that wrote the key as the only position
- * that a majority must confirm; older writes of the key do not matter. A key without an entry needs
- * none: it was never written, or all regions have its deletion. */
+/* For a read of a single key, a majority must confirm only the record that last wrote the key.
+ * Appends that record's position to `heads`. Appends no position for a key without an entry: it was
+ * never written, or all regions have its deletion. */
 static bool write_single_key_head(struct region_quorum *q, struct buf *heads)
 {
     const struct region_state *s = *q->y->state;
@@ -294,9 +295,10 @@ static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
     begin_round(q, CONFIRMS, now_ms);
 }
 
-/* Starts the next round after the request has run. A member's vote for a new record holds for its
- * whole region, because that region's log has the record after everything committed earlier. So the
- * catch-up round can be skipped only if the request wrote a record. */
+/* Starts the next round after the request has run. A request that skipped the catch-up round must
+ * still do it, unless the request wrote a replication record. A member that confirms a new record
+ * has applied everything that its region committed earlier, so its vote is valid for the whole
+ * region. */
 void region_quorum_on_executed(struct region_quorum *q, bool whole, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;

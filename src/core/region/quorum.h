@@ -18,7 +18,8 @@
 
 enum {
     REGION_QUORUM_MS = 5000, /* timeout of each round */
-    /* A write skips a round only if a majority's state is at most this old. */
+    /* A write may skip the catch-up round only if this member has the state that a majority of
+     * regions had at most this long ago. */
     REGION_FRESH_MS = 1500,
 };
 
@@ -30,11 +31,9 @@ struct region_need {
 };
 struct region_need region_quorum_classify_op(const struct region_state *s, const struct kv_op *op);
 
-/*
- * A request that another region vote once it has applied the record positions in `heads`. If
- * `heads` is empty, the receiver votes once it has applied everything that its region has
- * committed.
- */
+/* Requests a vote from another region. The receiver votes once it has applied the record positions
+ * in `heads`. If `heads` is empty, it votes once it has applied everything that its own region has
+ * committed. */
 struct region_poll {
     uint64_t id, epoch;
     uint32_t group;
@@ -75,8 +74,9 @@ bool region_quorum_skipped_catch_up(const struct region_quorum *q);
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
                            struct span heads);
 
-/* True if a write of the request with this id may have been set aside as a conflict, because its
- * home had been moved by force, its region had been expelled, or a revocation won. */
+/* True if a write of this request may have been discarded and stored as a conflict. That happens if
+ * the home region was moved by force, the writing region was expelled, or a concurrent revocation
+ * won. */
 bool region_request_may_have_lost(const struct region_state *s, const uint8_t *id,
                                   struct arena *arena);
 

@@ -64,9 +64,9 @@ enum region_admission region_admit_record(const struct region_state *s,
     return outcome == REGION_APPLIED ? REGION_PROPOSE : REGION_RESUBSCRIBE;
 }
 
-/* True if the writer of `op` had seen the local entry. If the local entry's stream forked, a record
- * written before the fork was resolved may refer to the discarded history, so it proves nothing
- * beyond the fork point. */
+/* True if the writer of `op` had seen the local entry. If the local entry's stream has forked, the
+ * writer may have seen the discarded history instead. So a record written before the fork was
+ * resolved is trusted only up to the fork point. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct entry *op,
                      const struct region_record *r, const struct entry *here)
 {

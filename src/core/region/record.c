@@ -51,7 +51,7 @@ static void write_body(const struct region_op *op, struct buf *out)
     }
 }
 
-/* The length precedes the body, but is known only after the body has been written. */
+/* Encodes one operation. Its length prefix is known only after the body has been written. */
 static void write_op(const struct region_op *op, struct buf *out)
 {
     uint8_t head[10];

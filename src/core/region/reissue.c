@@ -18,9 +18,10 @@ static void reissue(struct region_sync *y, uint8_t space, struct span key)
         y, (struct region_command){ .kind = REGION_DO_REISSUE, .number = space, .bytes = key });
 }
 
-/* An entry that was changed on a rolled-back disk may hold grants that the lost records revoked,
- * and their markers may be gone. It is not replicated again, so it becomes a conflict. Its own
- * revocations still take effect, through their markers. */
+/* True if replicating e again could undo a revocation. An entry changed after a disk rollback may
+ * hold grants that the lost records revoked, and their revocation markers may be gone. Such an
+ * entry becomes a conflict instead. Revocations made by that change still take effect through their
+ * own markers. */
 static bool may_undo_revocation(const struct regions *t, const struct entry *e)
 {
     int row = e->space == REGION_KEY ? keys_find_reserved_prefix(e->key) : -1;
@@ -68,9 +69,9 @@ static void reissue_users_and_roles(struct region_sync *y)
     arena_close(&arena);
 }
 
-/* Rewrites the revocation markers, oldest first, and returns true if there were any. A restamp
- * gives every entry a new timestamp. A marker that got a later one than an entry that was created
- * again would revoke that entry. */
+/* Rewrites the revocation markers, oldest first, and returns true if there were any. They must
+ * precede the other entries, because REGION_DO_RESTAMP gives everything new timestamps. A marker
+ * with a later timestamp than a recreated entry would revoke that entry. */
 static bool reissue_markers(struct region_sync *y, const struct region_state *s)
 {
     bool found = false;

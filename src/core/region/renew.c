@@ -67,7 +67,8 @@ static bool end_is_verified(const struct region_sync *y, const struct region_end
     uint64_t chain;
     if (e->last <= region_vector_get(region_stable_vector(s, e->group), e->origin))
         return true;
-    /* This region may write more records before the table takes effect here. */
+    /* Missing records are harmless, except in our own stream: this region may write different
+     * records under those numbers before the table takes effect here. */
     if (e->last > region_vector_get(region_applied_vector(s, e->group), e->origin))
         return e->origin != s->table->origin;
     return sync_lookup_chain(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
@@ -107,7 +108,8 @@ bool region_sync_would_lose_deletions(const struct region_sync *y, struct span g
 
 /* ---- restamping ---- */
 
-/* True if some other region's last heartbeat covers the record, and so its timestamp. */
+/* True if another region's last heartbeat shows that it has applied the record. The timestamp in
+ * that heartbeat then accounts for the record. */
 static bool is_reported(const struct region_sync *y, uint32_t group, struct region_dot dot)
 {
     for (size_t i = 0; i < y->peers.n; i++) {
@@ -132,7 +134,8 @@ uint64_t region_sync_restamp_floor(const struct region_sync *y)
     return floor;
 }
 
-/* True if region_sync_restamp_floor accounts for all records that survive these endings. */
+/* True if region_sync_restamp_floor accounts for every record that is kept when the old writer id's
+ * streams end at `endings`. */
 static bool floor_is_complete(const struct region_sync *y, const struct ending *endings)
 {
     const struct region_state *s = *y->state;
@@ -149,8 +152,9 @@ static bool floor_is_complete(const struct region_sync *y, const struct ending *
     return true;
 }
 
-/* Proposes the switch to the new origin. A restamp first waits for heartbeats that cover the
- * surviving records. If none come, it does not set the clock back. */
+/* Proposes the switch to a new writer id. If the switch corrects a wrong clock, it first waits for
+ * heartbeats that report the surviving records. If none arrive, the clock for write timestamps is
+ * not set back. */
 static void propose_origin(struct region_sync *y, const struct bisection *b)
 {
     enum { FLOOR_ATTEMPTS = 3 };
@@ -177,8 +181,8 @@ static struct tail own_tail(const struct region_sync *y, uint32_t group)
                           region_last_chain_hash(s, group, s->table->origin) };
 }
 
-/* Which history of our stream a region has reported. BRANCH_UNKNOWN: a fork was detected, and the
- * chain hash that would tell has been lost since. */
+/* Whether a region's copy of our stream matches our own history. BRANCH_UNKNOWN means that a fork
+ * was detected, but the chain hash needed to compare the two has since been lost. */
 enum branch { BRANCH_OURS, BRANCH_OTHER, BRANCH_UNKNOWN };
 
 static enum branch branch_of(const struct region_sync *y, const struct report *r)
@@ -208,8 +212,8 @@ static const struct report *furthest_report(const struct region_sync *y, uint32_
     return best;
 }
 
-/* Begins to ask the next region that has the surviving history, from the report `from` on. Returns
- * false if there is none. */
+/* Starts querying the next region that has the surviving history of our stream. The regions'
+ * reports are searched from index `from`. Returns false if there is no such region. */
 static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t from)
 {
     const struct regions *t = (*y->state)->table;
@@ -225,8 +229,9 @@ static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t f
     return false;
 }
 
-/* Begins the search for the fork point in one group. If another region has a diverged history of
- * our stream, that history survives, because only this region can write its own records again. */
+/* Begins the search for the fork point in one group. If another region has a different history of
+ * our stream, its history is kept and ours is discarded, because only we can rewrite our discarded
+ * records. */
 static void begin_group(struct region_sync *y, struct bisection *b)
 {
     const struct regions *t = (*y->state)->table;
@@ -254,8 +259,9 @@ static void end_group(struct region_sync *y, struct bisection *b)
     struct ending *e = &b->endings[b->group];
     e->common = (struct tail){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
-    /* reissue.c leaves identities void, so the group must be marked as having void entries. Any
-     * nonzero number does that, and 1 covers only the stream's first record. */
+    /* After a fork, reissue.c does not replicate discarded users, roles and credentials again. So
+     * the group must be marked as having discarded entries. Any nonzero `uncertain` does that, and
+     * 1 affects only the stream's first record. */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
         regions_upgraded(t))
         e->uncertain = 1;
@@ -283,9 +289,10 @@ static uint64_t next_probe(const struct bisection *b, uint64_t serial)
     return serial == 1 ? b->high : b->low + (b->high - b->low + 1) / 2;
 }
 
-/* Narrows the binary search for the fork point by one reply. Regions keep their newest chain
- * hashes, so the search moves up if one is missing. A restored region has only its last hash, and
- * its backup is assumed to be part of the surviving history unless that hash differs. */
+/* Narrows the binary search for the fork point by one reply. If a chain hash is missing, the search
+ * continues at higher record numbers, because regions keep their newest hashes. A restored region
+ * has only its last hash. Unless that hash differs, the backup is assumed to be part of the
+ * surviving history. */
 static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;

@@ -30,7 +30,9 @@ bool reshare_was_local(const struct region_state *s, const struct entry *e)
     if (!s->failover_rules || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    /* Keys keep their stamps when a prefix is unshared. Only the founder's are shared again. */
+    /* A key with a replication timestamp can still be local, because keys keep their timestamps
+     * when a prefix is unshared. If the prefix is shared again, only the keys of the region that
+     * shares it are replicated. */
     const struct region_rule *rule = entry_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
@@ -76,9 +78,10 @@ bool region_sync_unsaved_backup(struct region_sync *y, struct buf *out)
     return true;
 }
 
-/* A region confirms a share only if it has no keys below the prefix, or replicates them itself. If
- * this restore is its only failure since the backup, it has confirmed every share. Another region's
- * failure matters only after a change of rules, which may have left the only copy there. */
+/* True if the restore from `backup` is the only relevant failure since that backup was taken. This
+ * region has then confirmed every newly shared prefix, which it does only if it has no keys there
+ * or replicates them itself. Another region's failure is relevant only if the prefix's rule was
+ * replaced, which may have left the only copy in that region. */
 static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
                                     const struct region_rule *rule)
 {
@@ -137,7 +140,8 @@ void reshare_regroup_items(struct region_state *s)
                 regroup_item(s, x);
 }
 
-/* True if no record and no comparison will replace the rule's stale entries any more. */
+/* True if neither replication nor anti-entropy will replace any more entries left over from the
+ * prefix's earlier rule. */
 static bool is_settled(const struct region_state *s, const struct region_rule *rule)
 {
     if (s->table->renewing || regions_removal_reason(s->table))
@@ -180,8 +184,9 @@ void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span 
 
 /* ---- the leader ---- */
 
-/* True if every other region of the group has stopped writing the target's prefix, its writes are
- * applied here, and it has the records in v. */
+/* True if all other regions of the group are ready for the pending rule change. Each must have
+ * stopped writing the prefix and must have the records in v, and its writes must be applied
+ * here. */
 static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
                              const struct region_vector *v)
 {
@@ -206,7 +211,8 @@ void reshare_switch_if_ready(struct region_sync *y)
     if (region_is_catching_up(s, group) ||
         !peers_are_frozen(y, group, &(struct region_vector){ 0 }))
         return;
-    /* Other prefixes of the group are still being written, so the goal is fixed once. */
+    /* Capture the vector that the peers must reach only once. Writes to the group's other prefixes
+     * would otherwise keep moving it. */
     if (y->frozen_epoch != t->epoch)
         vector_copy(&y->frozen, y->alloc, &s->groups[group].applied);
     y->frozen_epoch = t->epoch;
@@ -238,7 +244,8 @@ static bool visit_leftover(void *context, const struct entry *e)
     return y->pending < REGION_SYNC_WINDOW / 2;
 }
 
-/* Returns the groups that have changed rules, all of them settled; bit id - 1 for each. */
+/* Returns the groups that have replaced sharing rules, all of which pass is_settled. Bit (id - 1)
+ * stands for a group. */
 static uint32_t settled_groups(const struct region_state *s)
 {
     const struct region_table *t = state_table(s);

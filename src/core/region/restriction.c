@@ -1,8 +1,9 @@
-/* Finds and repeats the changes that narrow a Vault record (restriction.h). Each field has
- * one rule, which repeats a change on any value. A write narrows a field if that rule changes the
- * field's old value.
+/* Finds the changes that reduce a Vault record's access, and reapplies them to concurrent versions
+ * of the record (restriction.h).
  *
- * The rules are part of the state machine: changing the table takes a new cluster version. */
+ * Each field has a function that reapplies the restricting part of a change to any value. A write
+ * restricts the field if that function alters the field's old value. These functions are part of
+ * the state machine, so changing their table requires a new cluster version. */
 #include "core/region/restriction.h"
 #include "base/format.h"
 #include "base/siphash.h"
@@ -13,7 +14,8 @@
 #include "wire/json/json.h"
 
 #define NO_ADDRESS "0.0.0.0/32"
-#define DENYING "denying_policies" /* in a marker: the added token_policies that have a "deny" */
+/* The field of a revocation marker that lists the added token_policies with a "deny" rule. */
+#define DENYING "denying_policies"
 
 enum record_kind { LOGIN, MOUNT, TRANSIT, POLICY, OTHER };
 
@@ -22,7 +24,7 @@ struct field;
 /* The change of one field. A missing value is NULL. */
 struct change {
     const struct field *field;
-    json_t *record; /* the record that the change is repeated on */
+    json_t *record; /* the record to which the change is reapplied */
     json_t *old, *new;
 };
 
@@ -32,11 +34,11 @@ typedef json_t *rule(const struct change *c, json_t *current);
 struct field {
     const char *name;
     rule *repeat;
-    const char *nothing; /* of a list that must not become empty: an item that allows nothing */
-    const char *partner; /* of a token role's allowlist: its other half */
-    int64_t zero;        /* of a number: what 0 stands for */
-    const char *strict;  /* of a choice: its stricter value */
-    const char *unset;   /* of a choice: its default */
+    const char *nothing; /* for a list that must not be empty: an item that allows nothing */
+    const char *partner; /* for a token role's policy allowlist: the other allowlist field */
+    int64_t zero;        /* for a numeric field: the value that 0 stands for */
+    const char *strict;  /* for a field with fixed choices: the stricter value */
+    const char *unset;   /* for a field with fixed choices: the default value */
     enum record_kind of;
 };
 
@@ -61,8 +63,9 @@ static uint64_t hash_value(json_t *value)
                    span_of(&real, sizeof(real)));
 }
 
-/* A set is an object that maps a hash to the items that have it. A list of claims can have tens of
- * thousands of items, so comparing each pair would stall the state machine. */
+/* True if the set contains the item. A set is a JSON object that maps a hash to the items with that
+ * hash. Lists of claims can have tens of thousands of items, so comparing each pair would stall the
+ * state machine. */
 static bool set_has(json_t *set, json_t *item)
 {
     uint64_t hash = hash_value(item);
@@ -120,7 +123,8 @@ static void append_added(const struct change *c, json_t *list)
     json_decref(listed);
 }
 
-/* A list of what may log in. The items that replaced the removed ones take their place. */
+/* Reapplies a change to a login allowlist. If `current` has items that the change removed, they are
+ * replaced by the items that the change added. */
 static json_t *repeat_allowed(const struct change *c, json_t *current)
 {
     if (c->field->nothing && !json_array_size(current))
@@ -136,14 +140,15 @@ static json_t *repeat_allowed(const struct change *c, json_t *current)
     return kept;
 }
 
-/* The same, for a list that allows everything if it is empty. */
+/* Like repeat_allowed, for a list that allows everything if it is empty. */
 static json_t *repeat_bound(const struct change *c, json_t *current)
 {
     return json_array_size(c->new) ? repeat_allowed(c, current) : json_incref(current);
 }
 
-/* A token role's allowlist grants its policies to the caller, so none is ever added. Without an
- * allowlist, the role would pass on all the caller's policies. */
+/* Reapplies a change to a token role's allowed policies. Only removals are reapplied, because an
+ * added policy would grant access. An emptied list gets "default", because a role without an
+ * allowlist passes on all the caller's policies. */
 static json_t *repeat_policies(const struct change *c, json_t *current)
 {
     json_t *kept = without_removed(c, current);
@@ -187,7 +192,8 @@ static json_t *repeat_claim(const struct change *c, const char *name, json_t *cu
     return out;
 }
 
-/* A claim that is missing may have any value, and one with an empty list matches none. */
+/* Reapplies a change to the required claims. An unlisted claim may have any value, and a claim with
+ * an empty list matches no value. */
 static json_t *repeat_claims(const struct change *c, json_t *current)
 {
     json_t *all = json_is_object(current) ? json_copy(current) : json_object(), *wanted;
@@ -205,7 +211,7 @@ static json_t *repeat_claims(const struct change *c, json_t *current)
     return json_incref(current);
 }
 
-/* An object whose members each grant something. */
+/* Reapplies removed and changed fields to an object in which each field grants access. */
 static json_t *repeat_members(const struct change *c, json_t *current)
 {
     json_t *all = json_copy(current), *old;
@@ -223,7 +229,7 @@ static json_t *repeat_members(const struct change *c, json_t *current)
 
 /* ---- single values ---- */
 
-/* A text that a login must match, unless it is empty. */
+/* Reapplies a change to a string that a login must match. An empty string matches every login. */
 static json_t *repeat_text(const struct change *c, json_t *current)
 {
     bool replaced = !json_string_length(current) || json_equal(current, c->old);
@@ -240,7 +246,8 @@ static bool means_the_same(json_t *a, json_t *b)
     return json_equal(a, b) || (is_unset(a) && is_unset(b));
 }
 
-/* A setting whose values have no order. Any change revokes the old value. */
+/* Reapplies a change to a setting for which no value is stricter than another. Any change revokes
+ * the old value. */
 static json_t *repeat_replaced(const struct change *c, json_t *current)
 {
     bool revoked = means_the_same(current, c->old) && !means_the_same(current, c->new);
@@ -264,7 +271,8 @@ static json_t *repeat_minimum(const struct change *c, json_t *current)
     return json_incref(higher ? c->new : current);
 }
 
-/* 0 stands for the mount's default, which is unknown here. */
+/* Reapplies a lowered default TTL. A change to 0 is ignored, because 0 means the mount's default,
+ * which is unknown here. */
 static json_t *repeat_default_ttl(const struct change *c, json_t *current)
 {
     return json_integer_value(c->new) ? repeat_limit(c, current) : json_incref(current);
@@ -285,8 +293,8 @@ static json_t *repeat_choice(const struct change *c, json_t *current)
     return json_incref(stricter ? c->new : current);
 }
 
-/* The fields of api/vault/path.def that grant or restrict. "token_policies" and the password are
- * grants (grant.c). */
+/* The fields of api/vault/path.def that affect access. "token_policies" and the password are
+ * handled in grant.c instead. */
 static const struct field fields[] = {
     { "token_bound_cidrs", repeat_bound, .nothing = NO_ADDRESS },
     { "token_ttl", repeat_default_ttl, .zero = 0 },
@@ -418,7 +426,8 @@ static json_t *read_record(const struct region_state *s, const struct entry *e, 
     return read_object(e->value);
 }
 
-/* Returns the record that was in force before the key's first write, if there is one. */
+/* Returns the built-in default record that applies before the key's first write, if the key has
+ * one. */
 static json_t *default_record(const struct region_state *s, const struct entry *e)
 {
     if (span_is(e->key, RESTRICTION_DEFAULT_POLICY))
@@ -454,7 +463,7 @@ static bool is_same(json_t *a, json_t *b)
     return a == b || json_equal(a, b);
 }
 
-/* Returns true if the record has changed. */
+/* Reapplies one field's change to c->record. Returns true if the record changed. */
 static bool repeat(const struct change *c)
 {
     json_t *current = json_object_get(c->record, c->field->name);
@@ -498,8 +507,9 @@ static void find_denying_policies(const struct region_state *s, json_t *was, jso
     json_decref(old);
 }
 
-/* Blocks all logins if the record lacks one of the policies. Adding the policy would not be safe:
- * it may also grant access, and its text may have been discarded. */
+/* Blocks all logins through the record if it lacks one of the named policies, which contain deny
+ * rules. Adding the policy instead would be unsafe: it may also grant access, and its text may have
+ * been discarded. */
 static bool require_policies(json_t *record, json_t *names)
 {
     json_t *listed = set_of(json_object_get(record, "token_policies"));

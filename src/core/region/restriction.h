@@ -12,22 +12,26 @@
 #pragma once
 #include "core/region/state_int.h"
 
-#define RESTRICTION_DEFAULT_POLICY "confman/policy/default" /* in force even if it is not stored */
+/* The key of Vault's default policy, which applies even if it is not stored. */
+#define RESTRICTION_DEFAULT_POLICY "confman/policy/default"
 
-/* True if a write of this key can have a restriction. */
+/* True if writes to this key are tracked for changes that reduce access (restrictions). */
 bool restriction_is_possible(const struct region_state *s, struct span key);
-/* Returns the restriction of a write, in the arena, or an empty span if it narrows nothing. */
+/* Returns a description of how the write reduces access (a restriction), allocated in the arena.
+ * Returns an empty span if it does not reduce access. */
 struct span restriction_of_write(const struct region_state *s, const struct entry *before,
                                  const struct entry *after, struct arena *arena);
-/* True if `text`, the end of one of e's markers, is a restriction and not a password hash. */
+/* `text` is the last field in the key of one of e's revocation markers. Returns true if it is a
+ * restriction, and false if it is a password hash. */
 bool restriction_is_in_marker(const struct region_state *s, const struct entry *e,
                               struct span text);
 /* Applies the restriction to e's value, and returns true if that changed it. */
 bool restriction_apply(const struct region_state *s, struct entry *e, struct span restriction,
                        struct arena *arena);
 
-/* Tests one entry against many restrictions. Markers accumulate while a region is away, so a policy
- * is parsed only once. Set `entry`, and reset the check when the entry changes and at the end. */
+/* Caches a parsed policy while one entry is tested against many restrictions, which accumulate
+ * while a region is unreachable. Set `entry` first. Call restriction_check_reset whenever the entry
+ * changes, and when done. */
 struct restriction_check {
     const struct entry *entry;
     struct json_t *policy;

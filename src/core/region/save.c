@@ -1,7 +1,8 @@
 /* Saves and loads the replication state in a checkpoint (docs/internals/formats/disk.md). */
 #include "core/region/state_int.h"
 
-/* Writes nothing below cluster version 17, which keeps no such hashes. */
+/* Saves a run of this region's chain hashes. Writes nothing below cluster version 17, where they
+ * are not kept. */
 static void save_hash_run(size_t row, const struct hash_run *run, struct buf *out)
 {
     if (!run->hashes.n)

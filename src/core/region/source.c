@@ -136,8 +136,8 @@ static bool handle_lacks(struct region_source *x)
     return true;
 }
 
-/* The peer has found wrong entries here. Only the leader can repair them, so it is told by a log
- * command. */
+/* Proposes a log command that requests a repair, after the peer has found wrong entries in this
+ * region. Only the leader can run the repair. */
 static void ask_leader_for_repair(struct region_source *x)
 {
     sync_propose(x->sync, (struct region_command){ .kind = REGION_DO_REPAIR,

@@ -145,8 +145,8 @@ void region_sync_on_disconnect(struct region_sync *y, struct span region)
 
 /* ---- maintaining the table ---- */
 
-/* True if another region of the group has authentication on. For regions that this member has not
- * heard yet, the answer of an earlier leader stands. */
+/* True if another region of the group has authentication on. Until this member receives a region's
+ * heartbeat, it uses the result that an earlier leader stored. */
 static bool peer_has_auth(const struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;

@@ -36,7 +36,7 @@ enum {
 
 struct region_settings {
     uint64_t seed;          /* a random number */
-    size_t tombstones_max;  /* expel silent regions at this many tombstones; 0 for never */
+    size_t tombstones_max;  /* expel unresponsive regions at this many tombstones; 0 for never */
     int64_t expel_after_ms; /* minimum silence before a region is expelled for tombstones_max */
     int64_t repair_ms;      /* interval between anti-entropy repairs; 0 for on demand only */
     size_t answer_bytes;    /* size limit of a reply; 0 means REGION_ANSWER_BYTES */
@@ -49,12 +49,14 @@ struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *c
                                      const struct region_io *io,
                                      const struct region_settings *settings);
 void region_sync_close(struct region_sync *y);
-/* Call if the state is that of a restored backup, before any write. Without this call, the backup's
- * keys below prefixes that were shared later become conflicts. */
+/* Records that the state was restored from a backup. Call before any write. Otherwise, restored
+ * keys become conflicts if their prefix was shared after the backup was taken. */
 void region_sync_note_backup(struct region_sync *y);
-/* A local key that keeps this note for restarts, and for backups of the restored cluster. */
+/* The local key that stores what region_sync_note_backup recorded, so that it survives restarts and
+ * is included in later backups. */
 #define REGION_BACKUP_KEY "confman/failover/backup"
-/* Fills the empty buffer with the value to store there. Returns false if nothing needs storing. */
+/* Fills the empty buffer with the value for REGION_BACKUP_KEY. Returns false if nothing needs
+ * storing. */
 bool region_sync_unsaved_backup(struct region_sync *y, struct buf *out);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
 void region_sync_set_leader(struct region_sync *y, bool is_leader);
@@ -71,7 +73,8 @@ void region_sync_on_reply(struct region_sync *y, struct span from, struct span r
 void region_beat_encode(const struct region_state *s, struct span to, struct buf *out);
 enum err region_sync_on_beat(struct region_sync *y, struct span from, struct span beat,
                              int64_t now_ms) MUST_CHECK; /* may return ERR_CORRUPT */
-/* The same for a beat that came through a third region. Its sender still gets no requests. */
+/* Like region_sync_on_beat, for a heartbeat that a third region relayed. Such a heartbeat does not
+ * make its sender eligible for requests. */
 enum err region_sync_on_relayed_beat(struct region_sync *y, struct span from, struct span beat,
                                      int64_t now_ms) MUST_CHECK;
 /* Call right after region_sync_on_beat if the heartbeat's delay is known. The heartbeat describes
@@ -85,7 +88,7 @@ void region_sync_on_disconnect(struct region_sync *y, struct span region);
 
 /* True if the group's replication records may be sent to the region now. */
 bool region_sync_may_send(const struct region_sync *y, struct span region, uint32_t group);
-/* True if the region has reported records of this region that this member lacks. */
+/* True if the named region reports having records that our region wrote and this member lacks. */
 bool region_sync_peer_is_ahead(const struct region_sync *y, struct span region);
 /* True if the group's replication records may be accepted from the region now. */
 bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group);
@@ -95,12 +98,13 @@ bool region_sync_may_receive(const struct region_sync *y, struct span region, ui
  */
 void region_sync_on_stream_gone(struct region_sync *y, struct span region, uint32_t group);
 
-/* Call before proposing REGION_DO_GOSSIP. If the message's table retires a writer id, the records
- * applied here may differ from those that the other regions have under the same numbers. Returns a
- * bit for each group id in which the cumulative hashes do not rule that out. */
+/* Call before proposing REGION_DO_GOSSIP. If the message's table retires a writer id, our records
+ * of that writer may differ from other regions' records with the same numbers. Returns a bit mask
+ * of the groups in which the chain hashes cannot prove that they match. */
 uint64_t region_sync_unverified_groups(const struct region_sync *y, struct span gossip);
-/* True if adopting the table of the other side of a split would discard records whose tombstones
- * are gone. Their deletions and revocations would be undone without a conflict. */
+/* True if adopting the other side's table after a split brain would silently undo deletions or
+ * revocations. That happens if their records are discarded and their tombstones are already
+ * gone. */
 bool region_sync_would_lose_deletions(const struct region_sync *y, struct span gossip);
 
 /* ---- operator requests ---- */
@@ -120,8 +124,8 @@ struct region_sync_status {
     bool no_source;                /* this region must catch up, but no other region can serve it */
     uint64_t comparisons, repairs; /* anti-entropy runs that this member has completed */
     uint64_t rollbacks;            /* catch-ups that began because confirmed records were missing */
-    uint64_t unverified;           /* comparisons that could not rule out a fork */
-    uint64_t entries;              /* entries received by anti-entropy comparisons and repairs */
+    uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
+    uint64_t entries;    /* entries received by anti-entropy comparisons and repairs */
 };
 struct region_sync_status region_sync_status(const struct region_sync *y);
 
@@ -133,9 +137,9 @@ struct region_peer_status {
     bool drained;     /* true if the peer region refuses writes */
     bool other_seal;  /* the peer has a different seal key */
     uint64_t lost;    /* records that the peer wrote and that no remaining region received */
-    /* Such records from before the peer's removal, which `lost` does not count. They become its
-     * conflicts if it rejoins with its disks. Other regions cannot tell that from a rejoin with a
-     * backup, so the count stays. */
+    /* Records that the peer wrote before its removal and that no other region received; `lost`
+     * excludes them. They become conflicts on the peer if it rejoins with its data. The count is
+     * not reset then, because other regions cannot distinguish that from a rejoin from a backup. */
     uint64_t left_behind;
 };
 struct region_peer_status region_sync_get_peer_status(const struct region_sync *y,
@@ -151,6 +155,6 @@ void region_source_on_request(struct region_source *x, struct span request, int6
  * true if it must be called again in the next loop iteration. */
 bool region_source_step(struct region_source *x, int64_t now_ms, struct buf *reply);
 
-/* True if authentication is off here, and on in another region of the group. Anybody can give this
- * region commands then, so it must not become a home or remove other regions. */
+/* True if authentication is off in this region but on in another region of the group. Anybody could
+ * then control this region, so it must not become a home region or remove other regions. */
 bool region_sync_lacks_auth(const struct region_sync *y, uint32_t group);

@@ -13,7 +13,9 @@ enum {
     /* Timeout for the first request, which is quick to answer but may have found no connection. */
     SYNC_OPEN_MS = 3000,
     SYNC_RETURN_S = 60, /* how long a pending rejoin may block other table changes */
-    SYNC_RECHECKS = 4,  /* how often a peer that differs is asked for a repair and compared again */
+    /* How many times a peer with wrong entries is asked to repair itself and is then checked
+     * again. */
+    SYNC_RECHECKS = 4,
     BUCKET_KEYS = 16,
     BUCKET_BITS_MAX = 18,
     HASHES_MAX = 1 << 26, /* limit on a peer's entry hashes stored per anti-entropy run */
@@ -44,7 +46,7 @@ struct peer_group {
     bool gone;       /* the peer cannot send the next records, so anti-entropy must catch up */
     bool repair;     /* an anti-entropy repair against the peer is scheduled */
     bool differs;    /* the last repair found entries that only the peer can correct */
-    int rechecks;    /* repairs since then that checked whether it has done so */
+    int rechecks;    /* repairs run since `differs` was set, to see if the peer is now correct */
     int64_t recheck_ms;
     /*
      * Replication positions that the peer reported. They count for tombstone removal once this
@@ -90,18 +92,18 @@ struct bisection {
     uint32_t group;
     bool begun;
     bool diverged;      /* some hash has differed */
-    uint64_t low, high; /* the records after `high` differ; those up to `low` are not known to */
+    uint64_t low, high; /* records after `high` differ; no difference is known up to `low` */
     uint64_t common;    /* the records up to this number are the same in both histories */
-    size_t report;      /* the index of the report of the region that is being asked */
+    size_t report;      /* index of the table report of the region being queried */
     struct ending endings[REGION_GROUPS_MAX + 1];
 };
 
-/* The search for entries that a replaced rule has left behind. */
+/* State of the scan for entries left over from a replaced sharing rule. */
 struct sweep {
     struct region_pin *pin;
-    uint64_t version; /* regions_version when it began */
-    uint32_t done;    /* bit id - 1 for each group that has none */
-    bool found;       /* in this pass */
+    uint64_t version; /* regions_version when the scan began */
+    uint32_t done;    /* bit (id - 1) is set for each group without leftover entries */
+    bool found;       /* the current pass has found a leftover entry */
 };
 
 struct region_sync {
@@ -111,7 +113,7 @@ struct region_sync {
     struct region_settings set;
     struct backup_note {
         uint64_t revision, epoch, origin;
-    } backup; /* the state at region_sync_note_backup until it is stored, or zeros */
+    } backup; /* what region_sync_note_backup recorded and is not stored yet, or zeros */
     struct prng random;
     VEC(struct peer *) peers;
     bool leads;
@@ -123,14 +125,15 @@ struct region_sync {
     struct buf bytes; /* payload of the command being built */
     struct exchange exchange;
     struct bisection bisection;
-    int floor_attempts; /* how often a restamp has waited for heartbeats */
+    int floor_attempts; /* how many times REGION_DO_RESTAMP has waited for heartbeats */
     struct comparison *comparison;
     struct region_pin *reissuing;
     size_t reissued;        /* entries rewritten in this pass */
     uint32_t reissue_group; /* groups with a lower id are done */
     uint64_t reissue_version;
     struct sweep sweep;
-    /* The records that all regions need before the table's target is put into force. */
+    /* The records that all regions must have before a prefix's pending sharing rule
+     * (region_table.target) takes effect. */
     struct region_vector frozen;
     uint64_t frozen_epoch;
     struct region_sync_status status;
@@ -169,10 +172,9 @@ bool sync_lookup_chain(const struct region_sync *y, uint32_t group, uint64_t ori
  */
 bool sync_chain_differs(const struct region_sync *y, uint32_t group, uint64_t origin,
                         struct tail tail);
-/*
- * Returns the id of a writer whose history in `h` has a different hash from ours, or 0. This
- * region's own id is preferred, and is also returned if the hash that would tell is lost.
- */
+/* Returns the id of a writer whose history in `h` has a different hash from ours, or 0. This
+ * region's own id takes priority. It is also returned if the hash needed to check our own history
+ * is lost. */
 uint64_t sync_find_fork(const struct region_sync *y, uint32_t group, const struct heads *h);
 /* True if this region can serve the group to a region that is catching up. */
 bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group);
@@ -198,14 +200,16 @@ struct verification {
     int64_t deadline_ms;    /* an unreachable writer is awaited until this time */
     size_t next;            /* the index in theirs.items of the stream that is being verified */
     int attempts;           /* requests sent for that stream */
-    uint64_t source_serial; /* of the last request to the source */
+    uint64_t source_serial; /* serial number of the last request to the source region */
     struct region_vector unverified; /* our positions that no region has confirmed */
 };
 /* Call while the exchange is not waiting. Returns true once all streams have been checked. */
 bool verification_step(struct region_sync *y, struct verification *v);
-/* Points the exchange at the source again, after a request to a writer. */
+/* Directs further requests to the anti-entropy source again, after a request went to the region
+ * that wrote a stream. */
 void verification_return_to_source(struct region_sync *y, const struct verification *v);
-/* True if the source may never have had the local entry e, although its vector covers it. */
+/* True if the source region may never have had the local entry e, although the source's version
+ * vector includes e's record. */
 bool verification_failed_for(const struct region_sync *y, const struct verification *v,
                              const struct entry *e);
 

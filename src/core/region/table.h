@@ -82,8 +82,12 @@ struct region_rule {
     struct span founder; /* the region that shared the prefix, and may have had keys there before */
     uint8_t type;        /* enum region_type */
     struct span webhook; /* URL of a webhook that merges concurrent values, or empty */
-    uint64_t since;      /* entries with timestamps up to this are from an earlier rule, or 0 */
-    struct span heir;    /* a region that had them too, and becomes the founder if that is lost */
+    /* Entries with timestamps up to this value were written under an earlier rule of the prefix; 0
+     * if there was none. */
+    uint64_t since;
+    /* Another region that has the keys from the earlier rule. It becomes the founder if the founder
+     * is removed. */
+    struct span heir;
     uint32_t previous_group; /* the group of the rule that this one replaced, or 0 */
 };
 
@@ -131,10 +135,11 @@ struct region_table {
     size_t n_regions, n_groups, n_rules, n_ended;
     int64_t accepted_ms; /* records stamped up to this time are never held back for clock skew */
     bool upgraded;       /* see regions_upgraded */
-    /* The rule that is about to replace the one of its prefix, or an empty prefix. The kind
-     * REGION_LOCAL ends the sharing. See reshare.c. */
+    /* A pending rule that will replace the current rule of its prefix; the prefix is empty if there
+     * is none. A rule of kind REGION_LOCAL stops sharing the prefix. See reshare.c. */
     struct region_rule target;
-    uint64_t cut; /* the timestamp of the last such replacement; all later writes are above it */
+    /* Timestamp of the last replacement of a rule. All later writes have higher timestamps. */
+    uint64_t cut;
 };
 
 void region_table_encode(const struct region_table *t, struct buf *out);
@@ -157,8 +162,8 @@ const struct region_ended *region_find_retired_origin(const struct region_table 
 /* Returns the name of the region that has or had the writer id `origin`. */
 struct span region_origin_name(const struct region_table *t, uint64_t origin);
 bool region_name_is_valid(struct span name);
-/* Returns a shared prefix that no region would hold without the regions in the mask `leaving`, or
- * NULL. The regions in `unready` do not count as holders either. */
+/* Returns a shared prefix that would lose its last copy if the regions in the mask `leaving` were
+ * removed, or NULL. Copies in the regions of the mask `unready` do not count. */
 const struct region_rule *region_find_orphaned_rule(const struct region_table *t, uint32_t leaving,
                                                     uint32_t unready);
 
@@ -171,7 +176,7 @@ void regions_close(struct regions *r);             /* r may be NULL */
 
 const struct region_table *
 regions_current_table(const struct regions *r); /* the table in force, or NULL */
-/* Returns the proposal that this region has logged, or NULL. */
+/* Returns the proposed next table that is in this region's log, or NULL. */
 const struct region_table *regions_proposed_table(const struct regions *r);
 struct span regions_own_name(const struct regions *r); /* this region's name, or empty */
 uint64_t regions_own_origin(const struct regions *r);  /* this region's writer id, or 0 */
@@ -183,12 +188,12 @@ enum region_end regions_renewal_reason(const struct regions *r);
  * that must run in only one region. */
 bool regions_is_first_in_group(const struct regions *r, uint32_t group);
 bool regions_is_drained(const struct regions *r);
-/* True once every region of the table has confirmed that all its members run cluster version 12.
- * Only then may a region write something that an older one would misread. It never becomes false
- * again, and older regions are refused from then on. False without a table.
+/* True once every region has confirmed that all its members run cluster version 12. False without a
+ * table. Only then may a region write something that an older release would misread. The result
+ * never becomes false again, and older regions are refused from then on.
  *
- * Regions learn of it at different times, but each one before it applies a record that was written
- * afterwards, because a record waits for the table of its epoch. */
+ * Regions learn of the upgrade at different times, but always before they apply a record written
+ * after it, because a record waits for the table version that its writer had. */
 bool regions_upgraded(const struct regions *r);
 /* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
  * indexes into that table. */
@@ -246,8 +251,8 @@ enum region_move_kind {
     REGION_MOVE_HAND = 1,
     REGION_MOVE_FORCE, /* take over without the current home's consent */
     REGION_MOVE_TAKE,  /* take over a home that was handed to this region */
-    /* The keys that existed before the prefix was shared are replicated, so other regions may
-     * write. */
+    /* Lets other regions write, once the keys that existed before the prefix was shared have been
+     * replicated. */
     REGION_MOVE_OPEN,
     REGION_MOVE_KINDS
 };
@@ -306,10 +311,12 @@ enum region_change_kind {
     /* Creates a federation of this region alone. id: a random federation id. */
     REGION_CHANGE_FOUND = 1,
     REGION_CHANGE_ADD,
-    REGION_CHANGE_REMOVE,   /* removes `name` and any `names`; a region leaves by naming itself */
-    REGION_CHANGE_RULE,     /* shares a prefix; with `names` or `force`, also changes its rule */
-    REGION_CHANGE_URLS,     /* replaces a region's peer addresses */
-    REGION_CHANGE_WITHDRAW, /* withdraws this region's own proposal, or else the target */
+    REGION_CHANGE_REMOVE, /* removes `name` and any `names`; a region leaves by naming itself */
+    REGION_CHANGE_RULE,   /* shares a prefix; with `names` or `force`, also changes its rule */
+    REGION_CHANGE_URLS,   /* replaces a region's peer addresses */
+    /* Withdraws this region's proposal or, if there is none, the pending rule in
+     * region_table.target. */
+    REGION_CHANGE_WITHDRAW,
     /* Accepts clock skew: records with timestamps up to `id` (in ms) are no longer held back. */
     REGION_CHANGE_ACCEPT,
     REGION_CHANGE_REJOIN, /* this region was removed and requests to rejoin */
@@ -320,7 +327,8 @@ enum region_change_kind {
     REGION_CHANGE_RECOUNT,
     REGION_CHANGE_UPGRADE, /* sets regions_upgraded; proposed automatically */
     REGION_CHANGE_UNSHARE, /* ends the sharing of `prefix` */
-    /* Puts the table's target into force, with the timestamp `id`. Proposed automatically. */
+    /* Activates the pending rule in region_table.target, with the timestamp `id`. Proposed
+     * automatically. */
     REGION_CHANGE_SWITCH,
     REGION_CHANGE_KINDS
 };
@@ -331,10 +339,12 @@ struct region_change {
     struct span name;
     const struct span *urls;
     size_t n_urls;
-    bool force;         /* for a removal: allow losing a home, a last copy or the majority */
+    /* For a removal: allow removing a home region, the last copy of a prefix, or a majority of
+     * regions. */
+    bool force;
     struct span prefix; /* for a new rule: shared by the regions in `names`, or by all if none */
     uint8_t rule_kind, rule_type;
-    struct span webhook; /* for an existing siblings prefix: replaces its merge webhook */
+    struct span webhook; /* new merge webhook for an existing prefix with the "siblings" policy */
     const struct span *names;
     size_t n_names;
     bool upgraded; /* for a new federation: it starts with regions_upgraded */
@@ -352,11 +362,12 @@ enum err region_home_move_decode(struct span bytes, struct region_move *out) MUS
 enum err regions_apply_change(struct regions *r, const struct region_change *c, struct arena *arena,
                               const struct regions_context *callbacks) MUST_CHECK;
 
-/* Returns the error of regions_apply_change for adding a region, without changing anything. *out is
- * the table that it would propose. */
+/* Validates adding a region without applying the change, and returns the same error as
+ * regions_apply_change. Sets *out to the table that would be proposed. */
 enum err regions_preview_add(const struct regions *r, const struct region_change *c,
                              struct arena *arena, struct region_table *out) MUST_CHECK;
-/* Returns what regions_apply_change would for a RULE or UNSHARE, and changes nothing. */
+/* Validates a REGION_CHANGE_RULE or REGION_CHANGE_UNSHARE without applying it, and returns the same
+ * error as regions_apply_change. */
 enum err regions_check_rule_change(const struct regions *r, const struct region_change *c,
                                    struct arena *arena) MUST_CHECK;
 

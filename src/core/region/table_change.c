@@ -114,8 +114,8 @@ static enum err found_federation(struct regions *r, const struct region_change *
     return ERR_OK;
 }
 
-/* Puts the next region into the groups of the lost region that it replaces. A region that left by
- * itself has given up its groups. */
+/* Adds the new region to the replication groups of the lost region that it replaces. This does not
+ * apply if the old region left voluntarily. */
 static void inherit_groups(struct draft *d, struct span name)
 {
     const struct region_table *t = &d->table;
@@ -196,7 +196,8 @@ static enum err end_origin(struct draft *d, int at, enum region_end why)
     return ERR_OK;
 }
 
-/* Passes a removed region's part in changes of rules on, or gives such a change up. */
+/* Updates the sharing rules when the named region is removed. In rules that it founded, the `heir`
+ * region becomes the founder. A pending rule change that it started is cancelled. */
 static void replace_founder(struct draft *d, struct span name)
 {
     for (struct region_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++)
@@ -222,7 +223,8 @@ static enum err remove_region(const struct regions *r, const struct region_chang
             (span_equal(home.region, name) || span_equal(home.handed, name)))
             return ERR_REGION_HOME;
     }
-    /* Before the upgrade only the leader checks this, as older members would not. */
+    /* Refuse to remove a prefix's last copy. Until all regions are upgraded, only the leader checks
+     * this, because older members would apply the command without the check. */
     if (t->upgraded && !c->force && region_find_orphaned_rule(t, UINT32_C(1) << at, 0))
         return ERR_REGION_LAST_COPY;
     replace_founder(d, name);
@@ -375,7 +377,8 @@ static enum err check_changeable(const struct region_table *t, const struct regi
     return t->target.prefix.len ? ERR_REGION_PENDING : ERR_OK;
 }
 
-/* Starts a change that this region completes from its own copy of the prefix. */
+/* Sets the pending rule that will replace `rule`. This region will replicate the prefix under the
+ * new rule, so it must have a complete copy. */
 static enum err set_target(const struct regions *r, struct draft *d, const struct region_rule *rule,
                            struct region_rule target)
 {
@@ -405,7 +408,7 @@ static enum err change_rule(const struct regions *r, const struct region_change 
         return ERR_REGION_INSIDE;
     target.kind = c->rule_kind;
     target.webhook = c->webhook.len ? c->webhook : rule->webhook;
-    /* New regions can simply join a group that holds nothing else. */
+    /* If this is the group's only prefix, just add the new regions to the group. */
     if (!c->force && !c->webhook.len && is_alone_in_group(t, rule)) {
         was->regions = regions;
         return ERR_OK;

@@ -242,7 +242,7 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
 {
     bool stands = w->next.epoch && w->proposer == r->proposer && w->serial == r->serial;
     if (!r->now.table.epoch && w->now.epoch >= r->next.table.epoch)
-        return STEP_WITHDRAWN; /* the federation has moved on without adding this cluster */
+        return STEP_WITHDRAWN; /* the federation has a newer table that omits this cluster */
     if (w->origin == r->proposer)
         return stands || w->version <= r->seen  ? STEP_NOTHING
                : has_confirmable_proposal(r, w) ? STEP_CONFIRM
@@ -253,7 +253,8 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
                : STEP_NOTHING;
 }
 
-/* A part that split off before the upgrade is followed only once it has upgraded too. */
+/* True if our table is marked as upgraded (regions_upgraded) and the sender's is not, as after an
+ * earlier split brain. The sender's table must not be adopted until it is upgraded too. */
 static bool would_downgrade(const struct regions *r, const struct gossip *w)
 {
     return regions_upgraded(r) && !w->now.upgraded;

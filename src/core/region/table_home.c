@@ -32,8 +32,8 @@ struct home *table_find_home(const struct regions *r, struct span prefix)
     return NULL;
 }
 
-/* Returns the highest generation in which the writer `origin` had been the prefix's home, as of the
- * given record. The generation increases with each move of the home. */
+/* Returns the latest home generation in which the writer `origin` was the prefix's home, as of the
+ * given record. The generation is a counter that increases with each move of the home region. */
 static uint64_t generation_at(const struct regions *r, const struct home *h, uint64_t origin,
                               uint64_t number)
 {
@@ -127,7 +127,8 @@ static uint8_t home_access(const struct regions *r, const struct region_rule *ru
     return REGION_MOVING;
 }
 
-/* True while this region catches up, or the rule is about to be replaced. */
+/* True if writes to the prefix are paused, because this region is catching up or the prefix's rule
+ * is about to be replaced. */
 static bool is_paused(const struct regions *r, const struct region_rule *rule)
 {
     return r->renewing || regions_is_joining(r, rule->group) ||

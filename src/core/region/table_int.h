@@ -51,8 +51,8 @@ struct tail {
     uint64_t number, chain;
 };
 
-/* The last record that another region reported having of this region's old writer id, which the
- * proposed table retires. */
+/* Another region's report of the last record that it has from our old writer id, which the proposed
+ * table retires. */
 struct report {
     uint32_t place, group;
     struct tail tail;
@@ -63,7 +63,8 @@ struct report {
  */
 struct ending {
     struct tail last, common;
-    /* The records after `common` up to this number may be in both histories; 0 if none. */
+    /* The records after `common`, up to this number, may exist on both sides of the fork; 0 if
+     * there are none. */
     uint64_t uncertain;
     uint32_t rewinds;
 };
@@ -79,7 +80,7 @@ struct regions {
     bool drained;             /* true if an operator has stopped this region's writes */
     bool auth;                /* true if authentication was enabled at the last table command */
     uint64_t proof;           /* fingerprint of the seal key */
-    uint32_t auth_groups;     /* bit id - 1: a peer in that group has authentication on */
+    uint32_t auth_groups; /* bit (id - 1) is set if a peer in that group has authentication on */
 
     uint64_t proposer;  /* writer id of the region that proposed the table `next` */
     uint64_t serial;    /* serial number of the proposal `next` */
@@ -151,9 +152,10 @@ bool table_owes_initial_sync(const struct regions *r, const struct region_rule *
 void table_add_home_generation(struct regions *r, struct span prefix, struct turn t);
 /* Undoes the home region changes that the writer `origin` made after the given record number. */
 void table_homes_rewind(struct regions *r, uint32_t group, uint64_t origin, uint64_t number);
-/* Forgets the homes of the prefixes whose rule the table t replaces or drops. */
+/* Clears the recorded home region of each prefix whose rule the new table t replaces or drops. */
 void table_homes_forget_replaced(struct regions *r, const struct region_table *t);
-/* True if a change of a home was written under an earlier rule of its prefix. */
+/* True if an operation that moves a home region was written under an earlier sharing rule of its
+ * prefix. */
 bool table_home_op_is_stale(const struct regions *r, struct span body, uint32_t group,
                             uint64_t hlc);
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */

@@ -207,9 +207,9 @@ void table_mark_joining(struct regions *r, uint32_t group)
 
 /* ---- origins ---- */
 
-/* A new origin (writer id) is slightly greater than the old one. So an entry that is written again
- * wins the same ties as before, and a region can tell its own later ids from those of another
- * cluster with its name. */
+/* A region's new origin (writer id) is only slightly greater than its old one. This keeps the
+ * tie-breaking order between regions the same for rewritten entries. It also lets a region
+ * distinguish its own later ids from those of another cluster with the same name. */
 enum { ORIGIN_STEP_BITS = 32, LINEAGE_BITS = 44 };
 
 uint64_t table_generate_origin(const struct regions *r, int64_t now_ms)

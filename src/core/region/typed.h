@@ -79,9 +79,9 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *t, str
  * named a different key, that key's merged value is now written to the store.
  */
 void crdt_recompute_previous_key(struct region_state *s, struct span next);
-/* Converts a losing part into the client write that would repeat it, for the conflict list. Returns
- * false if there is nothing to keep. `may_exist` means that the group may have a
- * part that `won` lacks. */
+/* Converts a CRDT part that lost a conflict into the client write that would redo it, for the
+ * conflict list. Returns false if there is nothing to keep. `may_exist` means that other regions
+ * may have the part although `won` is empty. */
 bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won,
                            bool may_exist);
 

@@ -16,8 +16,8 @@ bool crdt_parse_integer(struct span text, int64_t *out)
 
 /* ---- counters ---- */
 
-/* Sums a counter's per-writer totals. A reset subtracts the total that it saw of each writer, and
- * only once, even if several regions reset that total. */
+/* Sums a counter's per-writer totals. A reset subtracts each writer's total as of that reset. If
+ * several regions reset the same total, it is subtracted only once. */
 static bool sum_counter(const struct crdt *t, int64_t *out)
 {
     uint64_t sum = 0;
@@ -191,7 +191,8 @@ void crdt_recompute_previous_key(struct region_state *s, struct span next)
 static void write_lost_operation(const struct crdt_part *p, struct span writer, int64_t kept,
                                  bool exact, struct jsonw *w)
 {
-    /* After a fork, it is unknown how much of a total the two histories have in common. */
+    /* Subtract the surviving amount only if it is exact. After a fork, it is unknown how much of a
+     * counter's total the two histories share. */
     int64_t amount = (int64_t)((uint64_t)p->amount - (exact ? (uint64_t)kept : 0));
     jsonw_object(w);
     if (p->tag == TAG_TOTAL) {
@@ -224,13 +225,14 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
     return false;
 }
 
-/* True if the lost part was discarded and continues the winner's history, so that the difference
- * of their amounts is what was lost. */
+/* True if the losing CRDT part is a discarded, later state of the winning part. The lost amount is
+ * then exactly the difference between the two. */
 static bool continues_winner(const struct region_state *s, const struct entry *lost,
                              const struct entry *won)
 {
     uint32_t group = entry_group(s, lost);
-    /* A region that has left the group does not learn which amount the group kept. */
+    /* A region that has left the replication group cannot know which amount the other regions
+     * kept. */
     if (s->failover_rules && lost->fate == FATE_REVIEW && !state_in_group(s, group))
         return false;
     if (!s->recovery_rules || lost->fate != FATE_REVIEW || !won->there)

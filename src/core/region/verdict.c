@@ -18,7 +18,8 @@ static void refuse(struct check *j, enum err err, struct span key)
     j->out->key = key;
 }
 
-/* False for the keys that each region writes below its own name. */
+/* True if only the prefix's home region may write the key. False for the reserved keys that each
+ * region writes under its own name. */
 static bool belongs_to_home(struct region_place place, struct span key)
 {
     if (place.kind != REGION_HOME)

@@ -1,11 +1,12 @@
-/* Verifies that the source of a comparison continues the streams that this region has.
- *
- * A writer whose disk was rolled back reuses record numbers, so the source's longer stream may not
- * contain our records. The comparison replaces our chain hash, which is the last evidence of such a
- * fork. So the hash is checked first: with the source, and then with the writer. */
+/* Verifies that an anti-entropy source has the same history of each stream as this region. A writer
+ * whose disk was rolled back reuses record numbers, so the source's longer stream may not contain
+ * our records. Anti-entropy overwrites our chain hash, which is the last evidence of such a fork.
+ * So the hash is verified first, by querying the source and then the region that wrote the
+ * stream. */
 #include "core/region/sync_int.h"
 
-/* The source is asked once. The writer is asked twice, as its link may have just come up. */
+/* One request goes to the anti-entropy source. Two go to the region that wrote the stream, because
+ * its connection may have only just come up. */
 enum { VERIFY_ATTEMPTS = 3 };
 
 /* True if some region has verified that all regions had this record. */
@@ -44,7 +45,8 @@ void verification_return_to_source(struct region_sync *y, const struct verificat
     x->serial = v->source_serial;
 }
 
-/* Returns false while it waits. `answer` is the hash in the last reply, or 0. */
+/* Verifies our chain hash of one stream. Returns false while waiting for a reply. `answer` is the
+ * hash in the last reply, or 0. */
 static bool verify_stream(struct region_sync *y, struct verification *v, const struct head *h,
                           uint64_t answer)
 {
@@ -52,7 +54,8 @@ static bool verify_stream(struct region_sync *y, struct verification *v, const s
     struct region_dot last = { h->origin,
                                region_vector_get(region_applied_vector(s, v->group), h->origin) };
     uint64_t chain = region_last_chain_hash(s, v->group, h->origin);
-    /* A stream without a hash was rewound, so its fork is already known. */
+    /* A stream without a chain hash needs no check: its records were discarded, so its fork is
+     * already known. */
     if (last.number >= h->applied.number || !chain || answer == chain || is_stable(y, v, last))
         return true;
     if (!v->attempts) {

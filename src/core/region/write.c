@@ -177,8 +177,9 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
     buf_close(&all);
 }
 
-/* A new role has no members. But after a forced move a replicated user may still name a deleted
- * role of that name, which other regions would grant when the new one arrives. */
+/* When a role is created, replicates again the users whose replicated entry still names a deleted
+ * role of that name. Such entries can remain after a forced move of the home region. Other regions
+ * would otherwise give those users the new role. */
 static void drop_former_members(struct region_state *s, struct span role,
                                 const struct region_write_info *about)
 {
