@@ -111,7 +111,7 @@ int64_t batch_next_id(const struct config_callbacks *world, const struct kv *kv,
     struct batch newest;
     int64_t base = config_id_base(world, IDS_PER_ERA) % ID_BASE_END;
     int64_t id = (batch_list(kv, 0, 1, arena, &newest) && newest.id > base ? newest.id : base) + 1;
-    /* Skips heads that exist but cannot be parsed. */
+    /* Skip an ID whose batch record exists but cannot be parsed. */
     while (kv_get(kv, key_of(BATCH_HEAD, id, -1, arena), 0))
         id++;
     return id;

@@ -148,12 +148,13 @@ bool change_ends_rollout(const struct change_set *c, struct span key, struct spa
            (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_kills(value, arena));
 }
 
-/* When a value is written although the key already has it. Each case includes those before it. */
+/* Selects when to write a key although its value does not change. Each case includes the earlier
+ * ones. */
 enum rewrite {
     REWRITE_NEVER,
-    REWRITE_FOR_ROLLOUTS, /* if that ends a rollout */
-    /* If it is a flag that a scheduled draft would switch on; the draft then fails. Imports do not
-     * count, because a periodic import would make every such draft fail. */
+    REWRITE_FOR_ROLLOUTS, /* write it if the write ends a rollout */
+    /* Also write a flag that a scheduled draft would switch on, so that the draft fails. Imports do
+     * not use this case, because a periodic import would make every such draft fail. */
     REWRITE_FOR_DRAFTS,
 };
 

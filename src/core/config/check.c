@@ -197,7 +197,8 @@ static const struct schema *get_schema(struct validator *c, const struct kv_vers
     schemas_stats(c->world->schemas, &before);
     const struct schema *schema = schema_cache_get(c->world->schemas, stored);
     schemas_stats(c->world->schemas, &after);
-    /* Patterns and references to a meta-schema make a short text expensive. */
+    /* Charge for the compiled size too: patterns and meta-schema references make even a short
+     * schema expensive. */
     size_t by_text = IMPACT_COMPILE_COST * kv_value(stored).len;
     size_t by_memory = schema ? 4 * schema_bytes(schema) : SCHEMA_MEMORY_MAX;
     if (after.compiled != before.compiled)
@@ -366,8 +367,8 @@ static void require_rollout(struct validator *c, const struct guard_walk *w)
     if (c->consent->rollout || c->consent->as_draft ||
         (c->consent->now && draft_may_approve_key(c->world, impact_value_key(v, c->scratch))))
         return;
-    /* A new flag is created switched off, and then rolled out. So is the own copy of an inherited
-     * flag, which is created unchanged. */
+    /* A rollout cannot create a flag. So allow creating one that is switched off, or an unchanged
+     * override of an inherited flag. Either can then be changed by a rollout. */
     if (v->kind == LINK_FLAG &&
         (!v->change || (!v->source[IMPACT_BEFORE].len &&
                         flagset_is_inert(v->stored[IMPACT_AFTER].value, c->scratch))))
@@ -422,7 +423,8 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
            is_invalid(c, schema, value);
 }
 
-/* True if the value was already invalid here or, if it is new here, in its owner or the parent. */
+/* True if the value violated the schema before the transaction. If the environment newly inherits
+ * the value, it is checked in the environment that stores it and in the parent. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
@@ -438,8 +440,9 @@ static bool was_invalid(struct validator *c, const struct impact_value *v,
                    (parent.len && violates(c, schema, IMPACT_BEFORE, source, parent, value)));
 }
 
-/* A batch was validated as a whole, and a value can be invalid between two of its steps. So a step
- * checks only a schema that is newer than the batch, or a config that another user wrote since. */
+/* True if a batch step can skip this schema. The batch was validated as a whole, and a value may be
+ * invalid between two steps. The check is needed only if the schema is newer than the batch, or
+ * another user has written the config since. */
 static bool batch_has_checked(const struct validator *c, const struct kv_version *schema,
                               struct span source)
 {
@@ -460,8 +463,8 @@ static void refuse_schema_author(struct validator *c, const struct impact_value 
     add_error(c, ERR_PERMISSION_DENIED, &(struct config_fault){ .message = text });
 }
 
-/* The schema's own messages can quote the value, which may contain configs that the caller cannot
- * read. So the error names only the place. */
+/* Validates an affected value against a schema. The error gives only the location, because the
+ * validator's message could quote configs that the caller cannot read. */
 static void enforce_schema(struct validator *c, const struct impact_value *v, struct span name,
                            const struct schema *schema)
 {
@@ -525,7 +528,7 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
     c->impact.over = all.over;
 }
 
-/* Returns the running rollouts, except those that the transaction completes or overtakes. */
+/* Returns the running rollouts, except those that the transaction ends by writing their keys. */
 static const struct rollout_set *other_rollouts(struct validator *c)
 {
     const struct rollout_set *all = rollout_active_set(c->world->rollouts);
@@ -609,9 +612,9 @@ static void on_staged_config(void *context, const struct staged_config *x)
     arena_reset(c->scratch);
 }
 
-/* A rollout has passed only the guards that it reached at its start, with the values of that time.
- * Its clients would see it at once if a guarded value came to depend on one of its keys, or if
- * something changed that its new values depend on. */
+/* Checks the write against the running rollouts. A rollout was checked against guards only with the
+ * values at its start. Its clients would get an unchecked value if the write made a guarded value
+ * depend on a rollout key, or changed a dependency of the rollout's new values. */
 static void check_new_rollouts(struct validator *c, size_t from, size_t to)
 {
     struct impact all = { .world = c->world,
@@ -662,7 +665,7 @@ static void check_new_ancestors(struct validator *c)
         add_error(c, ERR_PERMISSION_DENIED, &f);
 }
 
-/* Checks what the operations from..to-1 reach. */
+/* Checks the values affected by the operations from..to-1. */
 static void check_impact(struct validator *c, size_t from, size_t to)
 {
     struct impact *m = &c->impact;
@@ -717,7 +720,9 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_prefix_unchanged(c->kv, KEYS_SCHEMA);
     ranges[1] = config_prefix_unchanged(c->kv, KEYS_GUARD);
-    if (c->changes_environments && !fenced) /* otherwise the fence detects them */
+    /* With the fence key (fence.c), concurrent changes to environments are detected without this
+     * compare. */
+    if (c->changes_environments && !fenced)
         ranges[fixed++] = config_prefix_unchanged(c->kv, KEYS_ENV);
     if (links || !fenced)
         fixed += prerequisite_compares(c->prerequisites, &ranges[fixed], n + fixed, c->arena);
@@ -787,7 +792,8 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     const struct kv_txn *txn = c->resolving.txn;
     const char *why;
     c->changes_environments = true;
-    /* A parent needs no record, and may have had none at the revision of a rollback. */
+    /* A rollback may delete the record of a parent environment: parents need no record, so there
+     * may have been none at the target revision. */
     if (c->consent->judged || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
     enum err e = deletes
@@ -803,7 +809,8 @@ static void check_environment(struct validator *c, struct span key, bool deletes
 static void check_prerequisites(struct validator *c, const struct kv_put *put)
 {
     struct config_fault f;
-    /* A rollout is checked when it starts. A later change of parent checks its staged flags. */
+    /* Skip the final write of a rollout. Its flags were checked at its start, and again at every
+     * change of an environment's parent. */
     if ((c->consent->rollout && c->consent->accepted) ||
         span_starts(put->key, keys_prefix(KEYS_CONFIG)))
         return;
@@ -995,6 +1002,6 @@ void config_validate_request(const struct config_callbacks *world,
                 : e != ERR_OK ? OUTCOME_RULE_VIOLATED
                               : OUTCOME_PLANNED;
     out->err = may != ERR_OK ? may : e;
-    if (out->err == ERR_GUARD_RAW) /* the error's own text is about raw writes */
+    if (out->err == ERR_GUARD_RAW) /* the default message fits only raw writes */
         out->detail = "a guarded value cannot depend on a key that has a lease";
 }

@@ -4,7 +4,8 @@
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
 
-/* Returns the impact of the items that can give an environment a flag from another key. */
+/* Returns the impact of those changes that can alter which stored definition of a flag an
+ * environment uses. */
 static const struct impact *impact_on_flags(const struct change_set *c, const struct kv *kv,
                                             struct arena *arena)
 {
@@ -17,7 +18,8 @@ static const struct impact *impact_on_flags(const struct change_set *c, const st
     return some->n ? impact_of_changes(some, kv, arena) : NULL;
 }
 
-/* True if an environment gets the flag from another key than before, and it is not switched off. */
+/* True if the change makes the environment use a different stored definition of the flag, and that
+ * definition is not switched off. */
 static bool replaces_flag(const struct impact_value *v, struct arena *arena)
 {
     return v->kind == LINK_FLAG && v->source[IMPACT_BEFORE].len && v->source[IMPACT_AFTER].len &&

@@ -27,7 +27,7 @@ struct dependency {
     struct span source;                /* the store key that provides it; empty if it is missing */
     struct found value;
     bool written;   /* the change provides the value */
-    bool uncovered; /* see impact_find_uncovered */
+    bool uncovered; /* a Spring fallback value; see impact_find_uncovered */
     struct dependency *next;
 };
 
@@ -41,7 +41,7 @@ struct closure {
     struct arena *scratch;
 };
 
-/* Digests are stored, so the key is fixed. */
+/* Hashes with a fixed hash key, because digests are stored and compared later. */
 static uint64_t digest_add(uint64_t digest, uint64_t number, struct span bytes)
 {
     return siphash((struct siphash_key){ digest, number }, bytes, SPAN_NONE);
@@ -89,7 +89,8 @@ static void on_reference(void *context, const struct reference *r)
     add_target(c, LINK_CONFIG, r->environment, r->key);
     if (!(reader->spring || c->current->uncovered) || r->environment.len)
         return;
-    /* For an undeclared environment, Spring looks for the target there and in "default". */
+    /* In an environment without a record, Spring looks for a reference's target both in that
+     * environment and in "default". */
     bool alone = reader->environment->levels[c->side] == 1;
     if (alone || impact_is_spring_root(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
@@ -181,7 +182,8 @@ static void add_reader(struct closure *c, const struct impact_value *v)
     }
 }
 
-/* The caller sets the fields before `by_name`, and closes that map. */
+/* Collects the dependencies of the guarded values. The caller initializes the fields before
+ * `by_name`, and must close the `by_name` map afterwards. */
 static void build_closure(struct closure *c)
 {
     struct impact *m = c->impact;
@@ -237,8 +239,9 @@ static uint64_t digest_of_new(const struct closure *before, const struct closure
     return digest;
 }
 
-/* A rollout leaves out the items that change nothing, and must get the same digest. The external
- * sources of a member are left out for the same reason. */
+/* Returns the change set without the items that change nothing. A rollout omits such items, and
+ * must get the same digest as its draft. The member's external value sources are omitted too, so
+ * that they cannot affect the digest. */
 static struct change_set effective_changes(const struct change_set *c, const struct kv *kv,
                                            struct arena *arena)
 {
@@ -280,16 +283,16 @@ struct span draft_dependencies_digest(const struct change_set *c, const struct k
     return text;
 }
 
-/* An approval lists up to this many values. Beyond that, it stores one digest of those that need
- * approvals, and is outdated by any difference. */
+/* An approval lists up to this many affected values. With more, it stores only one digest of the
+ * values that need approvals, and any change to that set makes the approval outdated. */
 enum { REACHED_LISTED_MAX = 1000 };
 
 struct reached {
-    struct span *names; /* of the environments */
+    struct span *names; /* names of the affected environments */
     uint64_t *values;   /* see value_id */
     uint64_t *places;   /* for each value, the digest of its environment's name */
     size_t n, n_values;
-    uint64_t digest; /* of the values, in any order */
+    uint64_t digest; /* order-independent digest of `values` */
     bool over;
 };
 
@@ -489,7 +492,7 @@ void impact_read_dependencies(struct impact *m)
 
 struct staged_search {
     struct impact *write;
-    struct map names; /* of the configs that the write's impact has examined */
+    struct map names; /* names of the configs that the write's impact has examined */
     struct map rules; /* the shared rules that the write changes, by environment and name */
     bool named;       /* a staged value refers to one of `names` */
     staged_reader_callback *visit;
@@ -517,8 +520,9 @@ static void on_staged_reference(void *context, const struct reference *r)
     s->named = s->named || map_get(&s->names, hash_bytes(r->key, 0));
 }
 
-/* Saves following the dependencies of unrelated rollouts. The write's impact has every config that
- * leads to a written key, so it is enough to look at what the rollout itself names. */
+/* A quick test that rules out rollouts unrelated to the write. Checking the rollout's direct
+ * references is enough, because the write's impact already lists every config that depends on a
+ * written key. */
 static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *staged,
                                 struct arena *arena)
 {
@@ -532,7 +536,9 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
         } else if (span_starts(op->put.key, keys_prefix(KEYS_FLAG))) {
             s->named = s->rules.n && link_flag_may_refer(op->put.value);
         } else {
-            rollout_split_key(op->put.key, &environment, &name); /* it may uncover a property */
+            /* Check the config's own name too: its new value may expose a Spring property of a
+             * config that it overrides. */
+            rollout_split_key(op->put.key, &environment, &name);
             s->named = map_get(&s->names, hash_bytes(name, 0)) != NULL;
             config_for_each_reference(op->put.value, op->put.type, arena, on_staged_reference, s);
         }

@@ -151,7 +151,8 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
     e = draft_authorize_review(&items, SPAN_NONE);
     if (e != ERR_OK)
         return e;
-    /* An edit or a deletion discards reviews, so it needs a user whose own approval would count. */
+    /* Editing or deleting a draft discards its reviews, so the user must have permission to approve
+     * it. */
     struct guard_demands demands = guard_find_demands(&items, kv, GUARD_APPROVALS, arena);
     return draft_authorize_review(&demands.keys, SPAN_NONE);
 }

@@ -18,7 +18,8 @@ static struct kv_compare key_unchanged(struct span key, int64_t mod_revision)
     };
 }
 
-/* A range compare does not detect deletions, but those that matter put the fence key. */
+/* Returns a compare that fails if a key in the range is written. It misses deletions, but every
+ * relevant deletion also puts the fence key. */
 static struct kv_compare range_unchanged(const struct kv *kv, struct span key, struct span end)
 {
     return (struct kv_compare){ .key = key,
@@ -28,7 +29,7 @@ static struct kv_compare range_unchanged(const struct kv *kv, struct span key, s
                                 .number = kv_revision(kv) + 1 };
 }
 
-/* Covers the keys from the first to the last that was read. */
+/* Returns one compare for the whole range from the first to the last key that was read. */
 static struct kv_compare span_of_reads_unchanged(const struct impact *m, struct arena *arena)
 {
     struct span first = m->seen->items[0].key, last = first;
@@ -39,8 +40,8 @@ static struct kv_compare span_of_reads_unchanged(const struct impact *m, struct 
     return range_unchanged(m->kv, first, ARENA_JOIN(arena, last, SPAN("\0")));
 }
 
-/* Compares as narrowly as the room allows: single keys, whole environments, one range, or
- * everything. */
+/* Builds at most `room` compares that cover the keys read. It uses the narrowest form that fits:
+ * single keys, whole environments, one range, or everything. */
 static size_t compare_reads(const struct impact *m, struct kv_compare *out, size_t room,
                             struct arena *arena)
 {

@@ -1,15 +1,18 @@
-/* Merges the rollout plans of all guards that a change reaches, in two steps. Among the nested
- * guards of one value, the outermost plan holds together with its defaults, and an inner plan can
- * only make it stricter. The plans of different values rank equally, as do those of one value that
- * are not nested: the result is at least as strict as each of them, or the rollout is refused. */
+/* Merges the rollout plans of all guards that a change affects, in two steps.
+ *
+ * First, the nested guards of each value are merged. The outermost plan applies, including its
+ * defaults, and an inner plan can only make it stricter.
+ *
+ * Then the remaining plans are merged as equals. The result must be at least as strict as each of
+ * them, or the rollout is refused. */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/rollout/rollout.h"
 
 enum { MERGE_COST = 1024 /* per plan and value */ };
 
-/* With SAME, no value is stricter than another. OPTIONAL is like SAME, but any value is stricter
- * than none. */
+/* Which value of a plan setting is the stricter one. With SAME, no value is stricter than another.
+ * OPTIONAL is like SAME, but a set value is stricter than an unset one. */
 enum preference { LARGEST, SMALLEST, OPTIONAL, SAME };
 static const struct {
     const char *name;
@@ -66,9 +69,10 @@ struct merged_plan {
     struct setting settings[FIELDS], waves;
     struct setting written;  /* the innermost plan of a key that is written directly */
     struct wave_list *lists; /* the distinct waves of all values */
-    /* Guards with "rollout": true. No plan covers the value of `unplanned`. */
+    /* Two guards with "rollout": true. `minimum` is any such guard; `unplanned` is one whose value
+     * has no prescribed plan. */
     struct origin minimum, unplanned;
-    struct jdoc gates; /* a "gates" field whose items are those below */
+    struct jdoc gates; /* the merged "gates" array; its elements are in `items` */
     struct jdoc items[ROLLOUT_GATES_MAX + 1];
 };
 
@@ -127,7 +131,8 @@ static bool is_stricter(size_t field, const struct jdoc *a, const struct jdoc *b
 
 /* ---- waves ---- */
 
-/* True if wave `a` is certainly no larger than wave `b`. For flags, a count means 1%. */
+/* True if wave `a` is certainly no larger than wave `b`. For flags, a wave given as a number of
+ * clients counts as 1%. */
 static bool is_within(const struct jdoc *a, const struct jdoc *b, bool flags)
 {
     if (!b->n || is_equal(a, b))
@@ -144,8 +149,9 @@ static bool is_within(const struct jdoc *a, const struct jdoc *b, bool flags)
            (!flags || jdoc_compare(own, size, &steps, UINT64_MAX) <= 0);
 }
 
-/* True if the list `a` is no faster than `required` at any wave. The default waves (NULL) depend on
- * the clients, so they compare only with a single wave for everybody. */
+/* True if no wave in the list `a` rolls out faster than in `required`. NULL means the default
+ * waves. Their sizes depend on the clients, so they can be compared only with a single wave for all
+ * clients. */
 static bool is_as_gradual(const struct jdoc *a, struct setting required)
 {
     const struct jdoc *b = required.json;
@@ -171,8 +177,9 @@ static bool selects_by_label(const struct jdoc *waves)
     return false;
 }
 
-/* True if the waves `a` can replace the waves `b` of another value. A label may match none of that
- * value's clients, which would then all change in the last wave. */
+/* True if the waves `a` of one value can also be used for a value whose guard requires the waves
+ * `b`. Waves selected by label are a risk: if none of the second value's clients has the label,
+ * they all change at once in the last wave. */
 static bool can_replace(const struct jdoc *a, struct setting b)
 {
     return is_equal(a, b.json) || (b.json && covers_all(b.json->items)) ||
@@ -181,7 +188,7 @@ static bool can_replace(const struct jdoc *a, struct setting b)
 
 /* ---- the nested guards of one value ---- */
 
-/* Adds a plan that is further out than the previous ones. */
+/* Merges the plan of an enclosing guard into `own`. Plans must be added innermost first. */
 static void add_nested(struct value_plan *own, const struct jdoc *plan, struct origin from)
 {
     struct setting waves = { jdoc_get(plan, "waves"), from };
@@ -207,7 +214,7 @@ static void add_defaults(struct value_plan *own, const struct jdoc *defaults,
     }
 }
 
-/* Also adds the gates of these guards to `all`. */
+/* Returns the guards that require a rollout for `v`, and adds their gates to `all`. */
 static struct value_guards find_guards(struct merged_plan *all, const struct impact_value *v)
 {
     struct guard_walk w = { .impact = all->impact, .value = v, .arena = all->arena };
@@ -328,8 +335,9 @@ static void list_environment(struct merged_plan *all, const struct impact_value 
         p->environments[p->n_environments++] = arena_copy(all->arena, e->name);
 }
 
-/* If a guard that names the value has a plan, all other plans are nested in it. Otherwise they can
- * belong to different applications, and a plan is nested only in one with a shorter prefix. */
+/* Merges the plans of one value's guards into `all`. If a guard that covers the value directly has
+ * a plan, all other plans count as nested in that plan. Otherwise the plans may belong to different
+ * applications, so a plan is nested only in a plan with a shorter prefix. */
 static const char *merge_value(struct merged_plan *all, const struct impact_value *v)
 {
     struct value_guards found = find_guards(all, v);
@@ -368,8 +376,9 @@ bool guard_wave_is_small(const struct rollout_wave *w)
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
-/* The user cannot choose the settings for a value without a plan if another value has one. So the
- * defaults hold for it, except for the bake time, which has a minimum. */
+/* Merges in the default settings for a guarded value that has no prescribed plan. The user cannot
+ * choose these settings once another value has a plan. The bake time is skipped, because it has its
+ * own minimum. */
 static const char *merge_unplanned(struct merged_plan *all)
 {
     const char *why = NULL;
@@ -381,7 +390,8 @@ static const char *merge_unplanned(struct merged_plan *all)
     return why;
 }
 
-/* Raises a prescribed plan to the minimum. Returns an error message if its waves prevent that. */
+/* Tightens a prescribed plan to the minimum that "rollout": true requires. Returns an error message
+ * if the plan's waves make that impossible. */
 static const char *apply_minimum(const struct merged_plan *all, struct rollout_plan *p)
 {
     size_t first = 0;
@@ -389,7 +399,8 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
         p->bake_s = GUARD_BAKE_MIN_S;
     if (p->n_waves && rollout_wave_covers_all(p->waves))
         p->n_waves = 0; /* the default waves satisfy both guards */
-    /* The labels in the plan of another value may match none of this value's clients. */
+    /* Skip leading waves that select by label: they may match no client of the value that has no
+     * plan of its own. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
     if (!p->n_waves || (first < p->n_waves && guard_wave_is_small(&p->waves[first])))

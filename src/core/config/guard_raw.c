@@ -114,9 +114,10 @@ bool guard_raw_write_needs_check(const struct links *links, const struct kv *kv,
     return guard_raw_write_is_guardable(kv, r) && links_guard_may_refuse_raw(links);
 }
 
-/* Builds one sorted transaction from all branches. Two versions of an environment's record or of
- * its shared rules cannot be followed together, which counts as exceeding the limit. So does a
- * change of parent beside writes in other branches, which could hide its effect. */
+/* Merges all branches into one sorted transaction. Two cases cannot be analyzed and are treated as
+ * exceeding the limit. One is two different writes of an environment's record or shared rules. The
+ * other is a change of parent combined with writes in other branches, which could hide its
+ * effect. */
 static struct kv_txn flatten(struct raw_write *w)
 {
     const struct change_set *c = w->changes;
@@ -195,7 +196,8 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
         return may_override(world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
                    ? GUARD_RAW_OVERRIDDEN
                    : GUARD_RAW_REFUSED;
-    /* The impact does not see leases, nor a value that flatten dropped for another branch's. */
+    /* Serialize the write with concurrent ones if its impact may be incomplete. The impact ignores
+     * lease expiry, and flatten keeps only one branch's value for each key. */
     m.structural |= w.deletes || w.branches;
     if (fence)
         fence_protect_raw(&m, w.deleted, w.deleted_end, fence, arena);

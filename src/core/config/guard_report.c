@@ -54,8 +54,8 @@ static void add_guard(struct reached_environment *e, const struct guard_walk *w,
     (*at)->visible = (*at)->visible || visible;
 }
 
-/* True if the value gets or loses a source in a way that the written keys do not show, as when an
- * override is deleted or the ancestors change. */
+/* True if inheritance changes which key provides the value, for example because an override is
+ * deleted or the ancestors change. */
 static bool inherits_anew(const struct impact_value *v)
 {
     struct span after = v->source[IMPACT_AFTER];

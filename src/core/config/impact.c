@@ -169,7 +169,8 @@ static bool config_differs(struct impact *m, struct impact_value *v)
         if (!impact_resolve(m, side, v->source[side], v->environment->name, &read[side],
                             &m->scratch))
             resolved = false;
-    /* An edit counts even if it resolves to the same: not all readers resolve references. */
+    /* An edited value counts as changed even if its resolved form is the same, because some clients
+     * read it unresolved. */
     return edited || (resolved && !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]));
 }
 
@@ -264,7 +265,8 @@ static void visit_dependent(const struct follower *f, enum link_kind kind,
     v->dependent = true;
     *d = (struct impact_dependency){ f->target, v->dependencies };
     v->dependencies = d;
-    /* Also if it resolves to the same here: secrets and running rollouts are not resolved. */
+    /* Mark the referring value as changed even if its resolved form looks the same, because this
+     * analysis does not resolve secrets or running rollouts. */
     raise_change(f->m, v, f->target->change, f->target->cause);
 }
 
@@ -307,8 +309,9 @@ static bool on_referrer(void *context, struct span key)
     return !m->over;
 }
 
-/* The index has the references before the transaction. A value with new references is written, or
- * newly inherited, and so has been visited already. */
+/* Visits the values that refer to `v`. The reference index reflects the state before the
+ * transaction. That is enough, because a value with new references is written or newly inherited,
+ * and so was already visited. */
 static void follow(struct impact *m, struct impact_value *v)
 {
     const struct links *links = m->world->links;
@@ -402,7 +405,8 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
 {
     if (!v)
         return;
-    m->structural |= deletes && v->environment->spring_view_of; /* it can expose "default" */
+    /* A deletion can make Spring clients fall back to the config in "default". */
+    m->structural |= deletes && v->environment->spring_view_of;
     if (direct) {
         v->direct = true;
         v->cause = key;
@@ -413,7 +417,8 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
         return;
     if (m->ignore_values)
         raise_change(m, v, IMPACT_CHANGED, key);
-    /* A guard is waived only because of the value that is stored now. */
+    /* In these cases guards are skipped only because of the currently stored value, so serialize
+     * the write with concurrent ones. */
     if (v->change == IMPACT_KILL || (!v->change && (!direct || v->kind == LINK_FLAG)))
         m->structural = true;
 }
@@ -430,7 +435,9 @@ static void visit_op(struct impact *m, const struct kv_op *op, struct span key)
     struct span environment, name = SPAN_NONE;
     bool record = !link_parse_store_key(key, &kind, &environment, &name);
     if (record && deletes && !kv_get(m->kv, key, 0))
-        return; /* a concurrent creation of the record puts the fence key */
+        /* Deleting a missing record changes nothing. The fence key detects a concurrent
+         * creation. */
+        return;
     struct impact_environment *owner =
         environment_of(m, record ? span_from(key, keys_prefix(KEYS_ENV).len) : environment);
     if (record || kind == LINK_RULE || (deletes ? m->has_records : has_links(kind, op->put.value)))
@@ -549,7 +556,7 @@ struct impact *impact_of_changes(const struct change_set *c, const struct kv *kv
     return m;
 }
 
-/* True if the key is the record of an environment whose new parent gives v another source. */
+/* True if `key` is an environment record whose new parent changes which key provides `v`. */
 static bool changes_source(struct span key, const struct impact_value *v)
 {
     struct span records = keys_prefix(KEYS_ENV);

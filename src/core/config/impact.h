@@ -19,10 +19,8 @@ enum {
     IMPACT_LOOKUP_COST = 256, /* cost of looking up one key, charged to the work budget */
     /* cost of compiling one byte of a schema, charged to the work budget */
     IMPACT_COMPILE_COST = 32,
-    /*
-     * limit on environments examined; above ENVIRONMENTS_MAX, which writes through the key-value
-     * API can exceed
-     */
+    /* Limit on the environments examined. It is higher than ENVIRONMENTS_MAX, because raw writes
+     * can create more environments than that. */
     IMPACT_ENVIRONMENTS_MAX = 5 * ENVIRONMENTS_MAX,
 };
 
@@ -45,8 +43,11 @@ struct impact_environment {
     bool read; /* a config or flag was looked up in this environment */
     const struct shared_rules *rules[2];
     const struct fval *rule_values[2];
-    struct impact_environment *spring_view_of; /* see impact_spring.c; NULL in the results */
-    bool spring_checked;                       /* it has a Spring view, or needs none */
+    /* If set, this struct is that environment as Spring clients see it (impact_spring.c). Always
+     * NULL in the results. */
+    struct impact_environment *spring_view_of;
+    /* True once the environment's view for Spring clients was created or found unnecessary. */
+    bool spring_checked;
     struct impact_environment *next;
 };
 
@@ -68,7 +69,7 @@ struct impact_value {
     /* The value before and after the transaction, with its references unresolved. */
     struct found stored[2];
     struct span cause; /* a key written by the transaction that affects this value */
-    /* The changed values that it referred to before the transaction. */
+    /* The changed values that this value referred to before the transaction. */
     const struct impact_dependency *dependencies;
     /* For Spring: the changed values that an overridden config refers to. */
     const struct impact_dependency *hidden_dependencies;
@@ -76,8 +77,10 @@ struct impact_value {
     bool direct;    /* the transaction writes this key in this environment */
     bool dependent; /* affected through a reference, a prerequisite or a shared rule */
     bool lost;      /* true if the change counts as a deletion of this value */
-    bool spring;    /* it changes only for Spring's clients; `source` and `stored` are theirs */
-    bool traced;    /* impact_mark_causes has visited it */
+    /* True if the value changes only for Spring clients. `source` and `stored` then describe what
+     * those clients get. */
+    bool spring;
+    bool traced; /* impact_mark_causes has visited it */
     bool queued;
     struct impact_value *next, *next_queued, *same_hash;
 };
@@ -93,8 +96,9 @@ struct impact {
      * transactions, where it is not known which branch will run.
      */
     bool ignore_values;
-    /* With ignore_values: the keys that these rollouts change in a new ancestor count as changed,
-     * even if they are not stored yet. May be NULL. */
+    /* The running rollouts, or NULL. Used with ignore_values: if an environment gains an ancestor,
+     * the keys that a rollout changes in that ancestor count as changed, even if they are not
+     * stored yet. */
     const struct rollout_set *rollouts;
     const struct guard *new_guard; /* a guard that is about to be stored, or NULL */
 
@@ -103,10 +107,8 @@ struct impact {
     struct impact_environment *environments;
     bool over;    /* a limit was exceeded, so the results are incomplete */
     bool scanned; /* the result depends on which keys exist in the environments that were read */
-    /*
-     * True if the transaction changes which values other writes affect, or if its own impact
-     * depends on stored values.
-     */
+    /* True if the transaction must be serialized with concurrent writes (see fence.c). Either it
+     * changes which values other writes affect, or its own impact depends on stored values. */
     bool structural;
 
     struct impact_value *last, *queue;
@@ -136,8 +138,8 @@ void impact_charge(struct impact *m, size_t work);
 /* Computes the impact of a change set's items. */
 struct impact *impact_of_changes(const struct change_set *c, const struct kv *kv,
                                  struct arena *arena);
-/* Sets marks[i] for each item of the set that affects v, also through v's dependencies. Each value
- * is visited once, so all calls for one impact must share `marks`. */
+/* Sets marks[i] if item i of the change set affects v, directly or through v's dependencies. Each
+ * value is visited only once, so all calls for one impact must share `marks`. */
 void impact_mark_causes(struct impact_value *v, const struct change_set *c, bool *marks);
 /* Resolves a config regardless of the caller's permissions. Secrets stay unresolved. */
 bool impact_resolve(struct impact *m, enum impact_side side, struct span source,
@@ -158,10 +160,10 @@ bool impact_may_read(const struct impact *m, struct span key);
 bool impact_is_readable(const struct impact *m, const struct impact_value *v, struct arena *arena);
 /* True if the flag or rule refers to the shared rule directly. */
 bool impact_uses_rule(const struct fval *v, struct span name);
-/* Only during impact_compute: returns the environment, with its chains. */
+/* Returns the named environment with its ancestors loaded. Call it only during impact_compute. */
 struct impact_environment *impact_find_environment(struct impact *m, struct span name);
-/* Only during impact_compute: returns the value, which is compared on its first visit, or NULL
- * beyond the limits. */
+/* Returns the entry for a value, or NULL if a limit is exceeded. The first visit compares the value
+ * before and after the transaction. Call it only during impact_compute. */
 struct impact_value *impact_visit(struct impact *m, enum link_kind kind,
                                   struct impact_environment *e, struct span name,
                                   struct span cause);
@@ -177,8 +179,9 @@ bool impact_is_spring_root(struct span name);
 bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct span source,
                                const struct impact_environment *reader, struct found *value,
                                struct arena *arena);
-/* If `v` loses a property, Spring's clients get it from an overridden config. Returns the number of
- * environments that can provide it, and stores their names in `out`. */
+/* If the write removes a property from `v`, Spring clients fall back to that property in a config
+ * that `v` overrides. Stores the environments that can hold such a config in `out`, and returns
+ * their number. */
 size_t impact_find_uncovered(struct impact *m, const struct impact_value *v, struct arena *arena,
                              struct span out[ENVIRONMENT_LEVELS_MAX]);
 
@@ -186,11 +189,13 @@ size_t impact_find_uncovered(struct impact *m, const struct impact_value *v, str
 
 /* A config as the clients of some rollouts resolve it, before and after a write. */
 struct staged_config {
-    const struct impact_value *value; /* only its name and environment apply */
-    const struct rollout *rollout;    /* one of these rollouts */
+    const struct impact_value *value; /* identifies the config by its name and environment */
+    const struct rollout *rollout;    /* one of the rollouts that the clients are in */
     enum err err[2];                  /* ERR_NOT_FOUND if the config is missing */
     struct found read[2];
-    bool hidden; /* the write affects it, and the caller cannot read all of its parts */
+    /* True if the write affects the config and the caller cannot read every key that it is resolved
+     * from. */
+    bool hidden;
 };
 typedef void staged_config_callback(void *context, const struct staged_config *x);
 /* Visits the configs that can depend on both the write and a rollout. `all` is the write's impact
@@ -221,7 +226,8 @@ struct guard_walk {
     struct impact *impact;
     const struct impact_value *value;
     struct arena *arena;
-    /* Set to get, instead, the guards that do not apply because the change is a kill switch. */
+    /* If set, the walk returns the guards that are waived because the change only switches a flag
+     * off, instead of the guards that apply. */
     bool waived;
     const struct parsed_guard *at;
     struct span name;
@@ -229,19 +235,19 @@ struct guard_walk {
     /* true if an earlier iteration over this impact has already returned the guard */
     bool repeated;
     bool invalid; /* true if the stored guard cannot be parsed */
-    bool merged;  /* true if the guard does not name the value; see guard_covers */
+    bool merged;  /* true if the guard covers the value only indirectly; see guard_covers */
 };
 bool guard_walk_next(struct guard_walk *w);
-/* True if a guard with this name covers the value: it names the value, or it restricts changes and
- * the value is merged into what it names, in documents or for Spring's clients. */
+/* True if the guard `g`, stored under `name`, covers the value. A guard covers the values that its
+ * name matches. A guard that restricts changes also covers values that are merged into those, in a
+ * document or for Spring clients. */
 bool guard_covers(struct impact *m, const struct guard *g, struct span name,
                   const struct impact_value *v, struct arena *scratch);
 
-/*
- * True if a guarded environment gets other ancestors, no guarded value changes that would bring
- * the write before a reviewer, and the caller is no administrator of that environment. Its clients
- * need permissions on all ancestors, so the write could lock them out. Resets `scratch`.
- */
+/* True if the write must be refused because it changes the ancestors of a guarded environment.
+ * Clients need permissions on all ancestors, so such a write could lock them out. The write is
+ * allowed if the caller administers the environment, or if it also changes a guarded value and will
+ * therefore be reviewed. Resets `scratch`. */
 bool guard_forbids_new_ancestors(struct impact *m, struct arena *scratch, struct arena *arena,
                                  struct config_fault *out);
 
@@ -250,8 +256,8 @@ struct guard_demands {
     int64_t approvals;
     bool author_too;
     bool over;     /* a limit was exceeded, so some guards' requirements may be missing */
-    bool guarded;  /* true if some guard requires the approvals or rollout in question */
-    bool indirect; /* true if a guard requires them for a value that is only indirectly affected */
+    bool guarded;  /* true if some guard has the requirement that was queried */
+    bool indirect; /* true if the requirement applies to an indirectly affected value */
     /*
      * The keys on which an approver needs permission: each guarded value, in the environment that
      * reads it, and each written key that affects no guarded value.
@@ -271,30 +277,32 @@ bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, str
 
 /* ---- draft_permissions.c ---- */
 
-/* Returns an error message if one of `keys` is an environment's parent or shared rules, and the
- * caller lacks the verb admin there. Returns NULL otherwise, or if the caller cannot read `c`. */
+/* Changing an environment's parent or shared rules needs the admin permission on that environment.
+ * Returns an error message if the caller lacks it for one of `keys`. Returns NULL otherwise, or if
+ * the caller cannot read the change set `c`. */
 const char *draft_explain_missing_admin(const struct change_set *c, const struct change_set *keys,
                                         const char *action, struct arena *arena);
 
 /* ---- draft_dependencies.c ---- */
 
-/* Returns the digest of the values on which guarded values depend only once the changes are
- * applied. It is empty if a limit was exceeded. */
+/* Returns a digest of the new dependencies that the changes give to guarded values. Returns an
+ * empty span if a limit was exceeded. */
 struct span draft_dependencies_digest(const struct change_set *c, const struct kv *kv,
                                       struct arena *arena);
-/* Writes the JSON array of the environments in which the changes affect a value. Its last item
- * is an object that identifies the values. If a limit is exceeded, some are missing, which
- * can only make an approval outdated. */
+/* Writes a JSON array of the environments that the changes affect, to be stored with an approval.
+ * The last item is an object that identifies the affected values. If a limit is exceeded the array
+ * is incomplete, which at worst makes the approval outdated. */
 void draft_write_reached(struct jsonw *w, const struct change_set *c, const struct kv *kv,
                          struct arena *arena);
 /* True if the stored JSON value is an array that contains the name. `list` may be NULL. */
 bool draft_list_contains(const struct jdoc *list, struct span name);
-/* Sets `outdated` in the loaded approvals whose digest differs from the present one, or that were
- * given before the draft reached a guarded value. Returns true if there are any. `c` must
- * hold the draft's changes. */
+/* Marks the loaded approvals that are outdated, and returns true if there are any. An approval is
+ * outdated if its digest of dependencies no longer matches, or if the draft has come to affect
+ * another guarded value. `c` must hold the draft's changes. */
 bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *kv,
                                    const struct draft *d, struct arena *arena);
-/* Adds to m->seen the keys on which the values that need approvals depend after the transaction. */
+/* For each value that needs approvals, adds to m->seen the keys that the value will depend on after
+ * the transaction. */
 void impact_read_dependencies(struct impact *m);
 /* `v` belongs to `staged`, the impact of the rollout. Both are valid only during the call. */
 typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
@@ -303,9 +311,11 @@ typedef void staged_reader_callback(void *context, const struct rollout *r, stru
  * possibly more than once. The impact must have ignore_values. Check write->over afterwards. */
 void impact_for_each_staged_reader(struct impact *write, staged_reader_callback *visit,
                                    void *context);
-/* True if a new value of one of write->rollouts can lead to a value that the write affects. */
+/* True if a value being rolled out (write->rollouts) may depend on a value that the write
+ * affects. */
 bool impact_is_named_by_rollouts(struct impact *write);
-/* Builds the rollout's final write. Returns false for a void rollout that lacks a value. */
+/* Builds the transaction that writes the rollout's new values. Returns false if one of its staged
+ * values is missing. */
 bool staged_load_txn(const struct rollout *r, const struct kv *kv, struct arena *arena,
                      struct kv_txn *out);
 
@@ -324,12 +334,14 @@ struct span guard_find_leased_key(const struct config_callbacks *world, const st
 /* True if the transaction makes the value depend on a key with a lease. The impact must have
  * ignore_values, because a value can gain such a dependency and stay the same. */
 bool impact_adds_lease(struct impact *m, const struct impact_value *v, struct arena *arena);
-/* The same for a key that one of m->rollouts changes. Returns that rollout, or NULL. */
+/* Returns the rollout in m->rollouts that changes a key on which the transaction makes `v` depend,
+ * or NULL. The impact must have ignore_values. */
 const struct rollout *impact_adds_rollout(struct impact *m, const struct impact_value *v,
                                           struct arena *arena);
-/* Returns a rollout whose new value the write hides behind an override or parent with the old
- * value, or a rollout that hides the write in that way, or NULL. Switching a flag off does not
- * count. `v` belongs to `all`, the write's impact with ignore_values and rollouts. */
+/* Returns a rollout that conflicts with the write, or NULL. They conflict if either hides the
+ * other's new value behind an override or a parent that has the old value. Switching a flag off is
+ * no conflict. `v` belongs to `all`, the write's impact computed with ignore_values and
+ * rollouts. */
 const struct rollout *impact_hides_rollout(struct impact *write, struct impact *all,
                                            const struct impact_value *v, struct arena *arena);
 
@@ -339,12 +351,9 @@ const struct rollout *impact_hides_rollout(struct impact *write, struct impact *
  * and a small first wave. */
 enum { GUARD_BAKE_MIN_S = 10 /* the time that the health gate needs by default */ };
 bool guard_wave_is_small(const struct rollout_wave *w);
-/*
- * Merges the rollout plans that the guards of all affected values prescribe into *plan, and sets
- * *fixed if any guard prescribes one. Only in that case is *plan raised to the minimum. Adds the
- * guarded environments that *plan does not cover yet to its list. Returns an error message, or
- * NULL.
- */
+/* Merges into *plan the rollout plans that the guards of all affected values prescribe. If any
+ * guard prescribes a plan, sets *fixed and enforces the minimum for "rollout": true. Also adds
+ * missing guarded environments to the plan's list. Returns an error message, or NULL. */
 const char *guard_merge_plans(struct impact *m, struct rollout_plan *plan, bool *fixed,
                               struct arena *arena);
 
@@ -366,7 +375,7 @@ enum { FENCE_COMPARES_MIN = 2 };
  */
 size_t fence_protect(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
                      size_t room, struct arena *arena);
-/* The same for a raw write. If it deletes ranges, deleted..deleted_end covers them, and a new key
- * there also makes the compares fail. */
+/* Like fence_protect, for a raw write. deleted..deleted_end must cover all ranges that the write
+ * deletes. The compares also fail if a key is created in that range. */
 void fence_protect_raw(const struct impact *m, struct span deleted, struct span deleted_end,
                        struct request_fence *out, struct arena *arena);

@@ -1,5 +1,5 @@
-/* Finds the keys that a value comes to depend on and that can change without passing its guards:
- * those with a lease, and those that a running rollout changes. */
+/* Finds new dependencies of a value that could later change without a guard check: keys with a
+ * lease, and keys that a running rollout changes. */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
@@ -42,7 +42,8 @@ static void read_flag(struct search *s, struct span name, struct read_set *names
     }
 }
 
-/* Reads a config that Spring's clients get from an environment that is hidden or is no ancestor. */
+/* Reads a config that Spring clients get outside normal inheritance, because it is overridden or
+ * its environment is not an ancestor. */
 static void read_spring_source(struct search *s, struct span key, struct arena *arena)
 {
     struct found value;
@@ -139,7 +140,8 @@ const struct rollout *impact_adds_rollout(struct impact *m, const struct impact_
     return NULL;
 }
 
-/* Returns a rollout on whose key the value stops depending, or NULL. */
+/* Returns a rollout that changes a key on which `v` depends before the write but not after it, or
+ * NULL. */
 static const struct rollout *find_dropped_rollout(struct impact *m, const struct impact_value *v,
                                                   struct arena *arena)
 {
@@ -173,7 +175,8 @@ static bool changes_stored_value(struct impact *write, const struct impact_value
     return false;
 }
 
-/* True if the write replaces the value that the staged override `key` has copied. */
+/* `key` is an override being rolled out, whose value `copy` equals the inherited value. True if the
+ * write changes that inherited value. */
 static bool replaces_copied_value(struct impact *write, struct span key, struct span copy)
 {
     struct span owner, name;
@@ -191,15 +194,17 @@ static bool replaces_copied_value(struct impact *write, struct span key, struct 
     return false;
 }
 
-/* A rollout that creates an override with the inherited value passes the guards without review.
- * Returns such a rollout if its clients would keep that value despite the write, or NULL. */
+/* Returns a rollout that would hide the write from its clients, or NULL. Such a rollout creates an
+ * override equal to the inherited value. That changed nothing when it started, so the guards
+ * required no review. */
 static const struct rollout *find_pinning_rollout(struct impact *write, struct impact *all,
                                                   const struct impact_value *v, struct arena *arena)
 {
     if (v->kind != LINK_CONFIG)
         return NULL; /* a rollout creates no flags */
     struct read_set after = keys_of(all, v, IMPACT_AFTER, arena);
-    struct span own = impact_value_key(v, arena); /* a rollout of this key was reviewed */
+    /* Skip a rollout of the value's own key, because it was reviewed. */
+    struct span own = impact_value_key(v, arena);
     for (size_t i = 0; i < after.n; i++) {
         struct span key = after.items[i].key;
         const struct rollout *r = rollout_find_by_changed_key(all->rollouts, key);

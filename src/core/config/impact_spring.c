@@ -98,7 +98,8 @@ bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct s
     return e == ERR_OK;
 }
 
-/* Makes the change of `from` a change of `v`, if a guard covers that. */
+/* Marks `v` as changed for Spring clients, copying the details from `from`. Leaves `v` unchanged if
+ * no guard covers it. */
 static void mark_changed(struct impact *m, struct impact_value *v, const struct impact_value *from)
 {
     struct impact_value unchanged = *v;
@@ -126,7 +127,8 @@ static bool has_reference(const struct jdoc *a)
     return a->type == JDOC_STRING && resolve_has_references(a->text);
 }
 
-/* `a` has no fields. An empty object or list is a property of its own, like a scalar. */
+/* True if `override` hides the value `a` from Spring clients. `a` must have no fields. An empty
+ * object or list counts as a single property, like a scalar. */
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
     if (jdoc_is(override, JDOC_OBJECT)) /* a reference can resolve to an object */
@@ -201,7 +203,7 @@ static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_va
     if (!value || span_equal(v->environment->name, BASE))
         return value;
     if (!span_equal(v->source[side], impact_value_key(v, &m->scratch)))
-        return NULL; /* it is checked in the environment that stores it */
+        return NULL; /* an inherited value is checked in the environment that stores it */
     if (value->type == JDOC_OBJECT)
         return impact_is_spring_root(v->name) ? value : NULL;
     return resolve_has_references(v->stored[side].value) ? NULL : value;
@@ -235,7 +237,8 @@ static bool is_json(const struct impact_value *v)
     return v->stored[IMPACT_BEFORE].type == KV_JSON || v->stored[IMPACT_AFTER].type == KV_JSON;
 }
 
-/* Marks `v` as changed if clients of `e` see the change of the value that it overrides. */
+/* Marks the override `v` as changed if Spring clients of `e` can see a change in the overridden
+ * value. */
 static void check_override(struct impact *m, const struct impact_environment *e,
                            struct impact_value *v, const struct impact_value *hidden)
 {
@@ -306,7 +309,8 @@ static void load_own_value(struct impact *m, struct impact_value *v, enum impact
         v->source[side] = arena_copy(m->arena, key);
 }
 
-/* True if ancestor i is missing on the other side, or there precedes one that it follows here. */
+/* True if the transaction adds, removes or reorders ancestor i of e->chain[side], judging by
+ * e->chain[other]. */
 static bool ancestor_moves(const struct impact_environment *e, enum impact_side side,
                            enum impact_side other, size_t i)
 {
@@ -320,8 +324,9 @@ static bool ancestor_moves(const struct impact_environment *e, enum impact_side 
     return !found;
 }
 
-/* Checks the values that the unchanged `v` overrides on one side of the transaction: those of
- * ancestors that it gains, loses or reorders, and those that refer to a changed value. */
+/* For an unchanged `v`, checks the values that it overrides before or after the transaction
+ * (`side`). Such a value matters if its environment is added, removed or moved among the ancestors,
+ * or if it refers to a changed value. */
 static void visit_overridden(struct impact *m, const struct impact_value *v, enum impact_side side)
 {
     const struct impact_environment *e = v->environment;
@@ -349,7 +354,7 @@ static void visit_overridden(struct impact *m, const struct impact_value *v, enu
     }
 }
 
-/* True if the old value hides a property that the new value does not hide. */
+/* True if the write exposes an overridden Spring property that the old value of `v` hid. */
 static bool hides_less(struct impact *m, const struct impact_value *v, struct arena *arena)
 {
     if (!v->source[IMPACT_AFTER].len)

@@ -23,7 +23,7 @@ static const struct jdoc *bytes_in(const struct import *m, const struct jdoc *v)
     return jdoc_is(inner, JDOC_STRING) ? inner : NULL;
 }
 
-/* True if the value is in the object's only field, which is "$bytes" or "$json". */
+/* True if the object only wraps a value in a single "$bytes" or "$json" field. */
 static bool is_wrapped(const struct import *m, const struct jdoc *v)
 {
     return !m->no_bytes && file_value_needs_wrapper(v);
@@ -93,8 +93,8 @@ static struct span pointer_of(const struct importer *i, const struct jdoc *v)
     return arena_take(i->arena, &b);
 }
 
-/* A binary value that is valid UTF-8 is resolved like a string. The file's reader has escaped the
- * strings, but has seen this value only in base64. */
+/* Escapes reference syntax in a binary value, because one that is valid UTF-8 is resolved like a
+ * string. The file parser escapes strings, but saw this value only as base64. */
 static struct span escape_references(struct span bytes, struct arena *arena)
 {
     struct buf b;

@@ -1,7 +1,8 @@
-/* A flag reveals what its prerequisites and shared rules evaluate to, so adding one needs
- * permission to read it. Its name is looked up in the environment of the evaluation, so the
- * definitions in all ancestors and descendants count. An overridden definition counts too, because
- * the override can be deleted or expire with its lease. */
+/* Checks that a flag's writer may read the prerequisites and shared rules that the write adds,
+ * because evaluating the flag reveals their results. They are looked up by name in the environment
+ * that evaluates the flag, so their definitions in all ancestors and descendants must be readable.
+ * That includes overridden definitions, because an override can be deleted or expire with its
+ * lease. */
 #include "core/config/prerequisites.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -14,10 +15,12 @@ struct level {
     struct span chain[2][ENVIRONMENT_LEVELS_MAX]; /* indexed by enum impact_side */
     size_t n_chain[2];
     bool flags_readable, rules_readable;
-    bool linked; /* a new parent connects it to an environment with unreadable flags */
+    /* True if a change of parent connects this environment with one whose flags the caller cannot
+     * read. */
+    bool linked;
     struct fval rules;
     const struct shared_rules *index; /* NULL until the rules are parsed */
-    uint64_t *seen_in;                /* for each rule, the last scope that followed it */
+    uint64_t *seen_in; /* for each rule, the number of the last search that visited it */
     struct level *next, *next_in_scope;
 };
 
@@ -27,11 +30,12 @@ struct prerequisite_check {
     const struct kv_txn *txn;
     struct arena *arena, scratch;
     struct level *levels; /* the environments seen so far */
-    struct level *scope;  /* those in which names are looked up */
+    struct level *scope;  /* the environments in which names are looked up */
     bool all_loaded;      /* `levels` has every declared environment */
     uint64_t scopes;
     size_t work;
-    bool links_unreadable;   /* a new parent connects an environment with unreadable flags */
+    /* True if a change of parent connects an environment whose flags the caller cannot read. */
+    bool links_unreadable;
     const char *denied_kind; /* NULL if the limit on work caused the refusal */
     struct span denied_name, denied_in;
 };
@@ -86,13 +90,15 @@ static struct level *level_of(struct prerequisite_check *c, struct span name)
         l->n_chain[side] = environment_chain_after(c->kv, side == IMPACT_AFTER ? c->txn : NULL,
                                                    l->name, 0, c->arena, l->chain[side]);
     l->flags_readable = may_read(c, flags, kv_prefix_end(flags, c->arena));
-    /* The list of all flags includes the shared rules. */
+    /* A caller who can list all flags can also read the shared rules, which are part of that
+     * list. */
     l->rules_readable =
         l->flags_readable || may_read(c, flagset_shared_key(c->arena, name), SPAN_NONE);
     return c->levels = l;
 }
 
-/* Loads the named environment and its ancestors, and all others if it can have descendants. */
+/* Loads the named environment and its ancestors. If it may have descendants, loads all
+ * environments. */
 static struct level *load_levels(struct prerequisite_check *c, struct span name)
 {
     struct kv_range all = environment_records_range(&c->scratch);
@@ -138,7 +144,8 @@ static bool is_new_ancestor(const struct level *l, const struct level *own)
     return has_in_chain(own, IMPACT_AFTER, l) && !has_in_chain(own, IMPACT_BEFORE, l);
 }
 
-/* Returns false if the caller can read everything in the new scope. */
+/* Selects the environments in which names are looked up. Returns false if the caller can read the
+ * flags of all of them, so that no check is needed. */
 static bool set_scope(struct prerequisite_check *c, relation *includes, const struct level *own)
 {
     bool restricted = false;
@@ -191,7 +198,7 @@ static void push_references(struct prerequisite_check *c, const struct fval *v,
     }
 }
 
-/* Checks the rule and those that it refers to. */
+/* True if the caller may not read the shared rule `first`, or a rule that it refers to. */
 static bool rule_is_denied(struct prerequisite_check *c, struct span first)
 {
     struct rule_name start = { first, NULL }, *stack = &start;
@@ -213,7 +220,8 @@ static bool rule_is_denied(struct prerequisite_check *c, struct span first)
     return false;
 }
 
-/* Checks the references of `rule` that `old` lacks. `old` may be NULL. */
+/* True if `rule` refers to an unreadable shared rule that its previous version `old` did not refer
+ * to. `old` may be NULL. */
 static bool adds_denied_rule(struct prerequisite_check *c, const struct fval *rule,
                              const struct fval *old)
 {
@@ -234,7 +242,9 @@ static bool adds_denied_rule(struct prerequisite_check *c, const struct fval *ru
     return false;
 }
 
-/* Checks the shared rules that replace those of `own`. If that is NULL, all count as new. */
+/* True if the shared rules in `text` add a reference that the caller may not read. They are
+ * compared with the current rules of the environment `own`. If `own` is NULL, every reference
+ * counts as added. */
 static bool flagset_is_denied(struct prerequisite_check *c, struct span text, struct level *own)
 {
     struct fval rules = field_of(text, SPAN("$evaluators"), FVAL_OBJECT, &c->scratch);
@@ -265,8 +275,9 @@ static bool prerequisite_is_denied(struct prerequisite_check *c, struct span nam
     return false;
 }
 
-/* The dependencies of the old definition can stay, so that the flag's owner can still edit it and
- * switch it off. Prerequisites must keep their order. */
+/* True if the new flag definition adds a dependency that the caller may not read. Existing
+ * dependencies are allowed, so that the flag's owner can still edit it and switch it off. Existing
+ * prerequisites must keep their order. */
 static bool flag_is_denied(struct prerequisite_check *c, struct span text, struct span old_text,
                            const struct level *own)
 {
@@ -304,8 +315,9 @@ static struct span staged_definition(struct prerequisite_check *c, struct span k
                : SPAN_NONE;
 }
 
-/* Compares with the definition that the environment uses, if the caller can read that. During a
- * rollout it also uses the staged one. */
+/* True if a flag write adds a dependency that the caller may not read. If the caller can read the
+ * flag's current definition, its dependencies are allowed. During a rollout, those of the
+ * definition being rolled out are allowed as an alternative. */
 static bool flag_write_is_denied(struct prerequisite_check *c, const struct level *own,
                                  struct span name, struct span text)
 {
@@ -317,13 +329,14 @@ static bool flag_write_is_denied(struct prerequisite_check *c, const struct leve
     if (!flag_is_denied(c, text, kv_value(old), own))
         return false;
     struct span staged = staged_definition(c, kv_key(old));
-    c->scopes++; /* the refused search has left rules half followed */
+    c->scopes++; /* reset the visited marks that the failed search left */
     return !staged.len || flag_is_denied(c, text, staged, own);
 }
 
 /* ---- a new parent ---- */
 
-/* Checks all dependencies of a flag or of shared rules, if they belong to the environment. */
+/* True if the flag or shared rules at `key` belong to the environment `l` and have a dependency
+ * that the caller may not read. */
 static bool source_is_denied(struct prerequisite_check *c, const struct level *l, struct span key,
                              struct span text)
 {
@@ -335,7 +348,7 @@ static bool source_is_denied(struct prerequisite_check *c, const struct level *l
         !span_equal(environment, l->name) || !link_flag_may_refer(text))
         return false;
     if (!l->flags_readable && !may_read(c, key, SPAN_NONE))
-        return false; /* the caller cannot evaluate it */
+        return false; /* a flag that the caller cannot evaluate reveals nothing */
     if (exceeds_budget(c, IMPACT_COMPILE_COST * text.len))
         return true;
     return kind == LINK_RULE ? flagset_is_denied(c, text, NULL)
@@ -463,13 +476,15 @@ size_t prerequisite_compares(const struct prerequisite_check *c, struct kv_compa
         struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
         out[n++] = unchanged(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* Only the shared rules remain. The range must start within the prefix of flags, or it would
-     * need read permission (see is_fence_compare). */
+    /* The flags now have their own compares, so narrow the first compare to the shared rules. Its
+     * range must start within the flag prefix, or it would need read permission (see
+     * is_fence_compare). */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }
 
-/* Parents are not checked here, because only administrators can write their records raw. */
+/* True if a raw put adds a dependency that the caller may not read. Changes of an environment's
+ * parent are not checked, because only administrators can make them with a raw write. */
 static bool raw_put_is_denied(struct prerequisite_check *c, const struct kv_put *put)
 {
     struct config_fault unused;
@@ -499,7 +514,8 @@ void prerequisites_fence_raw(const struct config_callbacks *world, const struct 
 {
     struct prerequisite_check c = { .world = world, .kv = kv, .arena = arena };
     struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);
-    /* A guard's fence already detects a new parent. */
+    /* Add no compare if the guard check has added some, because those already detect a change of an
+     * environment's parent. */
     if (!fence->condition.n_compares && !raw_write_is_denied(&c, r) &&
         prerequisite_compares(&c, compare, KV_OPS_MAX - 1, arena))
         fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };

@@ -140,8 +140,9 @@ static enum err undo_keys(struct rollback_context *u, const struct kv *kv)
     return e;
 }
 
-/* True if the key names a config that has no history, while the caller can read a flag of that
- * name. The error then says how to roll that flag back. */
+/* Detects a rollback that names a flag as a config: the config has no history, but the caller can
+ * read a flag of that name. Then returns true, with an error that explains how to roll the flag
+ * back. */
 static bool report_flag_as_config(struct change_set *c, const struct kv *kv, struct span key,
                                   struct arena *arena)
 {
@@ -211,7 +212,8 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, str
 {
     struct rollback_context u = { c, arena };
     c->n = c->n_faults = 0;
-    /* Among several keys, one that never existed is no mistake. */
+    /* Look for this mistake only with a single key. A list of keys may well include one that never
+     * existed. */
     if (c->n_keys == 1 && report_flag_as_config(c, kv, c->keys[0], arena))
         return ERR_OK;
     enum err e = find_revision(c, kv, arena);

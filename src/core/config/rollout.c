@@ -97,7 +97,8 @@ static bool load_values(const struct rollout *r, struct change_set *c, const str
     return true;
 }
 
-/* Skipping the stages of a required rollout needs the verb approve; write is not enough. */
+/* True if the caller may skip stages of a rollout that a guard requires. That needs the approve
+ * permission; write permission is not enough. */
 static bool may_skip_stages(const struct config_callbacks *world,
                             const struct guard_demands *demands)
 {
@@ -281,7 +282,8 @@ static size_t count_leading_waves(const struct rollout_plan *p)
     return n;
 }
 
-/* Returns an error message if a requested plan amounts to a direct write, or NULL. */
+/* Returns an error message if the requested rollout plan is not gradual enough to satisfy a guard,
+ * or NULL. */
 static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
 {
     size_t flags_from = count_leading_waves(p);
@@ -289,7 +291,8 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
         (flags_from < p->n_waves && !guard_wave_is_small(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
-    /* Without a limit, a wave that is sized for the reporters' clients can reach all others. */
+    /* With "reporters", a wave's size is computed from those users' clients only. Until the cluster
+     * supports wave limits, such a wave could include all other clients. */
     if (!wave_limits && p->reporters && rollout_plan_has_change_kind(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
@@ -384,7 +387,8 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
         check_free_slot(c->world, out);
 }
 
-/* A plan with one wave serves the new definition unmerged. No guard would protect a new
+/* Returns an error message if a guarded rollout changes a flag's prerequisites, or NULL. A plan
+ * with one wave would serve the new definition at once, but no guard would protect a new
  * prerequisite until the rollout ends. */
 static const char *check_prerequisites(const struct rollout_start *s, const struct kv *kv,
                                        struct arena *arena)
@@ -455,8 +459,9 @@ static const char *check_mixes_in(const struct rollout_plan *p, const struct spa
     return error;
 }
 
-/* Users outside the waves get the merged definitions too. So each must compile with the shared
- * rules of every environment in which the old definition does. `mixes` has one item per change. */
+/* Checks that each merged (old plus new) flag definition compiles in every environment where the
+ * old definition compiles. This matters because all users get the merged definition, not only those
+ * in a wave. `mixes` has one merged definition per change. */
 static const char *check_shared_rules(const struct rollout_plan *p, const struct span *mixes,
                                       const struct kv *kv, struct arena *arena)
 {
@@ -527,7 +532,8 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
     bool links = false;
     for (size_t i = 0; i < r->plan.n_changes; i++)
         links |= r->plan.changes[i].flag && link_flag_may_refer(c->items[i].value);
-    /* A concurrent write that leads a value to these keys is then validated again. */
+    /* Put the fence key, so that a concurrent write that adds a dependency on the rollout's keys is
+     * validated again. */
     if (c->world->guards_11 && (links || config_rule_count(kv, KEYS_GUARD, arena) ||
                                 config_rule_count(kv, KEYS_SCHEMA, arena)))
         ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
@@ -542,7 +548,7 @@ static const struct kv_version *staged_value(const struct rollout *r, struct spa
                                              const struct kv *kv, struct arena *arena)
 {
     const struct kv_version *v = kv_get(kv, staged_key(r->id, false, key, arena), 0);
-    CHECK(v); /* a rollout that lacks a new value is void and never gets here */
+    CHECK(v); /* a rollout with a missing staged value never gets here */
     return v;
 }
 
@@ -580,8 +586,8 @@ static bool has_gate(const struct rollout_plan *p, const struct rollout_gate *g)
     return false;
 }
 
-/* A started rollout always ends with a wave for everybody, which a guard's plan can leave out. The
- * default waves are at least two. */
+/* Returns the number of waves that a guard's plan requires. That includes a final wave for all
+ * clients, even if the plan omits it. A plan with the default waves requires two. */
 static size_t required_waves(const struct rollout_plan *p)
 {
     return p->n_waves ? p->n_waves + !rollout_wave_covers_all(&p->waves[p->n_waves - 1]) : 2;
@@ -615,9 +621,9 @@ static const char *check_reached_plans(const struct rollout *r, const struct cha
     return NULL;
 }
 
-/* A running rollout can come under a guard that was set or tightened after its start, or that a new
- * reference or parent leads to. Its draft can also lose approvals. Returns an error message if it
- * does not satisfy them, or NULL. */
+/* Returns an error message if a running rollout no longer satisfies its guards, or NULL. Since its
+ * start, a guard may have been added or tightened, or have come to apply through a new reference or
+ * parent. The rollout's draft may also have lost approvals. */
 static const char *check_reached_guards(const struct rollout *r, const struct change_set *c,
                                         const struct kv *kv, struct arena *arena)
 {
@@ -656,7 +662,8 @@ static const char *check_may_advance(const struct rollout *r, struct change_set 
     const char *why = check_reached_guards(r, c, kv, arena);
     if (why)
         return why;
-    /* No more clients get values that could not be stored, as under a new schema. */
+    /* Do not give the values to more clients if the final write would fail, for example because of
+     * a new schema. */
     struct change_set *final = items_of(r, c->world, arena);
     struct kv_txn unused;
     CHECK(load_values(r, final, kv, arena));
@@ -692,7 +699,7 @@ const char *rollout_build_step_txn(const struct rollout *r, const struct rollout
     bool done = next->phase == ROLLOUT_DONE, opens = next->n_waves > r->state.n_waves;
     bool forward =
         done || opens || memcmp(next->bounds, r->state.bounds, sizeof(next->bounds)) != 0;
-    /* A skip is refused if the step that it asks for would be. */
+    /* A request to skip ahead must pass the same checks as advancing. */
     if (forward || (next->skip && !r->state.skip)) {
         const char *why = check_may_advance(r, c, kv, arena);
         if (why)

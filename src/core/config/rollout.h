@@ -15,7 +15,7 @@ struct rollout_start {
     int64_t draft_edit;      /* required edit number of the draft; 0 for any */
     bool wave_limits;        /* the cluster version allows waves with limits */
     struct rollout rollout;  /* output: the rollout to be started */
-    size_t n_guard_gates;    /* output: this many of its gates, the first ones, come from guards */
+    size_t n_guard_gates;    /* output: how many of the rollout's first gates come from guards */
 };
 
 /* Validates the changes as if they were written now, and builds the plan with the waves as
@@ -41,8 +41,8 @@ void rollout_build_discard_txn(const struct rollout *r, struct arena *arena, str
 bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *arena,
                              struct kv_txn *out);
 
-/* True if the caller may write one of the rollout's keys with now=true, as far as the guards that
- * require the rollout go. They apply even if the write keeps the stored value. */
+/* True if the guards that require the rollout let the caller bypass it by writing `key` with
+ * now=true. The guards apply even if the write does not change the stored value. */
 bool rollout_may_overtake(const struct rollout *r, struct span key,
                           const struct config_callbacks *world, const struct kv *kv,
                           struct arena *arena);

@@ -1,5 +1,6 @@
-/* A user who chooses a schema could read a value bit by bit from the results of validation. So a
- * write by the schema's author is refused before validation if the value is not readable. */
+/* Prevents reading a config through schema validation. A user who controls a schema could infer a
+ * value from whether validation passes. So if the schema's author cannot read the value, that
+ * user's write is refused before validation. */
 #include "core/config/impact.h"
 
 bool schema_is_by_caller(const struct impact *m, const struct kv_version *schema)
@@ -30,7 +31,8 @@ bool schema_result_reveals_value(struct impact *m, const struct impact_value *v,
     struct config_callbacks anybody = { .provides = m->world->provides,
                                         .context = m->world->context };
     if (!v->source[IMPACT_BEFORE].len && !resolve_has_references(v->stored[IMPACT_AFTER].value))
-        return false; /* a newly inherited value passes, whether it is valid or not */
+        /* A newly inherited value is accepted even if invalid, so the result reveals nothing. */
+        return false;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         struct resolving r = { .world = &anybody,
                                .kv = m->kv,

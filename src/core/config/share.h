@@ -7,7 +7,7 @@
 struct span share_limited_user(const struct config_callbacks *world);
 /* True if a user who holds `own` of the `total` units in use may not take another. */
 bool share_is_used_up(size_t own, size_t total, size_t limit);
-/* The same for the caller and a limit on the number of keys below a prefix. A key belongs to the
- * user who wrote it last. */
+/* Applies share_is_used_up to the caller's keys below a prefix, where `limit` is the number of keys
+ * allowed for all users. A key belongs to the user who wrote it last. */
 bool share_of_keys_is_used_up(const struct config_callbacks *world, const struct kv *kv,
                               struct span prefix, size_t limit, struct arena *arena);

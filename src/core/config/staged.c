@@ -11,8 +11,10 @@ struct search {
     staged_config_callback *visit;
     void *context;
     struct arena scratch;
-    uint64_t touched;         /* the rollouts whose keys were looked up, one bit each */
-    bool written, unreadable; /* true if that holds for some key that was looked up */
+    uint64_t touched; /* the rollouts whose keys were looked up, one bit each */
+    /* True if any key that was looked up is written by the transaction (`written`), or is hidden
+     * from the caller (`unreadable`). */
+    bool written, unreadable;
 };
 
 static void on_lookup(void *context, struct span key)
@@ -67,7 +69,8 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
     return ERR_NOT_FOUND;
 }
 
-/* Visits the subset `in`, and its extensions by rollouts that are not in `decided`. */
+/* Resolves `v` for a client that is in the rollouts of the bit set `in`. Then recurses, adding
+ * rollouts that are not in `decided`. */
 static void visit_subsets(struct search *s, const struct impact_value *v, uint64_t in,
                           uint64_t decided)
 {
@@ -109,7 +112,8 @@ void staged_for_each_config(struct impact *write, struct impact *all, staged_con
     arena_open(&s.scratch, write->arena->alloc);
     arena_open(&arena, write->arena->alloc);
     visit_values(&s, all);
-    /* The index of references lacks those in staged values, so `all` can miss their readers. */
+    /* The reference index does not cover values that are being rolled out, so the impact `all` can
+     * miss configs that depend on the write through them. */
     bool more = impact_is_named_by_rollouts(all);
     for (size_t i = 0; more && i < s.rollouts->n && !write->over; i++) {
         struct kv_txn txn;
@@ -172,7 +176,9 @@ static struct shared_rules *open_rules(struct impact *m, const struct impact_env
     }
     struct fval_member *members = ARENA_ARRAY(arena, struct fval_member, n + 1);
     struct fval all = { .type = FVAL_OBJECT, .members = members };
-    for (size_t i = e->levels[side]; i-- > 0;) { /* the last of equal names counts */
+    /* Go from the farthest ancestor to the nearest, because the last rule with a given name
+     * wins. */
+    for (size_t i = e->levels[side]; i-- > 0;) {
         const struct fval *own = impact_own_rules(m, e->chain[side][i], side);
         for (uint32_t k = 0; own && k < own->n; k++) {
             members[all.n++] = own->members[k];
@@ -201,7 +207,8 @@ static bool compiles(struct flag_scope *s, struct span definition)
     return flag_compile(SPAN("flag"), definition, s->rules, s->arena, &flag, why) == ERR_OK;
 }
 
-/* True if the environment gets the flag `key`, and only its stored definition compiles there. */
+/* True if the environment uses the flag `key`, and the stored definition compiles there but the
+ * rollout's merged definition `mix` does not. */
 static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span mix)
 {
     const struct kv_txn *txn = s->side == IMPACT_AFTER ? s->impact->txn : NULL;
@@ -219,7 +226,8 @@ static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span m
     return false;
 }
 
-/* All users get a rollout's merged definition, which can use a shared rule twice. */
+/* Returns a rollout whose merged (old plus new) flag definition stops compiling in `e` because of
+ * the write, or NULL. All users get that definition, and it can use a shared rule twice. */
 static const struct rollout *find_broken_mix(struct impact *all, const struct impact_environment *e,
                                              struct arena *arena)
 {

@@ -49,7 +49,9 @@ static bool find_violation(struct surveyor *s, struct found value, struct config
     report->steps = s->steps;
     enum err e = schema_validate(s->schema, tree, report);
     s->over = e == ERR_SCHEMA_STEPS;
-    if (s->over && s->steps && !report->n) { /* earlier values used some of the steps */
+    /* The step budget ran out, but earlier values used part of it. Count this value as unchecked,
+     * not as invalid. */
+    if (s->over && s->steps && !report->n) {
         s->out->looked--;
         return false;
     }

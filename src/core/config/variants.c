@@ -1,5 +1,5 @@
-/* Finds targeting rules that name a variant which their flag lacks. Only literal results count, so
- * a computed name is never refused; evaluation reports those. */
+/* Finds targeting rules that name a variant which their flag lacks. Only literal names are checked.
+ * A wrong computed name is reported when the flag is evaluated. */
 #include "core/config/variants.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
@@ -75,8 +75,9 @@ static void scope_load(struct variant_check *c, struct rule_scope *s, struct spa
 
 /* ---- the results of a rule ---- */
 
-/* Each of these returns true if a literal result is not a variant, and sets s->missing. With
- * `truthy`, a false result is not the flag's result, because an enclosing "or" skips it. */
+/* The search functions return true, and set s->missing, if the rule can return a literal that is
+ * not a variant name. With `truthy`, false results are ignored, because an enclosing "or" skips
+ * them. */
 static bool search_rule(struct search *s, const struct fval *rule, bool truthy, int depth);
 
 static bool search_shared(struct search *s, struct span name, bool truthy, int depth)
@@ -184,8 +185,8 @@ static bool find_definition(const struct kv *kv, const struct kv_txn *txn, struc
     return false;
 }
 
-/* A flag that already has this error may keep it while its rule stays the same, so that it can
- * still be switched off and on. */
+/* True if the write makes the flag name a missing variant. An existing error is tolerated while the
+ * rule is unchanged, so that the flag can still be switched off and on. */
 static bool becomes_broken(struct variant_check *c, struct span environment, struct span name,
                            struct span definition, struct arena *arena, struct span *missing)
 {
@@ -201,7 +202,8 @@ static bool becomes_broken(struct variant_check *c, struct span environment, str
 
 /* ---- a change of shared rules ---- */
 
-/* Most shared rules are conditions, which name no variant. Changing those needs no search. */
+/* False if the shared rules cannot return a variant name, so that the flags need not be searched.
+ * Most shared rules are only conditions. */
 static bool may_name_variants(struct variant_check *c, struct span flagset, struct arena *arena)
 {
     struct fval rules = field_of(flagset, "$evaluators", arena);

@@ -2,6 +2,7 @@
 #pragma once
 #include "core/kv/kv.h"
 
-/* Uses the shared rules that the environment sees in the store. */
+/* True if a targeting rule of the flag definition names a variant that the flag lacks. Shared rules
+ * are read from the store, as the environment sees them. */
 bool variant_is_missing(const struct kv *kv, struct span environment, struct span definition,
                         struct arena *arena);

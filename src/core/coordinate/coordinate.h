@@ -35,7 +35,9 @@ enum {
 
 struct coordinate_session {
     struct span id, name, agent; /* agent is the host that the session belongs to */
-    struct span owner; /* the user who created it; empty if any user of sessions may end it */
+    /* The user who created the session. If empty, any user with access to sessions may destroy
+     * it. */
+    struct span owner;
     bool deletes; /* true if locked keys are deleted, rather than released, when the session ends */
     int64_t lock_delay_ms;
     struct span ttl; /* in the client's spelling, such as "10s"; empty if the session has no TTL */
@@ -44,7 +46,9 @@ struct coordinate_session {
      * host and to services on that host. */
     const struct span *node_checks, *service_checks;
     size_t n_node_checks, n_service_checks;
-    bool has_heartbeat;        /* depends on a "serfHealth" check that was stored at its creation */
+    /* True if the session depends on a "serfHealth" check that was in the store when the session
+     * was created. */
+    bool has_heartbeat;
     int64_t created, modified; /* revisions */
 };
 
@@ -75,8 +79,9 @@ bool coordinate_get_entry(const struct kv *kv, struct span key, struct arena *ar
 void coordinate_read_entry(const struct kv *kv, const struct kv_version *v, struct arena *arena,
                            struct coordinate_entry *out);
 
-/* True if the key was deleted and left behind its flags, its lock, or a lock delay without a lease.
- * Plans keep only the delay, and coordinate_plan_lock_release cleans up. */
+/* True if a deleted key has left metadata behind: flags, a lock, or a lock delay without a lease.
+ * coordinate_plan ignores all of it except the delay, and coordinate_plan_lock_release cleans it
+ * up. */
 bool coordinate_meta_is_orphaned(const struct kv *kv, struct span key, struct arena *arena);
 
 /* ---- transactions ---- */
@@ -111,8 +116,8 @@ struct coordinate_result {
     struct coordinate_entry entry;
     bool with_value;
     bool absent; /* get-or-empty found no key, so the indexes are 0 */
-    /* True if get-tree returned this key, so no compare fails if it is deleted before the
-     * commit. */
+    /* True if the result comes from get-tree. No compare then detects that the key is deleted
+     * before the commit. */
     bool unguarded;
 };
 

@@ -15,7 +15,8 @@ enum {
     WRITES_PER_OP = 5,
     COMPARES_PER_OP = 4,
     NESTED_OPS_MAX = 32,
-    /* These two limits on compares leave enough of KV_OPS_MAX for nested operations. */
+    /* The next two constants limit the number of compares, so that nested operations still fit in
+     * KV_OPS_MAX. */
     BLIND_SLOTS_MAX = 8,
     SESSION_GUARDS_MAX = 16,
     /* Limits the results that repeat keys of an earlier get-tree. Otherwise a small request could
@@ -223,7 +224,8 @@ static bool unlock(struct plan *p, struct slot *s, const struct coordinate_op *o
 {
     if (!op->session.len)
         return fail(p, "missing session");
-    /* As in Consul, a session that has ended is no error here: it just holds no lock. */
+    /* As in Consul, an expired or destroyed session gets no error of its own here. It is treated
+     * like any session that does not hold the lock. */
     if (!s->there || !span_equal(s->entry.session, op->session))
         return fail(p,
                     "failed to unlock key \"%.*s\", lock isn't held, or is held by another session",
@@ -302,7 +304,8 @@ static bool check_none(struct plan *p, struct slot *s, const struct coordinate_o
     return !s->there || fail(p, "key \"%.*s\" exists", SPAN_ARG(op->key));
 }
 
-/* Deletes the key but keeps a running lock delay: clients delete a lock that they have lost. */
+/* Deletes the key but keeps a running lock delay, because clients often delete a lock's key after
+ * losing the lock. */
 static bool remove_key(struct plan *p, struct slot *s, const struct coordinate_op *op)
 {
     (void)op;
@@ -582,7 +585,8 @@ static bool write_meta(struct plan *p, const struct slot *s)
     return put(p, place, value, s->outlives ? 0 : s->lease);
 }
 
-/* Deletions come before puts, because a key that exists at the end was written after them. */
+/* Builds the transaction's writes. Deletions come before puts, because a key that exists at the end
+ * was written after any deletion of it. */
 static bool write_all(struct plan *p)
 {
     for (size_t i = 0; i < p->n_trees; i++) {

@@ -157,7 +157,8 @@ bool coordinate_meta_is_orphaned(const struct kv *kv, struct span key, struct ar
     coordinate_meta_get(kv, key, arena, &about);
     if (coordinate_meta_is_empty(&about) || kv_get(kv, coordinate_build_store_key(key, arena), 0))
         return false;
-    /* A key that was deleted with its session leaves its metadata for the lock delay. */
+    /* If the session is gone too, the metadata is not orphaned: it is needed to start the lock
+     * delay. */
     if (about.session.len)
         return kv_get(kv, coordinate_session_key(about.session, arena), 0) != NULL;
     /* A remaining lock delay needs a lease, or it would be stored for ever. */

@@ -33,7 +33,7 @@ bool enroll_is_host(struct span text)
     return consists_of(text, ALPHANUMERIC "._-", ENROLL_HOST_MAX);
 }
 
-/* Every format starts with its number. */
+/* Reads and checks the format number with which every token and record starts. */
 static bool read_format(struct span *in)
 {
     uint8_t format;

@@ -18,7 +18,8 @@ enum {
     ENROLL_USES_MAX = 16,
     ENROLL_TOKEN_TTL_S = 86400,
     ENROLL_TOKEN_TTL_MAX_S = 30 * 86400,
-    /* The time for a joined machine to start its server. An expired token is listed as long. */
+    /* How long a machine may take to start its server after joining. Expired tokens stay listed for
+     * the same time. */
     ENROLL_ADMISSION_TTL_S = 7 * 86400,
 };
 
@@ -26,8 +27,9 @@ enum {
  * one rename replaces both. */
 #define ENROLL_MEMBER_FILE "member.pem"
 #define ENROLL_TRUST_FILE "ca.pem"
-#define ENROLL_RESET_FILE "reset-root" /* a password hash that the member is to give to root */
-#define ENROLL_RESET_REFUSAL_FILE "reset-root.refused" /* why the member cannot do that */
+#define ENROLL_RESET_FILE "reset-root" /* holds the hash of a new password for root */
+/* holds the reason why the member refused to reset root's password */
+#define ENROLL_RESET_REFUSAL_FILE "reset-root.refused"
 
 /* A member's name: letters, digits and . _ - */
 bool enroll_is_name(struct span text);
@@ -53,8 +55,9 @@ bool enroll_parse_token(struct span text, struct arena *arena, struct enroll_tok
 struct enroll_ca {
     struct span certificate; /* PEM; an operator's own CA may be followed by its issuers */
     struct span sealed_key;
-    /* During a rotation: the former `certificate`, and the new CA signed by the former one. The
-     * latter is empty if both CAs have a common issuer. */
+    /* Set during a CA rotation: `previous` is the old CA's certificate, and `cross_certificate` is
+     * the new CA signed by the old CA. `cross_certificate` is empty if both CAs have a common
+     * issuer. */
     struct span previous, cross_certificate;
 };
 void enroll_encode_ca(const struct enroll_ca *ca, struct buf *out);
@@ -65,10 +68,11 @@ struct enroll_stored_token {
     struct span hash, creator; /* hash: SHA-256 of the secret */
     int64_t uses, used, until_s;
     uint64_t cluster; /* the id of the cluster that created it */
-    /* For ENROLL_REGION: the new region's name, and the one that this cluster takes if it is not a
-     * region by then. */
+    /* For ENROLL_REGION: `region` names the new region. `founder` becomes this cluster's region
+     * name if it has none when the token is used. */
     struct span region, founder;
-    struct span ca_fingerprint; /* of the CA that it pins; the token ends with that CA */
+    /* The CA that the token pins. The token is valid only while that CA is. */
+    struct span ca_fingerprint;
 };
 void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf *out);
 bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out);
@@ -77,10 +81,10 @@ bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out)
 struct enroll_admission {
     struct span name, token_id;
     struct span request_hash;    /* SHA-256 of its CSR, by which a repeated request is recognized */
-    uint64_t replaces;           /* a member's ID, or 0 */
+    uint64_t replaces;           /* ID of the member that the machine replaces, or 0 */
     int64_t until_s;             /* 0 once the token of a new region is revoked */
     uint64_t cluster;            /* the id of the cluster that admitted it */
-    struct span region, founder; /* those of the token, if the machine starts a new region */
+    struct span region, founder; /* copied from the token if the machine starts a new region */
 };
 void enroll_encode_admission(const struct enroll_admission *a, struct buf *out);
 bool enroll_decode_admission(struct span in, struct enroll_admission *out);
@@ -95,8 +99,12 @@ bool enroll_decode_certificate(struct span in, struct enroll_certificate *out);
 
 /* A region's report on the certificates of its members. */
 struct enroll_region_report {
-    uint64_t origin; /* the region's writer id, which tells it from an earlier one of its name */
-    struct span ca_fingerprint; /* empty while a member or an admitted machine lacks that CA */
+    /* The region's replication writer id. It distinguishes the region from an earlier region of the
+     * same name. */
+    uint64_t origin;
+    /* Fingerprint of the CA that the region's members use. Empty while any member or admitted
+     * machine does not use that CA yet. */
+    struct span ca_fingerprint;
 };
 void enroll_encode_region_report(const struct enroll_region_report *r, struct buf *out);
 bool enroll_decode_region_report(struct span in, struct enroll_region_report *out);

@@ -34,21 +34,23 @@ bool flagset_kills(struct span definition, struct arena *arena)
            (flagset_is_killed(&def) || is_disabled(&def));
 }
 
-/* True if the field is one of those that switch a flag off, and does so. */
+/* True if this field of a flag definition switches the flag off. */
 static bool switches_off(const struct fval_member *m)
 {
     struct fval alone = { .type = FVAL_OBJECT, .n = 1, .members = m };
     return flagset_is_killed(&alone) || is_disabled(&alone);
 }
 
-/* The shorthands have the default variant "off" unless the definition names another. */
+/* Returns the name of the default variant. For a flag in shorthand form it is "off", unless the
+ * definition names another. */
 static struct span default_variant(const struct fval *def)
 {
     const struct fval *name = fval_find(def, SPAN("defaultVariant"));
     return name ? fval_span(name) : SPAN("off");
 }
 
-/* True if the flag's rules may now give somebody another variant than a default that means "on". */
+/* True if switching the flag off could turn the feature on for some users: the default variant
+ * means "on", and the flag's rules may currently select another variant. */
 static bool falls_back_to_on(const struct fval *def)
 {
     const struct fval *targeting = fval_find(def, SPAN("targeting"));
@@ -226,7 +228,7 @@ static bool variants_write(const struct side *sides, struct buf *out)
     return true;
 }
 
-/* False if each result of the rule is known to be null or one of the variants. */
+/* True if the rule may return something other than null or the name of one of the variants. */
 static bool may_leave_variants(const struct fval *rule, const struct fval *variants)
 {
     if (rule->type != FVAL_OBJECT || rule->n != 1)
@@ -245,8 +247,8 @@ static bool may_leave_variants(const struct fval *rule, const struct fval *varia
     return false;
 }
 
-/* The merged flag has the variants of both sides. A rule that computes the name of a variant which
- * only the other side has must still fail. */
+/* The merged flag has the variants of both the old and the new definition. Makes sure that the rule
+ * of `s` still fails if it computes a variant name that only `other` defines. */
 static void exclude_foreign_variants(struct side *s, const struct side *other, struct arena *arena)
 {
     const struct fval *rule = fval_find(&s->plain, SPAN("targeting"));
@@ -311,7 +313,8 @@ const char *flagset_blend(struct span before, struct span after, struct span con
     if (!field_is_equal(old, new, "bucketing") && flagset_may_split(&old->plain) && new_splits)
         return "bucketing cannot change in a rollout";
     struct span common = span_is(new->first, "null") ? new->first : old->first;
-    /* An unmet prerequisite gives the merged default variant, also outside the waves. */
+    /* Refuse to change the default variant of a flag with prerequisites. Every user with an unmet
+     * prerequisite gets that variant, including users outside the rollout's waves. */
     const struct fval *needs = fval_find(&old->stored, SPAN("prerequisites"));
     if (needs && needs->n && !span_equal(common, old->first))
         return "a rollout cannot disable a flag with prerequisites or remove its default variant";

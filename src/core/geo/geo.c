@@ -285,8 +285,8 @@ static bool network_read(struct span text, struct geo_network *out)
     return true;
 }
 
-/* Assigns the newest rule to the network, country or continent that a line of the geo map begins
- * with. Sets *before to its previous rule, or to the new rule if it had none. */
+/* Assigns the newest rule to `word`, the network, country or continent at the start of a geo map
+ * line. Sets *before to the rule that `word` had, or to the new rule if it had none. */
 static bool assign_subject(struct geo *g, struct span word, struct map *seen, uint32_t *before)
 {
     struct listed l = { .rule = (uint32_t)g->rules.n - 1 };

@@ -68,7 +68,8 @@ enum keys_raw keys_raw_protection(struct span key, struct span end)
         end = KEYS_RESERVED_END;
     if (span_compare(key, KEYS_RESERVED_END) >= 0 || span_compare(end, KEYS_RESERVED) <= 0)
         return KEYS_RAW_OPEN;
-    /* If the range stays in the key's own row, a shorter prefix that contains it does not apply. */
+    /* If the whole range lies within the key's longest reserved prefix, ignore the rules of shorter
+     * prefixes. */
     bool inside = own >= 0 && span_compare(end, keys_prefix_end((enum keys_name)own)) <= 0;
     uint8_t strictest = KEYS_RAW_OPEN;
     for (int i = inside ? own : 0; i < KEYS_COUNT && span_compare(keys_rows[i].prefix, end) < 0;

@@ -51,8 +51,9 @@ static inline struct span keys_prefix(enum keys_name name)
     return keys_rows[name].prefix;
 }
 
-#define KEYS_DELETED_POLICIES "confman/vault/deleted-policy/" /* names that stay reserved */
-#define KEYS_DISABLED_STORE "confman/vault/disabled-store"    /* see core/region/parent.h */
+/* names of deleted Vault policies, which stay reserved */
+#define KEYS_DELETED_POLICIES "confman/vault/deleted-policy/"
+#define KEYS_DISABLED_STORE "confman/vault/disabled-store" /* see core/region/parent.h */
 #define KEYS_RESERVED SPAN("confman/")
 #define KEYS_RESERVED_END SPAN("confman0")
 
@@ -82,10 +83,10 @@ struct keys_buffer {
     struct span key; /* points into `bytes` */
 };
 
-/* Computes the keys that a user must be allowed to write to have a special permission on [key,
- * end), or on `key` alone if `end` is empty. `permission` is a row of keys.def with KEYS_WHO_RIGHT.
- * The result goes into `from` and `to`. Returns false if these keys have no such separate
- * permission. */
+/* A special permission is stored as write permission on a range of reserved keys. Computes that
+ * range (`from`, `to`) for the keys [key, end), or for `key` alone if `end` is empty. `permission`
+ * is a row of keys.def with KEYS_WHO_RIGHT. Returns false if the permission does not exist for
+ * these keys. */
 bool keys_get_permission_range(enum keys_name permission, struct span key, struct span end,
                                unsigned cluster_version, struct keys_buffer *from,
                                struct keys_buffer *to);

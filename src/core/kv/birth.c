@@ -1,13 +1,13 @@
-/* Remembers when and by whom a key was created, even after its first version has been dropped.
+/* Remembers when and by whom a key was created, even after compaction has dropped its first
+ * version.
  *
- * A key's life runs from a creation to the next deletion. While the first version of a life is
- * kept, it holds this information. If it is dropped and later versions remain, a separate note
- * does. A key needs at most one note: versions are dropped oldest first, so only one life can be
- * incomplete.
+ * The version that created the key holds this information. If that version is dropped while later
+ * ones remain, the information moves to a separate note. A key needs at most one note even if it
+ * was deleted and recreated, because versions are dropped oldest first.
  *
- * Members free versions at their own pace. So a first version that was compacted before notes were
- * enabled counts as unknown on all members, even those that still have it in memory; a note records
- * that. */
+ * Members free versions at different times, but must answer alike. So if the first version was
+ * compacted before notes were enabled, a note marks the creation as unknown, even on members that
+ * still have that version in memory. */
 #include "core/kv/kv_int.h"
 
 struct birth {

@@ -1,13 +1,13 @@
 /* Keeps the history of some keys (see core/keys) beyond compaction, so that rollback can read it.
  *
- * Compaction trims these histories by their own limits on count and age. The age limit is a second
- * compact revision, the floor: the newest revision before a given day. Nothing is known below the
- * floor; from the floor on, everything is known except what the count limit dropped. Such a gap is
- * detectable, because the key's oldest version is then not a first version.
+ * These histories have their own limits on count and age. The age limit acts as a second compact
+ * revision, called the floor: the newest revision before a given day. History below the floor is
+ * gone. From the floor on, only versions that the count limit dropped are missing. Such a gap is
+ * detectable, because the key's oldest version is then not the one that created it.
  *
- * Version numbers continue across deletions, so that a key never has the same number twice. A key
- * that is dropped with its whole history raises `gone`, from which every new key starts
- * counting. */
+ * Version numbers continue across deletions, so that a key never has the same number twice. When a
+ * key's whole history is dropped, the counter `gone` is raised, and new keys start counting from
+ * there. */
 #include "core/kv/kv_int.h"
 
 enum { DAY_MS = 24 * 3600 * 1000 };
@@ -24,8 +24,8 @@ int64_t kv_kept_revision(const struct kv *kv)
 
 /* ---- which versions are kept ---- */
 
-/* Returns the index of the first version that a count limit keeps. A deletion just before it is
- * kept too, so that the oldest version is a first version only if nothing preceded it. */
+/* Returns the index of the oldest version that a count limit keeps. A tombstone just before that
+ * version is kept too. Otherwise a recreated key would look as if it had no earlier history. */
 static size_t first_within_count(const struct kv_cut *add_count_limit, const struct kv_key *key)
 {
     size_t n = key_before(key, add_count_limit->revision + 1, 0);
@@ -171,9 +171,9 @@ static int64_t newest_day(const struct kv *kv)
     return v && v->mod_revision >= kv->compact ? kv_updated_ms(v) / DAY_MS : 0;
 }
 
-/* Enables history retention. Versions compacted earlier stay gone. For a deletion exactly at the
- * compact revision, members may or may not still have the deleted version, so its version number is
- * ignored. */
+/* Enables history retention. Versions that were already compacted stay gone. The version number of
+ * a key deleted exactly at the compact revision is ignored, because only some members may still
+ * have that version. */
 void kv_keep_begin(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;
@@ -237,7 +237,8 @@ int64_t kv_keep_ended(struct kv *kv, const struct kv_key *key)
     return ended;
 }
 
-/* Records the day of a write. If the clock was ahead for a while, the future day is corrected. */
+/* Records the day of a write. If the last recorded day is in the future because the clock was
+ * wrong, it is corrected. */
 void kv_keep_written(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;

@@ -17,10 +17,11 @@ struct kv_version {
     uint32_t type : 3; /* enum kv_type */
     bool tombstone : 1;
     bool leased : 1;
-    bool based : 1;        /* an offset is stored that turns etcd's version into the REST version */
-    bool stamped : 1;      /* a replication timestamp is stored, as the key is shared by regions */
-    uint32_t embedded : 5; /* distance back to the key in words; 0 if it has a kv_detail */
-    /* The author's id; if embedded, kv_sub_revision is in the low KV_SUB_BITS. */
+    bool based : 1;   /* an offset is stored that turns etcd's version into the REST version */
+    bool stamped : 1; /* a replication timestamp is stored, as the key is shared by regions */
+    /* distance back to the key, in words; 0 if the version has a kv_detail */
+    uint32_t embedded : 5;
+    /* The author's id. In an embedded version, the low KV_SUB_BITS hold kv_sub_revision. */
     uint32_t writer : 20;
     uint8_t value[];
 };

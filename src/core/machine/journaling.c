@@ -99,8 +99,8 @@ static void describe_other(const struct machine *m, const struct request *r,
     }
 }
 
-/* A restore yields one entry, from the first leader that reports the new cluster id. A new cluster
- * yields none. */
+/* Builds the journal entry for a cluster event. A restore from backup gets one entry, when the
+ * first leader reports the new cluster id. Starting a new cluster gets no entry. */
 static void describe_event(struct machine *m, const struct request *r, struct journal_line *out)
 {
     uint64_t was = journal_get_cluster_id(m->journal);

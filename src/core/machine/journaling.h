@@ -8,7 +8,8 @@ struct journaling_before {
     uint8_t level;
 };
 struct journaling_before journaling_before(const struct machine *m);
-/* Call after the command was applied without an error. `changes` are those of its goal. */
+/* Writes the journal entries of a command that was applied without an error. `changes` lists the
+ * user and role changes that were made to reach the request's `goal`, if it has one. */
 void journaling_on_applied(struct machine *m, const struct command *c,
                            struct journaling_before before, struct auth_changes changes,
                            struct arena *arena);

@@ -40,10 +40,11 @@ static size_t count_deleted(const struct kv *kv, const struct kv_delete *d)
         return (size_t)kv_count(kv, d->key, d->range_end);
     struct kv_stats stats;
     kv_stats(kv, &stats);
-    return (size_t)stats.keys; /* an upper bound */
+    return (size_t)stats.keys; /* the total number of keys is an upper bound */
 }
 
-/* Counts both branches, since it is not known yet which will run. */
+/* Counts the keys that a transaction may delete. Both branches are counted, since it is not known
+ * yet which will run. */
 static size_t count_txn(const struct kv *kv, const struct kv_txn *t);
 
 static size_t count_ops(const struct kv *kv, const struct kv_op *ops, size_t n)

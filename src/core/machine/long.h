@@ -17,8 +17,8 @@ bool long_command_begin(struct machine *m, uint64_t index, uint64_t term, struct
  * is unfinished, the store may only be closed afterwards. */
 void long_command_close(struct machine *m);
 
-/* False if the key was deleted or left the lease, but the lease table has not been cleaned up
- * yet. */
+/* True if the key is really attached to the lease. The lease table can still list a key that was
+ * deleted or moved, until its cleanup steps have run. */
 bool long_key_has_lease(const struct machine *m, int64_t lease, struct span key);
 
 /* ---- defined in apply.c ---- */

@@ -32,10 +32,12 @@ static struct span move_below(struct span root, struct span key, struct keys_buf
     return span_of(out->bytes, root.len + len);
 }
 
-/* Grants of earlier releases have a permission on "confman/log/ENV/PREFIX" beside the one on
- * "confman/config/ENV/PREFIX". But reasons are stored in "confman/log/KIND/ENV/", so for an
- * environment named "config" or "flag", it covers the reasons of all environments. Returns true if
- * the caller has such a pair, and no permission on the changed keys or on all reasons. */
+/* True if the caller's access to these change reasons comes only from an obsolete permission.
+ *
+ * Earlier releases granted "confman/log/ENV/PREFIX" together with "confman/config/ENV/PREFIX". But
+ * reasons are stored in "confman/log/KIND/ENV/". So for an environment named "config" or "flag",
+ * that grant covers the reasons of all environments. A caller with permission on the changed keys,
+ * or on all reasons, does not rely on it. */
 static bool relies_on_obsolete_grant(const struct needs *needs, enum auth_right right,
                                      struct span key, struct span end)
 {
@@ -72,7 +74,8 @@ static void add_put(struct needs *needs, const struct machine *m, const struct k
     needs->write |= p->lease && lease_has_protected_keys(m->lease, p->lease);
 }
 
-/* Both branches count. The depth is limited when the request is decoded. */
+/* Adds the permissions that both branches of a transaction need. The recursion is safe because the
+ * decoder limits the nesting depth. */
 static void add_txn(struct needs *needs, const struct machine *m, const struct kv_txn *t)
 {
     for (size_t i = 0; i < t->n_compares; i++)

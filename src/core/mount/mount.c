@@ -93,7 +93,8 @@ const struct mount *mount_sharing_store(const struct mount_table *t, const char 
     return m;
 }
 
-/* The built-in AppRole mount has a prefix of its own. */
+/* The built-in AppRole mount never shares roles, because it stores them under a separate key
+ * prefix. */
 bool mount_shares_roles(const struct mount *m, const char *type, const char *store)
 {
     return m->state != MOUNT_DUPLICATE && mount_is_auth(m->path) && !strcmp(m->store, store) &&
@@ -139,7 +140,8 @@ static bool is_in_the_way(const struct mount *m, const struct mount *r)
         return has_path && strcmp(m->path, r->path) != 0;
     if (has_path && overlaps(m->path, r->path))
         return true;
-    /* A record hides the built-in mount of its store. */
+    /* A built-in mount with the same storage name is in the way too, because the new record would
+     * hide it. */
     return (same_store && has_path && !m->recorded) || mount_shares_roles(m, r->type, r->store);
 }
 
@@ -157,7 +159,7 @@ struct reader {
     struct mount_table table;
     const struct kv *kv;
     struct arena *arena;
-    struct span prefix; /* of the keys that are being scanned */
+    struct span prefix; /* prefix of the keys that are being scanned */
     struct span found;
 };
 
@@ -187,7 +189,9 @@ static bool add_record(void *context, struct span key, const struct kv_version *
     return true;
 }
 
-/* Within one era, a path wins against the paths below it. */
+/* True if mount record a wins a conflict with b. The record that the newer home region wrote
+ * (higher era) wins. On a tie the path that sorts first wins, so a path beats the paths below
+ * it. */
 static bool wins(const struct mount *a, const struct mount *b)
 {
     return a->era != b->era ? a->era > b->era : strcmp(a->path, b->path) < 0;
@@ -200,8 +204,9 @@ static void mark_duplicate(const struct mount_table *t, struct mount *m)
             m->state = MOUNT_DUPLICATE;
 }
 
-/* A record loses even to one that is displaced itself. Removing a record therefore never displaces
- * a live one. */
+/* Marks the loser of each conflict between m and another mount as displaced (inactive). A mount
+ * loses even if the winner is itself displaced. That way, removing a record never deactivates
+ * another mount. */
 static void mark_displaced(const struct mount_table *t, struct mount *m)
 {
     for (const char *slash = m->path; (slash = strchr(slash, '/')); slash++) {
@@ -242,7 +247,8 @@ struct mount_table mount_table_read_records(const struct kv *kv, struct arena *a
 
 /* ---- mounts without a record ---- */
 
-/* Adds a mount unless the table has it. `path` is that of the built-in mount, if it is one. */
+/* Adds a mount that has no record, unless it is already in the table. `path` is the mount's path if
+ * it may be a built-in mount. */
 static void add_unrecorded(struct reader *r, const char *type, const char *store, const char *path,
                            const char *uuid)
 {
@@ -258,7 +264,8 @@ static void add_unrecorded(struct reader *r, const char *type, const char *store
     add(&r->table, m);
 }
 
-/* An accessor has the form auth_TYPE_UUID, and its value is the store. */
+/* Adds the auth method that an accessor key identifies. The accessor has the form auth_TYPE_UUID,
+ * and the key's value is the storage name. */
 static bool add_accessor(void *context, struct span key, const struct kv_version *v)
 {
     struct reader *r = context;
@@ -280,15 +287,17 @@ static bool find_first(void *context, struct span key, const struct kv_version *
     return !v;
 }
 
-/* An auth method keeps its own credentials as transit keys. The store of one with a long path does
- * not begin with "auth:". */
+/* True if the storage name belongs to an auth method. Auth methods store credentials as transit
+ * keys, and must not be mistaken for transit engines. The table is checked too, because the name
+ * lacks the "auth:" prefix if the method's path is long. */
 static bool is_auth_store(const struct mount_table *t, const char *store)
 {
     const struct mount *m = mount_next_of_store(t, store, NULL);
     return strncmp(store, "auth:", 5) == 0 || (m && mount_is_auth(m->path));
 }
 
-/* Adds a secrets engine for each store that is named by the path segment after the prefix. */
+/* Adds a secrets engine for each storage name that has data, that is, for each distinct key segment
+ * after the prefix. */
 static void add_engines(struct reader *r, const char *type, const char *prefix)
 {
     r->prefix = span_text(prefix);
@@ -302,7 +311,8 @@ static void add_engines(struct reader *r, const char *type, const char *prefix)
         if (name.len && !is_auth_store(&r->table, store))
             add_unrecorded(r, type, store, strcmp(type, "kv") ? NULL : store, "");
         from = r->found.len > r->prefix.len + name.len
-                   ? ARENA_JOIN(r->arena, r->prefix, name, SPAN("0")) /* follows the slash */
+                   /* '0' is the byte after '/' */
+                   ? ARENA_JOIN(r->arena, r->prefix, name, SPAN("0"))
                    : ARENA_JOIN(r->arena, r->found, span_of("", 1));
     }
 }

@@ -16,16 +16,19 @@
 #include "core/kv/kv.h"
 
 #define MOUNT_RECORDS "confman/mount/"
-#define MOUNT_STORES "confman/vault/store/" /* one key for each store that has had a record */
+/* prefix of one key for each storage name that a mount record has used */
+#define MOUNT_STORES "confman/vault/store/"
 #define MOUNT_TABLE_VERSION "confman/vault/mounts" /* serializes changes of the table */
-#define MOUNT_DISPLACED_PREFIX "displaced:"        /* begins the name of a displaced mount */
+/* prefix of the listed name of a mount that a conflict has made inactive */
+#define MOUNT_DISPLACED_PREFIX "displaced:"
 
 enum mount_state { MOUNT_LIVE, MOUNT_DISPLACED, MOUNT_DUPLICATE };
 
 struct mount {
     const char *path; /* no trailing slash; auth methods start with "auth/" */
     const char *type, *store;
-    const char *uuid; /* only the first digits if it is known from an accessor; may be empty */
+    /* May be empty. Has only the first digits if the mount is known only from its accessor. */
+    const char *uuid;
     bool recorded;
     enum mount_state state;
     int64_t era;
@@ -43,32 +46,36 @@ struct mount_table mount_table_read_records(const struct kv *kv, struct arena *a
 /* Also reads the mounts that have only data or an accessor. */
 struct mount_table mount_table_read(const struct kv *kv, struct arena *arena);
 
-/* Returns the live or displaced mount whose record is at this path, or NULL. */
+/* Returns the mount whose record is at this path, even if a conflict has made it inactive. Returns
+ * NULL if there is none. */
 const struct mount *mount_at(const struct mount_table *t, struct span path);
-/* Iterates over the entries of a store, duplicates included. Start with `after` set to NULL. */
+/* Iterates over the mounts with this storage name, including duplicate records. Start with `after`
+ * set to NULL. */
 const struct mount *mount_next_of_store(const struct mount_table *t, const char *store,
                                         const struct mount *after);
-/* Returns a mount of another type that has the same store, or NULL. */
+/* Returns a mount of another type that has the same storage name, or NULL. */
 const struct mount *mount_sharing_store(const struct mount_table *t, const char *type,
                                         const char *store);
 /* True if m and an auth method of another type keep their roles or users under the same keys. */
 bool mount_shares_roles(const struct mount *m, const char *type, const char *store);
 /* Returns a mount whose record is at, above or below the path, or NULL. */
 const struct mount *mount_overlapping(const struct mount_table *t, const char *path);
-/* True if a record has taken the path or the store of a built-in mount. */
+/* True if a stored mount uses the path or the storage name of this built-in mount. */
 bool mount_built_in_is_hidden(const struct mount_table *t, const struct kv *kv, const char *path,
                               const char *store, struct arena *arena);
 
 bool mount_is_auth(const char *path);
-/* Returns the path of a live mount, or the name under which a displaced one is listed. */
+/* Returns the path of an active mount. For a mount that a conflict has made inactive, returns the
+ * name under which it is listed. */
 const char *mount_name(const struct mount *m, struct arena *arena);
 
-/* Returns a mount without its state. The type and store are empty if the value is no record. */
+/* Decodes a mount record, without computing `state`. The mount's type and store are empty if the
+ * value is not a valid record. */
 struct mount *mount_decode(struct span key, struct span value, struct arena *arena);
 /* Returns the mount that writing the record r would move, replace or overlap, or NULL. */
 const struct mount *mount_in_the_way(const struct mount_table *t, const struct mount *r);
-/* True for the keys that only support the records, and hold nothing that a user wrote. */
+/* True for the mount table's internal bookkeeping keys, which hold no user data. */
 bool mount_key_is_bookkeeping(struct span key);
-/* Each enabled auth method has a key that is named by its accessor and holds its store. */
+/* Returns the key that maps an enabled auth method's accessor to its storage name. */
 struct span mount_accessor_key(const struct mount *m, struct arena *arena);
 bool mount_key_is_accessor(struct span key);

@@ -50,7 +50,8 @@ json_t *policy_normalize(struct span text)
         json_t *rule = json_array_get(rules, i);
         const char *pattern = json_string_value(json_array_get(rule, 0));
         unsigned capabilities = (unsigned)json_integer_value(json_array_get(rule, 2));
-        pattern += pattern[0] == '/' && pattern[1] != '/'; /* matching ignores one slash */
+        /* Strip a single leading slash, which matching ignores. */
+        pattern += pattern[0] == '/' && pattern[1] != '/';
         if (!json_object_get(paths, pattern))
             json_object_set_new(paths, pattern, json_array());
         json_array_append_new(json_object_get(paths, pattern),
@@ -78,7 +79,8 @@ json_t *policy_edit_between(json_t *before, json_t *after)
     return edit;
 }
 
-/* Returns a new list of one rule that allows no more than either list. */
+/* Intersects two rule lists. Returns a new list with one rule that allows only what both lists
+ * allow. */
 static json_t *intersect(json_t *these, json_t *those)
 {
     json_t *a = json_array_get(these, 0), *b = json_array_get(those, 0);

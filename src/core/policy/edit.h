@@ -17,5 +17,6 @@ json_t *policy_normalize(struct span text);
 json_t *policy_edit_between(json_t *before, json_t *after);
 /* Returns a new object with the patterns that policy_narrow would change, and their new rules. */
 json_t *policy_narrowed_paths(json_t *policy, json_t *edit);
-/* Narrows a normalized policy by an edit, and returns true if that changed it. */
+/* Removes from a normalized policy the access that the edit removed. Returns true if the policy
+ * changed. */
 bool policy_narrow(json_t *policy, json_t *edit);

@@ -37,7 +37,7 @@ static bool is_prefix(struct span p)
     return p.len && p.data[p.len - 1] == '*';
 }
 
-/* Bytes of a pattern that match "+" and "*" without being wildcards. */
+/* Escape bytes that stand for a literal "+" or "*" in a pattern. */
 enum { LITERAL_PLUS = 1, LITERAL_STAR = 2 };
 
 static uint8_t unescape(uint8_t c)
@@ -139,7 +139,8 @@ static enum expansion expand_template(struct policy_match *m, const char *text, 
     return unknown ? EXPANSION_UNKNOWN : wildcard ? EXPANSION_WILDCARD : EXPANSION_PLAIN;
 }
 
-/* A missing value could be any text, even one with slashes, so every wildcard matches any text. */
+/* Matches a pattern in which a template variable had no value. That value could be any text,
+ * including slashes, so every wildcard is treated as matching any text. */
 static enum path_match match_any_value(const struct policy_match *m, struct span pattern)
 {
     char *glob = arena_text(m->arena, pattern);
@@ -149,7 +150,8 @@ static enum path_match match_any_value(const struct policy_match *m, struct span
     return policy_glob_matches(glob, arena_text(m->arena, m->path)) ? MATCH_FULL : MATCH_NONE;
 }
 
-/* Makes the rule the deciding one or, if `merges` is set, adds it to those with its pattern. */
+/* Records a matching rule. It replaces the earlier matches or, if `merges` is set, is combined with
+ * the earlier rules that have the same pattern. */
 static void add_rule(struct policy_match *m, json_t *body, struct span pattern,
                      unsigned capabilities, bool merges)
 {
@@ -181,7 +183,8 @@ void policy_match(struct policy_match *m, json_t *policy)
         m->below = m->below || (capabilities && !(capabilities & POLICY_DENY));
         if (how == MATCH_BELOW || m->denied)
             continue;
-        /* A wildcard in place of a value lowers the rule's rank, so such a deny always wins. */
+        /* A deny rule whose template expanded to a wildcard always wins. Otherwise the wildcard
+         * would make it less specific than other rules. */
         m->denied = kind != EXPANSION_PLAIN;
         int order = m->denied || !m->rules ? 1 : compare(pattern, m->pattern);
         if (order >= 0)

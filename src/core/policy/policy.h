@@ -39,7 +39,8 @@ struct policy_match {
      * applies for any value, and other rules are skipped. */
     const char *(*variable)(void *context, struct span name);
     void *context;
-    /* Use values with a slash or wildcard as plain text. The result must only restrict access. */
+    /* If set, a template value that contains a slash or wildcard is substituted as plain text. Use
+     * the result only to restrict access, never to grant it. */
     bool literal;
 
     bool skipped;        /* a rule was skipped that would be used with `literal` */
@@ -47,7 +48,7 @@ struct policy_match {
     unsigned capabilities;
     struct policy_rule *rules; /* all rules with that pattern; NULL if none matches */
     bool below;  /* true if some rule grants access to a path that starts with the requested path */
-    bool denied; /* a deny rule applies whatever its rank */
+    bool denied; /* a deny rule applies, even if other patterns are more specific */
 };
 void policy_match(struct policy_match *m, json_t *policy);
 bool policy_has_deny(json_t *policy); /* policy may be NULL */

@@ -29,7 +29,7 @@ void prepared_list(const struct kv *kv, struct arena *arena, struct kv_range_res
     struct kv_range all = { .key = SPAN(PREPARED_KEYS),
                             .range_end = kv_prefix_end(SPAN(PREPARED_KEYS), arena),
                             .limit = PREPARED_QUERIES_MAX };
-    CHECK(kv_range(kv, &all, arena, out) == ERR_OK); /* The newest revision is always there. */
+    CHECK(kv_range(kv, &all, arena, out) == ERR_OK); /* Reading the current revision cannot fail. */
 }
 
 static struct prepared_texts read_texts(const struct jdoc *object, const char *name,
@@ -171,7 +171,9 @@ bool prepared_resolve(const struct kv *kv, struct span name, struct arena *arena
 {
     if (!name.len || name.len > PREPARED_NAME_MAX)
         return false;
-    if (prepared_is_id(name)) /* A template has no name to fill in. */
+    /* A template cannot be run by ID, because its variables are filled in from the requested
+     * name. */
+    if (prepared_is_id(name))
         return prepared_find_by_id(kv, name, arena, out) && !out->is_template;
     for (size_t len = name.len + 1; len-- > 0;) {
         const struct kv_version *v = kv_get(kv, prepared_key(span_of(name.data, len), arena), 0);
@@ -226,8 +228,8 @@ static void try_catalog(const struct prepared_query *q, const struct catalog *c,
             out->service = s;
 }
 
-/* Returns the region at this position of the failover list, or NULL if it is unknown or has come
- * before. */
+/* Returns the region at this position of the failover list. Returns NULL if the region is unknown
+ * or appears earlier in the list. */
 static const struct catalog_region *candidate(const struct prepared_query *q,
                                               const struct catalog_regions *regions, size_t nearest,
                                               size_t at)

@@ -13,10 +13,10 @@
 
 enum {
     PREPARED_LEVEL = 14,         /* the cluster version from which queries can be written */
-    PREPARED_QUERIES_MAX = 4096, /* in one region */
-    PREPARED_BYTES_MAX = 8192,   /* of a definition */
+    PREPARED_QUERIES_MAX = 4096, /* maximum queries in one region */
+    PREPARED_BYTES_MAX = 8192,   /* maximum size of a query's definition */
     PREPARED_NAME_MAX = 253,
-    PREPARED_ITEMS_MAX = 32, /* tags, datacenters, and pairs of each kind of metadata */
+    PREPARED_ITEMS_MAX = 32, /* maximum tags, datacenters, or metadata pairs of each kind */
 };
 
 struct prepared_texts {
@@ -38,7 +38,7 @@ struct prepared_query {
     struct prepared_pairs node_meta, service_meta;
     int64_t nearest;
     struct prepared_texts datacenters;
-    struct span ttl; /* of DNS records, as a duration; may be empty */
+    struct span ttl; /* TTL of DNS records, as a duration; may be empty */
     uint32_t ttl_s;
     int64_t created, modified; /* revisions */
 };
@@ -64,14 +64,15 @@ bool prepared_selects(const struct prepared_query *q, const struct catalog_insta
                       struct arena *scratch);
 
 struct prepared_result {
-    const struct catalog_region *region;   /* the last region that was tried; NULL for this one */
-    const struct catalog_service *service; /* NULL unless the query selects an instance there */
+    const struct catalog_region *region;   /* the last region tried; NULL for the local region */
+    const struct catalog_service *service; /* NULL if the query selects no instance in `region` */
     unsigned failovers;                    /* the number of other regions that were tried */
     uint32_t scanned;                      /* instances */
     bool skipped;                          /* A region that was tried had no catalog. */
 };
-/* Tries this region, the nearest ones, and then the named ones. Of those, regions that are silent
- * or should receive no traffic come last. regions may be NULL. */
+/* Chooses the region that answers the query. Tries the local region, then the nearest regions, then
+ * those that the query names. Regions that do not respond or should receive no traffic are tried
+ * last. `regions` may be NULL. */
 struct prepared_result prepared_choose_region(const struct prepared_query *q,
                                               const struct catalog *here,
                                               const struct catalog_regions *regions,

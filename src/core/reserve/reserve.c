@@ -1,4 +1,4 @@
-/* The table of writes that may use the reserve. */
+/* The table of writes that a full store still accepts, using its reserve space. */
 #include "core/reserve/reserve.h"
 #include "core/catalog/catalog.h"
 #include "core/config/config.h"
@@ -71,14 +71,15 @@ static const struct kv_version *current_flag(const struct write *w)
     return found;
 }
 
-/* For an inherited flag this adds a copy, but at most one for each environment. */
+/* True if the write switches a flag off and changes nothing else. For an inherited flag the write
+ * adds a copy, but at most one per environment. */
 static bool only_switches_off(const struct write *w)
 {
     const struct kv_version *current = current_flag(w);
     return current && flagset_only_kills(kv_value(current), w->put->value, w->arena);
 }
 
-/* The flag is switched off, but it is new or has other changes too. */
+/* True if the write leaves the flag switched off, even if the flag is new or has other changes. */
 static bool switches_off(const struct write *w)
 {
     return flagset_kills(w->put->value, w->arena);
@@ -98,7 +99,8 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
     return false;
 }
 
-/* True if the flag is off already, and the write neither adds a switch nor ends a rollout. */
+/* True if the flag is already off, and the write neither sets another field that switches it off
+ * nor ends a rollout. */
 static bool was_off(const struct write *w)
 {
     if (!w->old || !flagset_kills(kv_value(w->old), w->arena))
@@ -108,7 +110,7 @@ static bool was_off(const struct write *w)
     return !is_being_rolled_out(w->kv, w->put->key, w->arena);
 }
 
-/* True if versions are deleted or destroyed, or the metadata changes. */
+/* True if a write to a secret only deletes or destroys versions, or changes metadata. */
 static bool adds_no_version(const struct write *w)
 {
     struct secret *s = ARENA_ARRAY(w->arena, struct secret, 2);
@@ -117,7 +119,8 @@ static bool adds_no_version(const struct write *w)
            w->put->value.len <= w->old->value_size + s[0].n * FIELD_BYTES;
 }
 
-/* Releasing a Consul lock rewrites its key and deletes the lock's marker. */
+/* True if the put is part of releasing a Consul lock, which rewrites the locked key and deletes a
+ * KEYS_KV_LOCK key. */
 static bool releases_lock(const struct write *w)
 {
     for (size_t i = 0; w->old && i < w->txn->n_success; i++) {
@@ -128,7 +131,8 @@ static bool releases_lock(const struct write *w)
     return false;
 }
 
-/* Aborting a rollout rewrites its state, and the draft that it came from. */
+/* True if the put is part of aborting a rollout, which rewrites the rollout's state and its
+ * draft. */
 static bool ends_rollout(const struct write *w)
 {
     for (size_t i = 0; w->old && i < w->txn->n_success; i++) {
@@ -139,7 +143,7 @@ static bool ends_rollout(const struct write *w)
     return false;
 }
 
-/* Rejecting a draft writes its state and one event. */
+/* True if the put is part of rejecting a draft, which writes the draft's state and one event. */
 static bool rejects_draft(const struct write *w)
 {
     for (size_t i = 0; i < w->txn->n_success; i++) {
@@ -151,8 +155,8 @@ static bool rejects_draft(const struct write *w)
     return false;
 }
 
-/* The first row that fits a put decides. A row marked `bounded` adds a limited amount for each
- * object that already exists, so the quotas of prefixes need not refuse it. */
+/* The puts that a full store accepts; the first matching row applies. A `bounded` put adds only a
+ * limited amount per existing object, so it is also exempt from prefix quotas. */
 static const struct rule {
     enum keys_name keys;
     bool (*fits)(const struct write *w);
@@ -217,8 +221,9 @@ static bool only_reads(const struct kv_op *ops, size_t count)
     return true;
 }
 
-/* Every put must qualify, and the transaction gets the lowest class among them. If all its flags
- * were off already, it is no emergency, and it can be repeated without end. */
+/* Every put must qualify for the reserve, and the transaction gets the lowest class of its puts.
+ * Switching off flags that are all off already does not count as an emergency, because it could be
+ * repeated indefinitely. */
 struct request_reserve reserve_classify(const struct kv *kv, const struct request *r,
                                         struct arena *arena)
 {

@@ -8,15 +8,18 @@
 
 enum { RESERVE_BYTES = 16 << 20 };
 
-/* Returns the class of a write, and whether it is also exempt from the quotas of prefixes. */
+/* Returns the class that decides how much of a full store's reserve space the write may use, and
+ * whether the write is also exempt from prefix quotas. */
 struct request_reserve reserve_classify(const struct kv *kv, const struct request *r,
                                         struct arena *arena);
-/* Returns how much of the reserve may be in use after a write of this class. Frequent writes stop
- * first, so that they cannot use up what a kill switch or a revocation needs. */
+/* Returns how much of a full store's reserve space may be in use after a write of this class.
+ * Frequent writes have lower limits, so that they cannot use up the space that a kill switch or a
+ * revocation needs. */
 int64_t reserve_limit_bytes(enum reserve_class class);
 
-/* True if a write from another region may switch something off or withdraw access. Earlier writes
- * of the key may still be waiting, so this does not assume that it follows the stored value. */
+/* True if a write from another region may switch something off or revoke access. The stored value
+ * is not assumed to be its direct predecessor, because earlier writes of the key may still be
+ * queued. */
 bool reserve_is_urgent_put(const struct kv *kv, struct span key, struct span value,
                            struct arena *arena);
 bool reserve_is_urgent_delete(struct span key);

@@ -1,5 +1,5 @@
-/* The census of a rollout's clients: the encoding that members exchange, and the aggregation of
- * clients into units and counts. */
+/* The census is the list of a rollout's clients, collected from all members. This file encodes it,
+ * groups the clients into units that switch together, and counts them. */
 #include "base/take.h"
 #include "core/rollout/rollout_int.h"
 
@@ -88,8 +88,8 @@ static uint8_t sort_digit(const struct rollout_client *x, int shift)
     return (uint8_t)(((uint64_t)x->place.bucket << 32 | x->process) >> shift);
 }
 
-/* True if record a adds nothing to record b of the same process. A subscription says more than a
- * read, a read of the new values more than an older one, and a connection more than its end. */
+/* True if record b makes record a of the same process redundant. A subscription supersedes a poll.
+ * A read of the new values supersedes an older read. An open connection supersedes a closed one. */
 static bool is_superseded(const struct rollout_client *a, const struct rollout_client *b)
 {
     if (!(a->flags & ROLLOUT_HAS_PROCESS) || a->place.bucket != b->place.bucket ||
@@ -103,7 +103,8 @@ static bool is_superseded(const struct rollout_client *a, const struct rollout_c
            !(b->flags & (ROLLOUT_IS_GONE | ROLLOUT_POLLS));
 }
 
-/* A client that has moved, or that polls through a load balancer, is known to several members. */
+/* Drops redundant records of the same process. Several members report a client that has reconnected
+ * elsewhere or that polls through a load balancer. */
 static void drop_superseded(struct rollout_census *c)
 {
     size_t n = 0;
@@ -199,8 +200,8 @@ static void count_client(const struct rollout_client *x, struct rollout_counts *
         k->a_critical = x;
 }
 
-/* Counts the units that have shut down since the wave last grew: left[1] with the new values, and
- * left[0] without. */
+/* Counts the client groups that have shut down since clients were last added to the wave. left[1]
+ * counts those with the new values, and left[0] the rest. */
 static void count_left_units(const struct rollout_state *s, const struct rollout_census *c,
                              int64_t left[2])
 {
@@ -215,8 +216,9 @@ static void count_left_units(const struct rollout_state *s, const struct rollout
     }
 }
 
-/* The roster knows which units are missing. Without a complete one, the difference in numbers has
- * to do, although added units hide lost ones. */
+/* Counts the client groups that have disconnected. The count is exact if all processes are tracked
+ * (s->roster). Otherwise it is estimated from the drop in the total, where new groups can mask lost
+ * ones. */
 static void count_away(const struct rollout_state *s, const struct rollout_census *c,
                        struct rollout_counts *k)
 {

@@ -8,7 +8,8 @@
 
 #define CLIENT_ERROR_HIDDEN "(hidden: you may not read everything that this client subscribes to)"
 
-/* Returns the error with a tag for a store key, or for all keys with this prefix. */
+/* Prepends a tag that restricts the error text to users who can read `key`, or all keys below it if
+ * `prefix` is set. */
 struct span client_error_tag(struct span error, struct span key, bool prefix, struct arena *arena);
 
 /* Returns true if the caller may read the range. `end` is empty for a single key. */

@@ -1,8 +1,9 @@
-/* The rollout engine computes the next state from the plan, the current state, the census, the gate
+/* Computes a rollout's next state from its plan, its current state, the list of clients, the gate
  * results and the time.
  *
- * A wave opens, fills (gradually, if its units restart), is acknowledged, and bakes. The next wave
- * opens once all gates pass. A gate that fails at any point rolls the rollout back. */
+ * A wave starts and gives its clients the new values, gradually if they restart to apply them. Once
+ * they have acknowledged, an observation period (the bake time) follows. The next wave starts when
+ * all gates pass. If a gate fails at any point, the rollout is rolled back. */
 #include "core/rollout/rollout_int.h"
 #include "base/format.h"
 
@@ -178,7 +179,8 @@ static void set_goal(struct step_context *x, int64_t goal)
     x->s->final_goal = stop < goal ? goal : 0;
 }
 
-/* Continues a wave that has stopped to bake for an environment that lagged behind. */
+/* Continues a wave that paused for observation because an environment had missed an earlier
+ * wave. */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);
@@ -186,7 +188,8 @@ static bool continue_wave(struct step_context *x)
     return true;
 }
 
-/* Takes the next wave's units from a region's report. Returns their bound, or 0 if it has none. */
+/* Copies the next wave's selection of clients from another region's report. Returns the hash bound
+ * for them, or 0 if the wave matches no client in that region. */
 static int64_t adopt_wave(struct step_context *x, const struct rollout_region_report *report)
 {
     if (report->wave != (int64_t)x->s->n_waves || report->bound != rollout_current_wave_bound(x->s))
@@ -196,7 +199,8 @@ static int64_t adopt_wave(struct step_context *x, const struct rollout_region_re
     return report->goal;
 }
 
-/* Picks the units that other regions need to confirm the next wave. Returns the raised goal. */
+/* Adds to the next wave the client group that each other region needs in order to get an
+ * acknowledgement. Returns the hash bound `goal`, raised to include those groups. */
 static int64_t pick_remote_canaries(struct step_context *x, int64_t goal)
 {
     struct rollout_selection *all = &x->s->selection;
@@ -232,15 +236,16 @@ static bool open_wave(struct step_context *x)
     return true;
 }
 
-/* Sets *grown to the state in which the current wave also has the units that it would get if it
- * opened now. Returns false if that adds none. */
+/* Selects the current wave's clients again as if it started now, keeping those that it has. Stores
+ * the resulting state in *grown. Returns false if that adds no clients. */
 static bool reselect_wave(const struct step_context *x, struct rollout_state *grown)
 {
     int64_t bound = rollout_current_wave_bound(x->s);
     *grown = *x->s;
     grown->n_waves--;
     grown->goal = rollout_select_wave(&x->r->plan, grown, x->f->census);
-    /* Timers, guards and regions notice that a wave grows by its bound, so that must rise. */
+    /* Always raise the hash bound, because that is how timers, guards and other regions detect that
+     * the wave has gained clients. */
     if (grown->goal <= bound)
         grown->goal = bound + 1;
     grown->bounds[grown->n_waves++] = grown->goal;
@@ -248,8 +253,9 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
            rollout_count_units(grown, x->f->census).in > x->k->in;
 }
 
-/* New units below the wave's bound get the values at once, so fill_wave cannot pace them. Returns
- * the selection of `grown` without those that would exceed the limit on concurrent restarts. */
+/* Returns the selection of `grown`, without the client groups that would exceed the limit on
+ * concurrent restarts. fill_wave cannot pace them, because newly selected groups below the current
+ * hash bound get the new values at once. */
 static struct rollout_selection limit_refill(const struct step_context *x,
                                              struct rollout_state grown)
 {
@@ -272,8 +278,8 @@ static struct rollout_selection limit_refill(const struct step_context *x,
     return kept;
 }
 
-/* A wave without units has shown nothing. If they have shut down in an orderly way, it grows to
- * include others. */
+/* Handles a wave that has no clients left, and so cannot show that the new values work. If its
+ * clients shut down cleanly, other clients are added. Otherwise the rollout is put on hold. */
 static bool refill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
@@ -286,8 +292,9 @@ static bool refill_wave(struct step_context *x)
     return fill_wave(x);
 }
 
-/* True if something other than the silence of the current wave keeps new units out. A query on the
- * hosts with the new values has no result while none runs them. */
+/* True if adding clients to the wave is blocked by anything other than its missing
+ * acknowledgements. A query gate that uses $in or $out is ignored while no host runs the new
+ * values, because it cannot have a result. */
 static bool is_blocked_besides_silence(const struct step_context *x)
 {
     if (x->f->census->silent.len || rollout_evaluate_regions(x->r, x->f, 0).verdict != ROLLOUT_GOOD)
@@ -302,8 +309,9 @@ static bool is_blocked_besides_silence(const struct step_context *x)
     return false;
 }
 
-/* A polling client cannot announce its shutdown, and remains a unit long after it. If only such
- * clients are left in a wave, it grows to the next unit that acknowledges. */
+/* If only polling clients are left in the wave, extends it to the next client group that sends
+ * acknowledgements. The polling clients may be gone: they cannot announce a shutdown, and stay
+ * counted long afterwards. */
 static bool replace_departed_pollers(struct step_context *x)
 {
     if (!x->k->wave_untried || is_blocked_besides_silence(x))
@@ -316,7 +324,8 @@ static bool replace_departed_pollers(struct step_context *x)
     return true;
 }
 
-/* A unit that has restarted, in any region, has not shown yet that it can run for the bake time. */
+/* Resets the observation period if a client with the new values has restarted in any region,
+ * because it has not yet shown that it can run for the whole period. */
 static void rebake_after_restarts(struct step_context *x)
 {
     uint32_t rebakes = x->s->roster.rebakes;

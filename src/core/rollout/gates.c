@@ -39,7 +39,8 @@ static int64_t duration_true_ms(int64_t *since_ms, bool holds, int64_t now_ms)
 }
 
 /* True if client groups with the new values disconnect at a higher rate than those with the old
- * values. If there are none to compare with, a lost process of the roster counts as failed. */
+ * values. If no group has the old values, a tracked process that has disappeared counts as a
+ * failure. */
 static bool has_excess_disconnects(const struct rollout *r, const struct rollout_counts *k)
 {
     const struct rollout_state *s = &r->state;
@@ -68,7 +69,7 @@ static struct rollout_gate_result disconnected_result(enum rollout_verdict verdi
         k->a_lost ? ", such as " : "", SPAN_ARG(k->a_lost ? k->a_lost->name : SPAN("")));
 }
 
-/* Evaluates the units that are connected. */
+/* Returns the gate result for the acknowledgements of the connected clients. */
 static struct rollout_gate_result evaluate_acknowledgements(const struct rollout_counts *k)
 {
     if (k->pending)
@@ -133,7 +134,8 @@ static struct rollout_gate_result evaluate_health(const struct rollout *r,
         return rollout_gate_result(
             worst->critical_ms >= r->plan.unhealthy_s * 1000 ? ROLLOUT_BREAKS : ROLLOUT_PENDING,
             CLIENT_FORMAT " turned critical after its change", CLIENT_ARGS(worst));
-    /* A process registers shortly after it has acknowledged, so the limit has a minimum. */
+    /* Tolerate a missing registration for at least ROLLOUT_RECONNECT_MS, because a process
+     * registers only shortly after it has acknowledged. */
     if (unregistered >= 0)
         return rollout_gate_result(
             unregistered >= r->plan.away_s * 1000 && unregistered >= ROLLOUT_RECONNECT_MS

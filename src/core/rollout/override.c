@@ -1,5 +1,6 @@
-/* Flags that this region has switched off for itself while their home was unreachable. They are
- * served like a rollout's staged values, so every reader of flags sees them. */
+/* Local overrides: flags that this region has switched off for itself while their home region was
+ * unreachable. They are served by the same code as a rollout's new values, so every reader of flags
+ * sees them. */
 #include "core/rollout/rollout.h"
 
 struct span rollout_pending_key(struct span key, struct keys_buffer *buffer)

@@ -72,8 +72,9 @@ void rollout_keep_worse_result(struct rollout_gate_result *a, struct rollout_gat
         *a = by;
 }
 
-/* A wave that reaches only silent units of this region would be held. If that can happen, returns
- * the bucket + 1 of the next wave's first unit that sends acknowledgements. Otherwise returns 0. */
+/* A rollout is put on hold if none of a wave's clients in this region sends acknowledgements. If
+ * that could happen to the next wave, returns the hash bucket + 1 of its first client group that
+ * does send them. Otherwise returns 0. */
 static int64_t find_canary(const struct rollout_state *s, const struct rollout_census *c)
 {
     struct rollout_unit u;
@@ -109,7 +110,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
         s->units += fewer;
         if (f->tracks)
             rollout_roster_grow(s, f, arena);
-        s->roster.partial = s->roster.partial || fewer; /* those are not in the roster */
+        s->roster.partial = s->roster.partial || fewer; /* the missing clients are not tracked */
         k = rollout_count_units(s, f->census);
     }
     rollout_evaluate_local_gates(r, m, f, &k);

@@ -25,7 +25,8 @@ void rollout_registry_clear(struct rollout_registry *g)
     g->built = false;
 }
 
-/* A record replaces only one that the same user wrote. */
+/* Adds a registry record to the index. It replaces an earlier record only if the same user wrote
+ * both. */
 static void add(struct rollout_registry *g, const struct kv *kv, uint64_t hash,
                 const struct kv_version *v)
 {

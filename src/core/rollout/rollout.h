@@ -54,14 +54,15 @@ enum {
     ROLLOUT_LABELS_MAX = 32,
     ROLLOUT_LABEL_MAX = 128, /* bytes in a label's name or value */
     ROLLOUT_WHY_MAX = 400,
-    ROLLOUT_REASON_INTERVAL_MS = 10000, /* minimum time between two reasons of the same hold */
-    ROLLOUT_SHARE_SCALE = 10000,        /* 100%; shares are in hundredths of a percent */
+    /* minimum time between updates of a held rollout's reason */
+    ROLLOUT_REASON_INTERVAL_MS = 10000,
+    ROLLOUT_SHARE_SCALE = 10000, /* 100%; shares are in hundredths of a percent */
     /* A gate (a check between waves) that has no result for this long puts the rollout on hold. */
     ROLLOUT_PENDING_MAX_MS = 30000,
     /* Time for the clients of a failed member to reconnect elsewhere. */
     ROLLOUT_RECONNECT_MS = 10000,
-    ROLLOUT_PICKS_MAX = 256,  /* units that the waves include individually */
-    ROLLOUT_ROSTER_MAX = 250, /* processes that a rollout tracks individually */
+    ROLLOUT_PICKS_MAX = 256,  /* maximum client groups that waves select individually */
+    ROLLOUT_ROSTER_MAX = 250, /* maximum client processes that a rollout tracks */
     /* A crash loop is this many restarts, each within ROLLOUT_CRASH_LOOP_MS of the previous one. */
     ROLLOUT_CRASH_LOOP_RESTARTS = 3,
     ROLLOUT_CRASH_LOOP_MS = 10 * 60 * 1000,
@@ -134,8 +135,8 @@ struct rollout_plan {
     int64_t draft, approvals; /* id of the draft being published, and its number of approvals */
     bool beside;  /* True if the rollout need not wait for older rollouts on related keys. */
     bool guarded; /* a guard requires this rollout */
-    /* The environments whose guards require it. If there are any, only their clients and those of
-     * their descendants are units, and the waves hold within each environment. */
+    /* The environments whose guards require this rollout. If there are any, only clients in them or
+     * their descendants are counted, and the wave sizes apply to each environment separately. */
     struct span *environments;
     size_t n_environments;
     /* The caller confirmed a mass deletion, or allowed deleting keys that are still referenced. */
@@ -193,33 +194,39 @@ struct rollout_event {
 
 /* These values are stored and must never change. */
 enum rollout_process_flag {
-    ROLLOUT_JOINED_LATER = 1, /* it appeared after the wave last grew, and replaced no process */
-    ROLLOUT_WAS_HEALTHY = 2,  /* it or a predecessor was registered and healthy */
-    ROLLOUT_WAS_CRITICAL = 4, /* it was critical when it was last connected */
-    ROLLOUT_WAS_DISCONNECTED = 8, /* its current absence has been counted */
+    /* The process appeared after clients were last added to the wave, and did not replace another
+     * process. */
+    ROLLOUT_JOINED_LATER = 1,
+    ROLLOUT_WAS_HEALTHY = 2, /* The process, or one that it replaced, was registered and healthy. */
+    ROLLOUT_WAS_CRITICAL = 4,     /* its health was critical when it was last connected */
+    ROLLOUT_WAS_DISCONNECTED = 8, /* its current disconnection has been counted */
 };
-/* A process that has the new values. Its successor inherits the entry. */
+/* A client process that has the rollout's new values. After a restart, the new process takes over
+ * the entry. */
 struct rollout_process {
     uint32_t bucket, id, flags;
     uint32_t restarts, streak, disconnects; /* streak: restarts in short succession */
     int64_t restarted_ms, left_ms; /* times of its last restart and its orderly shutdown, or 0 */
     struct span name;
 };
-/* The processes that have the new values (roster.c), ordered by bucket. */
+/* The roster: the client processes that have the rollout's new values, ordered by hash bucket. It
+ * is used to detect restarts and disconnections (roster.c). */
 struct rollout_roster {
     const struct rollout_process *items;
     size_t n;
     struct span region; /* the region whose clients these are */
-    int64_t grown_ms;   /* when the wave last grew; 0 if there is no roster */
+    /* When clients were last added to the current wave; 0 if processes are not being tracked. */
+    int64_t grown_ms;
     uint32_t restarts, disconnects;
-    uint32_t rebakes; /* the bake time starts again whenever this changes */
-    bool partial;     /* some processes found no room */
-    bool populated;   /* the wave had units when it last grew */
-    bool vacated;     /* a process has shut down since then */
+    uint32_t rebakes; /* counts the process restarts that reset the wave's observation period */
+    bool partial;     /* true if the list is incomplete */
+    bool populated;   /* the wave had clients at grown_ms */
+    bool vacated;     /* a process has shut down cleanly since grown_ms */
 };
 
-/* A bound that includes the few counted units of a wave can include most other readers too. So from
- * its limit on, a wave includes only the buckets that it has picked. */
+/* Keeps a small wave from including many uncounted clients. A hash bound that is high enough for
+ * the wave's few counted clients could also cover most other readers. So each wave has a limit: at
+ * or above that hash value, it includes only the buckets listed in `picks`. */
 struct rollout_selection {
     uint64_t limited; /* a bit for each wave that has a limit */
     int64_t limits[ROLLOUT_ALL_WAVES_MAX];
@@ -237,8 +244,9 @@ struct rollout_state {
     /* Target for the current wave's hash bound. The bound rises to it gradually if clients restart
      * to apply the new values. */
     int64_t goal;
-    /* If not 0, `goal` is a step for an environment that lags behind, and this is the wave's real
-     * target. The step is baked like a wave. */
+    /* If not 0, this is the wave's final hash bound, and `goal` is an intermediate stop for an
+     * environment that missed an earlier wave. The stop has its own observation period, like a
+     * wave. */
     int64_t final_goal;
     /* Numbers of connected client groups with the new values (units) and without them (others) when
      * the current wave last grew. */
@@ -269,7 +277,8 @@ void rollout_enter_phase(struct rollout_state *s, enum rollout_phase phase,
 struct rollout {
     int64_t id, plan_revision, state_revision, started_ms;
     struct span author, text; /* text is the stored plan */
-    /* A key of the rollout that was written directly, which voids the rollout; empty if none. */
+    /* A key of the rollout that was overwritten directly, which cancels the rollout; empty if
+     * none. */
     struct span overtaken;
     bool stopped; /* this region reverted to the old values on its own */
     struct rollout_plan plan;
@@ -352,12 +361,14 @@ enum { FLAG_OVERRIDES_MAX = 1000, FLAG_OVERRIDES_PER_REQUEST = 50 };
 #define ROLLOUT_OVERRIDES SPAN("confman/pending/flag/")
 /* Maps "confman/X" to "confman/pending/X". Returns an empty span if that is too long. */
 struct span rollout_pending_key(struct span key, struct keys_buffer *buffer);
-/* Maps an override's key to its flag's. Returns an empty span for any other key. */
+/* Given the key of a region-local flag override, returns the key of the flag. Returns an empty span
+ * for any other key. */
 struct span rollout_overridden_key(struct span pending, struct keys_buffer *buffer);
 struct kv_range_result rollout_list_overrides(const struct kv *kv, int64_t revision,
                                               struct arena *arena);
-/* Returns the override for a flag's key, or NULL. The environment may only inherit the flag.
- * rollout_select_version prefers an override to everything else. */
+/* Returns the override that switches this flag off in this region, or NULL. An override can exist
+ * for a flag that the environment merely inherits. rollout_select_version prefers an override to
+ * everything else. */
 const struct kv_version *rollout_find_override(const struct rollout_view *v, struct span key);
 
 /* Says which rollout, if any, affects a config or flag version that is returned to a caller. */
@@ -409,8 +420,8 @@ struct rollout_registrants {
     bool (*accepts)(void *context, struct span other_user);
     void *context;
 };
-/* Returns the service registry record that names this client and instance, or NULL. It was written
- * by one of the trusted users, or while authentication was off. */
+/* Returns the service registry record that names this client and instance, or NULL. Only records
+ * written by a trusted user, or while authentication was off, are considered. */
 const struct kv_version *rollout_find_registration(struct rollout_index *x, const struct kv *kv,
                                                    struct span client, struct span instance,
                                                    const struct rollout_registrants *trusted);
@@ -441,14 +452,17 @@ enum rollout_client_flag {
     ROLLOUT_HAS_PROCESS = 1 << 10, /* the fields process and gone_ms are sent */
     ROLLOUT_HAS_BOOT_ID = 1 << 11, /* `process` differs after each restart */
     ROLLOUT_LEFT = 1 << 12,        /* the client is gone after an orderly shutdown */
-    ROLLOUT_LEFT_LATELY = 1 << 13, /* it left after the wave last grew */
-    ROLLOUT_HEALTHY = 1 << 14,     /* it is registered and not critical, with any values */
-    ROLLOUT_POLLS = 1 << 15,       /* it reads configs without subscribing */
-    ROLLOUT_HAS_READ = 1 << 24,    /* it polls, and has read the new values or failed to */
+    ROLLOUT_LEFT_LATELY = 1 << 13, /* it shut down after clients were last added to the wave */
+    /* The client is registered and not critical, whether it has the old or the new values. */
+    ROLLOUT_HEALTHY = 1 << 14,
+    ROLLOUT_POLLS = 1 << 15,    /* the client reads configs without subscribing */
+    ROLLOUT_HAS_READ = 1 << 24, /* a polling client has read, or failed to read, the new values */
     /* These are sent only for a plan that lists environments. */
     ROLLOUT_HAS_ENVIRONMENT = 1 << 25, /* the field environment is sent */
-    ROLLOUT_UNGUARDED = 1 << 26,       /* it reads in none of them, and so is not a unit */
-    /* Its user is not a reporter. Sent only before the start, from MACHINE_LEVEL_WAVE_LIMITS on. */
+    /* The client reads in none of the plan's environments, so waves do not count it. */
+    ROLLOUT_UNGUARDED = 1 << 26,
+    /* The client's user is not in the plan's "reporters". Sent only before the rollout starts, from
+     * MACHINE_LEVEL_WAVE_LIMITS on. */
     ROLLOUT_UNCOUNTED = 1 << 27,
 };
 struct rollout_client {
@@ -457,16 +471,17 @@ struct rollout_client {
     struct span zone; /* value of the zone label, or of the label named by a wave's "each" */
     struct rollout_place place;
     uint32_t flags;
-    int64_t critical_ms;  /* how long the client's health check has been critical */
-    uint32_t process;     /* see rollout_process_id */
-    int64_t gone_ms;      /* how long ago its connection ended */
-    uint32_t environment; /* a hash of its name, never 0; 0 without ROLLOUT_HAS_ENVIRONMENT */
+    int64_t critical_ms; /* how long the client's health check has been critical */
+    uint32_t process;    /* see rollout_process_id */
+    int64_t gone_ms;     /* how long ago its connection ended */
+    /* A nonzero hash of the environment's name; 0 without ROLLOUT_HAS_ENVIRONMENT. */
+    uint32_t environment;
 };
 uint32_t rollout_process_id(struct span user, struct span client, struct span instance,
                             struct span labels);
 /* True if an active rollout tracks this process and has not recorded its shutdown. */
 bool rollout_set_expects_process(const struct rollout_set *s, uint32_t id);
-/* Returns the roster's entry for a client, or NULL. */
+/* Returns the entry that tracks a client's process, or NULL. */
 const struct rollout_process *rollout_roster_find(const struct rollout_roster *r,
                                                   const struct rollout_client *c);
 void rollout_encode_census_client(const struct rollout_client *c, struct buf *out);
@@ -475,9 +490,10 @@ struct rollout_census {
     struct rollout_client *clients; /* see rollout_census_sort */
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
-    uint32_t only;      /* if not 0, units consist only of the clients of this environment */
+    uint32_t only;      /* if not 0, only clients with this environment hash are counted */
     bool limits;        /* the cluster version allows waves with limits */
-    const struct rollout_client *all; /* once sorted: `clients` and the uncounted clients */
+    /* After rollout_census_sort: all clients, including those with ROLLOUT_UNCOUNTED. */
+    const struct rollout_client *all;
     size_t n_all;
 };
 /* Decodes clients written by rollout_encode_census_client and adds copies. Returns false on
@@ -491,29 +507,33 @@ struct rollout_counts {
     /* Numbers of units (groups of clients that switch together); `in` counts those with the new
      * values, and `failed` includes disconnected units. */
     int64_t units, in, running, silent, pending, failed;
-    /* Units with and without the new values that have disconnected since the current wave last
-     * grew. */
+    /* Client groups that have disconnected since clients were last added to the wave. `away` counts
+     * those with the new values, and `others_away` the rest. */
     int64_t away, others_away;
-    /* Units that only poll, and so cannot disconnect; with and without the new values. */
+    /* Client groups that only poll, and so cannot disconnect. `polling` counts those with the new
+     * values, and `others_polling` the rest. */
     int64_t polling, others_polling;
-    int64_t newest; /* units of the current wave */
-    /* Units in a crash loop, and units that were healthy and are no longer registered. */
+    int64_t newest; /* client groups in the current wave */
+    /* Client groups that are in a crash loop, and groups that were healthy but are no longer
+     * registered. */
     int64_t looping, unregistered;
     const struct rollout_process *a_looping, *a_lost, *a_unregistered;
     /* These count individual clients, not groups of clients. */
     int64_t unnamed, registered, health_unknown;
     /* True if the current wave has clients, but none of them sends acknowledgements. */
     bool wave_silent;
-    /* True if such a wave has polling clients, and nothing suggests that the new values have
-     * silenced it: none of them has read the values, and no unit has failed or is away. */
+    /* True if wave_silent is set, but the new values are unlikely to be the cause. The wave has
+     * polling clients, none of them has read the values yet, and no client group has failed or
+     * disconnected. */
     bool wave_untried;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
 struct rollout_counts rollout_count_units(const struct rollout_state *s,
                                           const struct rollout_census *c);
 
-/* Unit counts for a wave or a zone. rollout_count_units_per_wave counts each unit under the first
- * wave that reaches it, or that would reach it if the clients stayed the same. */
+/* Counts of units (groups of clients that switch together) for a wave or a zone.
+ * rollout_count_units_per_wave counts a unit under the first wave that includes it, assuming for
+ * future waves that the clients stay the same. */
 struct rollout_tally {
     struct span name; /* name of the zone or region */
     int64_t units, in, running, failed;
@@ -577,7 +597,7 @@ struct rollout_leader_state {
     int64_t bound;  /* the current wave's hash bound when the timers below were last reset */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
     int64_t census_ms, empty_ms, unregistered_ms;
-    uint32_t rebakes; /* sum over the rosters of all regions at the previous step */
+    uint32_t rebakes; /* sum of all regions' rollout_roster.rebakes at the previous step */
     struct rollout_gate_result gates[ROLLOUT_BUILTIN_GATES + ROLLOUT_GATES_MAX];
     int64_t asked_ms[ROLLOUT_GATES_MAX]; /* when the latest result was requested */
     bool outside[ROLLOUT_GATES_MAX];     /* the query's latest result was outside its thresholds */
@@ -590,7 +610,7 @@ struct rollout_inputs {
     /* Reports of the other regions, if this is the home region. */
     const struct rollout_region_report *regions;
     size_t n_regions;
-    bool tracks;        /* the cluster version allows a roster */
+    bool tracks;        /* the cluster version supports tracking individual client processes */
     struct span region; /* this cluster's region */
 };
 
@@ -599,8 +619,8 @@ struct rollout_inputs {
 bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_state *m,
                                 const struct rollout_inputs *f, struct arena *arena,
                                 struct rollout_state *next);
-/* Holds the rollout for the given gate and reason. Returns false if that gate already holds it and
- * the stored reason needs no update yet. */
+/* Puts the rollout on hold because of the given gate and reason. Returns false if it is already on
+ * hold for that gate and the stored reason needs no update yet. */
 bool rollout_hold_for_gate(struct rollout_state *s, const char *gate, struct span why,
                            int64_t wall_ms);
 /* rollout_gate_poll_is_due returns true if a query or hook gate should be polled now, and
@@ -626,12 +646,16 @@ struct rollout_region_report {
     struct rollout_tally tally; /* tally.name is the region */
     int64_t revision;           /* revision of the report; 0 if there is none */
     int64_t wave, bound;        /* the wave number and its hash bound at the time of the report */
-    /* Client groups of that region with and without the new values when the wave last grew. */
+    /* Numbers of that region's client groups with the new values (`units`) and without them
+     * (`others`), when clients were last added to the wave. */
     int64_t units, others;
     /* Hash bound that the next wave needs in that region; 0 if the wave matches no client there. */
     int64_t goal;
-    const struct rollout_selection *selection; /* belongs to `goal`; NULL without a limit */
-    int64_t canary; /* bucket + 1 of a unit that the next wave must include there, or 0 */
+    /* The hash limit and the individually selected buckets that go with `goal`; NULL if the wave
+     * has no limit. */
+    const struct rollout_selection *selection;
+    /* Hash bucket + 1 of a client group that the next wave must include in that region, or 0. */
+    int64_t canary;
     enum rollout_verdict verdict;
     struct span why;
     struct rollout_roster roster;

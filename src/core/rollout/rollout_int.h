@@ -47,7 +47,7 @@ bool rollout_is_participant(const struct rollout_client *c);
 bool rollout_census_next_unit(const struct rollout_state *s, const struct rollout_census *c,
                               size_t *at, struct rollout_unit *out);
 
-/* Stores the numbers of subscribing units with and without the new values in s. */
+/* Stores in s the numbers of subscribing client groups with and without the new values. */
 void rollout_record_unit_counts(struct rollout_state *s, const struct rollout_counts *k);
 
 /* ---- roster.c ---- */
@@ -56,21 +56,23 @@ void rollout_record_unit_counts(struct rollout_state *s, const struct rollout_co
  * that have restarted or disconnected. */
 struct rollout_roster rollout_roster_read(const struct jdoc *parent, struct arena *arena);
 void rollout_roster_write(struct jsonw *w, const struct rollout_roster *r, bool ended);
-/* Compares s->roster with the census; elapsed_ms is the time since the previous one. Returns true
- * if the roster has changed. */
+/* Updates the tracked processes (s->roster) from the current list of clients. elapsed_ms is the
+ * time since the previous list was collected. Returns true if the roster changed. */
 bool rollout_roster_update(const struct rollout_plan *plan, struct rollout_state *s,
                            const struct rollout_inputs *f, int64_t elapsed_ms, struct arena *arena);
-/* Adds the processes that the wave reaches after it has grown. */
+/* Starts tracking the processes that have the new values. Call it after clients were added to the
+ * wave. */
 void rollout_roster_grow(struct rollout_state *s, const struct rollout_inputs *f,
                          struct arena *arena);
-/* Fills in the counts that come from the roster. Returns the number of units that lack a process
- * which did not shut down in an orderly way. */
+/* Fills in the counts that come from the tracked processes. Returns the number of client groups in
+ * which a process has disappeared without a clean shutdown. */
 int64_t rollout_roster_count(const struct rollout_roster *r, const struct rollout_census *c,
                              struct rollout_counts *k);
 
 /* ---- selection.c ---- */
 
-/* True if the wave includes the client once its bound is high enough. */
+/* True if the wave will include the client once the wave's hash bound is above the client's
+ * bucket. */
 bool rollout_wave_selects(const struct rollout_state *s, size_t wave, struct rollout_place place);
 /* Read and write the fields "limits" and "picks" of a JSON object. */
 bool rollout_selection_read(const struct jdoc *parent, struct rollout_selection *out);
@@ -78,12 +80,13 @@ void rollout_selection_write(struct jsonw *w, const struct rollout_selection *s)
 
 /* ---- waves.c ---- */
 
-/* Selects the units of the next wave in s->selection. Returns the hash bound at which the wave has
- * all of them, or 0 if no client matches the wave. */
+/* Selects the client groups of the next wave, and updates s->selection. Returns the hash bound that
+ * includes all of them, or 0 if no client matches the wave. */
 int64_t rollout_select_wave(const struct rollout_plan *p, struct rollout_state *s,
                             const struct rollout_census *c);
-/* Returns the bound at which the current wave must stop and bake, because an environment then has
- * the size of an earlier wave that it has missed. Returns ROLLOUT_BOUND_ALL if there is none. */
+/* If an environment missed an earlier wave, the current wave must pause for observation once that
+ * environment reaches the earlier wave's size. Returns the hash bound for that pause, or
+ * ROLLOUT_BOUND_ALL if none is needed. */
 int64_t rollout_find_catch_up_bound(const struct rollout_plan *p, const struct rollout_state *s,
                                     const struct rollout_census *c);
 /* Returns how far the current wave's hash bound can rise without restarting too many instances of

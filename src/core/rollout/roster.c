@@ -1,10 +1,11 @@
-/* The roster lists the processes that have the new values. Comparing it with a census shows which
- * of them have restarted, disconnected, shut down or disappeared.
+/* Maintains the roster, the list of client processes that have a rollout's new values. Comparing it
+ * with the currently known clients (the census) shows which processes have restarted, disconnected,
+ * shut down or disappeared. The roster is replicated and names no member, so it survives a change
+ * of leader and a client's move to another member.
  *
- * It is part of the replicated state and names no member, so it survives a change of leader and a
- * client's move. A restart is counted when a process is replaced by another one of its unit. A
- * disconnection is counted only if a member saw the connection end; a member that has restarted has
- * no such record. */
+ * A restart is counted when a new process replaces one in the same client group (unit). A
+ * disconnection is counted only if a member saw the connection end, which a restarted member does
+ * not remember. */
 #include "base/crc.h"
 #include "base/format.h"
 #include "base/text.h"
@@ -12,7 +13,7 @@
 
 enum {
     NAME_BYTES_MAX = 80,
-    DISCONNECTED_MS = 500, /* a shorter absence is a move to another member */
+    DISCONNECTED_MS = 500, /* a shorter absence counts as reconnecting to another member */
 };
 
 /* ---- stored form: each process is an array of eight numbers and its name ---- */
@@ -87,7 +88,8 @@ void rollout_roster_write(struct jsonw *w, const struct rollout_roster *r, bool 
 
 /* ---- finding a process in the census ---- */
 
-/* A process that has moved has a record at several members. */
+/* What the members report about one process. A process that has reconnected elsewhere is reported
+ * by several members. */
 struct sighting {
     const struct rollout_client *connected;
     const struct rollout_client *gone; /* the latest record of an ended connection */
@@ -203,7 +205,8 @@ static void count_restart(struct update *u, struct rollout_process *p)
     p->left_ms = 0;
     p->flags &= ROLLOUT_WAS_HEALTHY;
     u->roster->restarts++;
-    /* A crash loop that errors_max tolerates must not keep the wave from ending. */
+    /* Stop resetting the observation period once the process is in a crash loop. Otherwise a loop
+     * that errors_max tolerates would keep the wave from ever ending. */
     u->roster->rebakes += p->streak <= ROLLOUT_CRASH_LOOP_RESTARTS;
     u->changed = true;
 }
@@ -220,7 +223,9 @@ static void on_connected(struct update *u, struct rollout_process *p,
     p->flags |= c->flags & ROLLOUT_CRITICAL ? ROLLOUT_WAS_CRITICAL : 0U;
 }
 
-/* A record from before the previous census is that of an earlier move. */
+/* Records the shutdown or disconnection of a tracked process. A connection that ended before the
+ * previous count of clients is no disconnection: it is left from an earlier move to another
+ * member. */
 static void on_gone(struct update *u, struct rollout_process *p, const struct rollout_client *c,
                     int64_t elapsed_ms)
 {
@@ -238,7 +243,9 @@ static void on_gone(struct update *u, struct rollout_process *p, const struct ro
     }
 }
 
-/* A new process can connect before the end of its predecessor's connection is noticed. */
+/* If a newer process in the same client group has replaced the process at index `at`, merges the
+ * two entries and counts a restart. The new process can connect before the old connection's end is
+ * noticed. */
 static void merge_with_successor(struct update *u, size_t at)
 {
     struct rollout_process *p = &u->items[at];
@@ -280,7 +287,8 @@ static void add(struct update *u, const struct rollout_client *c, uint32_t flags
     u->changed = true;
 }
 
-/* An unknown process replaces an absent one of its unit, or else has been added to the fleet. */
+/* Handles a process that is not tracked yet. If a process of the same client group is missing, this
+ * counts as its restart. Otherwise it is a new process. */
 static void on_unknown(struct update *u, const struct rollout_client *c, bool any_absent)
 {
     bool undecided = false;
@@ -298,12 +306,14 @@ static void on_unknown(struct update *u, const struct rollout_client *c, bool an
         on_connected(u, p, c);
         return;
     }
-    /* A job that runs again and again is passive, and must not look like a crash loop. */
+    /* Do not track a client that sends no acknowledgements. It may be a periodic job, which would
+     * look like a crash loop. */
     if (!undecided && !(c->flags & ROLLOUT_IS_SILENT))
         add(u, c, ROLLOUT_JOINED_LATER);
 }
 
-/* After this time, a new process in the unit of one that shut down is not its restart. */
+/* True if the process shut down so long ago that a new process in its client group no longer counts
+ * as a restart. */
 static bool has_left_for_good(const struct rollout_process *p, const struct rollout_plan *plan,
                               int64_t wall_ms)
 {
@@ -344,8 +354,8 @@ bool rollout_roster_update(const struct rollout_plan *plan, struct rollout_state
     return u.changed;
 }
 
-/* The gates have passed or were skipped, so absent processes are forgiven. If the roster is too
- * small for all processes, those of the newest wave come first. */
+/* Processes that have disappeared are dropped, because the gates have passed or were skipped. If
+ * not all processes fit in the roster, those of the newest wave have priority. */
 void rollout_roster_grow(struct rollout_state *s, const struct rollout_inputs *f,
                          struct arena *arena)
 {
@@ -378,7 +388,8 @@ static void count_unit_once(int64_t *count, const struct rollout_process **last,
     *last = p;
 }
 
-/* A process that still has to acknowledge its first change is starting, and has its own timeout. */
+/* True if a process that was healthy is no longer registered. A process that has yet to acknowledge
+ * its first change is exempt: it is still starting, and has its own timeout. */
 static bool lacks_registration(const struct rollout_process *p, const struct rollout_client *c)
 {
     return p->flags & ROLLOUT_WAS_HEALTHY &&
@@ -386,8 +397,8 @@ static bool lacks_registration(const struct rollout_process *p, const struct rol
            (p->restarts || c->flags & ROLLOUT_ACKED);
 }
 
-/* A process that appeared during the wave and was never a healthy instance may be a one-off job,
- * so its end says nothing about the values. */
+/* True if the exit of this process would suggest a problem with the new values. A process that
+ * appeared during the wave and was never a healthy instance may just be a one-off job. */
 static bool is_expected_to_stay(const struct rollout_process *p)
 {
     return !p->left_ms && (!(p->flags & ROLLOUT_JOINED_LATER) || p->flags & ROLLOUT_WAS_HEALTHY);

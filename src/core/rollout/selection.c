@@ -1,4 +1,5 @@
-/* The limits and picked units of a rollout's waves: their effect and their stored form. */
+/* Evaluates and encodes struct rollout_selection: each wave's hash limit, and the client groups
+ * that it includes individually. */
 #include "core/rollout/rollout_int.h"
 
 bool rollout_wave_selects(const struct rollout_state *s, size_t wave, struct rollout_place place)

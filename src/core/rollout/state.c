@@ -142,7 +142,8 @@ void rollout_enter_phase(struct rollout_state *s, enum rollout_phase phase,
     log_event(s, event);
 }
 
-/* A reason can contain a measurement that changes with every poll, so updates are spaced out. */
+/* True if the stored reason for a hold should be replaced. Updates are rate-limited, because a
+ * reason can contain a measurement that changes with every poll. */
 static bool reason_needs_update(const struct rollout_state *s, struct span why, int64_t wall_ms)
 {
     int64_t logged_ms = s->n_log ? s->log[s->n_log - 1].at_ms : 0;
@@ -212,7 +213,8 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
         log_event(next, event);
         if (paused)
             return "it is paused: resume it first";
-        /* A new skip is checked against the present guards, since the hold may be outdated. */
+        /* Refuse only a repeated skip request here. The first request is checked against the
+         * current guards, because the reason for the hold may be outdated. */
         if (r->state.skip && next->phase == ROLLOUT_HELD && span_is(next->gate, "write"))
             return "its next step is refused, and that cannot be skipped: confman rollout status "
                    "shows the reason";

@@ -1,7 +1,6 @@
-/* Determines the waves of a rollout and their bounds.
- *
- * Percentages are computed from the actual units, not from the hash range. By chance alone, 10% of
- * the hash range would miss all of ten units in a third of the cases. */
+/* Determines the waves of a rollout and their hash bounds. A percentage refers to the actual client
+ * groups (units), not to the hash range. With ten groups, 10% of the hash range would contain none
+ * of them in a third of all cases. */
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/rollout/rollout_int.h"
@@ -23,14 +22,16 @@ static bool is_region(const struct rollout_wave *w)
     return w->where && w->where->n == 1 && span_is(w->where->items->name, "region");
 }
 
-/* Returns the planned number of units for a wave with a count or a share, of `all` that match. */
+/* Returns how many of the `all` matching client groups a wave should include, given its count or
+ * share. */
 static int64_t planned_units(const struct rollout_wave *w, int64_t all)
 {
     return w->count ? w->count : (all * w->share + ROLLOUT_SHARE_SCALE - 1) / ROLLOUT_SHARE_SCALE;
 }
 
-/* The wave grows until it includes a client that sends acknowledgements, since other clients cannot
- * confirm that the new values work. */
+/* Returns the hash bound that gives the next wave its planned number of client groups. The bound is
+ * raised until it includes a client that sends acknowledgements, since other clients cannot confirm
+ * that the new values work. */
 static int64_t bound_for_units(const struct rollout_plan *p, const struct rollout_state *s,
                                const struct rollout_census *c)
 {
@@ -58,7 +59,8 @@ static int64_t bound_for_units(const struct rollout_plan *p, const struct rollou
  * All environments share one bound and one limit, which let none get ahead of the plan. An
  * environment that a wave leaves behind catches up in steps during later waves. */
 
-/* Restricts the census to its next environment. Returns false after the last one. */
+/* Advances the client list's filter (c->only) to the next environment. Returns false after the last
+ * one. */
 static bool next_environment(struct rollout_census *c)
 {
     uint32_t next = 0;
@@ -83,7 +85,8 @@ static int64_t lowest_bound(const struct rollout_plan *p, const struct rollout_s
     return lowest ? lowest : bound_for_units(p, s, c);
 }
 
-/* Returns the highest limit below which the next wave has no more than its planned units. */
+/* Returns the highest hash value below which the next wave matches no more client groups than
+ * planned. */
 static int64_t limit_for_units(const struct rollout_wave *w, const struct rollout_state *s,
                                const struct rollout_census *c)
 {
@@ -95,8 +98,9 @@ static int64_t limit_for_units(const struct rollout_wave *w, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-/* Picks the planned units of the next wave, and its first unit that sends acknowledgements. A
- * quarter of the space is reserved for the latter. Returns false if a unit did not fit. */
+/* Lists the next wave's planned client groups in s->selection.picks, plus its first group that
+ * sends acknowledgements. A quarter of the list is reserved for such extra groups. Returns false if
+ * a group did not fit. */
 static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
                        const struct rollout_census *c)
 {
@@ -121,8 +125,8 @@ static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
     return fits;
 }
 
-/* Raises the next wave's limit to at most `limit`, and picks the units that each environment needs
- * beyond it. Returns false if a unit did not fit. */
+/* Raises the next wave's hash limit to at most `limit`. Client groups above the limit that an
+ * environment needs are selected individually. Returns false if there are too many to list. */
 static bool select_units(const struct rollout_wave *w, struct rollout_state *s,
                          const struct rollout_census *c, int64_t limit)
 {
@@ -155,7 +159,7 @@ int64_t rollout_select_wave(const struct rollout_plan *p, struct rollout_state *
         x->limits[s->n_waves] = s->bounds[s->n_waves];
     size_t n_picks = x->n_picks;
     if (!select_units(w, s, c, ROLLOUT_BOUND_ALL * w->share / ROLLOUT_SHARE_SCALE) && w->count) {
-        x->n_picks = n_picks; /* the count is too large to list its units */
+        x->n_picks = n_picks; /* too many client groups to list; raise the hash limit instead */
         select_units(w, s, c, ROLLOUT_BOUND_ALL);
     }
     int64_t bound = x->limits[s->n_waves];
@@ -165,9 +169,10 @@ int64_t rollout_select_wave(const struct rollout_plan *p, struct rollout_state *
     return bound;
 }
 
-/* Returns the bound at which the current wave has brought the new values to `want` of the units
- * that match one of `waves`. No stop is needed if they have them, or if no further unit follows.
- * One of them must send acknowledgements, unless none can. */
+/* Returns the current wave's hash bound at which `want` client groups that match one of `waves`
+ * have the new values. At least one of these groups must send acknowledgements, if any can. Returns
+ * ROLLOUT_BOUND_ALL if no pause is needed, because enough groups have the values already or the
+ * wave has no further groups. */
 static int64_t bound_to_reach(const struct rollout_state *s, const struct rollout_census *c,
                               uint64_t waves, int64_t want)
 {
@@ -203,7 +208,8 @@ int64_t rollout_find_catch_up_bound(const struct rollout_plan *p, const struct r
         for (size_t i = 0; i + 1 < s->n_waves; i++) {
             const struct rollout_wave *w = &p->waves[i];
             int64_t want = planned_units(w, count_matching_units(&one, i));
-            /* One unit stands in for a wave that matches none, or has no size. */
+            /* If the earlier wave has no size or matches no client here, treat its size as one
+             * client group. */
             int64_t bound = want && count_matching_units(&one, i)
                                 ? bound_to_reach(s, &one, UINT64_C(1) << i, want)
                                 : bound_to_reach(s, &one, UINT64_MAX, 1);
@@ -369,8 +375,9 @@ static bool groups_by(const struct rollout_plan *p, const char *label)
     return false;
 }
 
-/* True if "by" has labels besides "client", and the client has none of them. The census carries no
- * labels, but such a client has the same bucket as its bare name. */
+/* True if the plan's "by" lists labels besides "client", and the client has none of them. The
+ * client's labels are not available here, but in that case its hash bucket equals that of its name
+ * alone. */
 static bool lacks_unit_labels(const struct rollout_plan *p, const struct rollout_client *x,
                               struct arena *arena)
 {
@@ -407,7 +414,8 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
         }
         spans_hosts = spans_hosts || !span_equal(host_or_instance(x), host_or_instance(unit));
     }
-    /* The census covers only this region, and the labels may differ in others. */
+    /* Equal labels count only with a single region, because other regions' clients are unknown here
+     * and may have different labels. */
     return spans_hosts && (missing || (equal && b->regions.n <= 1));
 }
 
@@ -438,8 +446,9 @@ static const char *add_for_configs(struct wave_builder *x)
     return NULL;
 }
 
-/* Flags that skip the first wave of a required rollout begin with at most its share, and at most
- * 1%. Adds such a wave, unless the next one is small enough. */
+/* Call when the plan's first wave does not apply to flags. If a guard requires the rollout, adds a
+ * first wave for the flags with the same share, but at most 1%. Adds nothing if the next wave is
+ * already that small. */
 static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
     if (!x->asked->guarded || !x->asked->n_waves)

@@ -62,7 +62,7 @@ static bool enter_folder(struct page_builder *f, struct span key)
     return good;
 }
 
-/* Nearly all names are printable ASCII, which is checked in one pass. */
+/* True for a valid name. The common case, printable ASCII, is checked in one pass. */
 static bool is_name(struct span name)
 {
     size_t i = 0;
@@ -72,7 +72,8 @@ static bool is_name(struct span name)
            (!config_key_validation_error(name) && utf8_valid(name));
 }
 
-/* Returns false for a key that an etcd client wrote and that the other APIs would have rejected. */
+/* Splits a store key into environment and name. Returns false for an invalid key, which only an
+ * etcd client can have written. */
 static bool split_key(struct page_builder *f, struct span key, struct feed_change *c)
 {
     if ((!f->folder.len || !span_starts(key, f->folder)) && !enter_folder(f, key))
@@ -88,8 +89,8 @@ static int64_t time_of(const struct kv_version *v)
     return kv_updated_ms(v) > 0 ? kv_updated_ms(v) : 0;
 }
 
-/* Appends a change. `alone` means that it is its revision's only write, so it has no change
- * reason. */
+/* Appends a change to the page. `alone` is true if v is the only write of its revision, which means
+ * that no change reason was stored with it. */
 static void add_change(struct page_builder *f, const struct kv_version *v, bool alone)
 {
     struct feed_change c = { .deleted = v->tombstone,
@@ -139,7 +140,7 @@ static bool in_scope(const struct sink_query *q, struct span key)
     return false;
 }
 
-/* Returns false once the page is full. */
+/* Adds the writes to the page. Returns false once the page is full. */
 static bool add_writes(struct page_builder *f, const struct kv_version **writes, size_t n)
 {
     for (size_t i = 0; i < n; i++) {
@@ -195,7 +196,8 @@ static enum err add_snapshot(struct page_builder *f, struct span from, struct sp
     return ERR_OK;
 }
 
-/* The same for the newest deletion of each key, if it comes after the query's cursor. */
+/* Like add_snapshot, but adds the newest deletion of each key, if that deletion comes after the
+ * query's cursor. */
 static void add_deletions(struct page_builder *f, struct span from, struct span end,
                           struct arena *arena)
 {

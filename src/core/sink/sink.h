@@ -11,7 +11,8 @@
 enum {
     SINK_STATUS_BYTES_MAX = 4096,
     /* A page ends with the first complete revision that reaches one of these limits. A revision is
-     * split only at FEED_CHANGES_MAX, or at SINK_SPLIT times the limit on bytes or writes. */
+     * split across pages only if the page reaches FEED_CHANGES_MAX changes, or SINK_SPLIT times the
+     * limit on bytes or writes. */
     SINK_PAGE_CHANGES = 3840,
     SINK_PAGE_BYTES = 1 << 20,
     SINK_PAGE_WRITES = 20000, /* writes scanned, including those out of scope */
@@ -25,8 +26,9 @@ struct sink_query {
     size_t n_scopes;
     struct span prefix; /* prefix of the config names */
     bool snapshot;
-    /* Lists the names that were deleted after the cursor, in pages like a snapshot's. The store
-     * keeps deletions long after their revision is compacted. */
+    /* If set, the query lists the names that were deleted after the cursor, in key order. This
+     * works for an old cursor too, because the store keeps deletions long after their revision is
+     * compacted. */
     bool deletions;
     bool created;              /* look up when each key was created, which doubles the cost */
     struct feed_cursor cursor; /* for a snapshot: its revision, or 0 for the newest */
@@ -45,12 +47,13 @@ enum err sink_write_page(const struct kv *kv, const struct sink_query *q, struct
 struct sink_status {
     struct span name, state;
     struct span runner;        /* empty if no process is running the sink */
-    const struct jdoc *report; /* the runner's latest status report */
+    const struct jdoc *report; /* the latest status report of the sink's process */
     int64_t revision, reported_ms;
     int64_t lag_revisions, lag_ms;
-    int64_t repaired, extra; /* what the runner's comparisons have found at the target */
-    bool unchecked;          /* the runner does not check the target periodically */
-    bool lost;               /* the sink has no position, or its position was compacted */
+    /* Entries that checks of the sink's target have repaired, or found to be extra. */
+    int64_t repaired, extra;
+    bool unchecked; /* the sink does not check its target periodically */
+    bool lost;      /* the sink has no position, or its position was compacted */
 };
 struct span sink_format_key(struct span name, const char *suffix, struct arena *arena);
 /* Lists the first SINKS_MAX sinks by name, and returns their number. */

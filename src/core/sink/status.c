@@ -33,8 +33,10 @@ static void measure_lag(const struct kv *kv, int64_t now_ms, struct sink_status 
     s->lag_ms = now_ms > since_ms ? now_ms - since_ms : 0;
 }
 
-/* A runner that has just acquired the lease has not checked the target yet, so the "running" of its
- * predecessor does not apply. A failure does, until the runner reports that it is over. */
+/* Returns the state to show for a sink. If a new process has taken over the sink and has not
+ * reported yet, the previous process's "running" is shown as "starting", because the target is
+ * unchecked. A failure of the previous process stays visible until the new process reports
+ * recovery. */
 static struct span state_of(struct span reported, const struct kv_version *status,
                             const struct kv_version *runner)
 {

@@ -112,11 +112,12 @@ static int compare_places(struct timeline_position a, struct timeline_position b
     return (a.rank > b.rank) - (a.rank < b.rank);
 }
 
-/* The rank of an event that has no revision, from the hash of its object's name and its
- * number within that object. It is positive, and has at most the 18 digits that a cursor allows. */
+/* Returns the sort rank of an event that has no revision. The rank is derived from a hash of the
+ * object's name and the event's number within that object. It is positive and has at most 18
+ * digits, so that it fits in a paging cursor. */
 static int64_t rank_of(struct span object, int64_t number)
 {
-    uint64_t hash = hash_bytes_xxh3(object, 0); /* equal at members of different releases */
+    uint64_t hash = hash_bytes_xxh3(object, 0); /* this hash is the same in all releases */
     return (int64_t)((hash >> 5) + (uint32_t)number + 1);
 }
 
@@ -232,8 +233,8 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
     add_change(t, c);
 }
 
-/* A secret's record has the creation times of its versions, even if those writes were compacted.
- * Their authors are no longer known. */
+/* Adds events for the versions of a secret whose writes were compacted. The secret's record still
+ * has their creation times, but not their authors. */
 static void add_older_versions(struct timeline *t, const struct secret *s, int64_t below,
                                struct timeline_change c, struct span key,
                                const struct timeline_callbacks *sight)
@@ -425,7 +426,8 @@ void timeline_add_journal(struct timeline *t, const struct journal *j)
 {
     if (t->ask->prefix.len || t->ask->has_scope)
         return;
-    /* Ranks count within a revision, because an entry's index changes as old ones are dropped. */
+    /* Number the entries within each revision. The journal index cannot serve as the rank, because
+     * it changes when old entries are dropped. */
     struct timeline_position place = { 0 };
     for (size_t i = 0; i < journal_count(j); i++) {
         struct journal_line l = journal_get_entry(j, i);

@@ -14,10 +14,13 @@ enum { TIMELINE_CHANGES_MAX = 5000 };
 
 enum timeline_action { TIMELINE_CREATED, TIMELINE_CHANGED, TIMELINE_DELETED };
 
-/* The position of one event. The key changes of one revision share it, and have the rank 0. */
+/* The sort position of one event. All key changes of a revision have the same position, with rank
+ * 0. */
 struct timeline_position {
     int64_t at_ms, revision;
-    int64_t rank; /* orders the other events of that time and revision, alike in every query */
+    /* Orders the non-key events that have the same time and revision. It is the same in every
+     * query. */
+    int64_t rank;
 };
 
 struct timeline_change {
@@ -25,7 +28,7 @@ struct timeline_change {
     uint32_t sub;                   /* order within the revision */
     uint8_t line;                   /* enum journal_what, or 0 for a key change */
     uint8_t row, action;            /* for a key change: enum keys_name, enum timeline_action */
-    bool newest;                    /* the key has not been written since */
+    bool newest;                    /* true if this is the key's latest write */
     int64_t version;                /* 0 if the change has no version */
     struct span scope; /* the environment of a config or flag, or a secret's namespace */
     struct span name;
@@ -40,7 +43,8 @@ struct timeline_change {
 struct timeline_query {
     int64_t since_ms, until_ms; /* since_ms is inclusive, until_ms exclusive */
     bool has_before;
-    struct timeline_position before; /* only older changes; this is where the previous page ended */
+    /* Only changes older than this position are returned. It is where the previous page ended. */
+    struct timeline_position before;
     struct span prefix; /* name prefix; setting a prefix or scope excludes journal entries */
     bool has_scope, has_by;
     struct span scope, by;
@@ -62,7 +66,8 @@ typedef bool timeline_allows(void *context, struct span key);
  * reason. */
 struct timeline_callbacks {
     timeline_allows *may;
-    /* Decides on the error texts of a rollout's clients; see core/rollout/client_error.h. */
+    /* Decides whether the caller may see the error text of a rollout's client; see
+     * core/rollout/client_error.h. */
     bool (*may_read_range)(const void *context, struct span key, struct span end);
     void *context;
     struct span (*why)(const struct kv *kv, const struct kv_version *v);

@@ -8,8 +8,8 @@
 #include "core/watch/watch_int.h"
 
 enum {
-    /* A watcher joins a set that is up to this many revisions behind it, because waiting for that
-     * set is cheaper than reading history separately. */
+    /* A lagging watcher joins a set of watchers (struct run) that is reading history up to this
+     * many revisions behind it. Waiting for that set is cheaper than reading history separately. */
     JOIN_DISTANCE_MAX = 10000,
     MOVE_MAX = 500, /* watchers moved between indexes per step */
     INITIAL_STEP = 128,
@@ -282,8 +282,9 @@ bool watch_is_range(const struct watcher *w)
     return ((const struct entry *)(const void *)w)->group->kind != GROUP_SINGLE;
 }
 
-/* Removes a batch of watchers from a set whose read position has been compacted. Watchers whose own
- * revision is compacted are reported; the others go back to waiting. */
+/* Removes a batch of watchers from a set whose read position has been compacted. A watcher whose
+ * own revision is compacted is reported as compacted. The other watchers return to the waiting
+ * list. */
 static void evict_from_run(struct watch_hub *hub, struct run *r, int64_t compact,
                            struct watch_news *news)
 {

@@ -7,7 +7,7 @@
  * revision `next`, or before its own next_revision if that is greater. */
 struct run {
     struct index index;
-    struct entry *first; /* circular list; NULL if the run is free */
+    struct entry *first; /* circular list of the watchers; NULL if this struct is unused */
     int64_t next;
     size_t look; /* history entries per step; fewer if each matches many watchers */
     /* State for reading a revision that is too large for one step. No watcher joins this set until
@@ -20,8 +20,8 @@ struct run {
 
 enum { RUNS = 4 };
 
-/* Each watcher is in exactly one index: that of synced watchers, that of waiting watchers, or that
- * of the set (struct run) it reads history with. */
+/* Each watcher is in exactly one index: `index` if it is synced, `waiting` if it waits to read
+ * history, or the index of a struct run while it reads history. */
 struct watch_hub {
     struct alloc *alloc;
     struct index index; /* synced watchers */
