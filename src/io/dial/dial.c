@@ -72,7 +72,7 @@ void dial_send(struct dial *d, struct span bytes)
     if (d->over)
         return;
     if (d->datagram) {
-        (void)tcp_write(d->fd, bytes); /* sends an empty datagram too */
+        (void)tcp_write(d->fd, bytes); /* sends a datagram even if `bytes` is empty */
         return;
     }
     if (!d->tls)

@@ -44,6 +44,6 @@ struct dial *dial_open(struct alloc *alloc, struct loop *loop, const struct dial
 /* Sends bytes; allowed only after DIAL_OPEN. Bytes that the kernel does not accept at once are
  * buffered. */
 void dial_send(struct dial *d, struct span bytes);
-/* Makes dial_close discard the bytes that have not reached the peer. */
+/* Makes dial_close reset the connection, discarding any bytes that have not reached the peer. */
 void dial_reset_on_close(struct dial *d);
 void dial_close(struct dial *d);

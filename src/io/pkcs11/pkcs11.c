@@ -70,8 +70,8 @@ static bool find_key(struct module *m)
            fail(m, n ? "several AES keys have the label " : "no AES key has the label ", m->p->key);
 }
 
-/* A module may choose the nonce itself and write it back, so the nonce is output only after
- * encrypting. */
+/* Encrypts or decrypts with AES-GCM. The nonce is appended only after encrypting, because the PKCS
+ * #11 module may replace it with its own. */
 static bool run_gcm(struct module *m, bool decrypt, struct span in, struct buf *out)
 {
     uint8_t nonce[CIPHER_NONCE], result[PKCS11_INPUT_MAX + 2 * CIPHER_TAG];

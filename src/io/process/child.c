@@ -28,8 +28,8 @@ enum err process_child(const char *const argv[], int *id, int *talk, int *output
                 fcntl(out[0], F_SETFL, O_NONBLOCK) == 0 &&
                 setsockopt(pair[1], SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof(timeout)) == 0;
     const int theirs[3] = { pair[1], out[1], out[1] };
-    /* The child blocks these signals, because a signal meant for the server may be sent to all
-     * processes with its name or in its service. */
+    /* Block these signals in the child. A signal meant for the server may be sent to every process
+     * that has the server's name or belongs to its system service. */
     sigset_t held;
     process_held_set(&held);
     int error = made ? process_spawn_with(PROCESS_SELF, argv, environ, theirs, &held, id) : errno;
@@ -56,7 +56,7 @@ static const char *collect(struct process_filter *f, struct pollfd fds[3], struc
         }
         if (!fds[0].revents && !fds[1].revents)
             return NULL;
-        /* Counts time for each read, so that a process that keeps writing also times out. */
+        /* Count each read as 1 ms, so that a process that keeps writing also times out. */
         waited_ms++;
         for (int i = 0; i < 2; i++) {
             if (!fds[i].revents)

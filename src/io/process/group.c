@@ -1,10 +1,10 @@
 /* Finds and signals the processes that a command has started.
  *
- * The command stays in our process group, so that job control, the terminal and a supervisor that
- * signals our group treat it as they would without us. That group may contain unrelated processes,
- * such as the rest of a pipeline, so only our descendants are selected. Orphans count, because
- * process_signals makes us their parent. Processes that a shell started before it executed us, as
- * in `proxy & exec confman run`, are our children too, and are left alone. */
+ * The command stays in our process group, so that job control, the terminal and supervisors treat
+ * it as if it ran directly. That group may contain unrelated processes, such as the rest of a
+ * pipeline, so only our descendants are selected. This includes orphans, because process_signals
+ * makes us their parent. It excludes children that we inherited from a shell, as in `proxy & exec
+ * confman run`. */
 #include <dirent.h>
 #include <signal.h>
 #include <stdio.h>
@@ -23,7 +23,7 @@ struct process_stat {
     long long started;
 };
 
-/* Reads fields 4 and 22 of proc_pid_stat(5). */
+/* Reads a process's parent and start time: fields 4 and 22 of proc_pid_stat(5). */
 static struct process_stat stat_of(int id)
 {
     struct process_stat s = { 0, 0 };
@@ -52,7 +52,8 @@ static bool is_inherited(const struct process_group *g, int id, long long starte
     return false;
 }
 
-/* True if the process descends from us, and not by way of an inherited process. */
+/* True if the process is our descendant. Children that we inherited across exec, and their
+ * descendants, do not count. */
 static bool is_own_descendant(const struct process_group *g, int id)
 {
     for (int i = 0; i < ANCESTORS_MAX && id > 0; i++) {
@@ -107,7 +108,8 @@ int process_signal_group(struct process_group *g, int command, bool running, int
     int reached = 0;
     if (running)
         VEC_PUSH(&members, &g->alloc, command);
-    /* The list is complete before the first signal, which spares what a signal handler starts. */
+    /* List all processes before signalling any, so that processes started by a signal handler are
+     * not signalled. */
     DIR *proc = proc_is_usable() ? opendir("/proc") : NULL;
     for (int id; (id = next_process(proc)) != 0;) {
         int group = getpgid(id);
@@ -136,7 +138,8 @@ void process_signal_tree(int command, int number)
     VEC(int) members = { 0 };
     CHECK(command > 0);
     alloc_heap(&alloc);
-    kill(command, SIGSTOP); /* so that it starts nothing while its descendants are listed */
+    /* Stop the command, so that it starts no process while its descendants are listed. */
+    kill(command, SIGSTOP);
     VEC_PUSH(&members, &alloc, command);
     DIR *proc = proc_is_usable() ? opendir("/proc") : NULL;
     for (int id; (id = next_process(proc)) != 0;)

@@ -73,7 +73,8 @@ enum err process_ask_with(const char *const argv[], char *const environment[], i
         snprintf(why, PROCESS_WHY_MAX, "%s", strerror(errno));
         return ERR_IO;
     }
-    (void)fcntl(ends[1], F_SETFL, 0); /* Programs expect their output to block when it is full. */
+    /* Make the child's end of the pipe blocking, as programs expect. */
+    (void)fcntl(ends[1], F_SETFL, 0);
     int error =
         process_spawn_with(argv[0], argv, environment, (int[]){ -1, ends[1], ends[1] }, NULL, id);
     close(ends[1]);

@@ -37,7 +37,7 @@ struct kafka {
     int timeout_ms;
     rd_kafka_t *producer;
     rd_kafka_topic_t *topics[KAFKA_TOPICS];
-    bool missing[KAFKA_TOPICS];   /* only if the connection is read-only */
+    bool missing[KAFKA_TOPICS];   /* topics that do not exist; only for read-only connections */
     char cause[SINK_WHY_MAX / 2]; /* the last broker connection error */
     bool denied; /* true if that connection error (`cause`) was an authentication failure */
 };
@@ -162,7 +162,7 @@ static bool open_topic(struct kafka *k, enum kafka_topic topic)
     if (k->missing[topic])
         return true;
     if (e == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART && !(e = create_topic(k, topic))) {
-        /* Brokers learn about a new topic after a short delay. */
+        /* Poll for the new topic, because brokers learn about it after a short delay. */
         for (int ms = 0; ms < k->timeout_ms; ms += TOPIC_POLL_MS) {
             e = count_partitions(k, topic, &n);
             if (e != RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART)
@@ -200,8 +200,8 @@ struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
         sink_set_error(fault, true, "Kafka needs the package librdkafka1: %s", why);
         return NULL;
     }
-    /* murmur2 picks the same partitions as the Java clients. A read-only connection skips the
-     * transactional ID. */
+    /* The murmur2 partitioner picks the same partitions as Kafka's Java clients. A read-only
+     * connection does not set the transactional ID. */
     const char *const own[] = { "transactional.id",
                                 o->transactional_id,
                                 "partitioner",

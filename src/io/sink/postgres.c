@@ -64,7 +64,7 @@ struct postgres *postgres_open(const struct postgres_options *o, struct alloc *a
         return NULL;
     }
     PQconninfoOption *parsed = pq.PQconninfoParse(o->url, NULL);
-    if (!parsed) { /* libpq's own message may quote the password */
+    if (!parsed) { /* Do not report libpq's error message, because it may quote the password. */
         sink_set_error(fault, true,
                        "the URL is malformed, or has a parameter that libpq does not know");
         return NULL;

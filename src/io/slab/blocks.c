@@ -111,7 +111,7 @@ bool blocks_release_free_pages(struct blocks *s, size_t bytes)
                 return true;
             uintptr_t from = ((uintptr_t)(b + 1) + page - 1) / page * page;
             uintptr_t to = ((uintptr_t)b + b->size) / page * page;
-            /* Fails harmlessly for locked pages. */
+            /* Ignore errors: madvise fails harmlessly for locked pages. */
             if (from < to)
                 (void)madvise((void *)from, to - from, MADV_DONTNEED);
             bytes -= bytes < b->size ? bytes : b->size;

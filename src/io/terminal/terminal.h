@@ -27,5 +27,5 @@ size_t terminal_width(void);
 void terminal_print_heading(const char *text);
 /* The values are the parameters of ECMA-48's SGR sequence. */
 enum terminal_color { TERMINAL_PLAIN, TERMINAL_RED = 31, TERMINAL_GREEN, TERMINAL_YELLOW };
-/* Prints text, in color under the same conditions. */
+/* Prints text, in color if the terminal supports it and NO_COLOR is not set. */
 void terminal_print_colored(enum terminal_color color, struct span text);

@@ -15,7 +15,8 @@ static int64_t earlier(int64_t a, int64_t b)
     return a && (!b || a < b) ? a : b;
 }
 
-/* True if the list has a later certificate for the same CA, which verification then uses. */
+/* True if `all` has a later certificate for the same CA. Verification then uses that certificate
+ * instead of `ca`. */
 static bool is_renewed(STACK_OF(X509_OBJECT) * all, X509 *ca)
 {
     for (int i = 0; i < sk_X509_OBJECT_num(all); i++) {
@@ -33,8 +34,9 @@ static bool has_signed(X509 *ca, X509 *cert)
            X509_verify(cert, X509_get0_pubkey(ca)) == 1;
 }
 
-/* Any CA of the file may be one that a client or member depends on. One that had expired before the
- * file was read is taken for a leftover, unless it signed our chain or no valid one remains. */
+/* Returns the earliest expiry among the trusted CAs, since a client or member may depend on any of
+ * them. A CA that has already expired is ignored as a leftover, unless it signed our own chain or
+ * no valid CA remains. */
 static int64_t find_ca_end(SSL_CTX *ctx, X509 *chain_top)
 {
     STACK_OF(X509_OBJECT) *all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(ctx));

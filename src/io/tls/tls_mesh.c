@@ -1,5 +1,6 @@
-/* Accepts client certificates of the mesh in addition to those of the configured CAs. The two never
- * share a trust store, so neither CA can vouch for the other's names. */
+/* Accepts client certificates from the service mesh's CA in addition to those from the configured
+ * CAs. The mesh CA has a separate trust store, so that neither kind of CA can vouch for the other's
+ * names. */
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include "base/check.h"
@@ -31,8 +32,9 @@ bool tls_mesh_pem(X509 *cert, struct buf *out)
 static int verify(X509_STORE_CTX *store, void *context)
 {
     const struct tls_context *c = context;
-    /* Accepts for now: mesh certificates are verified after the handshake, and without a configured
-     * CA any other certificate identifies no user. */
+    /* Let the handshake continue in two cases. A mesh certificate is verified after the handshake.
+     * Any other certificate is harmless if no CA is configured, because it then identifies no
+     * user. */
     if (claims_mesh(X509_STORE_CTX_get0_cert(store)) || !(c->o.ca_file || c->o.ask))
         return 1;
     return X509_verify_cert(store);

@@ -88,7 +88,8 @@ static SSL_TICKET_RETURN read_ticket(SSL *ssl, SSL_SESSION *session, const unsig
     bool good = status == SSL_TICKET_SUCCESS || status == SSL_TICKET_SUCCESS_RENEW;
     if (good && SSL_SESSION_get0_ticket_appdata(session, &data, &len) == 1 && len >= sizeof(ends))
         memcpy(&ends, data, sizeof(ends));
-    if (!good || ends <= time(NULL)) /* OpenSSL refuses a certificate from its notAfter on. */
+    /* As in OpenSSL, a certificate has already expired in the second of its notAfter time. */
+    if (!good || ends <= time(NULL))
         return SSL_TICKET_RETURN_IGNORE_RENEW; /* forces a full handshake */
     return status == SSL_TICKET_SUCCESS ? SSL_TICKET_RETURN_USE : SSL_TICKET_RETURN_USE_RENEW;
 }

@@ -1,5 +1,5 @@
-/* Tries a member's certificate out before it is used, with the listeners' default settings. It
- * uses no files, so it also works without /proc or a writable directory. */
+/* Tests a member's certificate with the listeners' default TLS settings before it is put to use.
+ * The test uses no files, so it also works without /proc or a writable directory. */
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <stdio.h>

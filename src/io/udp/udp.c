@@ -310,7 +310,7 @@ bool udp_send_to(struct udp *u, const struct udp_sender *to, struct span data)
     return sendmsg(u->fd, &m, MSG_DONTWAIT) >= 0;
 }
 
-/* Linux chooses the port of an unbound UDP socket at random. */
+/* The socket is not bound explicitly, because Linux then chooses a random port. */
 int udp_connect(const struct tcp_address *a)
 {
     struct addrinfo hints = { 0 }, *list;

@@ -146,7 +146,8 @@ static bool describe_service(X509 *cert, X509 *signer, const struct x509_cert_sp
            add_extension(cert, signer, NID_subject_alt_name, names);
 }
 
-/* The path length leaves room for the cross-certificate of a rotation. */
+/* Adds the subject and extensions of the cluster CA. Its path length limit allows for the
+ * cross-signed certificate that a CA rotation adds to the chain. */
 static bool describe_cluster_ca(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
 {
     char name[TEXT_MAX];
@@ -213,7 +214,8 @@ static bool set_version_and_serial(X509 *cert)
            ASN1_STRING_set(X509_get_serialNumber(cert), serial, sizeof(serial));
 }
 
-/* An operator's own CA may have no key identifier. */
+/* Sets the certificate's issuer. The authority key identifier is added only if the signer has a key
+ * identifier, which a CA supplied by the operator may lack. */
 static bool name_issuer(X509 *cert, X509 *signer)
 {
     return X509_set_issuer_name(cert, X509_get_subject_name(signer)) &&
@@ -346,7 +348,8 @@ struct span x509_fingerprint(struct span chain, struct arena *arena)
     return digits;
 }
 
-/* Writes all certificates if `fingerprint` is NULL. */
+/* Returns the certificates of a PEM text that have this fingerprint, or all of them if
+ * `fingerprint` is NULL. */
 static struct span select_certs(struct span pem, const struct span *fingerprint,
                                 struct arena *arena)
 {
@@ -461,7 +464,8 @@ static bool domain_contains(const ASN1_STRING *outer, const ASN1_STRING *inner)
            (!extra || suffix[0] == '.' || suffix[-1] == '.');
 }
 
-/* A network is an address followed by a mask. */
+/* True if the IP network `outer` contains `inner`. Each is encoded as an address followed by a
+ * mask. */
 static bool network_contains(const ASN1_STRING *outer, const ASN1_STRING *inner)
 {
     int n = outer->length / 2;
@@ -495,7 +499,8 @@ static bool subtrees_have_type(const STACK_OF(GENERAL_SUBTREE) * list, int type)
     return false;
 }
 
-/* All names of a type are permitted if no permitted subtree has that type. */
+/* True if the name constraints `after` may reject a name that `before` allows. If no permitted
+ * subtree has a name's type, all names of that type are permitted. */
 static bool is_narrower(const NAME_CONSTRAINTS *before, const NAME_CONSTRAINTS *after)
 {
     const STACK_OF(GENERAL_SUBTREE) *was = before->permittedSubtrees;

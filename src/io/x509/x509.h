@@ -58,17 +58,19 @@ struct span x509_find_cert(struct span pem, struct span fingerprint, struct aren
 /* Returns a certificate with the name and key of the CA `ca`, signed by another CA. */
 struct span x509_cross_sign(struct span ca, struct span signer, struct span signer_key,
                             struct arena *arena);
-/* True if the first certificate has pathlen:0, and so cannot sign a CA, and no certificate of the
- * text is self-signed. */
+/* True if the chain's first certificate cannot sign another CA (pathlen:0), and the chain contains
+ * no self-signed root. */
 bool x509_needs_root(struct span chain);
-/* Verifies a certificate for use by both a TLS server and a client, as one who trusts `trusted` and
- * is shown `chain` would. Returns NULL, or the reason why it is rejected. */
+/* Verifies a certificate for both TLS server and client use. `chain` holds the intermediate
+ * certificates and `trusted` the trusted CAs. Returns NULL, or the reason why the certificate is
+ * rejected. */
 const char *x509_verify_member(struct span certificate, struct span chain, struct span trusted);
-/* The same for one who trusts `ca`. If that text includes its root, the constraints and validity
- * of all issuers count too, as they do for clients that accept only a complete chain. */
+/* Like x509_verify_member, with `ca` as the trusted CA. If `ca` also contains its root certificate,
+ * the constraints and validity of all issuers are checked too, as clients that require a complete
+ * chain would do. */
 const char *x509_verify_member_to_root(struct span certificate, struct span ca);
-/* True if `reissued` has the subject and key of `ca`, and its name constraints may reject a name
- * that those of `ca` accept. Only the first certificate of each text counts. */
+/* True if `reissued` is the same CA as `ca` (same subject and key), but has name constraints that
+ * may reject a name which `ca` allows. Only the first certificate of each PEM text is used. */
 bool x509_narrows_constraints(struct span ca, struct span reissued);
 
 /* Creates a CRL that is valid as long as the issuer. Each serial has X509_SERIAL_DIGITS digits. */

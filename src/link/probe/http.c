@@ -57,7 +57,8 @@ static bool has_header(const struct probe_options *w, const char *name)
     return false;
 }
 
-/* Escapes the bytes that a request line cannot hold, as Go's client does. Escapes are kept. */
+/* Writes the path, percent-encoding the bytes that a request line cannot hold, as Go's HTTP client
+ * does. Existing escapes are kept. */
 static void write_path(struct span path, struct buf *out)
 {
     if (span_starts(path, SPAN("?"))) /* as in http://host?query */
@@ -114,7 +115,8 @@ void probe_http_write_request(const struct probe_target *t, const struct probe_o
         buf_span(out, w->headers[i]);
         buf_text(out, "\r\n");
     }
-    /* Some servers answer 411 to these methods without a length (RFC 9110 8.6). */
+    /* Send Content-Length with these methods even for an empty body, because some servers otherwise
+     * answer 411 (RFC 9110 8.6). */
     if (w->body.len || span_is(w->method, "POST") || span_is(w->method, "PUT") ||
         span_is(w->method, "PATCH"))
         buf_format(out, "Content-Length: %zu\r\n", w->body.len);

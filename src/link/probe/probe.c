@@ -144,7 +144,8 @@ void probe_append_script_output(struct buf *output, struct span more)
     buf_span(output, more);
     if (output->len <= PROBE_SCRIPT_OUTPUT_MAX)
         return;
-    /* The cut moves back by up to UTF8_BYTES_MAX - 1 bytes, to the start of a character. */
+    /* Drop UTF8_BYTES_MAX - 1 extra bytes, because the cut may then move back that far to the start
+     * of a character. */
     size_t cut = output->len - PROBE_SCRIPT_OUTPUT_MAX + mark.len + UTF8_BYTES_MAX - 1;
     buf_consume(output, utf8_truncate(buf_all(output), cut).len - mark.len);
     memcpy(output->data, mark.data, mark.len);

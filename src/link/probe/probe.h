@@ -54,7 +54,7 @@ bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct 
 
 struct probe_options {
     struct span method;         /* HTTP; empty means GET */
-    struct span body;           /* HTTP, UDP */
+    struct span body;           /* request body, for HTTP and UDP checks */
     const struct span *headers; /* HTTP: "Name: value" */
     size_t n_headers;
     bool status_only; /* the output leaves out the HTTP body and the gRPC message */
@@ -64,11 +64,11 @@ const char *probe_options_error(const struct probe_options *w);
 
 struct probe_redirect {
     struct span location; /* empty if the response is not a redirect */
-    bool keeps_method;    /* 307 and 308 */
+    bool keeps_method;    /* true for the statuses 307 and 308 */
 };
-/* Turns an HTTP request into the one that follows a redirect, as Go's client does. Credentials are
- * not passed to another host. The results do not point into the redirect. Returns false, and
- * changes nothing, if the location is not an HTTP URL. */
+/* Updates `target` and the options so that the next request follows the redirect, as Go's HTTP
+ * client does. Credentials are not passed to another host. The results do not point into `r`.
+ * Returns false, and changes nothing, if the location is not an HTTP URL. */
 bool probe_follow_redirect(const struct probe_redirect *r, struct arena *arena,
                            struct probe_target *target, struct probe_options *options);
 
@@ -85,8 +85,9 @@ void probe_exchange_close(struct probe_exchange *t);
  * once the result is known. */
 bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool end_of_input,
                             struct buf *out);
-/* Call after a timeout or a broken connection. Returns true if the result is known nevertheless: as
- * in Consul, an HTTP status counts even if the body does not end. That result is no redirect. */
+/* Call after a timeout or a broken connection. Returns true if the result is known nevertheless. As
+ * in Consul, an HTTP status counts even if the body is incomplete. An incomplete redirect does not
+ * count. */
 bool probe_exchange_interrupt(struct probe_exchange *t);
 /* Returns the health check's result, and appends its text to `check_output`. *redirect is valid
  * until the check is closed. */
@@ -95,7 +96,8 @@ enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct bu
 
 /* ---- scripts ---- */
 
-/* Below the limit of a check's output, so that the script's name or a timeout note still fits. */
+/* Limit on a script's output. It is below the limit on a check's output, so that the script's name
+ * or a timeout note still fits. */
 enum { PROBE_SCRIPT_OUTPUT_MAX = 4000 };
 /* Appends to a script's output. If that gets too long, "..." replaces its start. */
 void probe_append_script_output(struct buf *output, struct span more);

@@ -47,7 +47,7 @@ static size_t length_through_last(struct span s, char c)
     return s.len;
 }
 
-/* The host may be left out if there is a port. */
+/* Parses "host[:port]". The host may be left out if there is a port. */
 static bool authority_read(struct span text, bool port_needed, struct probe_target *out)
 {
     size_t colon = length_through_last(text, ':');

@@ -2,8 +2,9 @@
 #include "link/provider/provider.h"
 #include "wire/jdoc/jdoc.h"
 
-/* Permissions are granted by prefix, so a path must not escape its prefix. auth/token/lookup-self
- * would return our own token, even when preceded by a namespace. */
+/* Rejects "." and "..", because permissions are granted by prefix and a path must not escape its
+ * prefix. Rejects auth/token/ even after a namespace, because auth/token/lookup-self would reveal
+ * our own Vault token. */
 const char *provider_path_error(struct span path)
 {
     for (size_t from = 0, i = 0; i <= path.len; i++) {

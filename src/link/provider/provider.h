@@ -19,6 +19,6 @@ struct provider_response {
     int64_t lease_s;      /* lease duration of the secret or the renewed token */
     bool renewable;
 };
-/* Parses the response to a read or renewal; returns false if it is malformed. The arena must wipe
- * its memory. */
+/* Parses the response to a read or renewal. Returns false if it is malformed. The response holds
+ * secrets, so pass an arena that wipes its memory. */
 bool provider_response_read(struct span body, struct arena *arena, struct provider_response *out);

@@ -24,7 +24,7 @@ enum {
     FEED_USER_MAX = 1024,
     FEED_PATH_MAX = 256 << 10,
     FEED_BODY_MAX = 72 << 20,
-    FEED_RELAY_MAX = FEED_BODY_MAX + (1 << 20), /* a whole REQUEST frame */
+    FEED_RELAY_MAX = FEED_BODY_MAX + (1 << 20), /* limit in bytes for a whole REQUEST frame */
     /* Limit in bytes for the records of one BATCH frame. A record is about as large as the Raft
      * command that wrote it. */
     FEED_RECORDS_MAX = 72 << 20,
@@ -58,11 +58,11 @@ enum feed_fault {
     FEED_OVERLOADED,
     FEED_NO_SPACE,
     FEED_WRONG_CLOCK,
-    FEED_FENCED, /* a home that no majority of regions confirms */
+    FEED_FENCED, /* a home region that is not confirmed by a majority of regions */
     FEED_FAULTS,
     /* Sent by a cluster on standby, whose heartbeats do not describe its region. */
     FEED_STANDBY = 128,
-    FEED_DUPLICATE, /* it knows that another cluster runs as its region */
+    FEED_DUPLICATE, /* the sender knows that another cluster is running as the same region */
 };
 
 #define U8(x) uint8_t x;

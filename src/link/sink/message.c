@@ -68,9 +68,10 @@ void sink_message_write(const struct feed_change *c, struct buf *out)
     buf_u8(out, '}');
 }
 
-/* Returns the offset of the last occurrence of a field name in a JSON message, or its length. The
- * numeric fields come after the config's value, and only strings with escaped quotes follow them,
- * so the last occurrence is the real field. */
+/* Returns the offset of the last occurrence of a field name in a JSON message, or the message's
+ * length if there is none. The config's value could contain the same name, but it precedes the
+ * numeric fields. Only strings follow those fields, and their quotes are escaped, so the last
+ * occurrence is the real field. */
 static size_t last_field(struct span text, struct span name)
 {
     for (size_t at = text.len; at-- > 0;)

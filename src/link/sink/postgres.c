@@ -46,7 +46,8 @@ static const struct plan {
     size_t columns;
     const char *sql;
 } plans[SINK_STATEMENTS] = {
-    /* A version number repeats only if the store was restored or has forgotten the key. */
+    /* Overwrite a history row that has the same version number. Numbers repeat only if the store
+     * was restored from a backup or has forgotten the key. */
     { false, false, false, 8,
       "INSERT INTO configuration_history (" CONFIG_COLUMNS ") SELECT * FROM " ARRAYS ") "
       "ON CONFLICT (key, environment, version) DO UPDATE SET value = excluded.value, "

@@ -1,8 +1,8 @@
 /* Decides when a sink next checks its target. */
 #include "link/sink/sink.h"
 
-/* The shorter of the last two durations counts, so that one wait for a lock or an election does not
- * suspend the checks for a multiple of that time. */
+/* Uses the shorter of the last two durations. Otherwise one run that waited for a lock or an
+ * election would delay the next check by a multiple of that wait. */
 void sink_schedule_next(struct sink_schedule *s, int64_t start_ms, int64_t now_ms,
                         int64_t interval_ms, int64_t factor)
 {

@@ -61,8 +61,9 @@ static bool has_invalid_port(const char *host)
     return colon && !strchr(colon, ']') && colon[1 + strspn(colon + 1, "0123456789")];
 }
 
-/* True if an unescaped @, / or ? in a password would make a part of it count as the host or the
- * path, which status reports and error messages show. `u->hosts` still begins with the user. */
+/* True if an unescaped @, / or ? in the password would cause part of it to be parsed as the host or
+ * path. That part would leak into status reports and error messages. `u->hosts` must still include
+ * the credentials. */
 static bool splits_password(const struct sink_url *u)
 {
     const char *at = strrchr(u->hosts, '@');

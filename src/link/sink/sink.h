@@ -48,8 +48,8 @@ bool sink_exports_change(const struct sink_settings *s, const struct feed_change
 struct sink_schedule {
     int64_t due_ms, last_duration_ms;
 };
-/* Schedules a task that has just ended. The pause is interval_ms, or `factor` times the task's
- * duration if that is longer. */
+/* Schedules the next run of a task that has just ended. The pause is interval_ms, or `factor` times
+ * the task's duration if that is longer. */
 void sink_schedule_next(struct sink_schedule *s, int64_t start_ms, int64_t now_ms,
                         int64_t interval_ms, int64_t factor);
 
@@ -104,10 +104,11 @@ struct sink_statement {
 size_t sink_postgres_build_statements(const struct feed_change *changes, size_t n,
                                       bool has_definition_column, struct arena *arena,
                                       struct sink_statement out[SINK_STATEMENTS]);
-/* Hashes the columns that hold a value, as text: value and value_type, or enabled, percentage,
- * target_users and definition. */
+/* Hashes the text of the columns that hold a row's value. For a config these are value and
+ * value_type. For a flag they are enabled, percentage, target_users and definition. */
 uint64_t sink_postgres_row_digest(const struct span *columns, size_t n);
-/* The same for the row that a change writes. A flag's definition can be left out. */
+/* Returns the sink_postgres_row_digest of the row that the change writes. A flag's definition
+ * column is included only if `definition` is true. */
 uint64_t sink_postgres_digest(const struct feed_change *c, bool definition, struct arena *arena);
 
 /* ---- Redis ---- */
