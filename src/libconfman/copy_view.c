@@ -1,8 +1,9 @@
-/* Keeps a copy with resolve current by the views that a server sends (docs/configs/push.md).
+/* Updates the client's copy of configs that was opened with `resolve`. The server pushes their
+ * resolved values as "views" (docs/configs/push.md).
  *
- * The copy is still loaded with a list first. That also works with an older server, with a sealed
- * one, and for configs that do not fit into a view. In those cases the copy subscribes to the whole
- * environment instead, and is loaded again after each change. */
+ * The copy is first loaded with a list request. Views are unavailable if the server is older or
+ * sealed, or if the configs are too large. The client then subscribes to the whole environment
+ * instead, and reloads the copy after each change. */
 #include <stdio.h>
 #include "base/text.h"
 #include "libconfman/confman_int.h"
@@ -43,7 +44,8 @@ bool view_on_message(struct confman_copy *copy, const struct told *t, struct are
             return false;
     if (!t->revision || (!full && !copy->subscribed[OF_CONFIGS]))
         return false;
-    /* The member lags, or the cluster was restored from a backup. A load finds out which. */
+    /* The update is older than our copy, so either the member lags or the cluster was restored from
+     * a backup. Reload the copy to find out which. */
     if (t->revision < copy->seen[OF_CONFIGS] || t->revision < copy->received_at) {
         follow_reload(copy);
         return true;
@@ -74,7 +76,8 @@ void view_on_error(struct confman_copy *copy, const struct told *t)
         return;
     error_set(&error, CONFMAN_UNAVAILABLE, "%.*s", SPAN_ARG(utf8_truncate(t->detail, 200)));
     copy_failed(copy, &error);
-    /* A list would need the quorum too. Views that were not published yet are forgotten. */
+    /* Without a leader, do not fall back to a list request, which would fail too. Subscribe again,
+     * and forget the updates that the application has not seen yet. */
     if (span_is(code, err_code(ERR_NO_LEADER))) {
         copy->phase = COPY_FOLLOW;
         copy->seen[OF_CONFIGS] = copy->shown[OF_CONFIGS];

@@ -21,7 +21,8 @@ static bool can_switch_back(const struct confman *c)
     return !c->tenures;
 }
 
-/* Each endpoint is tried once in a while, so that the client does not circle if none can serve. */
+/* An endpoint that was tried is avoided for MEMBER_AVOID_MS, so that the client does not keep
+ * cycling through the endpoints when none can serve it. */
 bool fallback_leave_member(struct confman *c)
 {
     int64_t now_ms = client_now(c);

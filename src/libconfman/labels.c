@@ -41,7 +41,7 @@ static bool fits(struct span header)
     return labels <= LABELS_MAX && header.len <= LABELS_BYTES_MAX;
 }
 
-/* Builds the header's labels; returns NULL or an error message. The order matters: if two labels
+/* Builds the header's labels. Returns an error message, or NULL. The order matters: if two labels
  * have the same name, the server uses the first. */
 const char *labels_make(struct confman *c, const char *given, const char *host)
 {

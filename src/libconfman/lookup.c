@@ -10,7 +10,7 @@ struct lookup {
     struct tcp_address name;
     struct lookup_result result; /* belongs to the thread until `done` is set */
     /* Protected by the monitor: */
-    struct loop *loop; /* to wake; NULL once the client has closed the lookup */
+    struct loop *loop; /* the loop to wake; NULL once the client has closed the lookup */
     bool done;
 };
 

@@ -1,8 +1,7 @@
-/* Values that merge between regions (CRDTs). For these, a PUT to /v1/keys/KEY is an operation on
- * the value (docs/concepts/merging.md).
- *
- * A key with another policy would store the operation as its value, so the policy is looked up
- * first. The type of a prefix never changes, so the client can cache it. */
+/* The API for values that merge between regions (CRDTs). For such a key, a PUT to /v1/keys/KEY is
+ * an operation on the value (docs/concepts/merging.md). An ordinary key would store the operation's
+ * text as its value, so the type of the key's prefix is looked up first. That type never changes,
+ * so the client caches it. */
 #include <stdlib.h>
 #include "libconfman/confman_int.h"
 #include "wire/protobuf/protobuf.h"

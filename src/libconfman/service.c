@@ -334,8 +334,8 @@ static void do_close(void *context)
         (void)client_wait(c, loop_clock_us() + 1000000);
     bool closed = s->closed;
     monitor_leave(c->monitor);
-    /* If it is not closed, the background thread failed while still using the service, so it is
-     * leaked. */
+    /* If closing did not finish, the background thread failed while still using the service. Leak
+     * the service in that case. */
     if (closed)
         free_service(s);
 }

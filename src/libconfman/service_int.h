@@ -10,7 +10,7 @@ enum {
     /* Threads are spread over this many counter sets; at most 64, to fit a bit mask. */
     STRIPES = 64,
     ADDRESS_BYTES = 60,
-    INSTANCES_MAX = 1 << 17, /* per service */
+    INSTANCES_MAX = 1 << 17, /* maximum instances per service */
     /* Interval between checks of whether a replaced load-balancing table can be freed. */
     TARGET_GRACE_MS = 10,
     SERVICE_LOOKUPS_MAX = 4, /* host names of one service that are resolved at the same time */
@@ -47,9 +47,10 @@ struct seat {
 /* Counters that application threads update while they pick an instance. To avoid contention, each
  * set (stripe) has its own cache line and is usually used by one thread. */
 struct stripe {
-    /* Number of this stripe's threads that are reading a load-balancing table now. */
+    /* Number of threads that use this counter set and are reading a load-balancing table now. */
     _Alignas(BALANCE_CACHE_LINE) _Atomic int32_t inside;
-    /* This stripe's share of the number of calls and of retries in flight. */
+    /* This counter set's part of the total numbers of calls (`calls`) and retries (`again`) in
+     * flight. */
     _Atomic int32_t calls, again;
     _Atomic uint32_t turn;
     _Atomic uint64_t random;
@@ -58,7 +59,8 @@ struct stripe {
 struct retired {
     struct retired *next;
     struct balance_table *table;
-    /* Bit mask of the stripes whose threads may still be reading this replaced table. */
+    /* Bit mask of the counter sets (struct stripe) whose threads may still be reading this replaced
+     * table. */
     uint64_t left;
 };
 
@@ -113,7 +115,7 @@ struct confman_service {
     VEC(struct seat *) seats;
     struct {
         struct lookup *lookup; /* NULL if the slot is free */
-        uint64_t seat;         /* its key; the instance may have gone or moved meanwhile */
+        uint64_t seat; /* the instance's key; it may have been removed or moved during the lookup */
     } lookups[SERVICE_LOOKUPS_MAX];
     struct retired *retired;
     struct target *gone;

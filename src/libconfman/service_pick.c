@@ -1,10 +1,11 @@
-/* Picks targets and records the outcome of calls, on the application's threads. Nothing here
- * blocks.
+/* Picks service instances and records the outcome of calls, on the application's threads. Nothing
+ * here blocks.
  *
- * A thread increments its stripe's `inside` counter before it reads the table, and decrements it
- * afterwards. After replacing a table, the client thread frees the old one once it has seen each
- * stripe at zero: a thread that entered later has loaded the new table. This argument needs a
- * single total order, so these operations are sequentially consistent. */
+ * Each thread uses one of several counter sets (stripes). It increments its stripe's `inside`
+ * counter before it reads the load-balancing table, and decrements it afterwards. After replacing
+ * the table, the background thread frees the old table once it has seen each counter at zero,
+ * because any later reader has loaded the new table. This relies on a single total order, so these
+ * atomic operations are sequentially consistent. */
 #include <stdatomic.h>
 #include "libconfman/service_int.h"
 

@@ -51,9 +51,9 @@ void service_set_policy(struct confman_service *s, const struct jdoc *told)
 {
     static const enum balance_policy ways[] = { [MESH_PICK_LEAST] = BALANCE_LEAST,
                                                 [MESH_PICK_ROUND] = BALANCE_ROUND,
-                                                /* Hashing falls back to least-loaded, because only
-                                                 * the application knows whether it passes a
-                                                 * hash. */
+                                                /* The mesh's hash policy is mapped to least-loaded,
+                                                 * because only the application knows whether it
+                                                 * passes a hash with each call. */
                                                 [MESH_PICK_HASH] = BALANCE_LEAST };
     struct policy *old = s->policy, *p = read_policy(s, told);
     const struct mesh_traffic *t = &p->traffic;

@@ -17,7 +17,8 @@ static uint64_t empty_stripes(struct confman_service *s)
     return out;
 }
 
-/* Frees the removed targets that have no calls in flight. No table may refer to them any more. */
+/* Frees the removed targets that have no calls in flight. Call it only when no load-balancing table
+ * refers to them any more. */
 static void clear_targets(struct confman_service *s)
 {
     struct target **at = &s->gone;

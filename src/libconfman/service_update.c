@@ -9,7 +9,7 @@
 enum {
     RESOLVE_MS = 30000,      /* interval between lookups of a host name */
     RESOLVE_RETRY_MS = 5000, /* interval after a failed lookup */
-    RESOLVE_RUNNING = -1,    /* in resolve_ms while a lookup is running */
+    RESOLVE_RUNNING = -1,    /* the value of resolve_ms while a lookup is running */
 };
 
 /* Reads the clock directly, because the caller may be an application thread that is opening a
@@ -83,7 +83,8 @@ static void collect_lookups(struct confman_service *s)
     }
 }
 
-/* Does nothing if all slots are busy. The end of a lookup wakes the client. */
+/* Starts resolving the instance's host name. Does nothing if all lookup slots are busy; the
+ * background thread is woken when a lookup ends. */
 static void start_lookup(struct confman_service *s, struct seat *seat)
 {
     for (size_t i = 0; i < SERVICE_LOOKUPS_MAX; i++) {

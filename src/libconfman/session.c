@@ -1,13 +1,14 @@
 /* Tracks the client's cross-region session token, and which region the client is connected to.
  *
- * Tokens are opaque. The token in a response covers all tokens that its request carried, so it
- * replaces them. Tokens from concurrent requests are all sent together, until a response covers
- * them. The token of a pushed change covers only the earlier pushed ones, so it is kept apart. */
+ * Tokens are opaque. The token in a response supersedes all tokens that its request carried.
+ * Concurrent requests yield several tokens, which are all sent until a response supersedes them.
+ * The token of a pushed change supersedes only those of earlier pushed changes, so it is stored
+ * separately. */
 #include <stdio.h>
 #include "libconfman/confman_int.h"
 
-/* Drops the session tokens before `position`, which counts all token bytes ever stored. The caller
- * must hold the client's mutex. */
+/* Drops the session tokens before `position`, an offset into all token bytes stored so far,
+ * including dropped ones. The caller must hold the client's mutex. */
 static void drop_tokens_before(struct confman *c, uint64_t position)
 {
     if (position <= c->session_start)

@@ -337,8 +337,8 @@ static void do_close(void *context)
         (void)client_wait(c, loop_clock_us() + 1000000);
     bool closed = t->closed;
     monitor_leave(c->monitor);
-    /* If it is not closed, the background thread failed while still using the struct, so it is
-     * leaked. */
+    /* If closing did not finish, the background thread failed while still using the struct. Leak
+     * the struct in that case. */
     if (closed)
         free_tenure(t);
 }
