@@ -1,10 +1,10 @@
-/* Scheduled backups. The leader writes one when the newest in its folder is an interval old.
+/* Scheduled backups. The leader writes a backup when the newest one in its folder is older than the
+ * backup interval. The folder is the only record of past backups, so a restart or a new leader
+ * needs no other state.
  *
- * The folder is the only record, so a restart or a new leader needs no other state. It has a thread
- * of its own: a network mount that hangs must not hold up checkpoints.
- *
- * On the disk of the data directory, the member's needs come first: old backups are deleted early,
- * and a new one is skipped if that is not enough. */
+ * Backups run on their own thread, so that a hanging network mount cannot delay checkpoints. If the
+ * folder shares a disk with the data directory and space is short, old backups are deleted early.
+ * If that is not enough, the new backup is skipped. */
 #include <stdio.h>
 #include "io/file/file.h"
 #include "node/call/backup_folder.h"
@@ -13,7 +13,8 @@
 
 enum {
     BACKUP_SCAN_S = 60, /* maximum time between folder scans; also the retry delay */
-    BACKUP_LEAVES_BYTES = 2 * LOG_SEGMENT_BYTES, /* free for the log, in addition to a checkpoint */
+    /* Disk space that backups leave free for the log, in addition to the space for a checkpoint. */
+    BACKUP_LEAVES_BYTES = 2 * LOG_SEGMENT_BYTES,
 };
 
 struct backups {
@@ -29,8 +30,8 @@ struct backups {
     struct backup_folder folder;
     struct storage_source source;
     int64_t now_s, found_s, interval_s;
-    uint64_t wanted_bytes; /* of free space on the data directory's disk */
-    size_t deleted;        /* backups that were deleted to get it */
+    uint64_t wanted_bytes; /* free space needed on the data directory's disk */
+    size_t deleted;        /* number of backups deleted to free space */
     enum err err;
 };
 
@@ -141,7 +142,7 @@ static bool begin_when_current(struct node *n)
 static void trim_run(struct job *job)
 {
     struct backups *b = (struct backups *)job;
-    /* If this is not enough, the member reports its full disk anyway. */
+    /* Ignore failure: if too little space is freed, the member reports its full disk anyway. */
     (void)!backup_folder_make_room(&b->folder, b->now_s, b->wanted_bytes, true, &b->deleted);
 }
 
@@ -152,15 +153,17 @@ static void trim_done(struct job *job)
     b->busy = false;
 }
 
-/* Followers trim too, because the store keeps growing beside the backups of a former leader. The
- * store's memory use is an upper limit on the size of a checkpoint, and so of a backup. */
+/* Starts a due backup, or deletes old backups if disk space is short. Followers delete too, because
+ * a former leader still has its backups while its store keeps growing. The store's memory use
+ * serves as an upper bound on the size of a checkpoint or backup. */
 static void backups_tick(struct node *n)
 {
     struct backups *b = n->state.serve->backups;
     if (!b || b->busy || n->state.stopping)
         return;
     uint64_t size = n->mem.store->used, member_bytes = size + BACKUP_LEAVES_BYTES;
-    /* A new region is empty at first, and its empty backup would count for a whole interval. */
+    /* Do not back up a new region that is still waiting for its data. The empty backup would
+     * postpone the next one by a whole interval. */
     bool scans = replica_is_established_leader(n) && !cluster_awaits_region(n) &&
                  loop_now_ms(n->loop) >= b->look_ms;
     if (!scans && file_free_bytes(n->params.data_dir) >= member_bytes)
@@ -171,7 +174,8 @@ static void backups_tick(struct node *n)
     b->found_s = b->newest_s; /* in case the scan fails */
     b->interval_s = n->params.backup_interval_s;
     b->wanted_bytes = member_bytes + (scans ? size : 0);
-    /* A backup with a doubtful date is better than none, but it must not displace a good one. */
+    /* If the clock may be wrong, still write the backup, but do not delete older backups in its
+     * favor. */
     b->folder.keep = replica_clock_is_trusted(n) ? (size_t)n->params.backup_keep : SIZE_MAX;
     submit(b, scans ? scan_run : trim_run, scans ? scan_done : trim_done);
 }
@@ -179,7 +183,8 @@ static void backups_tick(struct node *n)
 /* ---- the overdue alarm ---- */
 
 /* True if the newest backup is older than two intervals. A new leader reports that only after its
- * own attempt has failed or hung. A lack of space is reported at once, because it does not pass. */
+ * own attempt has failed or hung. A backup skipped for lack of space is reported at once, because
+ * waiting will not fix it. */
 static bool is_overdue(const struct backups *b)
 {
     const struct node *n = b->node;

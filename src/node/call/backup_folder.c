@@ -112,7 +112,8 @@ static uint64_t size_of(const char *path)
     return e == ERR_OK ? size : 0;
 }
 
-/* Adds up the sizes of the deleted files, because some file systems report freed space late. */
+/* Computes the freed space from the sizes of the deleted files, because some file systems report it
+ * late. */
 enum err backup_folder_make_room(struct backup_folder *f, int64_t now_s, uint64_t wanted_bytes,
                                  bool may_delete, size_t *deleted)
 {

@@ -18,9 +18,10 @@ struct backup_folder {
 /* Creates the folder if it is missing. Sets *out to the time of the newest backup not later than
  * now_s, or to 0 if there is none. */
 enum err backup_folder_find_newest(struct backup_folder *f, int64_t now_s, int64_t *out) MUST_CHECK;
-/* If the folder is on the file system of data_dir, deletes the oldest backups until wanted_bytes
- * are free there. The newest backup is never deleted, and none is if may_delete is false. Returns
- * ERR_DISK_FULL if the space is still lacking. Adds the number of deleted backups to *deleted. */
+/* If the folder is on the same file system as data_dir, deletes the oldest backups until
+ * wanted_bytes are free. The newest backup is always kept, and nothing is deleted unless may_delete
+ * is set. Returns ERR_DISK_FULL if there is still too little space. Adds the number of deleted
+ * backups to *deleted. */
 enum err backup_folder_make_room(struct backup_folder *f, int64_t now_s, uint64_t wanted_bytes,
                                  bool may_delete, size_t *deleted) MUST_CHECK;
 /* Copies the checkpoint and verifies the copy. Only then does it give the file its final name and

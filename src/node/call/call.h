@@ -36,17 +36,18 @@ extern const struct subsystem connections_subsystem, calls_subsystem;
 extern const struct subsystem backups_subsystem; /* must be listed after connections_subsystem */
 
 enum {
-    SLACK_BYTES = 512 << 10, /* as in etcd, a gRPC message may exceed the request limit by this */
+    /* As in etcd, a gRPC message may exceed the request size limit by this many bytes. */
+    SLACK_BYTES = 512 << 10,
 };
 
 /* The protocols whose state is used outside their own module. */
 enum call_api { CALL_API_OTHER, CALL_API_FLAGD, CALL_API_GATEWAY, CALL_API_MCP, CALL_API_VAULT };
 
-/* What the log of slow requests needs from the start of a call. */
+/* The data that is saved at the start of a call for the slow request log. */
 struct slow_trace {
     int64_t began_us; /* 0 if the call is not timed */
     uint8_t len;
-    uint8_t subject[119]; /* The start of the key for gRPC, or else of the method and path. */
+    uint8_t subject[119]; /* The first bytes of the key (gRPC), or of the method and path (HTTP). */
 };
 
 struct call {
@@ -85,8 +86,10 @@ struct call {
     bool provisional; /* the call's registry write is not committed yet */
     bool proposed;    /* a write was submitted and may still be committed */
     bool writes;      /* True if the request is a write, so its refusal goes to the audit log. */
-    bool overrides_guard;        /* The raw write passes a guard by the permission "override". */
-    struct fenced_write *fenced; /* a raw write that is checked again if its fence fails */
+    /* True if the raw write bypasses a guard with the "override" permission. */
+    bool overrides_guard;
+    /* A saved raw write, to be checked again if a concurrent write invalidates its guard check. */
+    struct fenced_write *fenced;
     bool audited;  /* True once the outcome of the current attempt is in the audit log. */
     bool admitted; /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */
@@ -174,17 +177,18 @@ static inline struct span call_request_id(struct call *call)
 void call_dispatch(struct call *call, struct request *r, struct span message);
 /* Proposes a write. The call is answered when the write is applied. */
 void call_propose(struct call *call, const struct request *r);
-/* Ends a dry run (waiter.dry_run) that has passed its checks. `unchecked` names what a real run
- * would check besides, and `detail` describes the outcome; both may be NULL. */
+/* Answers a dry run (waiter.dry_run) that has passed its checks. `unchecked` names the checks that
+ * only a real run would make, and `detail` describes the outcome. Both may be NULL. */
 void call_answer_dry_run(struct call *call, const char *unchecked, const char *detail);
 /* Gives call->rest the callbacks, limits and time that it needs from the node. */
 void call_prepare_rest(struct call *call);
 /* Validates a REST write and may rewrite its request. Returns false if the call has been answered
  * instead (a refusal or a dry run). */
 bool call_validate_write(struct call *call);
-/* Checks what the state machine cannot check of a raw write: access to the server's own records,
- * prerequisites of flags, and guards (ERR_GUARD_RAW). A refusal is written to the audit log.
- * Sets *fence if the write must be proposed with one; it lasts for this loop iteration. */
+/* Makes the checks of a raw write that the state machine cannot make: access to the server's own
+ * records, prerequisites of flags, and guards (ERR_GUARD_RAW). A refusal is written to the audit
+ * log. Sets *fence if the write needs extra compares against concurrent changes. *fence is valid
+ * for this loop iteration. */
 enum err call_check_raw_write(struct call *call, const struct request *r,
                               const struct request_fence **fence) MUST_CHECK;
 /* Marks a call that may stay open indefinitely, so that it is ended when the node stops. */
@@ -230,7 +234,7 @@ void conn_mark_sensitive(struct conn *c);
 
 /* Authenticates a REST request, and then calls call_dispatch_rest. */
 void call_accept_rest(struct call *call, const struct http_request *r);
-/* Translates an MCP tool call into a REST request, and accepts that. */
+/* Translates an MCP tool call into a REST request, and processes it as such. */
 void call_accept_mcp(struct call *call, const struct http_request *r);
 /* Parses call->http into call->rest, and starts the route's handler. */
 void call_dispatch_rest(struct call *call);
@@ -239,8 +243,8 @@ void call_answer_rest(struct call *call, const struct reply *reply);
 /* Authorizes call->rest->request for a handler that does not send it to the store, or that sends
  * the response headers first. Returns false if the call has been refused. */
 bool call_authorize_rest(struct call *call);
-/* Starts a response of events: a gRPC stream, a WebSocket or server-sent events. on_text receives
- * WebSocket messages and may be NULL. Returns false if the call has been refused. */
+/* Starts an event stream as the response: a gRPC stream, a WebSocket or server-sent events. on_text
+ * receives WebSocket messages and may be NULL. Returns false if the call has been refused. */
 bool call_begin_events(struct call *call, void (*on_text)(struct call *call, struct span text));
 void call_free_upgrade_request(struct call *call); /* frees call->http of an open WebSocket */
 void snapshot_handle_rest(struct call *call);
@@ -254,7 +258,8 @@ void call_flagd_send_changes(struct call *call, const struct watch_batch *batch)
 /* ---- node-wide operations ---- */
 
 void ready_announce_once(struct node *n); /* logs readiness and notifies systemd */
-/* Serves the socket of a child process, which acts as root. Takes ownership of the descriptor. */
+/* Serves requests from a child process's socket as the user root. Takes ownership of the
+ * descriptor. */
 void conn_adopt_child_socket(struct node *n, int fd);
 /* Visits the TCP sockets of the newest `most` connections. */
 void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
@@ -268,6 +273,6 @@ int64_t listen_certificate_expiry_ms(struct node *n, struct span der);
 /* Called when the mesh CA changes. TLS listeners then request certificates issued by these roots
  * (PEM), and connections with a mesh certificate are verified again. */
 void listen_set_mesh_ca_roots(struct node *n, struct span roots);
-/* Sets the gauges for the expiry of all certificates, those for peers too. */
+/* Sets the expiry gauges for all certificates, including those for peer connections. */
 void listen_measure_certificates(const struct node *n, struct gauges *g);
 bool listen_has_port(const struct node *n, uint16_t port); /* true if a client listener uses port */

@@ -76,7 +76,7 @@ struct serve {
     bool secret_withheld;
     bool told_ready;
     bool checks_only, awaits_certificate; /* see listen.h */
-    int64_t slow_requests;                /* since the last tick */
+    int64_t slow_requests;                /* slow requests since the last tick */
     struct net_date_header date;
     int64_t age_ms; /* the value that `age` holds as text */
     char age[24];
@@ -190,15 +190,15 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
  * check for overload. */
 enum err admit_check_rate_limit(struct call *call, struct span user, const struct span *keys,
                                 size_t n_keys) MUST_CHECK;
-/* For a call that is already admitted: applies the prefix limits of r, except those that `counted`
- * (which may be NULL) has touched. */
+/* Applies the per-prefix rate limits for r's keys to a call that is already admitted. Skips the
+ * limits that were already charged for the request `counted`, which may be NULL. */
 enum err admit_more_keys(struct call *call, const struct request *counted,
                          const struct request *r) MUST_CHECK;
 
 /* ---- filtered_list.c ---- */
 
-/* If the reply denies a REST list that can be filtered, and the caller may read a part of it,
- * replaces the reply with that part and sets call->rest->filter. */
+/* Handles a REST list that was denied. If the list supports filtering and the caller may read some
+ * of its keys, replaces the reply with those keys and sets call->rest->filter. */
 void call_filter_denied_list(struct call *call, const struct request *r, struct arena *arena,
                              struct reply *reply);
 
@@ -208,21 +208,22 @@ void call_filter_denied_list(struct call *call, const struct request *r, struct 
  * use a struct call_request. */
 void call_await_read_index(struct call *call, enum call_consistency consistency,
                            void (*resume)(struct call *call));
-/* Refuses the requests in call_wait whose credential or permissions are gone. */
+/* Authorizes the requests that are suspended in call_wait again, and refuses those that have lost
+ * their credential or permissions. */
 void call_reauthorize_waiting(struct node *n);
 /* Called when a call is answered with an error. Writes an audit record if the call is a write. */
 void call_audit_refusal(struct call *call, enum err e);
 
 /* ---- status_pages.c: /metrics, /health/..., /version ---- */
 
-/* Returns false if the path is not a status page. */
+/* Builds the response for a status page. Returns false if the path is not a status page. */
 bool status_page_respond(struct node *n, const struct http_request *r, struct arena *arena,
                          struct http_answer *out);
 bool status_is_ready(const struct node *n, const char **why);
 
 /* ---- health.c: /health, /livez, /readyz ---- */
 
-/* Returns false if the path is not a health endpoint. */
+/* Answers a request for a health endpoint. Returns false for any other path. */
 bool health_page_respond(struct call *call, const struct http_request *r);
 
 struct call *call_new(struct conn *c);
@@ -237,7 +238,8 @@ static inline bool call_can_stream(const struct call *call)
 
 extern const struct work_ops call_http_ops, call_grpc_ops, call_gateway_ops;
 void call_send_grpc_reply(struct call *call, const struct reply *reply);
-/* Sends the reply as a deferred message. Returns false if the caller has to encode it instead. */
+/* Passes the reply to a network thread for encoding. Returns false if the caller has to encode it
+ * instead. */
 bool call_try_deferred_reply(struct call *call, const struct reply *reply);
 
 void call_on_read_index(struct call *call, enum err e);
@@ -290,8 +292,8 @@ void relay_send_grpc_status(struct call *call, int code, const char *text);
 /* Writes the age, region and session headers (at most REGIONAL_HEADERS_MAX) and returns their
  * number. */
 size_t call_build_state_headers(struct call *call, struct http_header *out);
-/* In a region, the ID of a server-sent event starts with the region's name. Sends that prefix and
- * returns the rest of the event. */
+/* If this cluster is a region, the ID of a server-sent event starts with the region's name. Sends
+ * that prefix and returns the rest of the event. */
 struct span call_send_event_prefix(struct call *call, struct span event);
 /* Reads the consistency level and the session from a gRPC call's metadata. */
 enum err call_parse_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
@@ -307,7 +309,8 @@ enum err call_apply_consistency(struct call *call, struct request *r) MUST_CHECK
 /* Retries a write whose validation rules changed before it was applied. Returns true if it handled
  * the reply. */
 bool call_retry_if_stale(struct call *call, const struct reply *reply);
-/* Checks and proposes a raw write again if its fence has failed. True if the reply is consumed. */
+/* If a raw write failed because a concurrent write invalidated its guard check, checks and proposes
+ * it again. Returns true if it handled the reply. */
 bool call_retry_raw_write(struct call *call, const struct reply *reply);
 
 /* ---- call_gateway.c: the JSON gateway ---- */
@@ -361,15 +364,17 @@ const struct http_answer *assistant_wrap_response(struct call *call,
 void slow_log_begin_http(struct call *call, const struct http_request *r);
 void slow_log_begin_grpc(struct call *call);
 void slow_log_note_key(struct call *call, const struct request *r);
-/* Logs the call if it was slow. status is a gRPC code or an HTTP status. Only the first use for a
- * call has an effect. */
+/* Logs the call if it was slow. `status` is a gRPC code or an HTTP status. Calling it again for the
+ * same call has no effect. */
 void slow_log_end(struct call *call, int status);
 void slow_log_tick(struct node *n);
 
 /* ---- dry_run.c ---- */
 
-/* Answers a dry run whose handler could change state, and returns true if it did. r is the gRPC
- * request, or NULL for call->rest. */
+/* If the call is a dry run that its handler does not support, answers it without running the
+ * handler, which could change state. Returns true if it answered. r is the gRPC request, or NULL to
+ * use call->rest. */
 bool call_stop_unsupported_dry_run(struct call *call, const struct request *r);
-/* Checks a write in place of proposing it. Answers the call unless it returns an error. */
+/* For a dry run, checks a write instead of proposing it. Either answers the call or returns an
+ * error. */
 enum err call_dry_run_proposal(struct call *call, const struct request *r) MUST_CHECK;

@@ -38,14 +38,15 @@ static bool depends_on_state(const struct call *call)
     return !call->stream || call->input_over;
 }
 
-/* The write may be in this cluster's log, or on its way to another region. */
+/* True if the call's write may still take effect, because it was proposed here or forwarded to
+ * another region. */
 static bool may_have_written(const struct call *call)
 {
     return call->proposed || (call->regional && !span_is(call->http.method, "GET"));
 }
 
-/* A plain HTTP body has no place for an error after its first byte. Event streams may end at any
- * point, because their clients reconnect. */
+/* True if the call is partway through a plain HTTP body, which can no longer report an error. Event
+ * streams do not count: they may end at any point, because their clients reconnect. */
 static bool is_sending_body(const struct call *call)
 {
     return call->begun && !call->method && !rest_streams_events(call->rest);
@@ -62,6 +63,7 @@ void call_abort_all(struct node *n)
             call_abort_response(call);
         else
             call_end(call, may_have_written(call) ? ERR_LEADER_FAILED : ERR_UNHEALTHY);
-        call_cleanup(call); /* an HTTP/2 call would keep its work until the stream closes */
+        /* Clean up now, or an HTTP/2 call would keep its work items until its stream closes. */
+        call_cleanup(call);
     }
 }

@@ -1,6 +1,6 @@
 /* Dry runs of writes, which a client requests by putting DRY_RUN_PREFIX before the path. The call
- * takes its usual steps up to its first proposal, which is checked and answered instead. Only the
- * requests listed here get that far, because other handlers change state without a proposal. */
+ * runs as usual up to its first proposal, which is checked instead of proposed. Only the requests
+ * listed in this file support that, because other handlers change state without a proposal. */
 #include "api/http/dry_run.h"
 #include "api/rest/admin/region.h"
 #include "base/check.h"
@@ -38,15 +38,16 @@ static int rest_route(const struct call *call)
 static bool takes_several_steps(const struct call *call, const struct request *r)
 {
     int route = rest_route(call);
-    if (route == ROUTE_SECRET || route == ROUTE_SECRETS) /* The node creates missing keys first. */
+    /* Before it writes a secret, the node creates any missing encryption keys. */
+    if (route == ROUTE_SECRET || route == ROUTE_SECRETS)
         return r->auth_revision == REQUEST_BY_NODE;
     if (route == ROUTE_ACCOUNT || route == ROUTE_ROLE)
         return call->node->machine.level < MACHINE_LEVEL_AUTH_UPDATE;
     return route == ROUTE_MESH_ADMIT;
 }
 
-/* The routes of flags and sinks learn from the reply that their write had no effect. If that would
- * happen, this gives them such a reply and returns true. */
+/* If the dry run's write to a flag or sink would have no effect, passes a simulated reply to the
+ * route and returns true. These routes detect that case only from the transaction's reply. */
 static bool answer_if_ineffective(struct call *call, const struct request *r)
 {
     struct kv *kv = call->node->machine.kv;

@@ -69,8 +69,9 @@ static bool can_share(const struct evaluation *e, bool flagd, struct span enviro
            span_equal(e->text, text);
 }
 
-/* Returns NULL if the context, written as JSON, exceeds the limits of a context: the written form
- * can be longer than the client's, and gRPC clients do not send JSON at all. */
+/* Creates an evaluation. Returns NULL if the JSON encoding of the evaluation context exceeds its
+ * limits. The request's own check is not enough: our encoding can be longer than the client's, and
+ * gRPC clients do not send JSON. */
 static struct evaluation *create_evaluation(struct node *n, bool flagd, struct span environment,
                                             struct span text)
 {

@@ -52,8 +52,8 @@ bool export_stream_begin(struct call *call, const struct reply *reply)
     return true;
 }
 
-/* Content that cannot be exported is found before anything is sent; a later error aborts the
- * stream. */
+/* Ends an export with an error. Once output has begun, this aborts the stream. Content that cannot
+ * be exported is detected before that point. */
 static void fail_export(struct export_stream *x, enum err e)
 {
     struct call *call = x->call;

@@ -15,7 +15,8 @@ enum {
     EXPORT_US = 500,                /* time budget per loop iteration for all exports */
 };
 
-/* `reply` holds the first page. Returns false if the call is not an export or fits in that page. */
+/* Starts streaming an export whose first page is in `reply`. Returns false if the call is not an
+ * export or fits in that page. */
 bool export_stream_begin(struct call *call, const struct reply *reply);
 /* Encodes pages for the streams with free queue space. Returns true if more work is ready. */
 bool export_stream_run(struct node *n);

@@ -3,7 +3,8 @@
 #include "base/check.h"
 #include "node/call/call_int.h"
 
-/* Reads the readable parts of a range, up to its limit. Sets *permitted if it has such a part. */
+/* Reads the parts of a range that the user may read, up to the range's limit. Sets *permitted if
+ * there is at least one such part. */
 static enum err read_parts(const struct machine *m, struct span user, const struct kv_range *whole,
                            struct arena *arena, bool *permitted, struct kv_range_result *out)
 {
@@ -17,7 +18,8 @@ static enum err read_parts(const struct machine *m, struct span user, const stru
         struct kv_range range = *whole;
         struct kv_range_result found;
         *permitted = true;
-        if (whole->count_only) /* A list counts only to prove the permission. */
+        /* Lists use a count-only range just to check the permission, so skip the counting. */
+        if (whole->count_only)
             break;
         range.key = part.key;
         range.range_end = part.range_end;

@@ -13,8 +13,8 @@ static void zlib_free(voidpf context, voidpf address)
     mem_sized_free(context, address);
 }
 
-/* The fastest level is a tenth larger than the best, and ten times as
- * fast. */
+/* Uses the fastest compression level. Its output is a tenth larger than that of the best level, but
+ * it is ten times as fast. */
 void gzip_compress(struct span in, struct buf *out)
 {
     z_stream z = { .zalloc = zlib_alloc, .zfree = zlib_free, .opaque = out->alloc };

@@ -19,8 +19,9 @@ struct request;
 struct secret_ask;
 struct watch_stream;
 
-/* A secret, or a value of an external provider, that a stream reads for a reference. Such a read
- * is authorized, but never waits and is not audited: the stream audits what it sends. */
+/* A secret or an external provider's value, which a stream reads to resolve a reference in a
+ * config. The read is authorized, but never waits. It is not audited, because the stream audits
+ * what it sends. */
 struct referenced_secret {
     struct span provider; /* "vault" or "env"; empty for a secret of this cluster */
     struct span name_space, path;
@@ -29,9 +30,9 @@ struct referenced_secret {
     struct span data;
     const char *why;
     int64_t version;
-    uint64_t fingerprint; /* changes with the data, but cannot be used to test a guess of it */
-    int64_t valid_ms;     /* how long the result holds without a write; 0 for ever */
-    bool pending;         /* the read failed because the provider has not answered yet */
+    uint64_t fingerprint; /* changes with the data, but cannot be used to verify a guessed secret */
+    int64_t valid_ms; /* how long the result stays valid if nothing is written; 0 for no limit */
+    bool pending;     /* the read failed because the provider has not answered yet */
 };
 
 /* Executes the requests of some REST routes (api/rest/route.def). */

@@ -53,7 +53,8 @@ static enum err identify(struct call_request *request, struct request *who)
     struct call *call = request->call;
     const struct auth *auth = call->node->machine.auth;
     bool again = request->authenticated && auth_enabled(auth);
-    /* A password that came while authentication was disabled has not been verified. */
+    /* Reject a password that arrived while authentication was disabled, because it was never
+     * verified. */
     if (again && call->caller.basic && !call->caller.who)
         return ERR_USER_EMPTY;
     enum err e = login_set_request_author(call, who);
@@ -71,9 +72,9 @@ static enum err identify(struct call_request *request, struct request *who)
     return ERR_OK;
 }
 
-/* Unsealing needs no permission, so it does not wait for the logins and auth changes that a crash
- * left unapplied. Applying them needs a leader, which a sealed member with an expired certificate
- * cannot reach. */
+/* True if this member can handle an unseal request. Unsealing needs no permission, so it does not
+ * wait for logins and auth changes that a crash left unapplied. Waiting could deadlock: applying
+ * them needs a leader, which a sealed member with an expired certificate cannot reach. */
 static bool can_unseal(const struct node *n)
 {
     return cluster_can_serve_reads(n) ||
@@ -209,7 +210,9 @@ enum err call_charge(struct call *call, size_t bytes)
 static void advance(struct call_request *request)
 {
     stop_waiting(request);
-    if (request->call->ended) /* An HTTP/2 call keeps its request until the stream closes. */
+    /* An HTTP/2 call that has ended can still get here, because it keeps its request until the
+     * stream closes. */
+    if (request->call->ended)
         return;
     request->call->audited = false;
     enum err e = authenticate(request);
@@ -242,7 +245,8 @@ static void on_alarm_raised(struct call *call, const struct reply *reply)
     call_end(call, ERR_NOSPACE);
 }
 
-/* Counts a write that exceeds the backend quota. True if the alarm was proposed because of it. */
+/* Counts a write that exceeds the backend quota, and proposes the alarm unless it is already
+ * raised. Returns true if the alarm was proposed. */
 static bool raise_quota_alarm(struct call *call)
 {
     struct node *n = call->node;
@@ -254,12 +258,12 @@ static bool raise_quota_alarm(struct call *call)
     n->metrics.quota_refused++;
     bool proposed = !alarm_is(&n->machine.alarms, which) &&
                     replica_propose(n, &raise, &call->waiter, 0) == ERR_OK;
-    call->audited = false; /* The alarm's record does not describe the refused write. */
+    call->audited = false; /* The refused write still needs its own audit record. */
     return proposed;
 }
 
-/* As in etcd's v3rpc/quota.go, a write that does not fit raises the alarm and is refused after that
- * has been applied. True if the write does not fit. */
+/* Returns true if the write exceeds the backend quota. As in etcd's v3rpc/quota.go, such a write
+ * raises the alarm, and is refused once the alarm has been applied. */
 static bool refuse_over_quota(struct call *call, const struct request *r)
 {
     static const struct work_ops raising = { .replied = on_alarm_raised };
@@ -294,7 +298,9 @@ static enum err propose(struct call *call, const struct request *r)
         return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
         call_await_physical_compaction(call);
-    if (fence) { /* Added last, because its revisions mean nothing in another region. */
+    /* Add the extra compares only now that the write will not be forwarded, because their revisions
+     * mean nothing in another region. */
+    if (fence) {
         fenced = *r;
         fenced.fence = fence;
         r = &fenced;
@@ -369,7 +375,8 @@ enum err call_commit_step(struct call_request *request, const struct kv_txn *txn
     return e == ERR_OK ? replica_propose(call->node, &r, &call->waiter, 0) : e;
 }
 
-/* Each attempt takes memory of the call and space in the log, so large writes get fewer. */
+/* Large writes get fewer attempts, because each attempt uses memory in the call and space in the
+ * log. */
 bool call_may_retry(const struct call *call, unsigned attempts)
 {
     return attempts < CALL_ATTEMPTS_MIN ||
@@ -548,7 +555,8 @@ void call_accept(struct call *call, const struct http_request *http,
         call_on_authenticated(call);
 }
 
-/* True if the call is a read with a session token, and the regions' hook has taken it over. */
+/* For a read with a session token, lets node/routing check that this region has caught up. Returns
+ * true if node/routing has taken over the call. */
 static bool await_session(struct call *call, void (*go_on)(struct call *call))
 {
     struct span token;
@@ -660,7 +668,8 @@ static bool store_is_ready(const struct call *call, const struct request *r)
     return r->serializable || is_watch(r) ? cluster_can_serve_reads(n) : cluster_auth_is_loaded(n);
 }
 
-/* Without auth, this member would stop serving, or refuse to restart on its public address. */
+/* Returns an error if authentication must not be disabled, because this member would then stop
+ * serving, or refuse to restart on its public address. */
 static enum err check_auth_is_optional(const struct node *n)
 {
     if (n->params.initial_root_password_file[0])
@@ -668,8 +677,8 @@ static enum err check_auth_is_optional(const struct node *n)
     return n->state.serve->auth_needed ? ERR_OPEN_ADDRESS : ERR_OK;
 }
 
-/* A stalled member refuses to serve keys from its own state as if they were current. A caller that
- * accepts old data says so: with a maximum staleness, or with etcd's serializable flag. */
+/* Refuses a local read on a stalled member, whose state may be outdated. The read is allowed if the
+ * caller accepts old data, by setting a maximum staleness or etcd's serializable flag. */
 static enum err store_check_stalled(struct call *call, const struct request *r)
 {
     if (!replica_is_stalled(call->node))
@@ -679,9 +688,9 @@ static enum err store_check_stalled(struct call *call, const struct request *r)
     return local || r->type == REQUEST_WATCH_ADD ? ERR_UNHEALTHY : ERR_OK;
 }
 
-/* A user's request is authorized later, when it is read or applied. Anonymous requests, and writes
- * to a single server, are refused here already. etcd validates keys before it authorizes, and
- * everything else afterwards. */
+/* Validates a store request, and authorizes it unless that can wait until it is read or applied.
+ * Anonymous requests, and writes in a single-server cluster, are always authorized here. Errors
+ * follow etcd's order: invalid keys, then permissions, then all other validation. */
 static enum err store_authorize(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
@@ -725,8 +734,8 @@ static void store_read(struct call *call, const struct request *r, struct span m
         store_barrier(call, message);
 }
 
-/* This member checks a raw write against the guards, so it must first have applied every guard and
- * reference that was committed before the write arrived. */
+/* Starts a write to the store. A raw write is checked against the guards on this member, which must
+ * first have applied every guard and reference committed before the write arrived. */
 static void store_write(struct call *call, const struct request *r, struct span message)
 {
     struct node *n = call->node;
@@ -747,7 +756,8 @@ static void change_members(struct call *call, const struct request *r, struct sp
         store_barrier(call, message);
         return;
     }
-    if (!call->waiter.dry_run) /* With ERR_OK, the audit record's result is "asked". */
+    /* Audit the request. With ERR_OK it is logged as "asked", not as rejected. */
+    if (!call->waiter.dry_run)
         audit_log_rejected_request(call, r, ERR_OK);
     call_change_members(call, r);
 }

@@ -40,8 +40,8 @@ enum {
     CALL_CONFIRM_MS = 1000,
     /* A write fails with ERR_TOO_MANY_REQUESTS after this many conflicts. */
     CALL_ATTEMPTS_MAX = 200,
-    /* Attempts beyond this many are allowed only while attempts times body size is within
-     * CALL_RETRY_BYTES_MAX. */
+    /* Every conflicting write gets this many attempts. It gets more only while the number of
+     * attempts times the body size is within CALL_RETRY_BYTES_MAX. */
     CALL_ATTEMPTS_MIN = 8,
     CALL_RETRY_BYTES_MAX = 16 << 20,
 };
@@ -118,8 +118,9 @@ struct call_request {
      * call_admit. */
     bool unmetered;
     bool credential_optional; /* An invalid credential makes the caller anonymous. */
-    bool unseals;             /* Runs even before the permissions are loaded, as it needs none. */
-    bool keeps_author;        /* call_commit keeps the author of a REQUEST_BY_NODE write. */
+    /* True for an unseal request. It needs no permissions, so it may run before they are loaded. */
+    bool unseals;
+    bool keeps_author; /* call_commit keeps the author of a REQUEST_BY_NODE write. */
 
     /* The pipeline sets these before it calls ops. */
     struct call *call;
@@ -128,7 +129,7 @@ struct call_request {
     enum err credential_error; /* With credential_optional: why the caller is anonymous. */
     bool timed_out;            /* The time limit of the last call_wait has passed. */
     bool barrier_skipped; /* True if a CALL_AVAILABLE request gave up waiting for a read index. */
-    unsigned conflicts;   /* Commits whose compares have failed. */
+    unsigned conflicts;   /* Number of commit attempts whose compares have failed. */
 
     /* The remaining fields are private to the pipeline. */
     enum call_stage stage;
@@ -150,7 +151,8 @@ struct call_request {
 void call_accept(struct call *call, const struct http_request *http,
                  const struct work_ops *protocol);
 
-/* Starts the pipeline. A request may submit another one on the same call, as a step of its own. */
+/* Starts the pipeline for a request. A running request may submit a nested request on the same
+ * call. */
 void call_submit(struct call *call, struct call_request *request);
 /* Removes a request from its call without responding, so that the enclosing request or the protocol
  * handler can continue. A request that responds need not call this. */
@@ -159,12 +161,13 @@ void call_leave(struct call_request *request);
 void call_refuse(struct call_request *request, enum err e);
 
 /* Proposes a write, or renews a lease; r need not outlive this function. The write is made in the
- * caller's name and authorized again, key by key, when it is applied. If r->auth_revision is
- * REQUEST_BY_NODE the node makes it for the caller, and only the resources were authorized. */
+ * caller's name, and each key is authorized again when it is applied. If r->auth_revision is
+ * REQUEST_BY_NODE, the node writes on the caller's behalf, and the only authorization is that of
+ * the request's resources. */
 void call_commit(struct call_request *request, const struct request *r);
-/* Proposes one of many transactions that the node makes for an authorized request. Several may be
- * in flight. The work item above the request receives the replies, and must answer the call if
- * this function fails. */
+/* Proposes one of many transactions that the node writes on behalf of an authorized request.
+ * Several may be in flight. The replies go to the work item that is stacked on the request. That
+ * item must answer the call if this function fails. */
 enum err call_commit_step(struct call_request *request, const struct kv_txn *txn) MUST_CHECK;
 
 /* Waits for a read index in a request that started without one, for example before it reports that
@@ -172,10 +175,10 @@ enum err call_commit_step(struct call_request *request, const struct kv_txn *txn
  * caller must return; the request is run again or refused. */
 bool call_read_barrier(struct call_request *request, enum call_consistency consistency) MUST_CHECK;
 
-/* Parks a blocking query or a stream until call_resume, or for timeout_ms unless that is 0. It is
- * refused as soon as its credential or a permission for its resources is gone. After a timeout a
- * strict request passes a new read barrier, so that a member that was cut off does not report that
- * nothing has changed. */
+/* Suspends a blocking query or a stream until call_resume, or for at most timeout_ms (0 for no
+ * timeout). The request is refused as soon as it loses its credential or a needed permission. After
+ * a timeout, a strict request waits for a new read index, so that a partitioned member cannot
+ * wrongly report that nothing has changed. */
 void call_wait(struct call_request *request, int64_t timeout_ms);
 /* Runs the request again from the first pipeline step. Does nothing while the request waits for a
  * read index or for its commit. */
@@ -185,8 +188,8 @@ void call_resume(struct call_request *request);
  * change something. Fails with ERR_RATE_LIMITED or ERR_TOO_MANY_REQUESTS. */
 enum err call_admit(struct call_request *request) MUST_CHECK;
 /* Applies the per-prefix rate limits, once, to a write whose keys were not known when the call was
- * admitted. `counted` is the request that it was admitted with, whose limits are not applied again,
- * or NULL. Fails with ERR_RATE_LIMITED. */
+ * admitted. `counted` is the request that was charged at admission, or NULL; its limits are not
+ * charged again. Fails with ERR_RATE_LIMITED. */
 enum err call_admit_write(struct call_request *request, const struct request *counted,
                           const struct request *r) MUST_CHECK;
 /* Makes the request adopt the identity that login_set_identity has set. Used by protocols that
@@ -201,7 +204,8 @@ enum err call_charge(struct call *call, size_t bytes) MUST_CHECK;
 
 /* ---- authorizing single items (authorize.c) ---- */
 
-/* Whether the caller is allowed one item of a list. Cheap, since it does not authenticate again. */
+/* True if the caller may access one item of a list. This is cheap, since it does not authenticate
+ * again. */
 bool call_allows(const struct call_request *request, struct call_resource item);
 /* Like call_allows, but returns the reason for a denial: ERR_PERMISSION_DENIED, or ERR_USER_EMPTY
  * for an anonymous caller. */
@@ -212,10 +216,10 @@ enum err call_authorize(struct call *call, struct call_resource resource) MUST_C
 /* Authenticates the call and authorizes a request to the key-value store. Sets r->author to the
  * caller. */
 enum err call_authorize_store(struct call *call, struct request *r) MUST_CHECK;
-/* Authorizes a request to the store whose author is filled in, on the current state. */
+/* Authorizes a store request against the current permissions. r->author must already be set. */
 enum err call_reauthorize_store(const struct call *call, const struct request *r) MUST_CHECK;
-/* These two use the current permissions of a user who has no call, such as --dns-user or the author
- * of a scheduled draft. */
+/* The next two functions authorize a named user outside of any call, such as --dns-user or the
+ * author of a scheduled draft. They use the current permissions. */
 enum err call_authorize_user(const struct node *n, struct span user,
                              struct call_resource resource) MUST_CHECK;
 enum err call_authorize_store_user(const struct node *n, struct span user,

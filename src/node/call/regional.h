@@ -29,13 +29,14 @@ struct regional_hooks {
     /* Called before a request of flagd's or Vault's API runs, and before a read of Consul's or
      * Eureka's API that has a session token. */
     bool (*local_read)(struct call *call, void (*go_on)(struct call *call));
-    /* Called before a posted message is handled. Returns false, and rejects the call, if it
-     * subscribes and this region is behind the call's session. */
+    /* Called before a client's POSTed message is handled. If the message starts a subscription and
+     * this region has not caught up with the call's session token, rejects the call and returns
+     * false. */
     bool (*may_subscribe)(struct call *call);
-    /* Called before an xDS stream opens. Returns false, and rejects the call, if this region is
-     * behind the call's session. */
+    /* Called before an xDS stream opens. If this region has not caught up with the call's session
+     * token, rejects the call and returns false. */
     bool (*may_stream)(struct call *call);
-    /* Returns the session token for a subscription's changes, or nothing. */
+    /* Returns the session token to send with a subscription's changes, or an empty span. */
     struct span (*push_token)(struct node *n);
     /* Called before a write is proposed. */
     bool (*propose)(struct call *call, struct request *r);
@@ -49,9 +50,9 @@ struct regional_hooks {
     /* For a dry run of a call that has rest->override_region: checks that r only switches flags
      * off. */
     enum err (*overrides)(struct call *call, const struct request *r);
-    /* Sends a request of Consul's API to another region, on behalf of its caller. `done` gets the
-     * response, or NULL and ERR_REGION_UNREACHABLE or ERR_HOME_SILENT. The call may be rejected
-     * instead. */
+    /* Forwards a Consul API request to another region, on behalf of its caller. `done` gets the
+     * response, or NULL with ERR_REGION_UNREACHABLE or ERR_HOME_SILENT. The hook may also reject
+     * the call instead of forwarding it. */
     void (*consul)(struct call *call, struct span region, int64_t wait_ms,
                    void (*done)(struct call *call, enum err e, const struct http_answer *a));
     /* True if this region's copy of the users and roles is too stale, so that only root is

@@ -7,7 +7,8 @@
 
 enum {
     SLOW_LOG_LINES_MAX = 10, /* per second; further slow requests are only counted */
-    SAFE_SEGMENTS = 3,       /* Later segments of other products' paths can be tokens. */
+    /* Path segments logged for other products' APIs. Later segments can contain tokens. */
+    SAFE_SEGMENTS = 3,
 };
 
 static void append_subject(struct slow_trace *t, struct span text)
@@ -88,7 +89,8 @@ static void write_line(struct call *call, int64_t took_us, int status)
     struct span id = call_request_id(call);
     char number[16];
     snprintf(number, sizeof(number), "%d", status);
-    /* "request stats" is the message by which etcd's operators search for these lines. */
+    /* The message contains "request stats", because etcd operators search their logs for that
+     * text. */
     slog(SLOG_WARN, "slow request stats",
          "took_ms=%lld protocol=%s request=%s key=%s status=%s user=%s remote=%s "
          "request_id=\"%.*s\"",

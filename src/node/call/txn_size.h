@@ -3,12 +3,13 @@
 #pragma once
 #include "core/machine/machine.h"
 
-/* A transaction may return its data twice, plus this many bytes. */
+/* A transaction's results may be twice the size of the distinct data that it reads, plus this many
+ * bytes. */
 enum { TXN_REPEATED_BYTES_MAX = 64 << 20 };
 
-/* True if the results exceed the limit. */
+/* True if a transaction's results repeat more data than TXN_REPEATED_BYTES_MAX allows. */
 bool txn_size_exceeded(const struct kv *kv, const struct kv_txn_result *result,
                        struct alloc *alloc);
-/* Predicts the same from the current state, ignoring the transaction's own writes. A range that is
- * sorted by value counts all its values, because the sort reads them. */
+/* Predicts the result of txn_size_exceeded from the current state, ignoring the transaction's own
+ * writes. A range that is sorted by value counts all its values, because the sort reads them. */
 bool txn_size_would_exceed(const struct kv *kv, const struct kv_txn *txn, struct alloc *alloc);

@@ -13,9 +13,9 @@ struct call;
 struct http_answer;
 struct reply;
 
-/* While a callback runs, call->work is the item that it belongs to, except for the protocol
- * handler, which also responds with other items on top. A callback that is never needed may be
- * NULL. */
+/* The callbacks of a work item; unused ones may be NULL. While a callback runs, call->work is its
+ * item. The exception is the protocol handler, whose callbacks can run while other items are
+ * stacked on it. */
 struct work_ops {
     const char *protocol; /* Protocol handlers only: the protocol's name in the audit log. */
     /* Protocol handlers that use call_accept: decodes call->http, and submits or answers the
