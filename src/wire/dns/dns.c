@@ -12,11 +12,13 @@ enum {
     CD = 0x0010,
     RCODE = 0x000f,
     POINTER = 0xc0,
-    RECORD_BYTES = 10,           /* type, class, TTL, length */
-    OPT_BYTES = 11,              /* an OPT record without options */
-    OPTION_BYTES = 4,            /* code, length */
-    OPTION_SUBNET = 8,           /* RFC 7871 6 */
-    OPTION_FORWARDED = 65301,    /* from the range for local use (RFC 6891 9); it has no data */
+    RECORD_BYTES = 10, /* type, class, TTL, length */
+    OPT_BYTES = 11,    /* an OPT record without options */
+    OPTION_BYTES = 4,  /* code, length */
+    OPTION_SUBNET = 8, /* RFC 7871 6 */
+    /* Marks a query that we have forwarded. The option has no data, and its code is from the range
+     * for local use (RFC 6891 9). */
+    OPTION_FORWARDED = 65301,
     SUBNET_BYTES = 4,            /* family, source and scope */
     ADVERTISED_UDP_BYTES = 1232, /* UDP payload size that we advertise; no query is this long */
 };
@@ -505,7 +507,8 @@ static bool records_are_good(struct span m)
     return true;
 }
 
-/* Servers often leave out the question when they refuse a client or cannot parse its query. */
+/* True if the reply has the query's ID and an error code, but no question. Servers often omit the
+ * question when they refuse a client or cannot parse its query. */
 static bool is_bare_error(struct span query, struct span reply)
 {
     if (reply.len < DNS_HEADER_BYTES || get16(reply.data) != get16(query.data))
@@ -535,8 +538,8 @@ enum dns_reply dns_check_reply(struct span query, struct span reply)
     return DNS_REPLY_GOOD;
 }
 
-/* Every record keeps its offset, so compression pointers stay valid in records of any type. For
- * that reason the copy ends at the recursor's OPT record. */
+/* Every record keeps its offset, so compression pointers stay valid in records of any type. Copying
+ * stops at the recursor's OPT record, because skipping it would shift the records after it. */
 enum dns_code dns_copy_reply(struct dns_answer *a, struct span reply)
 {
     struct record r = { .end = question_end(reply) };

@@ -111,8 +111,8 @@ struct dns_ref {
     size_t rest;
 };
 #define DNS_QUESTION_NAME ((struct dns_ref){ SPAN_NONE, DNS_QUESTION_AT })
-/* Refers to a name (including its root) already written at offset `at`. Pointers cannot reach
- * beyond 16 KiB, so there the name is repeated. */
+/* Returns a reference to a name (including its root) that is already written at offset `at`.
+ * Compression pointers reach only the first 16 KiB, so a name beyond that is written again. */
 static inline struct dns_ref dns_ref_to_name(size_t at, struct span name)
 {
     bool near = at < 0x4000;
@@ -156,14 +156,14 @@ size_t dns_finish_response(struct dns_answer *a, enum dns_code code);
 
 enum { DNS_QUERY_BYTES = DNS_HEADER_BYTES + DNS_NAME_MAX + 4 + 15 };
 
-/* Writes a recursive query with ID 0 for `name` in lower case, with the type and the DNSSEC bits of
- * the client's query q. Nothing else of q is passed on. An EDNS option marks the query, so that it
- * is not forwarded again if it comes back. Returns the length. */
+/* Writes a recursive query with ID 0 for `name` in lower case, and returns its length. Only the
+ * type and the DNSSEC bits are copied from the client's query q. An EDNS option marks the query, so
+ * that it is not forwarded again if it loops back to this server. */
 size_t dns_write_query(const struct dns_question *q, struct span name,
                        uint8_t out[DNS_QUERY_BYTES]);
 
 enum dns_reply {
-    DNS_REPLY_UNRELATED, /* another ID or question, or not a response */
+    DNS_REPLY_UNRELATED, /* the ID or question does not match, or it is not a response */
     DNS_REPLY_TRUNCATED,
     DNS_REPLY_FAILED, /* malformed, a referral, or an error other than NXDOMAIN */
     DNS_REPLY_GOOD,
@@ -171,9 +171,10 @@ enum dns_reply {
 /* Classifies a message that was received in reply to a query from dns_write_query. */
 enum dns_reply dns_check_reply(struct span query, struct span reply);
 
-/* Copies the records of a good reply into an empty response to the same question, as far as they
- * fit. Returns the reply's code. */
+/* Copies as many records as fit from a recursor's valid reply into an empty response to the same
+ * question. Returns the reply's response code. */
 enum dns_code dns_copy_reply(struct dns_answer *a, struct span reply);
-/* Appends the CNAMEs of a good reply that lead on from its question's name, and at most `limit` (0
- * for all) of the addresses at their end. That name is at offset name_at of the response. */
+/* Appends the CNAME chain from a recursor's valid reply, and at most `limit` (0 for all) of the
+ * addresses that it leads to. The chain starts at the reply's question name, which is at offset
+ * name_at in the response. */
 void dns_copy_addresses(struct dns_answer *a, struct span reply, size_t name_at, uint32_t limit);

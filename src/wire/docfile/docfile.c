@@ -23,13 +23,15 @@ bool docfile_fail(struct docfile_reader *r, const uint8_t *at, const char *forma
     return false;
 }
 
-/* True if a program that parses the number and prints it again gets other digits: it has an
- * exponent, its fraction ends with a zero, or a double cannot hold it. */
+/* True if parsing and printing the number could change its text: it has an exponent, its fraction
+ * ends with a zero, or a double cannot hold it. */
 static bool is_fragile(struct span number)
 {
     if (memchr(number.data, 'e', number.len) || memchr(number.data, 'E', number.len))
         return true;
-    struct jdoc_decimal d = jdoc_decimal(number); /* an unchecked exponent would overflow in it */
+    /* Numbers with an exponent were excluded above, because a huge one would overflow
+     * jdoc_decimal. */
+    struct jdoc_decimal d = jdoc_decimal(number);
     if (memchr(number.data, '.', number.len))
         return number.data[number.len - 1] == '0' || d.count > 17;
     d.negative = false;
@@ -66,7 +68,8 @@ bool docfile_number_is_text(struct docfile_reader *r, const uint8_t *at, struct 
                             struct span json)
 {
     struct yaml_number n = { .written = written, .json = json };
-    /* Locating takes a pass over the text, so it is done only for a warning. */
+    /* Compute the line and column only if there will be a warning, because that scans the whole
+     * text. */
     if (!r->options.numbers_as_text && r->out->n_warnings < DOCFILE_WARNINGS_MAX &&
         loses_spelling(written, json))
         text_locate(r->text, (size_t)(at - r->text.data), &n.line, &n.column);
@@ -147,8 +150,8 @@ struct env_file {
     struct buf value;
 };
 
-/* dotenv has escaped each "${" that is text. An export quotes references to secrets, so these are
- * made references again. */
+/* Adds a variable of a .env file. The dotenv parser has escaped each literal "${" as "$${".
+ * References to secrets are unescaped again, because an export writes them as quoted literals. */
 static void add_variable(void *context, struct span name, struct span value)
 {
     struct env_file *f = context;
@@ -211,8 +214,10 @@ static bool read_properties(struct docfile_reader *r, struct docfile_node *root)
     return !r->out->why;
 }
 
-/* Java falls back to ISO 8859-1 too. The bytes 0x80 to 0x9f are control characters there, and
- * indicate another code page. Bytes that form a UTF-8 character indicate a mixture. */
+/* True if the file looks like ISO 8859-1, the encoding that Java also falls back to. The bytes 0x80
+ * to 0x9f rule it out, because they are control characters in ISO 8859-1 and suggest another code
+ * page. A valid multi-byte UTF-8 character also rules it out, because it suggests mixed
+ * encodings. */
 static bool is_latin1(struct span file)
 {
     bool any = false;
@@ -257,7 +262,7 @@ static void blank_comments(uint8_t *json, size_t len)
         } else if (c == '/') {
             size_t n = comment_length(span_of(json + i, len - i));
             if (!n)
-                return; /* the parser reports it */
+                return; /* the JSON parser reports the error */
             for (size_t k = i; k < i + n; k++)
                 json[k] = json[k] == '\n' ? '\n' : ' ';
         } else if (c > ' ') {
@@ -372,7 +377,8 @@ static enum err unwrap_configmap(struct docfile_reader *r)
         out->why = write_entries(r, true, &json);
     buf_u8(&json, '}');
     struct span text = arena_take(r->arena, &json);
-    out->n_warnings = out->n_respelled = 0; /* any numbers were in the metadata */
+    /* Drop the warnings about numbers, which can only be from the ConfigMap's unused metadata. */
+    out->n_warnings = out->n_respelled = 0;
     return out->why ? ERR_BODY_NOT_JSON : parse(r, text, false);
 }
 
@@ -445,14 +451,15 @@ static enum err decode(struct docfile_reader *r, struct span file, struct buf *r
         return ERR_BODY_NOT_JSON;
     }
     if (!r->text.len)
-        r->text = SPAN(""); /* the readers compute with its address */
+        r->text = SPAN(""); /* not NULL, because the readers do pointer arithmetic on it */
     const uint8_t *zero = memchr(r->text.data, 0, r->text.len);
     if (zero)
         docfile_fail(r, zero, "this is a zero byte; if the file is UTF-16, save it as UTF-8");
     return zero ? ERR_BODY_NOT_JSON : ERR_OK;
 }
 
-/* A no-break space comes with text from a web page, and looks like a space in an editor. */
+/* Mentions a no-break space in the error message. Such characters come from text copied from web
+ * pages, and look like ordinary spaces in an editor. */
 static void mention_no_break_space(struct docfile_reader *r)
 {
     const uint8_t *at = r->text.len ? memmem(r->text.data, r->text.len, "\xc2\xa0", 2) : NULL;

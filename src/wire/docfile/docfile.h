@@ -24,23 +24,25 @@ enum docfile_format {
 
 enum {
     DOCFILE_WARNINGS_MAX = 10,
-    DOCFILE_DEPTH_MAX = 64,       /* of TOML and XML */
-    DOCFILE_VALUES_MAX = 1000000, /* of formats other than JSON and YAML */
+    DOCFILE_DEPTH_MAX = 64,       /* maximum nesting depth in TOML and XML */
+    DOCFILE_VALUES_MAX = 1000000, /* maximum values in a file that is not JSON or YAML */
     DOCFILE_XML_BYTES_MAX = 8 << 20,
 };
 
 struct docfile_options {
     enum docfile_format format;
-    bool numbers_as_text;    /* a number that would lose its spelling becomes a string */
+    /* Read a number as a string if converting it would change how it is written, as with 1.10. */
+    bool numbers_as_text;
     bool references_as_text; /* "${" in strings becomes "$${", which is not a reference */
 };
 
 struct docfile {
     struct jdoc *root;
     const char *why; /* the error, with its line and column; may be NULL for ERR_BODY_TOO_LARGE */
-    const char *warnings[DOCFILE_WARNINGS_MAX + 1]; /* the last one counts those left out */
+    /* The extra last entry says how many warnings were omitted. */
+    const char *warnings[DOCFILE_WARNINGS_MAX + 1];
     size_t n_warnings;
-    size_t n_respelled; /* numbers that lost their spelling */
+    size_t n_respelled; /* how many numbers are written differently after conversion */
 };
 
 /* The result is in the arena, and does not point into the file. Errors: ERR_BODY_NOT_JSON,
@@ -48,8 +50,9 @@ struct docfile {
 enum err docfile_read(struct span file, struct docfile_options options, struct arena *arena,
                       struct docfile *out) MUST_CHECK;
 
-/* Reads a file as JSON, and returns true if it has comments. *json is then its text with spaces in
- * their place, in the arena. *why is NULL if that is valid JSON, and otherwise the error. */
+/* Reads a file as JSON, and returns true if it has comments. *json is then a copy in the arena with
+ * the comments replaced by spaces. *why is NULL if the copy is valid JSON, and otherwise the
+ * error. */
 bool docfile_remove_comments(struct span file, struct arena *arena, struct span *json,
                              const char **why);
 
@@ -64,6 +67,6 @@ bool docfile_format_has_only_strings(enum docfile_format format);
 /* True if {"$bytes": "base64"} in the tree stands for a binary value. */
 bool docfile_format_has_bytes(enum docfile_format format);
 bool docfile_is_configmap(const struct jdoc *root);
-/* For a file that is to become configs. Returns an error message if it has a Kubernetes Secret, and
- * adds a warning if it is a list of Kubernetes objects. */
+/* Checks a file that will be imported as configs. Returns an error message if it contains a
+ * Kubernetes Secret, and adds a warning if it is a list of Kubernetes objects. */
 const char *docfile_check_kubernetes(struct docfile *file);

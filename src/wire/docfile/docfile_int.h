@@ -3,13 +3,14 @@
 #include "base/tree.h"
 #include "wire/docfile/docfile.h"
 
-enum { DOCFILE_QUOTED_BYTES_MAX = 60 }; /* of a name or a number in a message */
+/* Maximum length of a name or number that is quoted in a message. */
+enum { DOCFILE_QUOTED_BYTES_MAX = 60 };
 
 struct docfile_reader {
     struct docfile_options options;
     struct docfile *out;
-    struct arena *arena;  /* of the result */
-    struct arena scratch; /* of the nodes */
+    struct arena *arena;  /* holds the result */
+    struct arena scratch; /* holds the tree's nodes */
     struct span text;     /* UTF-8 */
     bool was_latin1;      /* the text was converted from ISO 8859-1 */
     size_t n_nodes;
@@ -17,7 +18,7 @@ struct docfile_reader {
 
 enum docfile_kind { NODE_OBJECT, NODE_ARRAY, NODE_STRING, NODE_JSON };
 
-/* A value of a file. Unlike a jdoc, it can get more children at any time. */
+/* A value in the file's tree. Unlike with struct jdoc, children can be added at any time. */
 struct docfile_node {
     struct tree_node link; /* in the parent's `names` */
     struct span name, text;
@@ -30,19 +31,20 @@ struct docfile_node {
 /* Records the first error, at a position in r->text. Returns false. */
 __attribute__((format(printf, 3, 4))) bool docfile_fail(struct docfile_reader *r, const uint8_t *at,
                                                         const char *format, ...);
-/* Returns true if the number is to become a string. Otherwise warns if it loses its spelling. */
+/* Returns true if the number must be stored as a string. Otherwise adds a warning if converting it
+ * changes how it is written. */
 bool docfile_number_is_text(struct docfile_reader *r, const uint8_t *at, struct span written,
                             struct span json);
 
 struct docfile_node *docfile_find(const struct docfile_node *object, struct span name);
-/* Adds an empty object, and copies its name. Fails and returns NULL if the parent is an object that
- * has this name, or at a limit. */
+/* Adds an empty object to `parent`, with a copy of `name`. Records an error and returns NULL if the
+ * parent object already has a child with this name, or a limit is exceeded. */
 struct docfile_node *docfile_add(struct docfile_reader *r, struct docfile_node *parent,
                                  struct span name, const uint8_t *at);
 void docfile_set(struct docfile_reader *r, struct docfile_node *node, enum docfile_kind kind,
                  struct span text);
 
-/* True if the XML declaration of a file that is not decoded yet names ISO 8859-1. */
+/* True if the raw, undecoded file has an XML declaration with the encoding ISO 8859-1. */
 bool docfile_xml_declares_latin1(struct span file);
 
 /* Each reads r->text into root, or fails and returns false. */

@@ -59,7 +59,7 @@ enum docfile_format docfile_format_of_text(struct span file, struct alloc *alloc
     struct span text;
     buf_open(&room, alloc);
     if (text_normalize_file(file, &room, &text, &why, &line) != ERR_OK)
-        text = SPAN_NONE; /* docfile_read reports it */
+        text = SPAN_NONE; /* docfile_read reports the encoding error */
     while (text.len && text.data[0] <= ' ')
         text = span_from(text, 1);
     bool json = !text.len || strchr("{[/", text.data[0]);

@@ -7,9 +7,10 @@
 struct ini {
     struct docfile_reader *r;
     struct docfile_node *root, *section;
-    struct docfile_node *entry; /* whose value may continue; or NULL */
+    struct docfile_node *entry; /* the entry whose value may continue on the next line, or NULL */
     struct buf value;
-    size_t indent, blank_lines; /* of the entry's first line; since its last line */
+    /* Indentation of the entry's first line, and the number of blank lines since its last line. */
+    size_t indent, blank_lines;
 };
 
 static bool is_blank(uint8_t c)
@@ -26,7 +27,8 @@ static struct span trim(struct span s)
     return s;
 }
 
-/* Python strips Unicode's white space around names and values, and other parsers keep it. */
+/* Refuses non-ASCII white space at either end of a name or value. Python strips it, but other
+ * parsers keep it. */
 static bool check_edges(struct ini *f, struct span s)
 {
     uint32_t c = 0;
@@ -48,7 +50,8 @@ static void finish_entry(struct ini *f)
     buf_reset(&f->value);
 }
 
-/* A blank, "=" or ":" precedes the text in the file. */
+/* Appends s to the current value. Reading the byte before s is safe, because a blank, "=" or ":"
+ * always precedes s in the file. */
 static bool append_value(struct ini *f, struct span s)
 {
     for (const uint8_t *c = s.data; c < s.data + s.len; c++)

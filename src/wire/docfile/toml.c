@@ -3,11 +3,11 @@
 #include "base/text.h"
 #include "wire/docfile/docfile_int.h"
 
-/* How a node came to exist, which decides what may add to it later. */
+/* How a node was created, which decides whether later keys or headers may extend it. */
 enum origin {
-    BY_VALUE,  /* stands after "=", and is complete */
-    BY_PATH,   /* is a table on the path of a header, and may get its own header */
-    BY_HEADER, /* is a table with a header, or an array of such tables */
+    BY_VALUE,  /* a value after "="; it cannot be extended */
+    BY_PATH,   /* a table implied by a header, like a in [a.b]; it may get its own header later */
+    BY_HEADER, /* a table with its own header, or an array of such tables */
     BY_DOTTED_KEY,
 };
 
@@ -300,7 +300,8 @@ static bool read_simple_key(struct toml *t)
     return word.len || fail(t, "a key is expected here");
 }
 
-/* Returns the table named t->text that a dot follows, and creates it if it is missing. */
+/* Returns the child table named t->text, a non-final part of a dotted key. Creates it if it is
+ * missing. */
 static struct docfile_node *enter(struct toml *t, struct docfile_node *table, enum origin by,
                                   const uint8_t *at)
 {
@@ -318,7 +319,8 @@ static struct docfile_node *enter(struct toml *t, struct docfile_node *table, en
     return node;
 }
 
-/* Reads a key that may have dots. Returns the table of its last part, which is left in t->text. */
+/* Reads a possibly dotted key. Leaves its last part in t->text, and returns the table that this
+ * part belongs to. */
 static struct docfile_node *read_key(struct toml *t, struct docfile_node *table, enum origin by)
 {
     while (table) {

@@ -1,7 +1,9 @@
-/* Reads an XML configuration file with expat. An element with only text is a string. Any other is
- * an object with its children, its attributes as "@name" and its text as "$". Adjacent elements of
- * one name are an array. What this cannot express is refused. Unlike wire/xml, which follows
- * Eureka's protocol, it keeps the white space in text. */
+/* Reads an XML configuration file with expat.
+ *
+ * An element with only text becomes a string. Any other element becomes an object with its
+ * children, its attributes as "@name" and its text as "$". Adjacent elements with the same name
+ * become an array. XML that does not fit this mapping is refused. White space in text is kept,
+ * unlike in wire/xml, which follows Eureka's protocol. */
 #include <expat.h>
 #include "base/text.h"
 #include "wire/docfile/docfile_int.h"
@@ -11,7 +13,7 @@ struct xml_file {
     XML_Parser parser;
     struct docfile_node *open[DOCFILE_DEPTH_MAX + 1]; /* the root object, then open elements */
     size_t depth;
-    struct buf text;    /* since the last tag */
+    struct buf text;    /* the text read since the last tag */
     bool after_end_tag; /* the last tag closed an element */
 };
 
@@ -120,7 +122,8 @@ static void XMLCALL on_text(void *context, const XML_Char *text, int len)
     buf_put(&f->text, text, (size_t)len);
 }
 
-/* A DTD can define entities and defaults of attributes, which only some parsers would apply. */
+/* Refuses a DTD, because it can define entities and attribute defaults that only some parsers
+ * apply. */
 static void XMLCALL on_doctype(void *context, const XML_Char *name, const XML_Char *system,
                                const XML_Char *public, int internal)
 {
@@ -130,7 +133,8 @@ static void XMLCALL on_doctype(void *context, const XML_Char *name, const XML_Ch
                       "elsewhere; remove it");
 }
 
-/* The text is UTF-8 by now. Another declared encoding matters only beyond ASCII. */
+/* The text has already been converted to UTF-8. A declaration of a different encoding is an error
+ * only if the file was in Unicode and has non-ASCII characters. */
 static void XMLCALL on_declaration(void *context, const XML_Char *version, const XML_Char *encoding,
                                    int standalone)
 {
@@ -166,7 +170,8 @@ bool docfile_xml_declares_latin1(struct span file)
         return false;
     XML_SetUserData(parser, &latin1);
     XML_SetXmlDeclHandler(parser, note_latin1);
-    /* This fails after the declaration, since no element follows. */
+    /* Ignore the result: only the XML declaration is passed in, so parsing always ends with an
+     * error. */
     (void)XML_Parse(parser, (const char *)file.data, (int)(end + 1 - file.data), 1);
     XML_ParserFree(parser);
     return latin1;

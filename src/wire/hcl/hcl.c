@@ -9,7 +9,7 @@ struct reader {
     const char *why;
     json_t *places;        /* may be NULL */
     struct arena *arena;   /* NULL if strings have JSON's syntax */
-    size_t unclosed_until; /* An interpolation is not closed on the line that ends here. */
+    size_t unclosed_until; /* End offset of a line that is known to have an unclosed "${". */
 };
 
 enum { PLACE_KEY_BYTES = 300 };
@@ -115,7 +115,8 @@ static size_t put_byte(char *out, size_t n, unsigned byte, bool escapes)
     return n + len;
 }
 
-/* Returns the length of the "${...}" that comes next and ends on its line, or 0. */
+/* Returns the length of the "${...}" at the current position, or 0 if there is none or it is not
+ * closed on the same line. */
 static size_t measure_interpolation(struct reader *r)
 {
     size_t at = r->at + 1, depth = 0;
@@ -196,8 +197,8 @@ static json_t *read_string(struct reader *r)
     return read_literal(r, span_of(r->text.data + start, r->at - start), BAD_STRING);
 }
 
-/* Removes the closing marker's indentation from the lines, each of which ends with a newline. As in
- * HCL, all lines stay as they are if any of them lacks it, even an empty one. */
+/* Removes the indentation of a heredoc's closing marker from each line. Every line must end with a
+ * newline. As in HCL, nothing is removed if any line lacks that indentation, even an empty line. */
 static struct span remove_indent(struct span lines, struct span indent, struct arena *arena)
 {
     uint8_t *out = arena_alloc(arena, lines.len + 1);

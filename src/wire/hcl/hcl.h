@@ -14,11 +14,12 @@ enum { HCL_DEPTH_MAX = 32, HCL_WHY_MAX = JSONR_WHY_MAX };
  * line and reason to why (HCL_WHY_MAX bytes). */
 json_t *hcl_parse_to_json(struct span text, char *why);
 
-/* The same, and records in the object `places` where the names and objects stand in the text.
- * With an arena, strings may also have HCL's escapes, such as \x41, and quotes inside "${}".
- * Heredocs that begin with <<- then lose their indentation. Policies are read without an arena,
- * because members of every release must read them alike. */
+/* Like hcl_parse_to_json, but also records the positions of names and objects in `places`.
+ *
+ * Passing an arena enables more of HCL's syntax: escapes such as \x41, quotes inside "${}", and
+ * removal of the indentation in <<- heredocs. Policies are parsed without an arena, because members
+ * of every release must interpret them identically. */
 json_t *hcl_parse_with_places(struct span text, json_t *places, struct arena *arena, char *why);
-/* Returns an offset in the line of an object's member, or of its opening brace if name is "". The
- * offset does not count a byte order mark, and is 0 if it is unknown. */
+/* Returns a text offset on the line that holds the object's field `name`, or its opening brace if
+ * name is "". The offset excludes any byte order mark, and is 0 if it is unknown. */
 size_t hcl_find_place(const json_t *places, const json_t *object, const char *name);

@@ -57,7 +57,8 @@ static enum http1_progress read_head(struct buf *in, struct span *rest, struct h
     return HTTP1_INCOMPLETE;
 }
 
-/* Passes over the chunks and trailers. If `to` is set, moves the chunks' data there. */
+/* Consumes the chunks and trailers of a chunked body. If `to` is not NULL, moves the chunks' data
+ * there. */
 static enum http1_progress read_chunks(struct span *rest, uint8_t *to, size_t *len)
 {
     struct span line, data;

@@ -15,9 +15,9 @@ struct http1_response {
 
 enum http1_progress { HTTP1_INCOMPLETE, HTTP1_COMPLETE, HTTP1_MALFORMED };
 
-/* Looks at all bytes received so far; `ended` says that no more will come, and `head` that the
- * request was HEAD. Interim responses are skipped. *out points into the buffer, in which names are
- * turned to lower case and a complete body is joined from its chunks. */
+/* Parses all bytes received so far. `ended` means that no more will arrive, and `head` that the
+ * request was HEAD. Interim (1xx) responses are skipped. *out points into the buffer, which is
+ * modified: header names are lowercased, and the chunks of a complete body are joined. */
 enum http1_progress http1_read_response(struct buf *in, bool ended, bool head,
                                         struct http1_response *out);
 /* Returns the value of the first header with that (lower case) name, or an empty span. */

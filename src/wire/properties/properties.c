@@ -25,7 +25,8 @@ static void join_lines(struct span *text)
     }
 }
 
-/* Java joins continuation lines first, so one may begin anywhere in an escape. */
+/* Parses the four hex digits of a \u escape. A line continuation may appear between them, because
+ * Java joins lines before it decodes escapes. */
 static bool parse_hex(struct span *text, uint32_t *out)
 {
     uint8_t c;
@@ -98,7 +99,7 @@ enum properties_result properties_parse_next(struct span *text, struct buf *name
     return parse_until(text, "\r\n", value) ? PROPERTIES_PAIR : PROPERTIES_BAD_ESCAPE;
 }
 
-/* Readers assume Latin-1 or UTF-8, so only ASCII is written as it is. */
+/* Escapes all non-ASCII characters, because some readers assume Latin-1 and others UTF-8. */
 static void write_escaped(struct buf *out, struct span text, bool is_name)
 {
     for (size_t at = 0, len; at < text.len; at += len) {

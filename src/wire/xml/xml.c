@@ -8,7 +8,7 @@
 /* Output state of an open element. */
 struct open_element {
     size_t text; /* offset of the element's text in `texts` */
-    bool object; /* it has attributes or children, so it became a JSON object */
+    bool object; /* the element has attributes or children, so it became a JSON object */
 };
 
 struct converter {

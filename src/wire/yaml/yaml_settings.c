@@ -1,5 +1,6 @@
-/* Reads a settings file as a tree of untyped scalars with their lines. The scalars go into a table,
- * and the JSON of a document has their indexes in place of its keys and values. */
+/* Reads a settings file as a tree of untyped scalars with line numbers. The scalars are collected
+ * in a table. Each document is converted to JSON in which table indexes replace the keys and
+ * values. */
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"
