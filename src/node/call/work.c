@@ -27,7 +27,7 @@ void work_pop_all(struct call *call)
         const struct work_ops *ops = call->work->ops;
         struct work *below = call->work->below;
         if (ops->late && call->waiter.waiting)
-            return; /* the work stays to receive the pending reply */
+            return; /* Keep the work item, which still has to receive the pending reply. */
         if (ops->gone)
             ops->gone(call);
         call->work = below;

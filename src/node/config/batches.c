@@ -27,7 +27,9 @@ struct flight {
 };
 
 struct running {
-    bool fenced; /* the last step puts the fence key, so the next one must wait for it */
+    /* True if the previous step writes the fence key (core/config/fence.c). The next step must then
+     * wait until that step is applied. */
+    bool fenced;
     int64_t id;
     struct buf from; /* The key at which the search for the batch's next stored step continues. */
     int flying;
@@ -130,7 +132,8 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     if (out.kind != OUTCOME_WRITES)
         return rejection_text(n, &out);
     struct kv_op *ops = ARENA_ARRAY(&n->turn, struct kv_op, r->txn.n_success + 2);
-    size_t changes = r->txn.n_success - machine_puts_fence(r); /* the fence stays last */
+    /* The put of the fence key must remain the transaction's last operation. */
+    size_t changes = r->txn.n_success - machine_puts_fence(r);
     memcpy(ops, r->txn.success, changes * sizeof(*ops));
     memcpy(ops + changes, bookkeeping, 2 * sizeof(*ops));
     memcpy(ops + changes + 2, r->txn.success + changes,
@@ -165,7 +168,6 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
              slog_quote(why));
 }
 
-/* True if the error is transient. */
 static bool is_transient(enum err e)
 {
     return e == ERR_TOO_MANY_REQUESTS || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||

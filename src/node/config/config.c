@@ -51,7 +51,8 @@ static void close(struct node *n)
     mem_free(&n->alloc, c, sizeof(*c));
 }
 
-/* The registry's keys change all the time, and no config depends on them. */
+/* True for a key of the service registry. These keys change constantly, and no config depends on
+ * them. */
 static bool is_registry_key(struct span key)
 {
     return span_starts(key, keys_prefix(KEYS_SERVICE)) ||
@@ -125,7 +126,8 @@ const struct subsystem config_subsystem = { .name = "config",
                                             .ours_alone = true,
                                             .dropped = on_state_dropped,
                                             .installed = on_state_installed,
-                                            /* The audit log must be written while loading too. */
+                                            /* Keep writing the audit log while a received
+                                             * checkpoint is being loaded. */
                                             .runs_while_loading = true,
                                             .iteration = on_iteration,
                                             .tick = on_tick,

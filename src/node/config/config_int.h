@@ -51,8 +51,8 @@ void audit_submit_searches(struct audit *a);
 struct batches;
 
 struct pace {
-    /* own: requests that belong to bulk writes. others: all other requests, as of the last
-     * check. */
+    /* Request counters. `own` counts the requests of bulk writes. `others` is the number of all
+     * other requests at the last check. */
     uint64_t own, others;
     int64_t busy_ms; /* other clients count as active until this time */
 };

@@ -5,7 +5,8 @@
  * short, and rare enough that most requests never wait. */
 #include "node/config/config_int.h"
 
-enum { BUSY_MS = 250 }; /* after another client's request, more are expected for this long */
+/* How long other clients count as active after one of them has sent a request. */
+enum { BUSY_MS = 250 };
 
 /* In a cluster of several members this is always true, because the leader cannot see the clients of
  * the other members, and those members also have to apply each step of the bulk write. */

@@ -11,10 +11,10 @@ struct config_query {
     bool is_document;
     enum document_format format;
     bool has_waited;
-    uint64_t tag; /* of the configs when it began to wait */
+    uint64_t tag; /* tag of the configs at the time when the query began to wait */
 };
 
-/* Returns the parameter without a final slash. */
+/* Returns --consul-config-prefix without a trailing slash. */
 static struct span prefix_of(const struct node *n)
 {
     struct span prefix = span_text(n->params.consul_config_prefix);
@@ -57,7 +57,8 @@ bool consul_configs_in_ops(const struct consul_query *q)
 static void respond_with_error(struct call *call, enum err e, const char *detail)
 {
     struct http_answer a;
-    /* Consul's own text for a denial would hide which reference was denied. */
+    /* Include the detail, because Consul's standard message would not say which config reference
+     * the caller is not allowed to read. */
     if (e == ERR_PERMISSION_DENIED && detail)
         consul_format_response(&call->arena, 403, &a, "Permission denied: %s", detail);
     else
@@ -116,8 +117,11 @@ static void respond_with_entries(const struct config_query *c, const struct conf
     arena_close(&scratch);
 }
 
-/* The index is the revision of the last write that may have changed the result, but never lower
- * than the client's. Only after a restore is the client's beyond what a quorum confirms. */
+/* Responds if the configs have changed or the wait has expired. X-Consul-Index is the revision of
+ * the last write that may have changed the result, but is not lower than the client's index.
+ *
+ * If the client's index is still ahead of the store after a read barrier, the cluster was restored
+ * from a backup, and the client's index is ignored. */
 static bool respond(struct config_poll *p, const struct config_poll_result *r)
 {
     struct config_query *c = (struct config_query *)p;
@@ -131,7 +135,8 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
         return true;
     }
     int64_t index = config_poll_unchanged_since(p, r), known = ahead ? 0 : (int64_t)asked->index;
-    /* A restore that raised the revision may have undone the write that the client saw. */
+    /* Report a change if the client's index is older than the loaded checkpoint. A restore that
+     * raised the revision may have undone the write that the client saw. */
     int64_t loaded = call->node->state.consul->waits.loaded;
     if (!c->has_waited && index < known && known < loaded)
         index = loaded;
@@ -192,7 +197,8 @@ static bool parse_key(struct consul_query *q, struct config_query *c)
            (!c->is_document || document_parse_format(format, &c->format));
 }
 
-/* The member's state must still be within ?max_stale at the end of a wait. */
+/* True if the query allows stale reads, and this member's state will still be within ?max_stale
+ * after the longest possible wait. */
 static bool may_read_locally(const struct consul_query *q)
 {
     const struct consul_call *c = &q->call;

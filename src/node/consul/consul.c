@@ -83,8 +83,9 @@ static bool names_service(enum consul_op op)
            op == CONSUL_CATALOG_SERVICE;
 }
 
-/* The copy of another region's catalog has its instances and their nodes. It lacks its members,
- * its other nodes, and the checks of nodes. */
+/* True if the local copy of another region's catalog can answer the request. The copy has only
+ * instances and the nodes that they run on. It lacks cluster members, nodes without instances, and
+ * node checks. */
 static bool copy_can_answer(const struct consul_call *c)
 {
     return c->op == CONSUL_CATALOG_SERVICES ||
@@ -170,7 +171,8 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
     http_answer_add_header(a, "x-consul-knownleader",
                            replica_leader_id(n) ? SPAN("true") : SPAN("false"));
     http_answer_add_header(a, "x-consul-lastcontact", decimal(q->owner, (uint64_t)age_ms));
-    if (q->call.kind == CONSUL_STATE) /* another region's catalog is a copy */
+    /* A read of another region's catalog uses a local copy, so report it as stale. */
+    if (q->call.kind == CONSUL_STATE)
         http_answer_add_header(a, "x-consul-effective-consistency",
                                span_text(words[is_remote(q) ? CONSUL_STALE : mode]));
 }
@@ -250,7 +252,8 @@ static struct span header_of(const struct http_answer *a, const char *name)
     return SPAN_NONE;
 }
 
-/* `item` is "SERVICE/ID". As for a registered instance, a permission on its record is enough. */
+/* True if the caller may read the instance named by `item`, which is "SERVICE/ID". Read permission
+ * on the instance's record is enough, whether or not the instance is registered. */
 static bool may_read_item(struct consul_query *q, struct span item)
 {
     struct arena *turn = &q->owner->node->turn;
@@ -297,7 +300,8 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
     struct span hash = header_of(&a, "x-consul-contenthash");
     if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
         wait_for_change(q, consul_remaining_wait_ms(q));
-    /* An unknown instance may just have been registered at another member. */
+    /* Pass a read barrier before answering 404, because the instance may just have been registered
+     * through another member. */
     else if (a.status != 404 || call_read_barrier(&q->request, CALL_AVAILABLE))
         consul_respond(q->owner, &a);
     buf_close(&body);
@@ -319,7 +323,7 @@ static void look_at_catalog(struct consul_query *q)
 {
     const struct catalog *c = consul_query_catalog(q);
     if (q->call.kind == CONSUL_PREPARED && registry_is_loading_remote_catalogs(q->owner->node))
-        c = NULL; /* The query may have to fail over. */
+        c = NULL; /* A prepared query may have to fail over to another region. */
     /* Time spent waiting for the catalog to be built does not count as the client's wait time. */
     if (c && q->unready_ms) {
         q->unready_ms = 0;
@@ -379,7 +383,8 @@ static void committed(struct call_request *request, const struct reply *reply)
     q->step(q, reply);
 }
 
-/* A session that has ended since it was looked up is as good as destroyed. */
+/* Handles a failed request. ERR_LEASE_NOT_FOUND counts as success when destroying a session,
+ * because it means that the session has ended since it was looked up. */
 static void refused(struct call_request *request, enum err e)
 {
     struct consul_query *q = request->context;
@@ -423,7 +428,8 @@ static struct call_resource service_key(struct consul_query *q, struct span name
                                      catalog_escape_name(name, arena), arena);
 }
 
-/* Lookups need no permission, because they are filtered by service. */
+/* A lookup needs no permission, because its result is filtered to the services that the caller may
+ * read. */
 static void describe_lookup(struct consul_query *q)
 {
     enum consul_op op = q->call.op;
@@ -499,7 +505,8 @@ static void on_remote_response(struct call *call, enum err e, const struct http_
         call_end(call, e);
 }
 
-/* Handles a request for another region that its copy of the catalog cannot answer. */
+/* Handles a request for another region that the local copy of that region's catalog cannot
+ * answer. */
 static void forward_to_datacenter(struct consul_query *q)
 {
     struct call *call = q->owner;
@@ -517,9 +524,11 @@ static void forward_to_datacenter(struct consul_query *q)
                                                       on_remote_response);
 }
 
-/* An agent closes its connection before it repeats a write at another member. If this member was
- * stalled, its copy of the write could undo the agent's later writes. A late heartbeat still
- * counts, so that a slow member does not declare live hosts dead. */
+/* True if the write must be dropped because the agent has closed its connection, as it does before
+ * it retries at another member. If this member was stalled, the old write could undo the agent's
+ * later writes.
+ *
+ * Heartbeats are never dropped, so that a slow member does not declare live hosts dead. */
 static bool is_abandoned_write(const struct consul_query *q)
 {
     const struct call *call = q->owner;
@@ -528,12 +537,17 @@ static bool is_abandoned_write(const struct consul_query *q)
            tcp_peer_has_closed(call->from->fd);
 }
 
-/* Makes the node that a `confman agent` names the caller's host. That allows no more than
- * catalog/register does, except for nodes that stand for an address: members probe those, so only
- * the host at that address may speak for one. Returns false if it has answered with an error. */
+/* Treats the request as coming from the node that a `confman agent` names in CONSUL_NODE_HEADER.
+ * Returns false after responding with an error.
+ *
+ * For most nodes this allows no more than catalog/register does. A node that is identified by an IP
+ * address is different, because members probe that address. Only the host at that address may act
+ * for such a node. */
 static bool adopt_agent_node(struct consul_query *q)
 {
-    enum { AGENTS_LEVEL = 14 }; /* an older leader does not end sessions with their host */
+    /* Cluster version that agents need. An older leader does not end the sessions of a failed
+     * host. */
+    enum { AGENTS_LEVEL = 14 };
     struct call *call = q->owner;
     const struct catalog *c = registry_catalog(call->node);
     struct catalog_address ip;
@@ -581,7 +595,8 @@ static void decode(struct call *call)
     }
     if (q->call.kind != CONSUL_STATE && !call->from->relayed)
         q->agent = registry_caller_host(call, &call->http);
-    else if (q->call.op == CONSUL_HEALTH_NODE) /* An agent reads its maintenance state here. */
+    /* `confman agent` uses this endpoint to read its node's maintenance state. */
+    else if (q->call.op == CONSUL_HEALTH_NODE)
         (void)http_header_find(&call->http, CONSUL_NODE_HEADER, &q->agent_node);
     if (q->agent.len && !adopt_agent_node(q))
         return;

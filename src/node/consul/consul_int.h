@@ -32,19 +32,20 @@ struct consul_query {
     struct consul_call call;
     struct call *owner;
     struct span agent; /* the caller's host */
-    /* The node that a `confman agent` speaks for; empty for other callers. */
+    /* The Consul node on whose behalf a `confman agent` is calling; empty for other callers. */
     struct span agent_node;
     struct call_request request;
     /* The resource to authorize, for requests that access only one. */
     struct call_resource resource;
     struct consul_topic *topic; /* NULL unless the query is blocked on a topic */
     struct consul_query *next, *prev;
-    int64_t prefix_revision; /* a change below the prefix that the query waited on; 0 if none */
-    int unready_ms;          /* time spent waiting for the catalog to be built */
-    int64_t deadline_ms;     /* see consul_remaining_wait_ms; 0 before the first wait */
-    bool too_stale;          /* The read has exceeded ?max_stale, and now needs a quorum. */
-    bool confirming;         /* It waits for that quorum. */
-    bool zips;               /* the client accepts gzip */
+    /* Revision of a change under the prefix that the query waited on; 0 if none is known. */
+    int64_t prefix_revision;
+    int unready_ms;      /* time spent waiting for the catalog to be built */
+    int64_t deadline_ms; /* see consul_remaining_wait_ms; 0 before the first wait */
+    bool too_stale;      /* The read has exceeded ?max_stale, and now needs a quorum. */
+    bool confirming;     /* The read is waiting for a quorum because it has exceeded ?max_stale. */
+    bool zips;           /* the client accepts gzip */
     /* auth_permissions_stamp of the caller when it began to wait, and at the last check. */
     uint64_t first_permissions, last_permissions;
     struct consul_registration *entering;
@@ -75,11 +76,13 @@ enum consul_topic_kind {
     CONSUL_OF_TREE,
 };
 enum {
-    CONSUL_TREE_MAX = 1024, /* prefix bytes that distinguish topics */
+    /* Prefixes are truncated to this many bytes when blocking queries are grouped by prefix. */
+    CONSUL_TREE_MAX = 1024,
     CONSUL_GONE_MAX = 1024, /* number of recent deletions remembered */
 };
 
-/* A recent deletion. The store keeps nothing of it that could be compared with a client's index. */
+/* A recently deleted key. A deleted key has no revision in the store, so blocking queries compare
+ * the client's index with this record instead. */
 struct consul_deletion {
     int64_t revision;
     struct span key;
@@ -105,16 +108,18 @@ void consul_wait(struct consul_query *q, enum consul_topic_kind kind, struct spa
                  struct span name, int64_t wait_ms);
 /* Returns what is left of the client's wait time, for a query that may wake without a result. */
 int64_t consul_remaining_wait_ms(struct consul_query *q);
-/* Likewise for the time that a member gets to reach the client's index. A query uses only one. */
+/* Returns how much longer the query may wait for this member to reach the client's index. A query
+ * uses either this function or consul_remaining_wait_ms, never both. */
 int64_t consul_remaining_catch_up_ms(struct consul_query *q);
-/* Call when a state was loaded. It does not show what was deleted, or undone by a restore, so any
- * key may have changed up to its revision. */
+/* Call after a checkpoint has been loaded. Any key then counts as possibly changed up to the
+ * checkpoint's revision, because a checkpoint does not show what was deleted, or undone by a
+ * restore. */
 void consul_reset_change_history(struct node *n);
 /* True if the key (CONSUL_OF_KEY), or any key with that prefix, was deleted after revision `since`.
  * Also true if that is no longer known. */
 bool consul_was_deleted(struct node *n, enum consul_topic_kind kind, struct span key,
                         int64_t since);
-/* Returns the revision of the last change of a Consul key, or a later one. */
+/* Returns an upper bound on the revision of the last change to any Consul key. */
 int64_t consul_newest_key_revision(struct node *n);
 void consul_stop_waiting(struct consul_query *q);
 void consul_waits_open(struct node *n, struct consul_waits *w);
@@ -178,7 +183,8 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
 /* ---- write.c, entry.c ---- */
 
 void consul_write(struct call *call);
-void consul_refuse_write(struct call *call, enum err e); /* for an error of registry_write */
+/* Responds with an error that registry_write has reported. */
+void consul_refuse_write(struct call *call, enum err e);
 void consul_handle_catalog_write(struct call *call); /* handles catalog/register and /deregister */
 
 /* ---- keys and sessions ---- */
@@ -199,10 +205,11 @@ void consul_propose(struct consul_query *q, struct request *r,
 
 /* ---- configs.c: resolved configs below --consul-config-prefix ---- */
 
-bool consul_configs_check_prefix(const struct node *n); /* logs the reason if it is not valid */
-/* If the query reads below the prefix, submits or answers it and returns true. */
+/* Validates --consul-config-prefix, and logs the reason if it is invalid. */
+bool consul_configs_check_prefix(const struct node *n);
+/* If the query reads keys under --consul-config-prefix, submits or answers it and returns true. */
 bool consul_configs_take_read(struct consul_query *q);
-/* True if an operation of a write or transaction is below the prefix. */
+/* True if the write or transaction has an operation on a key under --consul-config-prefix. */
 bool consul_configs_in_ops(const struct consul_query *q);
 
 /* ---- events.c ---- */
@@ -214,7 +221,8 @@ void consul_list_events(struct consul_query *q);
 /* ---- queries.c: prepared queries ---- */
 
 void consul_queries_set_resources(struct consul_query *q);
-void consul_queries_handle_request(struct consul_query *q); /* all but an execution */
+/* Handles every request on prepared queries except executing a query. */
+void consul_queries_handle_request(struct consul_query *q);
 void consul_queries_execute(struct consul_query *q, const struct catalog *here);
 
 /* ---- sessions.c: the leader's cleanup after a session ends ---- */

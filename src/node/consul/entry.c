@@ -44,7 +44,8 @@ static struct catalog_write make_write(struct call *call, enum catalog_op op, st
     };
 }
 
-/* If several services have an instance with one ID, a write to that ID reaches the newest. */
+/* True if `i` is the newest instance with its ID on the node. Instances of different services can
+ * share an ID, and a write to that ID affects the newest. */
 static bool is_newest(const struct catalog_agent *a, const struct catalog_instance *i)
 {
     return catalog_instance(a, catalog_instance_id(i)) == i;
@@ -214,8 +215,9 @@ static bool put_check(struct call *call)
     return false;
 }
 
-/* A concurrent request can move the node before it sees this instance. The instance follows only an
- * address that was given by a user who may write it. */
+/* True if the instance may be updated to its node's new address. Both the caller and the user who
+ * set that address must be allowed to write the instance. The second check is needed because a
+ * concurrent request may have moved the node before the instance existed. */
 static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
 {
     const struct consul_query *q = consul_of(call);
@@ -306,7 +308,8 @@ static void next_stage(struct call *call, enum err e)
 static void on_removed(struct call *call, enum err e)
 {
     bool none = e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND;
-    /* Every node has this check, even if it is not stored. */
+    /* Every node implicitly has CONSUL_HOST_CHECK, so removing it needs write permission on the
+     * node even if the check is not stored. */
     if (none && span_is(consul_of(call)->call.entry->check_id, CONSUL_HOST_CHECK) &&
         !may_write_node(call))
         finish(call, ERR_PERMISSION_DENIED);
@@ -334,8 +337,9 @@ static void remove_next(struct call *call, enum err e)
     registry_write(call, &ask, id.len ? remove_next : on_removed);
 }
 
-/* A host that is known by its address can have sessions without being in the catalog, so its
- * removal alone would not end them. */
+/* Revokes the next session of a node that is being deregistered. A node that is identified by an IP
+ * address can have sessions without being in the catalog, so removing it from the catalog would not
+ * end them. */
 static void end_next_session(struct consul_query *q, const struct reply *reply)
 {
     struct request r = { .type = REQUEST_LEASE_REVOKE };
@@ -384,9 +388,10 @@ static bool checks_have_instances(struct call *call)
     return true;
 }
 
-/* Members trust the address of a node that is identified by one, because it normally is the source
- * address of a registration. So a caller cannot introduce a loopback, link-local or other special
- * address in this way, nor add active checks to a member's node at such an address. */
+/* True if the request must be refused because it names another host by a loopback, link-local or
+ * other special address. Members trust a node name that is an IP address, because it normally is
+ * the source address of a registration. A member's own node may be named in this way, but only by a
+ * request that adds no active checks. */
 static bool claims_special_address(struct call *call, const struct catalog_address *ip)
 {
     const struct consul_query *q = consul_of(call);
@@ -400,7 +405,8 @@ static bool claims_special_address(struct call *call, const struct catalog_addre
     return probed || !a || !a->member;
 }
 
-/* The instances on a node, and their checks, follow its address. */
+/* True if the request changes the address of a node that has instances which the caller may not
+ * write. The change would also affect those instances and their checks. */
 static bool moves_foreign_instances(struct call *call)
 {
     const struct consul_entry *entry = consul_of(call)->call.entry;

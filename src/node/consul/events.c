@@ -6,7 +6,8 @@
 /* Each event name has a ring of SLOTS keys, of which the newest LISTED_MAX are listed. The spare
  * keys let concurrent writers pick different slots. */
 enum { LISTED_MAX = 256, SLOTS = LISTED_MAX + 64 };
-/* For this long, a user who holds half of the listed events cannot displace another user's. */
+/* For this long, an event cannot be pushed out of the list by another user who already owns half of
+ * the listed events. */
 enum { PROTECTED_MS = 60 * 1000 };
 
 /* Returns "confman/event/NAME/", or the prefix of all events if name is empty. */
@@ -80,8 +81,9 @@ static struct span free_slot(struct consul_query *q, struct span root,
     return span_of(out, root.len + (size_t)len);
 }
 
-/* A list shows the newest events of all users, so one user could otherwise push the events of
- * others out of it before their watchers see them. */
+/* True if the caller has used up its share of the event list. The list holds the newest events of
+ * all users. Without a limit, one user could push out other users' events before watchers see
+ * them. */
 static bool event_share_is_used_up(struct consul_query *q)
 {
     struct node *n = q->owner->node;

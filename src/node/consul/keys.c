@@ -60,8 +60,9 @@ static struct span parent_folder_of(const struct consul_query *q)
     return coordinate_build_store_key(name, &q->owner->node->turn);
 }
 
-/* In Consul, a prefix without keys has the index of the newest change of any key. Clients that
- * watch several prefixes in turn, as Spring Cloud Consul does, rely on that to reach the next. */
+/* True if any Consul key has changed since the client's index. In Consul, an empty prefix reports
+ * the index of the newest change to any key. Clients that watch several prefixes in turn, such as
+ * Spring Cloud Consul, rely on this to move on to the next prefix. */
 static bool any_key_is_newer(const struct consul_query *q)
 {
     return q->call.index < (uint64_t)consul_newest_key_revision(q->owner->node);
@@ -79,7 +80,7 @@ bool consul_keys_have_changed(const struct consul_query *q)
         return v ? v->mod_revision != since : consul_was_deleted(n, CONSUL_OF_KEY, place, since);
     }
     if (q->prefix_revision > since)
-        return true; /* spares each woken query a search of the prefix */
+        return true; /* A change is already known, so the prefix need not be scanned. */
     if (any_key_is_newer(q) && is_empty_prefix(q))
         return true;
     struct kv_range_result found;
@@ -182,7 +183,8 @@ static void respond_to_read(struct consul_query *q)
     consul_respond(q->owner, &a);
 }
 
-/* A query for a missing key does not begin to wait with an index that is already old. */
+/* True if the queried key does not exist, and some Consul key has changed since the client's index.
+ * Such a query is answered at once instead of blocking. */
 static bool is_stale_miss(const struct consul_query *q)
 {
     return !is_session_query(q) && !is_tree(q) && any_key_is_newer(q) &&
@@ -330,7 +332,8 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
     const struct catalog *c = registry_catalog(n);
     const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
     const struct catalog_instance *i = consul_find_session_check(n, a, id, &at, &n->turn);
-    /* An agent's session must not outlive its host, so it needs the heartbeat. */
+    /* CONSUL_HOST_CHECK normally counts as passing if it is not stored. A session of a `confman
+     * agent` requires the stored check, so that the session ends when the agent's host fails. */
     if (!i && span_is(id, CONSUL_HOST_CHECK) &&
         !(q->agent_node.len && span_equal(q->session.agent, q->agent)))
         return CHECK_IMPLIED;
@@ -378,8 +381,10 @@ static bool count_session(void *context, struct span key, const struct kv_versio
     return true;
 }
 
-/* More than ENTRIES_MAX sessions could not be listed. A user gets another one only while more are
- * free than that user holds, so nothing needs counting while half of them are free. */
+/* True if the user may not create another session. The total is limited to ENTRIES_MAX, the most
+ * that can be listed. A user may create a session only while holding fewer sessions than there are
+ * free slots. That is always so while more than half of the slots are free, so the count is then
+ * skipped. */
 static bool session_share_is_used_up(struct consul_query *q)
 {
     struct node *n = q->owner->node;
@@ -405,7 +410,8 @@ static void create_session(struct consul_query *q)
     q->session.agent = q->agent;
     if (n->machine.level >= MACHINE_LEVEL_OWNERS)
         q->session.owner = arena_copy(&q->owner->arena, q->request.user);
-    /* The caller's own node is not in the catalog until it registers something. */
+    /* Require the node to be in the catalog, unless it is the caller's own node, which appears
+     * there only after it has registered something. */
     if (q->call.node.len && !span_equal(q->call.node, node_of(q, q->agent))) {
         const struct catalog_agent *agent =
             c ? catalog_node(c, SPAN(CATALOG_NS), q->call.node) : NULL;
@@ -476,8 +482,8 @@ static struct span session_owner(const struct consul_query *q)
     return kv_author(kv, kv_get(kv, coordinate_session_key(q->session.id, &q->owner->arena), 0));
 }
 
-/* Every user of sessions may write all of confman/session/, so that permission cannot be the one
- * that overrides ownership. */
+/* True if the session has no owner, the caller owns it, or the caller may delete all of "confman/".
+ * Write permission on "confman/session/" is not enough, because every user of sessions has it. */
 static bool may_control_session(const struct consul_query *q)
 {
     struct span owner = session_owner(q);

@@ -59,7 +59,7 @@ void consul_queries_execute(struct consul_query *q, const struct catalog *here)
         respond_with_text(q, 404, SPAN("Query not found"));
         return;
     }
-    /* Who may not read the service must not learn which region has it. */
+    /* A caller without read permission on the service must not learn which region has it. */
     bool readable = registry_authorize_read(&q->request, SPAN(CATALOG_NS),
                                             catalog_escape_name(found.service, &n->turn));
     arena_open(&scratch, &n->alloc);
@@ -89,7 +89,7 @@ void consul_queries_execute(struct consul_query *q, const struct catalog *here)
 
 /* ---- reading definitions ---- */
 
-/* Responds with the JSON in `body`, and closes that. */
+/* Responds with the JSON in `body`, and closes `body`. */
 static void respond_with_json(struct consul_query *q, struct buf *body)
 {
     struct http_answer a;
@@ -179,14 +179,16 @@ static void on_written(struct consul_query *q, const struct reply *reply)
     consul_respond(q->owner, &a);
 }
 
-/* Replaces `old`, which may be NULL, by the request's definition, which may be empty. */
+/* Replaces the stored query `old` by the definition in the request. `old` is NULL for a new query,
+ * and an empty definition deletes the query. */
 static void commit(struct consul_query *q, const struct prepared_query *old)
 {
     struct node *n = q->owner->node;
     struct txn t = { .arena = &n->turn };
     struct span key = prepared_key(q->call.query_name, &n->turn);
     struct span old_key = old ? prepared_key(old->name, &n->turn) : SPAN_NONE;
-    /* The name, the ID and the number of queries were checked against all other queries. */
+    /* Fail if any prepared query has been written meanwhile, because the checks of the name, the ID
+     * and the number of queries depended on all of them. */
     t.compares[t.n_compares++] =
         (struct kv_compare){ .key = SPAN(PREPARED_KEYS),
                              .range_end = kv_prefix_end(SPAN(PREPARED_KEYS), &n->turn),

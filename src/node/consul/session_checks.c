@@ -15,7 +15,9 @@ struct session_check {
     struct map leases;     /* Maps the hash of each session's ID to its lease ID. */
     /* Whether the check is queued in `due` or `failed`. */
     enum { CHECK_IDLE, CHECK_DUE, CHECK_FAILED } state;
-    bool was_stored; /* For a heartbeat: a session or a replaced node record shows it existed. */
+    /* For a node's heartbeat check: true if a session or an earlier node record shows that the
+     * check once existed. */
+    bool was_stored;
 };
 
 static struct consul_session_checks *index_of(struct node *n)
@@ -70,7 +72,8 @@ static void link_session(struct node *n, const struct coordinate_session *s, str
     }
     c->was_stored = c->was_stored || s->has_heartbeat;
     map_set(&c->leases, hash_bytes(s->id, 0), (void *)(uintptr_t)s->lease);
-    set_due(n, key); /* The check may have failed while the session was being created. */
+    /* Evaluate the check now, because it may have failed while the session was being created. */
+    set_due(n, key);
 }
 
 static void unlink_session(struct node *n, const struct coordinate_session *s, struct span id)
@@ -189,8 +192,9 @@ void consul_session_checks_on_applied(struct node *n, const struct machine_done 
 
 /* ---- ending sessions ---- */
 
-/* Only the node's own check counts as its heartbeat. Earlier releases let a service use that ID,
- * and writing a service must not give control over the sessions of its node. */
+/* CONSUL_HOST_CHECK, the node's heartbeat, matches only a check of the node itself. Earlier
+ * releases let a service's check use that ID, and permission to write a service must not give
+ * control over the node's sessions. */
 const struct catalog_instance *consul_find_session_check(struct node *n,
                                                          const struct catalog_agent *a,
                                                          struct span id, size_t *at,
@@ -207,12 +211,15 @@ static bool has_failed(struct node *n, const struct session_check *c)
     struct catalog_address address;
     const struct catalog *catalog = registry_catalog(n);
     const struct catalog_agent *a = catalog_agent(catalog, SPAN(CATALOG_NS), c->agent);
-    if (!c->id.len) /* A host that is known by its address need not be in the catalog. */
+    /* An empty ID stands for the node itself. The node must be in the catalog, unless it is
+     * identified by an IP address. */
+    if (!c->id.len)
         return !a && !catalog_address_read(c->agent, &address);
     arena_reset(&index_of(n)->scratch);
     const struct catalog_instance *i =
         consul_find_session_check(n, a, c->id, &at, &index_of(n)->scratch);
-    if (!i) /* A node need not have a heartbeat, but losing one ends its sessions. */
+    /* A missing check counts as failed, except for a node heartbeat check that never existed. */
+    if (!i)
         return c->was_stored || !span_is(c->id, CONSUL_HOST_CHECK);
     return catalog_get_check_status(i, at) == CATALOG_CRITICAL;
 }

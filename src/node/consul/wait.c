@@ -10,7 +10,7 @@ enum { AUTH_CHECK_MS = 1000 };
 struct consul_topic {
     uint64_t key;
     size_t tree;      /* length of the watched prefix plus 1; 0 if it is not a prefix */
-    int64_t revision; /* of the last change below the prefix; 0 if unknown */
+    int64_t revision; /* revision of the last change under the prefix; 0 if unknown */
     struct consul_query *first, *last;
     struct consul_query *at; /* the next query to check while waking this topic */
     struct consul_topic *next_due;
@@ -191,7 +191,8 @@ static void wake_key_topics(struct node *n, const struct kv_version *now)
         if (!w->trees[len])
             continue;
         struct consul_topic *t = wake_topic(n, CONSUL_OF_TREE, SPAN_NONE, span_of(key.data, len));
-        if (t && len < CONSUL_TREE_MAX) /* a truncated prefix may not contain the key */
+        /* Skip a prefix that may be truncated, because the key may not match the full prefix. */
+        if (t && len < CONSUL_TREE_MAX)
             t->revision = now->mod_revision;
     }
 }
@@ -246,8 +247,9 @@ void consul_wake_all(struct node *n)
     }
 }
 
-/* Below MACHINE_LEVEL_AUTH_UPDATE, a role is replaced in steps. The permissions must therefore be
- * the same at two checks, or a client could get the empty list of an intermediate state. */
+/* Wakes the query if its user's permissions have changed, but only once two consecutive checks find
+ * the same permissions. Below cluster version MACHINE_LEVEL_AUTH_UPDATE, a role is replaced in
+ * several steps, and a query that woke in between could return an empty list. */
 static void check_permissions(struct node *n, struct consul_query *q)
 {
     uint64_t stamp = auth_permissions_stamp(n->machine.auth, q->request.user);

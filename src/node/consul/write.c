@@ -88,7 +88,8 @@ static void on_written(struct call *call, enum err e)
     consul_respond(call, &a);
 }
 
-/* Members accept a check that has the ID of a maintenance. Deregistering that ID removes it. */
+/* An ordinary check may have an ID of the form that Consul uses for maintenance mode. If such a
+ * check is stored, deregistering the ID removes that check instead of ending maintenance. */
 static void prefer_stored_check(struct consul_query *q)
 {
     struct node *n = q->owner->node;
@@ -126,7 +127,8 @@ void consul_write(struct call *call)
     struct http_answer a;
     if (c->op == CONSUL_SERVICE_REGISTER) {
         ask.id = c->id;
-        ask.on = ask.replace; /* In Consul, maintenance is one of the replaced checks. */
+        /* Replacing the checks also ends maintenance mode, which is a check in Consul. */
+        ask.on = ask.replace;
         fault = catalog_validate_record(&c->record, c->id);
         check = registry_validate_checks(call->node, &c->record);
     }

@@ -48,7 +48,8 @@ static void classify_file(void *context, const char *name)
         f->unfinished = true;
     else if (is_data(name))
         f->data = true;
-    else if (strcmp(name, "lost+found") != 0) /* every fresh file system has one */
+    /* Ignore lost+found, which exists on a newly created file system. */
+    else if (strcmp(name, "lost+found") != 0)
         f->others = true;
 }
 
@@ -201,8 +202,8 @@ static void ignore_file(void *context, const char *name)
     (void)context, (void)name;
 }
 
-/* The replacement is renamed once the old files are gone, so that after a crash its name tells
- * whether the data files in dir are old or new. */
+/* The replacement directory gets the suffix ".ready" once the old data files are gone from `dir`.
+ * After a crash, the suffix shows whether the data files in `dir` are old or new. */
 enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *kept, char *why)
 {
     char next[PATH_BYTES], path[PATH_BYTES];

@@ -47,7 +47,8 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
     struct node *n = d->node;
     bool udp = client->udp != NULL;
     struct zone_outcome asked;
-    /* Without state the answer is SERVFAIL: a resolver would take NXDOMAIN as final. */
+    /* Answer SERVFAIL while the member cannot serve reads, because a resolver would treat NXDOMAIN
+     * as final. */
     bool has_state = cluster_can_serve_reads(n);
     bool asks = has_state && auth_enabled(n->machine.auth);
     struct zone_view view = {
@@ -151,7 +152,8 @@ static bool listen_at(struct dns_server *d, const char *text)
         return log_failure("listen-dns: not host:port, or more than 16", text);
     if (udp_open(&d->node->alloc, &a, &d->udp[i], why) != ERR_OK)
         return log_failure("cannot listen", why);
-    snprintf(a.port, sizeof(a.port), "%u", udp_port(d->udp[i])); /* port 0 let the system choose */
+    /* Use the UDP socket's actual port, which the system chooses if port 0 was configured. */
+    snprintf(a.port, sizeof(a.port), "%u", udp_port(d->udp[i]));
     if (tcp_listen(&a, &d->tcp[i], why) != ERR_OK) {
         udp_close(d->udp[i]);
         return log_failure("cannot listen", why);

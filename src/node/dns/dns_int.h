@@ -17,7 +17,7 @@ enum {
     DNS_LOG_INTERVAL_MS = 60000, /* minimum time between log lines about refused clients */
     DNS_RECURSORS_MAX = 8,
     DNS_EXCHANGES_MAX = 256, /* different questions in flight to recursors; each has a socket */
-    DNS_WAITERS_MAX = 2048,  /* queries that wait for those questions */
+    DNS_WAITERS_MAX = 2048,  /* maximum number of client queries that wait for recursors */
 };
 
 /* One TCP client (RFC 7766). Queries have a length prefix and are answered in order. */
@@ -58,8 +58,9 @@ struct dns_server {
     size_t n;
     struct dns_stream *streams;
     size_t n_streams;
-    bool full;                /* out of descriptors; accepting resumes at the next tick */
-    int64_t dropped, told_ms; /* queries dropped since the last log line, and its time */
+    bool full; /* out of descriptors; accepting resumes at the next tick */
+    /* Number of queries dropped since the last log message, and the time of that message. */
+    int64_t dropped, told_ms;
     char dropped_from[TCP_ADDRESS_MAX];
     uint8_t room[2 + DNS_TCP_BYTES]; /* a TCP response with its length prefix */
 };
@@ -83,9 +84,10 @@ void dns_stream_resume(struct dns_stream *s, size_t len);
 /* forward.c */
 /* Parses --dns-recursors. Returns false if it is invalid. */
 bool dns_forward_parse_recursors(struct dns_server *d, const char *text);
-/* Asks the recursors what the incomplete response needs, and responds to the client later. Returns
- * false if a limit is reached or no recursor can be asked. */
+/* Queries the recursors for the records that are missing from the response, and responds to the
+ * client later. Returns false if a limit is reached or no recursor can be queried. */
 bool dns_forward_start(struct dns_server *d, const struct dns_client *client, struct span message,
                        const uint8_t *response, const struct zone_forward *forward);
-void dns_forward_forget_stream(struct dns_waiter *w); /* its connection was closed */
-void dns_forward_cancel_all(struct dns_server *d);    /* call after closing the streams */
+/* Call when the waiter's TCP connection has been closed. */
+void dns_forward_forget_stream(struct dns_waiter *w);
+void dns_forward_cancel_all(struct dns_server *d); /* call after closing the streams */

@@ -1,16 +1,18 @@
-/* Forwards questions to --dns-recursors, in their order, over UDP and after a truncated reply over
- * TCP. Nothing is cached.
+/* Forwards DNS questions to the servers in --dns-recursors, trying them in order. It uses UDP, and
+ * retries over TCP after a truncated reply. Nothing is cached.
  *
- * * Against forged replies, each attempt has a random ID and a socket of its own, and equal
- * questions share one exchange (RFC 5452 5 and 9). Sharing also ends a forwarding loop that strips
- * the mark of dns_write_query: the question that comes back waits for itself until the timeout. */
+ * To resist forged replies, each attempt has a random ID and its own socket, and identical
+ * questions share one upstream query (RFC 5452, sections 5 and 9).
+ *
+ * dns_write_query adds an EDNS option to detect forwarding loops. A loop ends even if a recursor
+ * strips that option: the returning question joins the pending query, which then times out. */
 #include "node/dns/dns_int.h"
 #include <stdio.h>
 #include "base/check.h"
 
 enum { READ_BYTES = 4096 };
 
-/* A client's query that waits for an exchange. */
+/* A client's query that waits for a recursor's reply. */
 struct dns_waiter {
     struct dns_waiter *next;
     struct dns_stream *stream; /* NULL over UDP, and after the connection was closed */
@@ -26,7 +28,7 @@ struct dns_exchange {
     struct dns_server *server;
     struct dns_exchange *next, **place;
     struct dns_waiter *waiters;
-    size_t recursor; /* index of the one that is being asked */
+    size_t recursor; /* index of the recursor that is being queried */
     int fd;          /* -1 between attempts */
     bool tcp;
     struct loop_timer timer;
@@ -156,7 +158,8 @@ static bool begin_attempt(struct dns_exchange *x, bool tcp)
     return true;
 }
 
-/* Asks the first recursor from this index on that can be asked. Returns false if there is none. */
+/* Sends the question to the first usable recursor at or after index `first`. Returns false if there
+ * is none. */
 static bool ask_from(struct dns_exchange *x, size_t first)
 {
     for (x->recursor = first; x->recursor < x->server->n_recursors; x->recursor++)
@@ -172,7 +175,8 @@ static void ask_next(void *context)
         finish(x, SPAN_NONE);
 }
 
-/* An unrelated datagram may be forged, so the wait for the real reply continues. */
+/* Handles a recursor's reply. A datagram that does not match the query may be forged, so it is
+ * ignored and the wait continues. */
 static void on_reply(struct dns_exchange *x, struct span reply)
 {
     enum dns_reply kind = dns_check_reply(query_of(x), reply);
@@ -184,7 +188,7 @@ static void on_reply(struct dns_exchange *x, struct span reply)
         ask_next(x);
 }
 
-/* A connection that could not be made also fails here. */
+/* Writes the query to the TCP connection. A failed connect shows up here as a write error. */
 static void send_over_tcp(struct dns_exchange *x)
 {
     size_t len = 2 + x->query_len;

@@ -1,8 +1,10 @@
-/* Learns which region is nearest to a network from the round trips of clients' own connections.
+/* Learns which region is nearest to a client network from the round-trip times of client
+ * connections.
  *
- * Each member publishes what it has measured as "confman/catalog/REGION/round-trips:MEMBER": for
- * each /24 or /48 its 16 bytes, and the round trip in ms as a varint. Every member ranks the
- * regions for the networks that at least two of them have measured. */
+ * Each member publishes its measurements in the key "confman/catalog/REGION/round-trips:MEMBER".
+ * The value has one entry for each IPv4 /24 or IPv6 /48: the network as a 16-byte address, then the
+ * round-trip time in ms as a varint. Every member ranks the regions for each network that at least
+ * two regions have measured. */
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/check.h"
@@ -15,10 +17,10 @@
 enum {
     SAMPLES_PER_SECOND = 256,    /* sampled from the newest connections */
     NETWORKS_LEARNED_MAX = 4096, /* per member */
-    STEP_MS = 5,                 /* round trips are rounded down to this */
+    STEP_MS = 5,                 /* round-trip times are rounded down to a multiple of this */
     PUBLISH_MS = 10000,
     FORGET_MS = 24 * 3600 * 1000,
-    REFRESH_MS = 3600 * 1000, /* a lowest round trip is kept for this long */
+    REFRESH_MS = 3600 * 1000, /* how long a network's lowest round-trip time is kept */
 };
 
 struct measured {

@@ -82,7 +82,7 @@ static bool receive(struct dns_stream *s)
     return true;
 }
 
-/* Closes the stream, or waits for what it needs next. */
+/* Closes the stream if it has failed or finished. Otherwise waits for its next event. */
 static void settle(struct dns_stream *s, bool good)
 {
     int events = s->waiter ? 0 : LOOP_READ;
@@ -111,7 +111,7 @@ void dns_stream_resume(struct dns_stream *s, size_t len)
 static void drop_idlest(struct dns_server *d)
 {
     struct dns_stream *idlest = d->streams;
-    /* On a tie, the oldest connection is last in the list. */
+    /* Compare with <= so that a tie selects the oldest connection, which is last in the list. */
     for (struct dns_stream *s = d->streams; s; s = s->next)
         if (s->since_ms <= idlest->since_ms)
             idlest = s;

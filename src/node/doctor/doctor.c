@@ -113,7 +113,8 @@ static void add_facts(struct survey *s, uint64_t from, const struct peer_facts *
         m->version = f->version;
         m->facts = *f;
         m->facts.release = arena_copy(&s->request.call->arena, f->release);
-        /* The member read its clock at some moment of the round trip. */
+        /* The member read its clock at an unknown moment of the round trip. Assume the midpoint, so
+         * the error is at most half the round-trip time. */
         m->clock_error_ms = (loop_clock_us() - s->asked_us) / 2000;
         m->clock_offset_ms = f->wall_ms - (s->asked_wall_ms + m->clock_error_ms);
         s->waiting--;
@@ -157,7 +158,7 @@ static void finish_waiting(void *context)
     call_resume(&s->request);
 }
 
-/* Finishes the surveys that have all their answers. */
+/* Finishes the doctor requests for which all members have replied. */
 static bool on_iteration(struct node *n)
 {
     struct doctor *d = n->state.doctor;
@@ -172,8 +173,9 @@ static bool on_iteration(struct node *n)
 
 /* ---- asking ---- */
 
-/* A frozen process keeps its connections, so a member that cannot be asked counts as up only if
- * Raft has heard from it. */
+/* Returns a member's state before it has sent its facts. A member that cannot be asked for facts
+ * counts as up only if Raft has received messages from it, because a frozen process keeps its
+ * connections open. */
 static enum doctor_state state_before_answer(const struct node *n, const struct member *member,
                                              const struct doctor_member *m)
 {
@@ -243,7 +245,8 @@ static void ask_members(struct survey *s)
     VEC_PUSH(&d->surveys, &n->alloc, s);
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
         add_member(s, &replica_cluster(n)->members[i]);
-    if (!s->cluster.self) /* it has been removed, and has not stopped yet */
+    /* The local member has been removed from the cluster, but is still running. */
+    if (!s->cluster.self)
         add_member(s, &(struct member){ .id = n->header.member_id });
     loop_timer_set(n->loop, &s->timer, loop_now_ms(n->loop) + DOCTOR_WAIT_MS);
     node_request_iteration(n);
@@ -320,7 +323,8 @@ static void add_ca_and_root_key(struct doctor_cluster *c, struct node *n)
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
     struct enroll_ca ca;
     c->has_ca = v && enroll_decode_ca(kv_value(v), &ca);
-    /* A new region receives the CA and the root key with the shared data. */
+    /* Do not report a missing CA or root key while a new region is joining. It receives both with
+     * the data that regions share. */
     bool joins = cluster_awaits_region(n) || regions_is_joining(n->machine.regions, 1);
     c->region_removed = regions_removal_reason(n->machine.regions) != 0;
     c->needs_ca = n->params.managed_tls_dir[0] && (c->region_removed || !joins);

@@ -8,7 +8,7 @@
 
 enum {
     SAMPLE_TICKS = 150, /* so "recent" means the last 2.5 to 5 minutes */
-    SYNCS_MIN = 5,      /* fewer syncs say nothing about the disk */
+    SYNCS_MIN = 5,      /* minimum number of syncs needed to judge the disk's latency */
     WARNING_INTERVAL_MS = 86400000,
 };
 
@@ -88,7 +88,8 @@ int64_t facts_managed_ttl_s(const struct node *n)
     return managed ? n->params.managed_tls_ttl_s : 0;
 }
 
-/* Warns once a day about each certificate, and at once about a replacement that is no better. */
+/* Warns once a day about each expiring certificate, and at once if it is replaced by another that
+ * also expires soon. */
 static void warn_of_expiry(struct node *n, struct facts_history *h)
 {
     struct doctor_certificate all[DOCTOR_CERTIFICATE_KINDS];

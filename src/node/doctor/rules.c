@@ -9,7 +9,8 @@
 enum {
     LAG_ENTRIES_MAX = 1000,
     CLOCK_SKEW_MS_MAX = 1000,
-    FULL_PERCENT = 80, /* of the store's limit, and of the limit on file descriptors */
+    /* Threshold for reporting the use of the store's size limit or of the file descriptor limit. */
+    FULL_PERCENT = 80,
     SYNC_MS_MAX = 250,
     ELECTIONS_MAX = 3,
     SINK_LAG_MS_MAX = 30000,
@@ -112,7 +113,8 @@ static struct votes count_votes(const struct doctor_cluster *c)
     return v;
 }
 
-/* A member that lags gets no read index in time, so the members' own reports count too. */
+/* True if a read index has confirmed the quorum, or enough voters report that they follow the
+ * leader. The reports are needed because a lagging member gets no read index in time. */
 static bool has_quorum(const struct doctor_cluster *c)
 {
     const struct doctor_member *leader = find_member(c, c->leader);
@@ -344,7 +346,9 @@ static const char *advise_on_certificate(struct doctor_report *r, const struct d
                         x->option);
 }
 
-/* Another member may have a shorter --managed-tls-ttl. It reports a renewal that fails. */
+/* True if another member can be expected to renew its certificate by itself. An early expiry alone
+ * is no problem, because that member may have a shorter --managed-tls-ttl, and it would report a
+ * failed renewal. */
 static bool will_renew(const struct doctor_cluster *c, const struct doctor_member *m, int64_t end_s)
 {
     return m != c->self && end_s == m->managed_end_s && end_s < m->facts.peer_ca_end_s &&
@@ -451,7 +455,8 @@ static void check_load(struct doctor_report *r, const struct doctor_member *m)
 
 static void check_seal(struct doctor_report *r, const struct doctor_member *m)
 {
-    const char *client = m->client[0] ? m->client : "HOST:PORT"; /* not yet published */
+    /* Use a placeholder if the member has not published its client address yet. */
+    const char *client = m->client[0] ? m->client : "HOST:PORT";
     struct span missing = r->cluster->missing_key;
     if (m == r->cluster->self && missing.len)
         add(r, DOCTOR_SEAL, DOCTOR_ERROR, NULL, "The %s key (%.*s) is missing",
@@ -527,7 +532,8 @@ static void check_settings(struct doctor_report *r)
             "user root and run: confman auth enable";
 }
 
-/* Only the leader writes backups, and a member knows of those that it saw while it led. */
+/* Uses the backup times that all members report. Only the leader writes backups, so each member
+ * knows only the backups that it saw while it was the leader. */
 static void check_backups(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
@@ -605,7 +611,8 @@ static void check_regions(struct doctor_report *r)
     const struct doctor_member *leader = find_member(c, c->leader);
     for (size_t i = 0; i < c->n_region_alarms; i++) {
         const struct peer_region_alarm *a = &c->region_alarms[i];
-        /* Recovery ends by itself. Only the alarm's text has the region's state. */
+        /* A recovering region gets only a warning, because recovery finishes by itself. The
+         * region's state is available only in the alarm's text. */
         bool recovers =
             span_is(a->kind, "health") &&
             span_starts(a->text, ARENA_JOIN(r->arena, a->region, SPAN(" is recovering:")));

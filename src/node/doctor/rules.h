@@ -28,14 +28,15 @@ enum doctor_check {
     DOCTOR_CHECKS
 };
 
-/* Advice is about a setting that is fine for a trial, and does not count as a problem. */
+/* DOCTOR_ADVICE marks a setting that is fine for evaluating confman. It does not count as a
+ * problem. */
 enum doctor_severity { DOCTOR_ERROR, DOCTOR_WARNING, DOCTOR_ADVICE, DOCTOR_SEVERITIES };
 
 enum doctor_state {
     DOCTOR_UP,
     DOCTOR_DOWN,
-    DOCTOR_UNSTARTED, /* it was added, and has never connected */
-    DOCTOR_UNKNOWN,   /* it is connected, but its release cannot be asked */
+    DOCTOR_UNSTARTED, /* the member was added, but has never connected */
+    DOCTOR_UNKNOWN,   /* the member is connected, but its release is too old to report facts */
 };
 
 struct doctor_member {
@@ -44,18 +45,21 @@ struct doctor_member {
     const char *advertised;           /* --advertise-peer, if it is known to differ from `peer` */
     bool voter;
     enum doctor_state state;
-    unsigned version;  /* the cluster version that it supports; 0 if unknown */
-    int64_t silent_ms; /* known only to the leader, else 0 */
-    bool tracked;      /* the answering member leads, and knows match_index */
+    unsigned version; /* the highest cluster version that the member supports; 0 if unknown */
+    /* Time since the member's last message. Only the leader knows it; 0 on other members. */
+    int64_t silent_ms;
+    /* True if the member that serves the request is the leader, so match_index is known. */
+    bool tracked;
     uint64_t match_index;
-    bool stalled;          /* it has a leader, but does not keep up with it */
-    int64_t managed_end_s; /* expiry of the certificate that it renews by itself, or 0 */
-    bool fallback;         /* the answering member reaches it, but not at `peer` */
-    bool reported;         /* the remaining fields are set */
+    bool stalled; /* the member has a leader, but does not keep up with the log */
+    /* Expiry time of the member's automatically renewed certificate, or 0. */
+    int64_t managed_end_s;
+    bool fallback; /* True if the member is reachable, but only at an address other than `peer`. */
+    bool reported; /* the member has sent its facts, so the fields below are set */
     struct peer_facts facts;
     struct peer_tls_fault tls_fault;
     bool bad_seal_file;
-    /* Its clock minus that of the answering member, and how far off that measurement may be. */
+    /* The member's clock minus the local clock, and the maximum error of that measurement. */
     int64_t clock_offset_ms, clock_error_ms;
 };
 
@@ -66,39 +70,46 @@ struct doctor_sink {
 
 struct doctor_region {
     struct span name;
-    int64_t lag_ms;   /* how far this region is behind that one */
-    uint64_t overdue; /* writes of this region that the other has not confirmed within 10 s */
+    int64_t lag_ms; /* how far the local region lags behind the remote region */
+    /* Number of local writes that the remote region has not confirmed within 10 s. */
+    uint64_t overdue;
 };
 
 struct doctor_cluster {
     int64_t now_ms;
     struct doctor_member members[RAFT_MEMBERS_MAX + 1];
     size_t n_members;
-    const struct doctor_member *self; /* the answering member, which has always reported */
-    uint64_t leader;                  /* as the answering member knows it, or 0 */
-    bool self_refuses_writes;         /* for lack of space */
-    bool quorum_confirmed;            /* a read index has arrived since the request began */
-    bool change_pending;              /* the newest membership is not committed */
-    struct span missing_key;          /* a deleted encryption key that records still need */
-    int64_t managed_ttl_s;            /* lifetime of certificates that renew themselves, or 0 */
+    /* The member that serves the request. Its facts are always available. */
+    const struct doctor_member *self;
+    uint64_t leader;          /* the leader's ID as known to the local member, or 0 */
+    bool self_refuses_writes; /* the local member refuses writes for lack of space */
+    bool quorum_confirmed;    /* a read index has arrived since the request began */
+    bool change_pending;      /* the newest membership is not committed */
+    struct span missing_key;  /* a deleted encryption key that records still need */
+    int64_t managed_ttl_s;    /* lifetime of certificates that renew themselves, or 0 */
     unsigned version;
     int64_t revision;
     int64_t ca_end_s,
-        former_ca_end_s; /* of the cluster CA, or 0; they identify it in trust files */
+        /* Expiry times of the current and the former cluster CA, or 0. They are used to recognize
+         * these CAs in trust files. */
+        former_ca_end_s;
     bool auth_enabled;
     bool has_ca, ca_rotating; /* the CA that `confman init` creates */
-    bool needs_ca;            /* the answering member renews its certificate with that CA */
-    bool region_removed;      /* the cluster was removed as a region, which deletes that CA */
-    bool copy;                /* the cluster was restored with --copy */
-    bool standby;             /* the cluster does not count as its region */
-    bool forced;              /* the answering member has --force-new-cluster */
-    enum clock_state clock;   /* of the answering member */
+    bool needs_ca;            /* the local member renews its certificate with the cluster CA */
+    /* True if this cluster was removed from the region table, which deletes the cluster CA. */
+    bool region_removed;
+    bool copy;              /* the cluster was restored with --copy */
+    bool standby;           /* the cluster does not count as its region */
+    bool forced;            /* the answering member has --force-new-cluster */
+    enum clock_state clock; /* state of the local member's clock */
     const struct alarms *alarms;
-    bool sinks_hidden, guards_hidden; /* the caller is not allowed to read them */
+    /* True if the caller is not allowed to read the sinks or the guards, respectively. */
+    bool sinks_hidden, guards_hidden;
     const struct doctor_sink *sinks;
     const struct span *open_guards; /* names of the guards without "refuse_raw" */
     const struct doctor_region *regions;
-    const struct peer_region_alarm *region_alarms; /* of all members that have reported */
+    /* The region alarms that any member has reported. */
+    const struct peer_region_alarm *region_alarms;
     size_t n_sinks, n_open_guards, n_regions, n_region_alarms;
 };
 
@@ -114,7 +125,7 @@ struct doctor_finding {
 /* Checks that could not be made. */
 struct doctor_gap {
     unsigned checks;                    /* one bit for each enum doctor_check */
-    const struct doctor_member *member; /* NULL if they concern the whole cluster */
+    const struct doctor_member *member; /* NULL if the checks concern the whole cluster */
     const char *reason;
     struct doctor_gap *next;
 };
@@ -129,7 +140,7 @@ struct doctor_report {
 
 struct doctor_certificate {
     const char *name, *option;
-    int64_t end_s; /* 0 if the member has none */
+    int64_t end_s; /* expiry time; 0 if the member has no such certificate */
 };
 
 void doctor_list_certificates(const struct peer_facts *f,

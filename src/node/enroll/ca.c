@@ -10,7 +10,8 @@
 
 enum {
     CA_TTL_S = 3650 * 86400,
-    BACKDATE_S = 86400, /* for machines whose clocks are behind */
+    /* Validity starts this much earlier, to allow for clocks that are behind. */
+    BACKDATE_S = 86400,
 };
 
 enum err enroll_read_ca(struct node *n, struct enroll_ca *out)
@@ -41,8 +42,9 @@ static enum err decrypt_key(struct node *n, const struct enroll_ca *ca, struct a
     return e;
 }
 
-/* The certificate is valid from the CA's own start, so a clock that is ahead cannot produce one
- * that the other members reject. */
+/* Signs a member's certificate. Its validity starts when the CA's does, not at the current time.
+ * Otherwise a clock that is ahead could produce a certificate that other members reject as not yet
+ * valid. */
 static struct span sign(struct node *n, struct span ca, struct span key, struct span csr,
                         const char *hosts, struct arena *arena)
 {
@@ -77,7 +79,8 @@ static const char *try_ca(const struct enroll_ca *ca, struct span ca_key, const 
 {
     char *why = arena_alloc(arena, TLS_WHY_MAX);
     struct span key = x509_generate_key(arena);
-    /* The trial ignores validity periods, so this certificate is never valid. */
+    /* Leave the validity period unset, so that this test certificate can never be used. The test
+     * handshake ignores validity periods. */
     struct x509_cert_spec spec = { .kind = X509_KIND_MEMBER,
                                    .request = x509_create_csr(key, arena),
                                    .hosts = hosts,
@@ -209,7 +212,8 @@ static void write_ca(struct enroll_call *c, const char *name, struct span certif
     jsonw_object_end(&c->w);
 }
 
-/* Returns NULL, or a message about a machine of this cluster that may lack this CA's signature. */
+/* Returns a message about a machine of this cluster that may not yet have a certificate from the CA
+ * with this fingerprint, or NULL if there is none. */
 static const char *find_outdated_machine(struct node *n, struct span fingerprint)
 {
     const struct cluster *cluster = replica_cluster(n);
@@ -268,7 +272,7 @@ enum err enroll_get_status(struct enroll_call *c)
 struct new_ca {
     struct enroll_ca record;
     struct span key;
-    struct span sample; /* a member certificate that it has signed */
+    struct span sample; /* a member certificate signed by the new CA */
 };
 
 /* Lists the hosts that need certificates, as far as this member knows them. It does not know the
@@ -281,7 +285,8 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
     struct enroll_admission a;
     struct buf b;
     buf_open(&b, arena->alloc);
-    /* localhost comes first, so that it is named if the CA works for no host. */
+    /* List localhost first, so that the error message names it if the CA works for no host at
+     * all. */
     buf_format(&b, "localhost,%s", enroll_own_hosts(n, arena));
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
         enroll_add_hosts(m->info.peer_url, arena, &b);
@@ -305,8 +310,9 @@ static const char *try_hosts(struct enroll_call *c, const struct new_ca *fresh, 
     return certificate.len ? x509_verify_member_to_root(certificate, ca) : "it is not a valid host";
 }
 
-/* Signing blocks the event loop, so one certificate covers all hosts. If it is rejected, the list
- * is halved until one host remains for the refusal to name. */
+/* Checks that TLS accepts the new CA's certificates for all known hosts. Signing blocks the event
+ * loop, so a single test certificate covers all hosts. If the test handshake fails, the list is
+ * bisected to find a host to name in the error. */
 static enum err check_known_hosts(struct enroll_call *c, const struct new_ca *fresh,
                                   struct span csr)
 {
@@ -325,8 +331,8 @@ static enum err check_known_hosts(struct enroll_call *c, const struct new_ca *fr
     return why ? refuse_host(c, hosts, why) : ERR_OK;
 }
 
-/* Generates a CA, or validates the request's. If the seal's keys must be created first, this starts
- * that write and sets c->waits. */
+/* Generates a CA, or validates the CA supplied in the request. If the seal's keys do not exist yet,
+ * starts the write that creates them and sets c->waits. */
 static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
 {
     struct node *n = c->node;
@@ -390,8 +396,9 @@ static enum err store_ca(struct enroll_call *c, const struct enroll_ca *ca)
     return enroll_commit(c, &t);
 }
 
-/* Only the home region changes the CA, and only if every other region has reported that it renews
- * its own certificates. To `finish`, these must all be of the current CA. */
+/* Checks that the CA may be changed. This must be the home region, and every other region must have
+ * reported that it renews its own certificates. If `finish` is set, all regions must also have
+ * certificates from the current CA. */
 static enum err check_regions(struct enroll_call *c, const struct enroll_ca *ca, bool finish)
 {
     const struct regions *regions = c->node->machine.regions;
@@ -525,8 +532,9 @@ enum err enroll_rotate_ca(struct enroll_call *c)
         e = prepare_ca(c, &fresh);
     if (c->waits || e != ERR_OK)
         return e;
-    /* A reissued CA also applies to the certificates in use, whose names are not all known here.
-     * Rejecting one of them could cost the quorum that is needed to undo the change. */
+    /* Refuse narrower name constraints on a CA with the same key. They would also apply to the
+     * certificates in use, whose names are not all known here. If one of those became invalid, the
+     * cluster could lose the quorum that it needs to undo the change. */
     if (x509_narrows_constraints(former.certificate, fresh.record.certificate))
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "this certificate has the current CA's key but narrower name "

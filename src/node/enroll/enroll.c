@@ -1,4 +1,4 @@
-/* The subsystem, and its helpers for keys and files. */
+/* The subsystem callbacks of the enroll module, and its helpers for store keys and files. */
 #include "io/file/file.h"
 #include "node/call/listen.h"
 #include "node/enroll/enroll_int.h"
@@ -114,8 +114,9 @@ static void on_tick(struct node *n)
     if (!n->params.managed_tls_dir[0])
         return;
     enroll_renew_if_due(n);
-    /* The listeners reload later in this tick. A failure that needs an operator, such as missing
-     * shares, must not block the start of the service. */
+    /* Stop waiting for a renewed certificate; the listeners reload their files later in this tick.
+     * Do so even if the renewal failed, because a problem that needs an operator, such as missing
+     * unseal shares, must not block startup. */
     if (n->state.enroll->current && !seal_awaits_key_service(n))
         listen_set_awaits_certificate(n, false);
     enroll_reset_root_if_requested(n);

@@ -23,22 +23,25 @@
 struct enroll {
     /* The renewal of this member's certificate. */
     uint64_t barrier;
-    bool current;        /* the state is at least as new as it was anywhere when we started */
-    int64_t ca_revision; /* of the CA's record at the last check */
+    /* True once this member has applied everything that was committed before it started. */
+    bool current;
+    int64_t ca_revision; /* revision of the CA record at the last check */
     int64_t check_ms;    /* time of the next check */
     int64_t logged_ms;   /* when a failure was last logged */
     bool failing;
-    bool reload_failing; /* a listener cannot load its changed files */
+    bool reload_failing; /* a listener cannot reload its certificate files */
 
-    /* The membership change for a joined machine that has started. There is one at a time. */
+    /* The membership change in progress for a machine that has run `confman join` and started its
+     * server. Only one change runs at a time. */
     struct reconfigure *change;
     char change_peer[PEER_URL_MAX + 1];
 
-    /* The leader's own changes of the region table. There is one at a time. */
+    /* State of the region table changes that the leader starts by itself. Only one runs at a
+     * time. */
     struct region_changes {
         struct region_task_run *task;
         char name[REGION_NAME_MAX + 1]; /* the region that the task is about */
-        bool adds;                      /* the task adds that region */
+        bool adds;                      /* the task adds the region `name` */
         size_t attempts;
         int64_t retry_ms;
         enum err logged; /* the result of the last task */
@@ -47,7 +50,7 @@ struct enroll {
     struct password_reset {
         struct waiter waiter; /* must be first, so that a cast recovers this struct */
         struct node *node;
-        char hash[PASSWORD_HASH_MAX]; /* the one that was proposed */
+        char hash[PASSWORD_HASH_MAX]; /* the password hash that was proposed */
     } reset;
 };
 
@@ -61,9 +64,9 @@ struct enroll_call {
     struct arena arena; /* wiped when the call ends, because it holds keys */
     struct buf answer;
     struct jsonw w;
-    const char *detail; /* of an error */
+    const char *detail; /* detail text for an error response */
     bool waits;         /* a write is in progress */
-    bool final_write;   /* the response is sent when that write is applied */
+    bool final_write;   /* send the response as soon as the pending write is applied */
     struct span token_id;
 };
 
@@ -77,7 +80,7 @@ struct kv_range_result enroll_list(struct node *n, enum keys_name prefix);
 const char *enroll_path(struct node *n, const char *file);
 /* Reads a file. The result is empty if it cannot be read. */
 struct span enroll_read_path(const char *path, struct arena *arena);
-/* The same for a file in --managed-tls-dir. */
+/* Like enroll_read_path, for a file in --managed-tls-dir. */
 struct span enroll_read_file(struct node *n, const char *file, struct arena *arena);
 
 /* ---- rest.c ---- */
@@ -93,13 +96,14 @@ enum err enroll_commit(struct enroll_call *c, const struct txn *t);
 /* Fails with ERR_CLUSTER_CA_NONE or ERR_CORRUPT. */
 enum err enroll_read_ca(struct node *n, struct enroll_ca *out) MUST_CHECK;
 struct span enroll_trusted_cas(const struct enroll_ca *ca, struct arena *arena);
-/* The certificates that a member presents after its own. */
+/* Returns the chain certificates that a member sends after its own certificate in a TLS
+ * handshake. */
 struct span enroll_ca_chain(const struct enroll_ca *ca);
 /* Signs a member's certificate for a list of hosts. Fails with ERR_SEALED or ERR_CORRUPT, or with
  * ERR_BAD_REQUEST if the CSR or a host is invalid. The arena must be one that is wiped. */
 enum err enroll_issue(struct node *n, const struct enroll_ca *ca, struct span csr,
                       const char *hosts, struct arena *arena, struct span *out) MUST_CHECK;
-/* Refuses the request unless a certificate of the stored CA for this host would work. */
+/* Refuses the request if TLS would reject a certificate that the stored CA issues for this host. */
 enum err enroll_check_host(struct enroll_call *c, const struct enroll_ca *ca,
                            const char *host) MUST_CHECK;
 /* Tells the other regions which CA has signed this region's certificates, if that has changed. */
@@ -115,12 +119,14 @@ enum err enroll_finish_rotation(struct enroll_call *c);
 enum err enroll_list_tokens(struct enroll_call *c);
 enum err enroll_create_token(struct enroll_call *c);
 enum err enroll_revoke_token(struct enroll_call *c);
-/* Finds the record of the request's token, and sets c->token_id. Does not check its uses. */
+/* Finds the record of the request's join token, and sets c->token_id. Does not check whether the
+ * token has any uses left. */
 enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *out) MUST_CHECK;
 
 /* ---- join.c ---- */
 
-/* Decodes an admission. Returns false if v is NULL, damaged or expired. */
+/* Decodes an admission, the record that allows a machine to become a member after `confman join`.
+ * Returns false if v is NULL, damaged or expired. */
 bool enroll_read_admission(const struct node *n, const struct kv_version *v,
                            struct enroll_admission *out);
 struct span enroll_admitted_peer(const struct kv_version *admission);
@@ -129,14 +135,17 @@ const char *enroll_admit_member(struct node *n, struct span peer_url); /* see me
 
 /* ---- region.c ---- */
 
-/* Validates the names in a request for a region's token. */
+/* Validates the names in a request to create a join token for a new region. */
 enum err enroll_check_region_token(struct enroll_call *c) MUST_CHECK;
-/* Fails if the table cannot take a region with this name and address. The address may be empty. */
+/* Fails if a region with this name and address cannot be added to the region table. The address may
+ * be empty. */
 enum err enroll_check_new_region(struct enroll_call *c, struct span name,
                                  struct span peer) MUST_CHECK;
-/* Decodes the admission of a new region, even if it has expired. Returns false for any other. */
+/* Decodes the record that allows a new region to join, even if it has expired. Returns false for
+ * any other kind of record. */
 bool enroll_read_region_admission(const struct kv_version *v, struct enroll_admission *out);
-/* True while this region's pending proposal adds a region that has this address. */
+/* True while this region has a pending proposal to add a region with this address to the region
+ * table. */
 bool enroll_is_proposed(const struct node *n, struct span peer);
 void enroll_maintain_regions(struct node *n); /* on each tick */
 

@@ -24,7 +24,8 @@ static bool is_running(const struct node *n, uint64_t id)
     return id == n->header.member_id || replica_member_responds(n, id);
 }
 
-/* Ignores a scheme, which members that etcd's clients added have in their address. */
+/* True if the member has this peer address. The URL scheme is ignored, because members added
+ * through etcd's API have one in their address. */
 static bool has_address(const struct member *m, struct span peer)
 {
     struct span url = m->info.peer_url;
@@ -60,8 +61,9 @@ static enum err find_replaced(struct enroll_call *c, uint64_t *out)
     return ERR_OK;
 }
 
-/* Refuses early what the leader would refuse at the machine's first start, so that the token stays
- * unused. A member that is still joining counts as up, because machines may join in parallel. */
+/* Refuses the join if adding a voter would cost the quorum. The leader would also refuse it when
+ * the machine first starts, but the token would be used up by then. A member that is still joining
+ * counts as up, because machines may join in parallel. */
 static enum err check_quorum(struct enroll_call *c, uint64_t replaced)
 {
     const struct cluster *cluster = replica_cluster(c->node);
@@ -124,8 +126,9 @@ static enum err check_region(struct enroll_call *c, struct span region, struct s
     return enroll_check_new_region(c, region, peer);
 }
 
-/* Sets *repeated if this machine has sent the request before, perhaps with another address. An
- * admission of another machine for the same address is superseded. */
+/* Checks the request against the pending joins. Sets *repeated if this machine has sent the request
+ * before, perhaps with another address. A pending join of another machine at the same address is
+ * replaced. */
 static enum err check_admissions(struct enroll_call *c, const struct enroll_admission *own,
                                  struct span key, struct txn *t, bool *repeated)
 {
@@ -174,7 +177,8 @@ static enum err write_seal(struct enroll_call *c)
         return ERR_OK;
     if (source != SEAL_SOURCE_FILE)
         return enroll_refuse(c, ERR_JOIN_CONFLICT, "%s", obstacles[source]);
-    /* The API alone can create a CA and a token, so this also needs a setting on the machine. */
+    /* Send the seal key only if this member has --managed-tls-dir. API access is enough to create a
+     * CA and a join token, and must not be enough to obtain the key. */
     if (!c->node->params.managed_tls_dir[0])
         return enroll_refuse(c, ERR_JOIN_CONFLICT,
                              "a member without --managed-tls-dir does not send its seal key; copy "
@@ -272,7 +276,8 @@ enum err enroll_join(struct enroll_call *c)
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token has already been used; get a new one with confman "
                              "join-token create");
-    /* Without its admission, nothing would withdraw that proposal. */
+    /* Do not overwrite the join record of a region that is being added at this address. The leader
+     * needs that record to withdraw the pending change of the region table. */
     if (e == ERR_OK && enroll_is_proposed(n, peer))
         return enroll_refuse(c, ERR_JOIN_CONFLICT,
                              "a region is being added at %.*s; choose another address, or run "
@@ -301,8 +306,9 @@ enum err enroll_join(struct enroll_call *c)
 
 /* ---- the first start of an admitted machine ---- */
 
-/* An admission adds one member. If it stayed, that member could return after its removal. Should
- * this write be lost, the member's first certificate report deletes the admission. */
+/* Deletes the record that allowed this address to join, so that the member cannot use it to rejoin
+ * after being removed. If this write is lost, the record is deleted when the member first reports
+ * its certificate. */
 static void delete_admission(struct node *n, const char *peer_url)
 {
     struct txn t = { .arena = &n->turn };
@@ -353,9 +359,10 @@ static const char *refer_to_leader(struct node *n)
                         SPAN_ARG(leader->info.peer_url));
 }
 
-/* The caller repeats its request until it is a member, so each call takes one step. Several
- * members may add it at once; the leader accepts only the first. Only the leader removes the
- * replaced member, because a follower may be cut off from a member that is running. */
+/* Takes one step towards adding the joining machine, which repeats its request until it is a
+ * member. Several members may try to add it at once; the leader accepts only the first attempt.
+ * Only the leader removes a member that is being replaced, because a follower may merely be cut off
+ * from that member. */
 const char *enroll_admit_member(struct node *n, struct span peer_url)
 {
     struct enroll *s = n->state.enroll;

@@ -179,7 +179,8 @@ static void abandon_admission(struct node *n, const struct kv_version *v,
     }
 }
 
-/* Each attempt starts at another admission, so one that keeps failing does not block the rest. */
+/* Adds the regions that have joined with a token. Each attempt starts with a different region, so
+ * that a region that keeps failing does not block the others. */
 static void add_admitted_regions(struct node *n)
 {
     struct kv_range_result found = enroll_list(n, KEYS_CLUSTER_JOIN);
@@ -209,7 +210,9 @@ static bool all_regions_are_connected(struct node *n)
     return true;
 }
 
-/* A list without any member's address is the operator's own, for example for a proxy. */
+/* Updates this region's addresses in the region table to match its members. A list that contains no
+ * member's address is left alone, because the operator has chosen it, for example to use a
+ * proxy. */
 static void update_addresses(struct node *n, const struct region_table *t)
 {
     const struct cluster *cluster = replica_cluster(n);

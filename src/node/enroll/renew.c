@@ -11,14 +11,15 @@
 #include "node/enroll/enroll_int.h"
 
 enum { CHECK_MS_MAX = 60000, CHECKS_PER_TTL = 10, LOG_INTERVAL_MS = 600000 };
-/* A joining member's first certificate has the issuer's lifetime, which is 90 days by default. */
+/* How far a certificate's remaining lifetime may exceed --managed-tls-ttl. A joining member's first
+ * certificate has the lifetime configured on the issuing member, 90 days by default. */
 enum { EXCESS_LIFETIME_S_MAX = 91 * 86400 };
 
 struct renewal {
     struct node *node;
     struct arena arena; /* wiped, because it holds keys */
     struct enroll_ca ca;
-    const char *why; /* of a failure */
+    const char *why; /* the reason for a failure */
 };
 
 static bool fail(struct renewal *r, const char *why)
@@ -62,8 +63,9 @@ const char *enroll_own_hosts(struct node *n, struct arena *arena)
     return arena_take_text(arena, &b);
 }
 
-/* A certificate is renewed in the last third of its lifetime, unless the CA expires with it. A
- * dispute about the time does not delay that, because the member could be locked out. */
+/* True if the certificate is in the last third of its lifetime and expires before the CA. Renewal
+ * goes ahead even while the members disagree about the time, because an expired certificate would
+ * lock this member out. */
 static bool expires_soon(struct renewal *r, const struct x509_cert_info *certificate)
 {
     struct x509_cert_info ca;
@@ -73,8 +75,9 @@ static bool expires_soon(struct renewal *r, const struct x509_cert_info *certifi
            certificate->until_s < ca.until_s;
 }
 
-/* True for a certificate that was issued while the clock was ahead. Another voter must confirm the
- * time, because a clock that is behind would replace it with an expired one. */
+/* True if the certificate expires so late that it must have been issued while the clock was ahead.
+ * Another voter must confirm the current time first. Otherwise a member whose clock is behind would
+ * replace a good certificate with an expired one. */
 static bool lasts_too_long(struct node *n, const struct x509_cert_info *certificate)
 {
     size_t other_voters = 0;
@@ -92,8 +95,8 @@ static bool has_chain(struct renewal *r, struct span file)
     return file.len >= chain.len && span_equal(span_from(file, file.len - chain.len), chain);
 }
 
-/* A certificate that does not work never replaces an existing one, with which the member can
- * still restart. */
+/* Issues a new certificate for this member. If the new certificate does not work, an existing one
+ * is kept, so that the member can still restart. */
 static bool renew(struct renewal *r, const char *hosts, bool replaces)
 {
     char why[TLS_WHY_MAX];
@@ -126,8 +129,8 @@ static void delete_stale_reports(struct node *n, struct txn *t)
     }
 }
 
-/* Records the certificate. The first report also deletes the admission that made this machine a
- * member. Returns true if the record was already up to date. */
+/* Records this member's certificate in the store. The first such write also deletes the record that
+ * allowed this machine to join. Returns true if the store was already up to date. */
 static bool report(struct renewal *r, int64_t until_s)
 {
     struct node *n = r->node;
@@ -153,8 +156,9 @@ static bool report(struct renewal *r, int64_t until_s)
     return false;
 }
 
-/* With an empty record, this member does not count as current, so a rotation cannot be finished.
- * The key stays, because a region without any such key counts as not yet added. */
+/* Empties the stored record of this member's certificate, which prevents a CA rotation from being
+ * finished. The key is not deleted, because a region without any such key counts as not yet
+ * added. */
 static void withdraw_report(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
@@ -170,7 +174,9 @@ static void withdraw_report(struct node *n)
         node_request_iteration(n);
 }
 
-/* The settings may name other files than the managed one, such as a copy of it. */
+/* Fails if a configured certificate file still holds a certificate of the former CA. The TLS
+ * settings may name files that are not renewed automatically, such as a copy of the managed
+ * file. */
 static bool check_configured_files(struct renewal *r)
 {
     const struct params *p = &r->node->params;
@@ -187,16 +193,19 @@ static bool check_configured_files(struct renewal *r)
     return true;
 }
 
-/* A corrected CA has the same key, but may exclude a name of a certificate that it has signed. */
+/* True if TLS rejects the certificate during a CA rotation. This can happen when the new CA is
+ * reissued with the same key, but with name constraints that exclude one of the certificate's
+ * names. */
 static bool is_rejected(struct renewal *r, struct span file, struct span trusted)
 {
     char why[TLS_WHY_MAX];
     return r->ca.previous.len && !tls_try_certificate(file, trusted, why);
 }
 
-/* For a member that has not caught up, and whose certificate does not match the stored CA. A crash
- * at the end of a rotation leaves a certificate that differs only in its chain. A member that was
- * sealed or stopped as a rotation began has a certificate of the previous CA. */
+/* Renews an expired certificate on a member that has not caught up, although the certificate file
+ * does not match the stored CA. There are two such cases. After a crash at the end of a rotation,
+ * only the file's chain differs. If the member was sealed or stopped when a rotation began, the
+ * certificate is from the previous CA. */
 static void renew_if_expired(struct renewal *r, struct span file, const char *hosts)
 {
     struct x509_cert_info info;
@@ -211,8 +220,9 @@ static void renew_if_expired(struct renewal *r, struct span file, const char *ho
                 "persists, replace the member");
 }
 
-/* Other members dial the address in the membership, even if --advertise-peer has changed, so a
- * renewal keeps that host. It never adds it, because the CA might reject a mistyped one. */
+/* Returns the hosts for a renewed certificate. Other members dial the address recorded in the
+ * membership even after --advertise-peer has changed, so that host is kept if the old certificate
+ * has it. Otherwise it is not added, because it may be mistyped and the CA might reject it. */
 static const char *needed_hosts(struct renewal *r, struct span file)
 {
     const struct member *self = cluster_find_member(r->node, r->node->header.member_id);
@@ -250,7 +260,8 @@ static bool update_files(struct renewal *r)
     bool new_trust = !span_equal(enroll_read_file(n, ENROLL_TRUST_FILE, &r->arena), trusted);
     if (new_trust && !replace_file(r, ENROLL_TRUST_FILE, trusted))
         return false;
-    /* New files are reported by the next check, when the listeners have tried to load them. */
+    /* After writing new files, leave the report to the cluster to the next check. By then the
+     * listeners have tried to load them. */
     if ((due && renew(r, hosts, file.len != 0)) || new_trust)
         return false;
     if (n->state.enroll->reload_failing || (ours && !check_configured_files(r))) {
@@ -295,7 +306,9 @@ void enroll_renew_if_due(struct node *n)
     int64_t now = loop_now_ms(n->loop), pause = n->params.managed_tls_ttl_s * 1000 / CHECKS_PER_TTL;
     update_currency(n);
     if (cluster_awaits_region(n) && regions_is_joining(n->machine.regions, 1))
-        return; /* the CA may arrive before the keys that decrypt it */
+        /* Wait until the region has joined, because the CA may arrive before the keys that decrypt
+         * it. */
+        return;
     if (!v && regions_removal_reason(n->machine.regions)) {
         r.why = "this region was removed, so it no longer has the cluster CA";
         record_outcome(&r);

@@ -52,8 +52,9 @@ static void respond(struct enroll_call *c, enum err e)
     call_answer_http(c->request.call, &a);
 }
 
-/* `confman join` reads the CAs, and then expects a certificate of the newest one. Right after a
- * rotation, the next tick would be too late for that. */
+/* If the CA has changed, renews and reloads this member's certificate now instead of at the next
+ * tick. `confman join` fetches the CAs, and then expects the server to present a certificate from
+ * the newest CA. */
 static void adopt_new_ca(struct node *n)
 {
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
@@ -102,7 +103,8 @@ static void committed(struct call_request *request, const struct reply *reply)
         return;
     }
     if (c->args->verb == ENROLL_CREATE_CA && c->node->params.managed_tls_dir[0])
-        enroll_renew_if_due(c->node); /* `confman init` waits for the files */
+        /* Write the certificate files now, because `confman init` is waiting for them. */
+        enroll_renew_if_due(c->node);
     respond(c, ERR_OK);
 }
 
@@ -134,14 +136,14 @@ void enroll_handle_rest(struct call *call)
     if (writes)
         conn_mark_sensitive(call->conn);
     c->resource.verb = verbs[args->verb].needs;
-    c->request =
-        (struct call_request){ .ops = &ops,
-                               .context = c,
-                               .resources = &c->resource,
-                               .n_resources = !is_public,
-                               .consistency = writes ? CALL_STRICT : CALL_AVAILABLE,
-                               .writes = writes,
-                               .unmetered = true, /* like other changes of the membership */
-                               .credential_optional = is_public };
+    c->request = (struct call_request){ .ops = &ops,
+                                        .context = c,
+                                        .resources = &c->resource,
+                                        .n_resources = !is_public,
+                                        .consistency = writes ? CALL_STRICT : CALL_AVAILABLE,
+                                        .writes = writes,
+                                        /* Not rate limited, like other membership changes. */
+                                        .unmetered = true,
+                                        .credential_optional = is_public };
     call_submit(call, &c->request);
 }

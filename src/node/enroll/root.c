@@ -11,7 +11,8 @@ static void refuse(struct node *n, const char *why)
     slog(SLOG_ERROR, "root's password cannot be reset", "error=%s", slog_quote(why));
     if (file_open(enroll_path(n, ENROLL_RESET_REFUSAL_FILE), FILE_CREATE, &f) != ERR_OK)
         return;
-    (void)!file_write(f, 0, span_text(why)); /* without it, the command times out */
+    /* If this write fails, `confman reset-root` times out instead of showing the reason. */
+    (void)!file_write(f, 0, span_text(why));
     file_close(f);
 }
 
@@ -22,7 +23,8 @@ static void on_reply(struct waiter *w, const struct reply *reply)
     struct span stored = SPAN_NONE;
     bool no_password;
     if (!span_is(enroll_read_file(n, ENROLL_RESET_FILE, &n->turn), reset->hash))
-        return; /* the request was withdrawn, and the file may be another one's */
+        /* The reset request was withdrawn, and the file may now belong to a different request. */
+        return;
     if (reply->err == ERR_REGION_ELSEWHERE)
         refuse(n, "users are changed in the home region; run this on one of its members");
     else if (reply->err == ERR_USER_NOT_FOUND)

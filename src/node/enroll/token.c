@@ -28,8 +28,10 @@ static struct trusted_cas read_trusted_cas(struct enroll_call *c)
     return cas;
 }
 
-/* A restore ends all tokens, because they may have been used or revoked since the backup. The end
- * of a CA ends its tokens. That is decided by the stored record, since a caller can alter a pin. */
+/* True if the join token's CA is no longer trusted, or the cluster was restored since the token was
+ * created. A restore revokes all tokens, because they may have been used or revoked after the
+ * backup. The CA fingerprint is taken from the stored record, because a caller can alter the one in
+ * the token. */
 static bool is_revoked(const struct node *n, struct trusted_cas cas,
                        const struct enroll_stored_token *t)
 {
@@ -125,7 +127,7 @@ static void add_endpoint(struct buf *list, size_t *count, struct span urls)
     buf_put(list, urls.data, comma ? (size_t)(comma - urls.data) : urls.len);
 }
 
-/* The client URLs of this member, and then of those that it can reach. */
+/* Returns the client URLs of this member, followed by those of the members that it can reach. */
 static struct span list_endpoints(struct node *n, struct arena *arena)
 {
     const struct cluster *cluster = replica_cluster(n);
@@ -215,8 +217,8 @@ enum err enroll_create_token(struct enroll_call *c)
     return enroll_commit(c, &t);
 }
 
-/* A region's admission is only marked as expired. The leader deletes it, after it has withdrawn a
- * proposal to add that region. */
+/* Revokes the record that allows a machine or region to join. A region's record is only marked as
+ * expired. The leader deletes it after withdrawing any proposal to add that region. */
 static void revoke_admission(struct node *n, struct txn *t, const struct kv_version *v,
                              struct enroll_admission a)
 {
@@ -232,7 +234,8 @@ static void revoke_admission(struct node *n, struct txn *t, const struct kv_vers
     txn_put(t, kv_key(v), &b);
 }
 
-/* Also withdraws the admissions of the machines that used the token and have not started. */
+/* Revokes a join token. Machines that have used it but not yet started can no longer become
+ * members. */
 enum err enroll_revoke_token(struct enroll_call *c)
 {
     _Static_assert((int)ENROLL_USES_MAX < (int)TXN_MAX,

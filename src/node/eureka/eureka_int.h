@@ -44,10 +44,12 @@ struct eureka_query {
     enum err refused;  /* set if the response exceeded the memory budget */
     /* Used by writes. */
     struct catalog_record record;
-    struct span id;      /* the instance's ID in the catalog */
-    struct span moved;   /* the host of its previous registration; empty if none */
-    struct span claimed; /* the free VIP addresses that it takes, separated by commas */
-    const char *why;     /* why the record is refused, or NULL */
+    struct span id; /* the instance's ID in the catalog */
+    /* the host from which the instance was previously registered; empty if none */
+    struct span moved;
+    /* The previously unused VIP addresses that this registration claims, separated by commas. */
+    struct span claimed;
+    const char *why; /* why the record is refused, or NULL */
 };
 
 static inline struct eureka_query *eureka_of(const struct call *call)
@@ -59,7 +61,8 @@ void eureka_refuse(struct eureka_query *q, enum err e, const char *detail);
 /* Responds with "not found", but only after a read index, because the instance may just have been
  * registered through another member. */
 void eureka_respond_not_found(struct eureka_query *q);
-/* True if the author of the instance's record may register the service, given in its key form. */
+/* True if the user who wrote the instance's record may register `service`. The name must be escaped
+ * as in store keys. */
 bool eureka_author_may_register(struct node *n, const struct catalog_instance *i,
                                 struct span service);
 

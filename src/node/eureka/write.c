@@ -63,8 +63,8 @@ static int64_t claim_revision(const struct catalog_service *s, struct span vip, 
     return oldest;
 }
 
-/* True if a concurrent registration took one of the claimed VIP addresses first; sets q->why. An
- * address has no key that a transaction could compare. */
+/* True if a concurrent registration claimed one of the same VIP addresses first; sets q->why. A
+ * transaction cannot detect this race, because a VIP address has no store key to compare. */
 static bool lost_claim(struct eureka_query *q)
 {
     struct node *n = q->owner->node;
@@ -138,7 +138,9 @@ static enum err build_record(struct eureka_query *q, const struct eureka_info *i
 static bool owns_vip(struct node *n, const struct catalog_service *s, struct span vip,
                      struct span escaped, struct arena *scratch)
 {
-    struct span refused = SPAN_NONE; /* most instances of a service have the same author */
+    /* Remember the last user who was refused, because most instances of a service were registered
+     * by the same user. */
+    struct span refused = SPAN_NONE;
     bool owns = false;
     for (uint32_t k = 0; k < s->instances.n && !owns; k++) {
         const struct catalog_instance *i = s->instances.items[k];
@@ -169,9 +171,11 @@ static bool has_foreign_owner(struct eureka_query *q, struct span vip)
     return found;
 }
 
-/* True if the VIP address is the name or a VIP address of a service that the caller may not
- * register. An application keeps the addresses that it already has, unless they name a service or
- * another service owns them. Adds a free address to q->claimed. */
+/* True if the caller may not use this VIP address, because it is the name or a VIP address of a
+ * service that the caller may not register.
+ *
+ * An application may keep an address that it already has, unless the address is a service's name or
+ * another service owns it. An unused address is added to q->claimed. */
 static bool is_foreign_vip(struct eureka_query *q, struct span vip)
 {
     struct node *n = q->owner->node;
@@ -212,9 +216,9 @@ static bool authorize_vips(struct eureka_query *q, struct span list)
     return true;
 }
 
-/* An operator's override belongs to the instance's ID, so it survives a registration from any host.
- * Only without one does the override in the registration count. An override other than UP is
- * maintenance. */
+/* Builds the record for a registration. An operator's status override is tied to the instance ID,
+ * so it survives a registration from any host. The override in the request applies only if none is
+ * stored. Any override other than UP is stored as maintenance mode. */
 static enum err build_registration(struct call *call, const struct catalog_instance *stored,
                                    struct catalog_write *write)
 {
@@ -232,7 +236,8 @@ static enum err build_registration(struct call *call, const struct catalog_insta
     }
     if (!reason.len && info.overridden != EUREKA_UP && info.overridden != EUREKA_UNKNOWN)
         reason = span_text(eureka_status_text(info.overridden));
-    /* A maintenance at the same host stays by itself, and may be ended meanwhile. */
+    /* Do not set maintenance mode again if the instance on this host already has it. It survives
+     * the registration anyway, and someone may end it concurrently. */
     bool stays = stored && stored->own == CATALOG_MAINTENANCE;
     write->text = stays ? SPAN_NONE : arena_copy(&call->arena, reason);
     return build_record(q, &info);

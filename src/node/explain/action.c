@@ -48,8 +48,9 @@ static enum err add_rest(struct explanation *x, const char *verb, const char **d
     return plan_rest(x, verb, add_request(x, (struct request){ 0 }), detail);
 }
 
-/* An inherited value is read in the environment that defines it. Naming that environment reveals
- * that the key exists, so it is named only to a caller who can read the key in the queried one. */
+/* Adds the read request. An inherited value is read from the environment that defines it. Naming
+ * that environment would reveal that the key exists, so it is reported only if the caller may read
+ * the key in the queried environment. */
 static void add_read(struct explanation *x, struct request read)
 {
     struct request own = call_resource_to_request(call_key(CALL_READ, x->action.key));
@@ -79,7 +80,7 @@ static enum err build_config(struct explanation *x, const char **detail)
                : span_is(q->verb, "approve") ? DRAFT_APPROVE
                                              : DRAFT_PUBLISH;
     a->on_draft = a->draft != DRAFT_PUBLISH || span_is(q->verb, "publish");
-    if (a->on_draft) /* the draft's own record is written in the user's name too */
+    if (a->on_draft) /* The user also needs permission to write the draft's own record. */
         add_update(x, draft_key(x->arena, 1, ""));
     if (span_is(q->verb, "admin"))
         add_update(x, ARENA_JOIN(x->arena, keys_prefix(KEYS_FLAGSET), q->scope));

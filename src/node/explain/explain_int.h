@@ -15,14 +15,16 @@ struct explain_action {
     struct span key;       /* the store key of a config or flag */
     bool on_draft;         /* the verb acts on a draft that changes `key` */
     enum draft_verb draft; /* valid if on_draft is set */
-    struct span scope;     /* where a grant is needed; for an inherited value, its environment */
+    /* The scope in which the user needs a grant. For an inherited value, this is the environment
+     * that defines the value. */
+    struct span scope;
 };
 
 struct explanation {
     struct node *node;
     struct arena *arena;
     const struct can_i_query *query;
-    const struct config_callbacks *caller; /* the permissions of the user who asks */
+    const struct config_callbacks *caller; /* the permissions of the caller */
     struct explain_action action;
     struct can_i_result result;
 };
@@ -31,5 +33,6 @@ struct explanation {
 enum err explain_build_action(struct explanation *x, const char **detail) MUST_CHECK;
 /* roles.c: sets x->result from the user's roles. Authentication must be enabled. */
 void explain_roles(struct explanation *x);
-/* guards.c: changes an allowed result if a guard refuses the action, or is overridden. */
+/* guards.c: for an action that the roles allow, updates x->result if a guard refuses the action or
+ * the user would override a guard. */
 void explain_guards(struct explanation *x);

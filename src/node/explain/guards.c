@@ -50,7 +50,7 @@ static void check_raw(struct explanation *x, struct request r, struct arena *scr
     struct span name;
     struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, scratch);
     if (!auth_enabled(x->node->machine.auth))
-        user.permits = NULL; /* nobody can override a guard */
+        user.permits = NULL; /* While authentication is disabled, nobody can override a guard. */
     bool guarded = guard_raw_write_needs_check(user.links, kv, &r);
     if (guarded && puts_below(&r, KEYS_FLAGSET))
         r.put.value = links_define_referenced_rules(user.links, scratch);

@@ -17,7 +17,8 @@ void health_wake_loop(void *context)
     (void)context;
 }
 
-/* Housekeeping removes critical instances, so it waits until the leader knows all heartbeats. */
+/* True if the registry's periodic cleanup may run. It removes critical instances, so it must wait
+ * until the leader has collected the heartbeat times from the members. */
 static bool may_keep_house(const struct node *n)
 {
     return n->state.health->heartbeats.phase == HEARTBEAT_EXPIRING;

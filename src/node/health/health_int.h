@@ -12,7 +12,8 @@
 struct heartbeat_member {
     uint64_t id;
     int64_t seen_ms; /* when the member was last seen connected */
-    /* Raft term in which the leader last asked this member for its heartbeat ages. */
+    /* Raft term in which the leader last asked this member for the time since each TTL check's last
+     * heartbeat. */
     uint64_t asked;
     bool answered;
 };
@@ -30,9 +31,11 @@ struct heartbeats {
     /* State while this member leads. */
     enum heartbeat_phase phase;
     uint64_t term;
-    int64_t since_ms;     /* when the leader began to collect heartbeat ages */
-    int64_t known_ms;     /* some member remembers every heartbeat since this time */
-    int64_t ports_due_ms; /* without a quorum: when overdue instances are next probed */
+    int64_t since_ms; /* when the leader began to collect heartbeat ages */
+    int64_t known_ms; /* some member remembers every heartbeat since this time */
+    /* While there is no quorum: when to next probe the ports of instances with overdue
+     * heartbeats. */
+    int64_t ports_due_ms;
     struct loop_timer timer;
 };
 
@@ -86,7 +89,7 @@ void probers_on_result(struct node *n, struct catalog_report *f);
 /* ---- the subsystem's state ---- */
 
 struct health_checks {
-    struct catalog *catalog; /* the registry's; it holds the timers of all checks */
+    struct catalog *catalog; /* owned by the registry; holds the timers of all checks */
     struct heartbeats heartbeats;
     struct probers probers;
     struct map probes_by_check; /* the newest running probe of each check */

@@ -11,7 +11,7 @@ enum {
     PROBE_TIMEOUT_MS = 10000,
     PROBE_TIMEOUT_MS_MIN = 100,
     PROBE_PORT_TIMEOUT_MS = 1000, /* timeout of a port probe */
-    PROBE_REDIRECTS_MAX = 9,      /* as in Go's client */
+    PROBE_REDIRECTS_MAX = 9,      /* the same limit as in Go's HTTP client */
     PROBE_LOOKUP_POLL_MS = 50,
 };
 
@@ -114,8 +114,9 @@ static struct span encode_inputs(const struct catalog_record *r, struct catalog_
     return arena_take(arena, &b);
 }
 
-/* Makes the probe count for the instance's current registration, unless that has changed the check
- * or the address. Returns false if the probe is outdated. */
+/* If the instance was registered again during the probe, attaches the probe to the new
+ * registration. Returns false if the probe is outdated because the check or the address has
+ * changed. */
 static bool follow_registration(struct probe *p)
 {
     const struct catalog *c = registry_catalog(p->node);
@@ -211,7 +212,8 @@ static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
-    /* After a failure, status_only still refers to the host that sent the redirect. */
+    /* Hide the redirect's target if only the status of the response may be shown. If resolving the
+     * target failed, status_only still refers to the host that sent the redirect. */
     struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,

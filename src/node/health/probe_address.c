@@ -51,8 +51,9 @@ static bool lists_endpoint(struct node *n, struct span urls, const struct catalo
     return false;
 }
 
-/* True if the target is a cluster member's own port, which must not be probed. Of other members,
- * only the advertised ports are known, so this member's ports are assumed to be theirs too. */
+/* True if the target is a port of a cluster member, which must not be probed. Only the advertised
+ * ports of other members are known, so they are assumed to listen on this member's ports as
+ * well. */
 static bool is_member_port(struct node *n, const struct catalog_address *a, uint16_t port)
 {
     char text[CATALOG_ADDRESS_TEXT];
@@ -71,9 +72,13 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
     return false;
 }
 
-/* A node that a client registered by name has an untrusted address, which must not be loopback,
- * link-local or otherwise special. Earlier releases stored a node whose name spells an address like
- * the source of a registration, so only loopback and the addresses of members are trusted there. */
+/* Also decides whether the node's address is trusted, which allows probing it even if it is
+ * loopback, link-local or otherwise special.
+ *
+ * The address of a node that a client registered by name is never trusted. A node that is
+ * identified by its address is trusted only if that is loopback or a member's address. The reason
+ * is that earlier releases stored a client-chosen name that looks like an address in the same way
+ * as a real source address. */
 void probe_read_owner(struct probe *p, const struct catalog_instance *i)
 {
     const struct catalog_agent *agent = i->agent;
@@ -106,9 +111,11 @@ static bool may_probe_home(const struct probe_owner *o)
 bool probe_match_instance_address(const struct probe_owner *o, struct span name,
                                   struct catalog_address *a)
 {
-    /* A name that resolves to loopback here is this member's, not the registering host's. */
+    /* Treat a loopback target as the instance's host. For a host name, do so only if the instance
+     * is local: the name was resolved on this member, so loopback means this member's host. */
     if (means_this_host(a) && may_probe_home(o) && (!name.len || o->is_local)) {
-        /* A local instance may listen on the loopback address of one family only. */
+        /* Keep the target's address family, because a local instance may listen on only one of
+         * 127.0.0.1 and ::1. */
         static const struct catalog_address ipv4 = { { 127, 0, 0, 1 }, CATALOG_IPV4 },
                                             ipv6 = { { [15] = 1 }, CATALOG_IPV6 };
         if (!is_loopback(&o->home) || a->host == o->home.host)
@@ -153,7 +160,7 @@ static const char *find_check_address(struct probe *p, struct catalog_address *a
     return networks_contain(allowed, bytes) ? NULL : "probe-allow does not name this address";
 }
 
-/* The port of an instance that sends heartbeats is probed without a lookup. */
+/* Finds the address for probing the port of an instance with a TTL check. It does no DNS lookup. */
 static const char *find_port_address(const struct probe_owner *o, struct catalog_address *a)
 {
     bool usable =
@@ -162,8 +169,10 @@ static const char *find_port_address(const struct probe_owner *o, struct catalog
     return usable || may_probe_home(o) ? NULL : "members do not look at such an address";
 }
 
-/* Other users can change the addresses of root's instance and node, and the check stays. So root
- * chose neither the target of a redirect, nor what "localhost" means on a named node. */
+/* True if the user root registered the check and thereby chose the address being probed. Other
+ * users can later change the address of the instance or its node without replacing the check. So
+ * two kinds of target do not count: the target of a redirect, and "localhost" on a node that was
+ * registered by name. */
 static bool target_was_chosen_by_root(const struct probe *p)
 {
     struct catalog_address literal;
@@ -174,8 +183,9 @@ static bool target_was_chosen_by_root(const struct probe *p)
            !(own_host && p->owner.is_named);
 }
 
-/* A client chooses the address of its instance and of its node freely, so neither shows that the
- * client may read what the address responds. The address that it called from does. */
+/* True if the check's output may include the response from address `a`. A client can register any
+ * address for its instance or node, so these do not prove that it may read the response. The source
+ * address of its registration request does prove that. */
 static bool may_show_response(const struct probe *p, const struct catalog_address *a)
 {
     struct catalog_address source;

@@ -9,13 +9,18 @@ struct script;
 
 /* The addresses that belong to the checked instance. */
 struct probe_owner {
-    struct catalog_address home;       /* of the host that registered it, or of its node */
-    struct catalog_address registered; /* the address in its registration, else `home` */
-    struct span home_name, name;       /* the same two, where they are host names */
+    /* Address of the host that registered the instance, or of the instance's Consul node. */
+    struct catalog_address home;
+    /* The address in the instance's registration, or `home` if it gives none. */
+    struct catalog_address registered;
+    /* Host names for `home` and `registered`, if these are not IP addresses. */
+    struct span home_name, name;
     /* True if `home` may be probed even if it is loopback or otherwise special. */
     bool trusts_home;
     bool is_local; /* `home` is this member's host */
-    bool is_named; /* `home` belongs to a named node, so a later registration can change it */
+    /* True if `home` is the address of a Consul node that was registered by name. A later
+     * registration can change such an address. */
+    bool is_named;
 };
 
 struct probe {
@@ -29,7 +34,8 @@ struct probe {
     struct probe_options words;
     struct probe_owner owner;
     struct tcp_address address;
-    struct catalog_address root_choice; /* the address that root's check names; else zeroed */
+    /* The target address if the user root chose it; otherwise all zeros. */
+    struct catalog_address root_choice;
     struct arena arena;
     struct loop_timer timer;
     struct loop_timer lookup;    /* polls for the address of a redirect's host */

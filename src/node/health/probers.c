@@ -10,10 +10,11 @@
 enum {
     PROBERS_US = 2000,         /* time budget per loop iteration */
     PROBERS_LIVENESS_MS = 250, /* interval between checks of which members are alive */
-    /* A member silent for this long loses its checks; with the polling interval, that takes at most
-     * 2 s. */
+    /* A member's checks are reassigned after it has been silent for this long. Including the
+     * polling interval, reassignment takes at most 2 s. */
     PROBERS_SILENT_MS = 1750,
-    PROBERS_STEADY_MS = 10000, /* unbroken contact needed before a member probes again */
+    /* How long a member must stay in contact before it is assigned checks again. */
+    PROBERS_STEADY_MS = 10000,
     PROBERS_BYTES = 1 << 20,   /* frame size at which results are flushed early */
     PROBERS_ADOPT_STEP = 2000, /* instances scanned per step when checks are reassigned */
     /* Probe interval of an instance that is hidden because it has been critical for too long. */
@@ -305,8 +306,8 @@ static void move_from(struct node *n, const struct catalog_agent *a, struct span
          (const char *)to.data);
 }
 
-/* True if no member has this address any more. Otherwise the registrations may belong to that
- * member. */
+/* True if no member has this address any more. If a member does, the registrations from the address
+ * may belong to that member. */
 static bool is_vacated(struct node *n, const struct catalog_address *a)
 {
     struct catalog_member m;
@@ -319,8 +320,8 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
     return true;
 }
 
-/* Returns the address to record for member i. The old one stays while the member's name cannot be
- * resolved or records remain to be moved. */
+/* Returns the address to record for member i. This is still the old address if the member's host
+ * name cannot be resolved, or if registrations remain to be moved to the new address. */
 static struct catalog_address address_of(struct node *n, size_t i)
 {
     const struct catalog *c = n->state.health->catalog;

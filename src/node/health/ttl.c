@@ -9,17 +9,19 @@
 #include "node/health/health_int.h"
 
 enum {
-    /* How long a new leader waits for the members to report their heartbeat ages. */
+    /* How long a new leader waits for the members to report when they last received each
+     * heartbeat. */
     HEARTBEAT_COLLECT_MS = 3000,
-    HEARTBEAT_RETRY_MS = 1000,          /* delay before retrying an expiry that was not written */
-    HEARTBEAT_STAGGER_MS = 30,          /* and between the retries of one instance's checks */
-    HEARTBEAT_PROBE_MS = 2000,          /* time allowed for a TCP probe of an instance's port */
-    HEARTBEAT_HELD_MS = 10 * 60 * 1000, /* how long an open port can postpone expiry */
-    HEARTBEAT_EXPIRE_US = 2000,         /* time budget per loop iteration for expiry */
-    HEARTBEAT_PAGE = 2000,              /* instances scanned per message of heartbeat ages */
-    HEARTBEAT_QUEUE = 4 << 20,          /* maximum bytes queued for the requesting leader */
-    PORT_PROBES_MAX = 200,              /* port probes started at once without a quorum */
-    PORT_PROBES_MS = 200,               /* and the interval between such rounds */
+    HEARTBEAT_RETRY_MS = 1000, /* delay before retrying an expiry that was not written */
+    HEARTBEAT_STAGGER_MS = 30, /* offset between the expiry retries of one instance's checks */
+    HEARTBEAT_PROBE_MS = 2000, /* time allowed for a TCP probe of an instance's port */
+    /* How long TTL expiry can be postponed while the instance's port accepts connections. */
+    HEARTBEAT_HELD_MS = 10 * 60 * 1000,
+    HEARTBEAT_EXPIRE_US = 2000, /* time budget per loop iteration for expiry */
+    HEARTBEAT_PAGE = 2000,      /* instances scanned per message of heartbeat ages */
+    HEARTBEAT_QUEUE = 4 << 20,  /* maximum bytes queued for the requesting leader */
+    PORT_PROBES_MAX = 200,      /* port probes started at once without a quorum */
+    PORT_PROBES_MS = 200,       /* interval between rounds of port probes without a quorum */
 };
 
 void heartbeat_reset_history(struct node *n)
@@ -112,7 +114,8 @@ static void request_ages(struct node *n, uint64_t id)
     m->answered = !supports_heartbeats(n, id) || !peers_send(n, id, &f);
 }
 
-/* Also queries members that connect later, since they may have received heartbeats meanwhile. */
+/* Asks the members when they last received each heartbeat. Members that connect later are asked
+ * too, because they may have received heartbeats meanwhile. */
 static void request_all_ages(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
@@ -242,7 +245,8 @@ static int64_t held_ms(struct node *n, const struct catalog_ttl *t)
     int64_t ms = loop_wall_ms(n->loop) - r.checks[t->at].held_ms;
     if (!r.checks[t->at].held)
         return 0;
-    return ms > 0 ? ms : ms < 0 ? HEARTBEAT_HELD_MS : 1; /* negative if the clock went back */
+    /* If the clock went back, ms is negative. Treat the allowed postponement as used up. */
+    return ms > 0 ? ms : ms < 0 ? HEARTBEAT_HELD_MS : 1;
 }
 
 /* Leaves the check's status unchanged for now and records the failure as unconfirmed. */

@@ -38,9 +38,10 @@ struct checkpoint_readers {
     bool (*want)(const struct node *n); /* true if a newer checkpoint is needed */
     /* Called when a checkpoint at this index was written, or has failed. */
     void (*made)(struct node *n, uint64_t index, bool ok);
-    /* True while jobs of the readers are pending on other threads. */
+    /* True while other threads still have jobs for sending checkpoints to clients. */
     bool (*busy)(const struct node *n);
-    size_t (*count)(const struct node *n); /* readers that have or await a checkpoint */
+    /* Returns the number of clients that are receiving or waiting for a checkpoint. */
+    size_t (*count)(const struct node *n);
 };
 
 /* The callbacks of a subsystem; any may be NULL. server/subsystems.c lists the subsystems in call
@@ -61,8 +62,9 @@ struct subsystem {
     /* If true, the `changed` callback runs only when one of confman's own reserved keys has
      * changed. */
     bool ours_alone;
-    /* Called when c has changed: either this region's service catalog, by a registration that was
-     * accepted without a quorum, or the copy of another region's. */
+    /* Called when the service catalog c has changed. Either c is this region's catalog and a
+     * registration was accepted without a quorum, or c is the local copy of another region's
+     * catalog. */
     void (*catalog)(struct node *n, const struct catalog *c);
     /* Called after a command on users, roles or logins was applied, and before the `changed`
      * callback. */

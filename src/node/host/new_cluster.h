@@ -24,6 +24,6 @@ uint64_t new_cluster_id_of_copy(uint64_t cluster);
 bool cluster_id_is_copy(uint64_t cluster);
 #define COPY_OMITS "sinks, health checks, regions, scheduled backups and requests to other servers"
 
-/* Returns another id for --force-new-cluster. It keeps the low half, which has the mark of a copy
- * and seeds the checksums of the provisional journal. */
+/* Returns a new cluster id for --force-new-cluster. The low half of the id is kept, because it
+ * marks a test copy and seeds the checksums of the journal of provisional registry writes. */
 uint64_t new_cluster_id_after_force(uint64_t cluster);

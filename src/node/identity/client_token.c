@@ -82,8 +82,9 @@ static bool has_expired(struct node *n, const struct kv_version *v, const struct
     return end_ms && end_ms <= loop_wall_ms(n->loop);
 }
 
-/* A token from a clock that was far ahead would outlive its TTL by as much. It is refused but not
- * deleted, because it may be the present clock that is wrong. */
+/* True if the token's creation time is far in the future. A token that was issued while the clock
+ * was ahead would stay valid for longer than its TTL. Such a token is refused but not deleted,
+ * because the current clock may be the wrong one. */
 static bool is_from_the_future(const struct node *n, const struct bearer_token *t)
 {
     return t->expires_ms && t->created_ms > loop_wall_ms(n->loop) + TOKEN_AHEAD_MS_MAX;
@@ -136,8 +137,9 @@ enum err client_token_authenticate(struct node *n, struct span text, struct span
     struct bearer_token t;
     struct span key = client_token_store_key(n, text, index);
     enum err e = key.len ? client_token_load_if_valid(n, key, &t) : ERR_AUTH_TOKEN;
-    /* Only the Vault API enforces policies, bound networks and use counts, so other APIs reject
-     * such tokens. That includes a user's token, if a policy with a "deny" binds the user. */
+    /* Reject a token that is restricted by policies, source networks or a use count, because only
+     * the Vault API enforces these restrictions. Also reject it if a policy with a "deny" rule
+     * applies to its user. */
     if (e == ERR_OK &&
         (t.chosen || t.networks.len || t.uses || n->subsystems.hooks->vault_token_has_deny(n, &t)))
         e = ERR_AUTH_TOKEN;
@@ -162,7 +164,8 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
     t->origin = credential_describe_password(n, t->user, &n->turn);
     if (created && span_starts(t->user, SPAN(ACCOUNT_USER_PREFIX))) {
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_KEY };
-    } else if (!t->origin.password.len) { /* created with a certificate or an OIDC token */
+    } else if (!t->origin.password.len) {
+        /* A user without a password obtained the token with a certificate or an OIDC token. */
         t->origin.kind = BEARER_ORIGIN_NONE;
         t->origin.ends_ms = loop_wall_ms(n->loop) + BEARER_TTL_DEFAULT_S * 1000LL;
     }
@@ -176,7 +179,8 @@ struct bearer_origin client_token_get_root_credential(struct node *n, const stru
 {
     struct bearer_token first = *t;
     find_first_ancestor(n, &first);
-    /* In case the leader's periodic scan has not yet recorded this old token's credential. */
+    /* Infer the credential of a token from before cluster version 10, in case the leader's periodic
+     * scan has not recorded it yet. */
     infer_origin(n, &first);
     if (first.origin.kind == BEARER_ORIGIN_KEY && !first.origin.id.len)
         first.origin.id = credential_get_account_key_id(n, &first);

@@ -127,9 +127,9 @@ struct span credential_get_account_key_id(struct node *n, const struct bearer_to
     return k ? arena_copy(&n->turn, span_of(k->id, ACCOUNT_ID)) : SPAN_NONE;
 }
 
-/* Returns when the token's service account stops backing it: the expiry of its key, BEARER_ENDED if
- * that has already happened, or 0 for never. Disabling an account invalidates every token that acts
- * in its name, however the token was obtained. */
+/* Returns when the token becomes invalid because of its service account: the expiry time of the
+ * account key, BEARER_ENDED if it is already invalid, or 0 for never. Disabling an account
+ * invalidates all its tokens, however they were obtained. */
 static int64_t account_end_ms(struct node *n, const struct bearer_token *t)
 {
     struct account a;
@@ -146,7 +146,8 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t)
 {
     const struct bearer_origin *o = &t->origin;
     bool session = o->kind == BEARER_ORIGIN_SESSION || o->kind == BEARER_ORIGIN_JWT;
-    /* A certificate's origin has a fingerprint only if the user had a password at that time. */
+    /* A password change invalidates the token. For a token obtained with a client certificate, this
+     * applies only if the user had a password at that time. */
     if ((session || o->kind == BEARER_ORIGIN_PASSWORD || o->password.len) &&
         !span_equal(o->password, password_fingerprint(n, t->user, &n->turn)))
         return BEARER_ENDED;

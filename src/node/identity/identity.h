@@ -39,7 +39,8 @@ enum {
     /* How long a call with an unknown service account key waits for this member to catch up. */
     LOGIN_CATCH_UP_MS = 1000,
     LOGIN_THREADS_MAX = 64,
-    LOGIN_TRIES = 5,       /* attempts of one password check while users or roles keep changing */
+    /* Maximum attempts of a password check that is repeated because users or roles have changed. */
+    LOGIN_TRIES = 5,
     LOGIN_TRUST_MS = 1000, /* lifetime of a connection's cached credential */
     LOGIN_SEEN_MS = 60000, /* a verified password or signed token is cached this long */
 };
@@ -52,7 +53,7 @@ struct proven {
     int64_t until_ms;
 };
 
-/* A client connection's peer, and the credentials that it has presented. */
+/* The remote end of a client connection, and the credentials that it has presented. */
 struct origin {
     int fd;
     bool tls;
@@ -83,10 +84,10 @@ struct caller_ops {
     void (*refuse_http)(struct call *call, enum err e, const char *detail);
 };
 
-/* A service account key that was found in its account. */
+/* A service account key that has been verified against the account's record. */
 struct verified_key {
     int64_t account_revision; /* 0 if no key was verified */
-    int64_t expires_ms;       /* 0: never */
+    int64_t expires_ms;       /* 0 if the key never expires */
     uint8_t token_hash[32];
 };
 
@@ -116,8 +117,8 @@ struct caller {
     bool informed;    /* the issuer's userinfo endpoint has been queried */
     struct span said; /* the credential, in the call's arena; kept if it may be rechecked */
     struct verified_key verified;
-    /* The read index request that the call waits for because its service account key, or the
-     * password of its signed token, is unknown here; 0 if none. */
+    /* The read barrier that the call waits for, or 0. A call waits if this member does not yet know
+     * its service account key, or the password with which its signed token was obtained. */
     uint64_t fence;
     uint64_t index; /* log index that must be applied before the call resumes */
     /* When the call stops waiting to be authenticated; 0 while it waits for a password check. */
@@ -127,8 +128,8 @@ struct caller {
     struct span info;    /* the issuer's userinfo response; empty if none */
     const char *why;     /* why the OIDC login was rejected, shown to the user */
     int64_t session_ms;  /* expiry of the session, in Unix milliseconds */
-    /* The session's name, by which the OIDC issuer's back-channel logout finds it (revoke.h); empty
-     * if the issuer has no such logout. */
+    /* The name by which a back-channel logout from the OIDC issuer finds this session (revoke.h).
+     * Empty if the issuer does not support back-channel logout. */
     struct span session;
     struct span refresh; /* OIDC refresh token; empty if none */
     struct oidc_proof *proof;
@@ -149,9 +150,10 @@ enum { LOGIN_UNPROVEN_BYTES_MAX = 64 << 10 };
  * Fails with ERR_USER_EMPTY, ERR_AUTH_TOKEN or ERR_AUTH_FAILED. */
 enum err login_check_body_size(const struct call *call, size_t bytes) MUST_CHECK;
 
-/* True if the credential with which user opened a stream is no longer valid: an account key or
- * Vault token was revoked or expired, a token was logged out, or the password changed, which also
- * revokes the tokens obtained with it. Once true, the result stays true. */
+/* True if the credential with which `user` opened a stream is no longer valid. A service account
+ * key or Vault token may have been revoked or have expired, or a token may have been logged out. A
+ * password change invalidates both the password and the tokens obtained with it. Once true, the
+ * result stays true. */
 bool login_credential_is_revoked(struct call *call, struct span user);
 /* True if the call's credential must still be checked against up-to-date state, because another
  * member may have revoked it. */
@@ -163,7 +165,8 @@ void login_on_mesh_ca_changed(struct node *n); /* clears the cache of verified c
 /* Revokes the token that the call presented. The call gets its reply once the revocation is
  * applied. Returns false if the call has no valid token or the token needs no revocation. */
 bool login_revoke_callers_token(struct call *call);
-/* Returns NULL, or how to revoke the call's credential if a logout cannot. */
+/* If logging out cannot revoke the call's credential, returns a message that says how to revoke it.
+ * Otherwise returns NULL. */
 const char *login_why_logout_keeps_credential(struct call *call);
 
 /* Sets r's author and auth revision from the caller's current identity; the author is empty for an
@@ -195,9 +198,9 @@ void login_hash_secret(struct span secret, uint8_t hash[BEARER_HASH]);
 /* Sets the identity of a caller that the API has authenticated itself. If granted is set, the API
  * has also authorized the request, so the user's roles are not checked. */
 void login_set_identity(struct call *call, struct span name, bool granted);
-/* Starts checking a password against the given bcrypt hash, which may be empty, for a user that the
- * API stores itself. If the call has no saved credential (caller.said), nothing is cached and the
- * result is only in caller.err. */
+/* Starts checking a password against the given bcrypt hash, which may be empty. This is for APIs
+ * that store their own users. If the call has no saved credential (caller.said), the result is only
+ * stored in caller.err and is not cached. */
 enum err login_check_password_hash(struct call *call, struct span user, struct span password,
                                    struct span hash) MUST_CHECK;
 
@@ -218,8 +221,8 @@ int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a 
 struct bearer_origin credential_describe_caller(struct call *call, struct span token);
 struct bearer_origin credential_describe_password(struct node *n, struct span user,
                                                   struct arena *arena);
-/* Returns when the credential with which the Vault token t was obtained expires or expired, in Unix
- * milliseconds, according to the replicated state. 0 means never. */
+/* Returns the expiry time of the credential that was used to obtain the Vault token t, according to
+ * the replicated state. The time is in Unix milliseconds and may be in the past; 0 means never. */
 int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);
 
 /* ---- client_token.c: Vault tokens (core/bearer) ---- */
@@ -240,13 +243,15 @@ enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */
 
 /* auth_start_reconciling brings a user or role to its desired state (the goal) with one atomic
- * command, and then resumes the call. Below MACHINE_LEVEL_AUTH_UPDATE it proposes one change at a
- * time, revocations first, and other requests can see the intermediate states.
+ * command, and then resumes the call. Below cluster version MACHINE_LEVEL_AUTH_UPDATE it proposes
+ * one change at a time, revocations first, and other requests can see the intermediate states.
  *
  * It returns true if it finished at once; *e is then ERR_OK if the goal is met, or else the error
- * of the first step. If it returns false, done is called later with the result, which is
- * ERR_TOO_MANY_REQUESTS after RECONCILE_STEPS_MAX steps. The goal and its data must live as long as
- * the call. With by_node, the commands run as the node rather than as the caller. */
+ * of the first step. If it returns false, `done` is called later with the result, which is
+ * ERR_TOO_MANY_REQUESTS after RECONCILE_STEPS_MAX steps.
+ *
+ * The goal and its data must live as long as the call. With by_node, the commands run with the
+ * server's permissions instead of the caller's. */
 /* Most auth commands proposed to reconcile one user or role; reached only if concurrent changes
  * interfere. */
 enum { RECONCILE_STEPS_MAX = 1000 };
@@ -314,6 +319,6 @@ void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, stru
 void oidc_handle_backchannel_logout(struct call *call);
 void oidc_continue_backchannel_logout(struct call *call);
 
-/* True if the user is a disabled service account. Its roles then count for nothing, also in what it
- * has scheduled, started or approved. */
+/* True if the user is a disabled service account. Its roles then grant no permissions, not even for
+ * work that it scheduled, started or approved earlier. */
 bool account_user_is_disabled(struct node *n, struct span user);

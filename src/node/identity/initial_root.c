@@ -1,9 +1,9 @@
-/* --initial-root-password-file: creates the user root and enables authentication at the first
- * start. Until then the member serves no client (cluster_lacks_required_auth).
+/* Implements --initial-root-password-file, which creates the user root and enables authentication
+ * at the first start. Until then the member serves no client (cluster_lacks_required_auth).
  *
- * Every member with the flag proposes the next missing step as an anonymous caller. A second
- * USER_ADD fails, and so does any step that is applied after AUTH_ENABLE, so members that race
- * agree, and an existing password is never replaced. */
+ * Every member with the flag proposes the next missing step as an anonymous caller. Members may
+ * race safely: a second USER_ADD fails, and so does any step applied after AUTH_ENABLE. An existing
+ * password is therefore never replaced. */
 #include <stdio.h>
 #include "base/check.h"
 #include "base/text.h"
@@ -31,14 +31,15 @@ bool initial_root_read_password(struct node *n)
     if (!path[0] || replica_auth_enabled_on_disk(n))
         return true;
     bool good = cipher_text_file(path, password, sizeof(password), why) == ERR_OK;
-    if (good && !utf8_valid(span_text(password))) { /* neither gRPC nor JSON could carry it */
+    /* Clients could not send a password that is not UTF-8 in gRPC or JSON. */
+    if (good && !utf8_valid(span_text(password))) {
         snprintf(why, sizeof(why), "its first line is not UTF-8 text: %.200s", path);
         good = false;
     }
     if (good) {
         *root = (struct initial_root){ .waiter.ops = &ops, .node = n };
         login_fill_random(salt, sizeof(salt));
-        /* No client is served yet, so the time that this takes delays nobody. */
+        /* Hashing blocks this thread, which is harmless because no client is being served yet. */
         password_hash(span_text(password), (int)n->params.bcrypt_cost, salt, root->hash);
     } else {
         slog(SLOG_ERROR, "cannot use initial-root-password-file", "error=%s password_bytes_max=%d",

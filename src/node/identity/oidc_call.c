@@ -104,8 +104,9 @@ enum err oidc_start_code_exchange(struct call *call, const struct oidc_authoriza
     return ERR_OK;
 }
 
-/* Returns false if OIDC discovery has already found the issuer's endpoint (`known`). Otherwise
- * suspends the call until discovery finishes, or rejects it, and returns true. */
+/* Returns false if `known` is set, meaning that OIDC discovery has already found the endpoint that
+ * the call needs. Otherwise returns true, after rejecting the call or suspending it until discovery
+ * finishes. */
 static bool wait_for_discovery(struct call *call, bool known)
 {
     const struct oidc *o = call->node->state.identity->oidc;

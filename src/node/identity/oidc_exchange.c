@@ -1,6 +1,6 @@
-/* The requests to the issuer for one login: the token endpoint, with the client secret where the
- * issuer expects it (RFC 6749 2.3.1), and userinfo if the token lacks claims (OpenID Connect Core
- * 5.3, 5.4). */
+/* Sends the requests to the OIDC issuer for one login. The first goes to the token endpoint, with
+ * the client secret in the header or form (RFC 6749 2.3.1). If the token lacks claims, a second
+ * goes to the userinfo endpoint (OpenID Connect Core 5.3, 5.4). */
 #include "base/format.h"
 #include "base/text.h"
 #include "node/identity/oidc_int.h"

@@ -27,7 +27,8 @@ static const char *validate_settings(struct oidc *o)
     const struct params *p = &o->node->params;
     if (!fetch_allows(o->is.issuer))
         return "oidc-issuer must be an https: address";
-    /* The issuer's URL is shown to everyone who may log in. */
+    /* Refuse credentials in the issuer's URL, because the URL is shown to anyone who tries to log
+     * in. */
     const char *host = strstr(o->is.issuer, "//");
     if (host && host[2 + strcspn(host + 2, "/@")] == '@')
         return "oidc-issuer must not contain a user or a password";

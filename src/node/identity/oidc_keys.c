@@ -233,8 +233,8 @@ void oidc_stop_waiting_for_keys(struct call *call)
 
 enum { TRIES_MAX = 8 }; /* candidate keys tried for one token */
 
-/* True if the key is a candidate for the token: the key that the token's "kid" names or, without a
- * "kid", any key without an ID or the issuer's only key (OpenID Connect Core 10.1). */
+/* True if the key may have signed the token. If the token has a "kid", the key must have that ID.
+ * Otherwise the key must have no ID, or be the issuer's only key (OpenID Connect Core 10.1). */
 static bool is_candidate(const struct oidc *o, const struct oidc_checker *c,
                          const struct jwt_parts *t)
 {
@@ -257,8 +257,8 @@ static const struct oidc_checker *find_signer(const struct oidc *o, const struct
     return NULL;
 }
 
-/* An issuer may replace a key but keep its ID, so even a wrong signature may verify after a
- * refetch. */
+/* Sets *again if fetching the issuer's keys again might help. That includes a wrong signature,
+ * because an issuer may replace a key but keep its ID. */
 enum oidc_fault oidc_verify_signature(struct oidc *o, struct span token, struct jwt_parts *parts,
                                       struct span *signer, bool *again, const char **why)
 {

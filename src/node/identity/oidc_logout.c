@@ -8,8 +8,8 @@
 #include "node/identity/oidc_int.h"
 
 enum {
-    /* A session's name has this many bytes of the subject's hash, and as many of the session ID's
-     * hash. */
+    /* A session's name consists of two hashes of this many bytes each: one of the OIDC subject and
+     * one of the session ID. */
     NAME_BYTES = 16,
     BATCH_SESSIONS = TXN_MAX / 2,
 };

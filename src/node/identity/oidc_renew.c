@@ -82,7 +82,8 @@ static bool apply_refresh(struct oidc_session *s)
                                      &ends_ms) ||
         ends_ms < s->ends_ms)
         return false;
-    if (refresh.len) { /* the previous refresh token may now be invalid */
+    /* Store the new refresh token, because the previous one may now be invalid. */
+    if (refresh.len) {
         buf_close_wiped(&s->refresh);
         buf_open(&s->refresh, &n->alloc);
         buf_span(&s->refresh, refresh);

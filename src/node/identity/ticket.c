@@ -31,9 +31,9 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
     struct bearer_origin o = credential_describe_caller(call, call->caller.said);
     struct buf bytes;
-    /* Omits the credential's expiry if it moves with the clock or lies after the ticket's own. A
-     * moving expiry would change the response's ETag; a session is looked up when the ticket is
-     * used instead. */
+    /* Leave the credential's expiry out of the ticket if the ticket expires first. Also leave it
+     * out for a session, whose expiry keeps advancing and would change the response's ETag. The
+     * session is looked up when the ticket is used instead. */
     if (o.kind == BEARER_ORIGIN_SESSION || o.ends_ms / 1000 > end_s)
         o.ends_ms = 0;
     buf_open(&bytes, call->arena.alloc);

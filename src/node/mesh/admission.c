@@ -119,7 +119,9 @@ const char *mesh_check_join_token(struct mesh_call *c, struct txn *t)
     if (mesh_now_s(n) >= join.until_s)
         return "the join token has expired";
     if (span_equal(join.last, request))
-        return NULL; /* a retry with the same CSR, after a lost response */
+        /* Accept a retry with the same CSR without counting a use; the response may have been
+         * lost. */
+        return NULL;
     if (!join.uses)
         return "the join token is used up";
     join.uses--;

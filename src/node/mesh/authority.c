@@ -119,8 +119,8 @@ static enum err new_issuer(struct ca_change *x, struct authority_signer *s, stru
     return e == ERR_OK ? sign_revocations(x, s) : e;
 }
 
-/* Creates a root and its issuer. If export is not NULL, the root key is written to that response
- * instead of being stored. */
+/* Creates a root certificate and an issuing (intermediate) certificate. If `export` is not NULL,
+ * the root key is written to that response instead of being stored. */
 static enum err new_root(struct ca_change *x, struct authority_signer *s, struct jsonw *export)
 {
     struct span key = x509_generate_key(x->arena);
@@ -258,8 +258,8 @@ static void check_instance(void *context, const struct catalog_instance *i)
     arena_reset(&l->scratch);
 }
 
-/* True if a rotation may still wait for sidecars and regions. It stops waiting well before the old
- * issuer expires. */
+/* True if a CA rotation may keep waiting for sidecars and regions to catch up. It stops waiting
+ * well before the old issuing certificate expires. */
 static bool may_wait(const struct node *n)
 {
     const struct authority *a = &n->state.mesh->authority;
@@ -394,7 +394,8 @@ void mesh_tick_ca_rotation(struct node *n)
 
 /* ---- verifying a backup ---- */
 
-/* An empty `sealed` is no error: the operator keeps that key, or the signer is unused. */
+/* Returns false if the encrypted private key `sealed` cannot be decrypted. An empty `sealed` is
+ * valid: either the operator keeps that key outside confman, or the signer is unused. */
 static bool verify_key(struct node *n, struct span certificate, struct span sealed, size_t *opened)
 {
     struct span key;
@@ -408,7 +409,7 @@ static bool verify_shared_ca(struct node *n, struct span name, struct span value
 {
     struct authority a;
     if (name.len)
-        return true; /* another key with the same prefix */
+        return true; /* Skip store keys that merely start with the CA record's key. */
     bool good = authority_read(value, &n->turn, &a);
     for (size_t i = 0; good && i < authority_signer_count(&a); i++)
         good = verify_key(n, a.signers[i].root, a.signers[i].root_key, opened) &&

@@ -166,7 +166,8 @@ static void on_state_installed(struct node *n)
     for (size_t i = 0; i < found.n; i++)
         config_changed(n, found.items[i]);
     mesh_load_ca(n);
-    registry_resend_services(n, SPAN("*"), SPAN("*")); /* configs may have been removed */
+    /* Resend all services to their subscribers, because mesh configs may have been removed. */
+    registry_resend_services(n, SPAN("*"), SPAN("*"));
     m->seen_version = UINT64_MAX;
 }
 
@@ -193,7 +194,8 @@ static void on_tick(struct node *n)
 {
     n->state.mesh->logged = 0;
     follow_regions(n);
-    /* Sends any change of the regions' order, and retries streams whose clients were too slow. */
+    /* Push to the xDS streams. This sends any change in the regions' order of distance, and retries
+     * streams that were skipped because their clients read too slowly. */
     mesh_schedule_xds_push(n);
     if (!cluster_can_serve_reads(n) || !registry_catalog(n) || n->machine.level < MESH_LEVEL)
         return;

@@ -18,7 +18,7 @@
 
 enum {
     MESH_LEVEL = 8,         /* cluster version from which only administrators can write CA keys */
-    MESH_REGIONS_LEVEL = 9, /* cluster version from which regions have their own issuers */
+    MESH_REGIONS_LEVEL = 9, /* cluster version from which each region has its own issuing CA */
     MESH_UPKEEP_MS = 3000,
     /* Maximum number of instances that the status lists as delaying a CA rotation. */
     MESH_WAITING_MAX = 20,
@@ -37,7 +37,7 @@ struct mesh {
     bool has_authority;
     uint8_t level;                    /* cluster version at which the CA was loaded */
     struct authority authority;       /* in-memory copy of the stored CA */
-    struct authority_regions regions; /* in-memory copy of the regions' records */
+    struct authority_regions regions; /* in-memory copy of each region's CA record */
     uint64_t table;                   /* hash of the region names */
     struct authority_trust trust;
     struct arena memory;
@@ -119,7 +119,7 @@ enum err mesh_explain_caller_access(struct mesh_call *c);
 void mesh_load_ca(struct node *n);
 void mesh_tick_ca_rotation(struct node *n);
 void mesh_write_ca_status(struct mesh_call *c);
-/* Decrypts the stored private key of a certificate. */
+/* Decrypts the stored private key that belongs to a certificate. */
 enum err mesh_decrypt_key(struct node *n, struct span certificate, struct span sealed,
                           struct arena *arena, struct span *key);
 /* Generates a new issuing certificate and key in *s. region is empty for the issuer that all

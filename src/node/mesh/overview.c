@@ -119,7 +119,8 @@ void mesh_append_service_settings(struct node *n, const struct mesh_name *of, bo
     jsonw_object(&w);
     jsonw_put_text(&w, "domain", m->authority.domain);
     jsonw_put_text(&w, "traffic", source.text);
-    /* A missing config would mean that all may call, so the rules are then left unknown. */
+    /* Omit the caller rules while this region lacks its copy of the configs. A missing config would
+     * be read as allowing all callers. */
     if (rules && region_check_config_copy(n->machine.region) == ERR_OK) {
         xds_load_caller_rules(n->machine.kv, *of, &n->turn, &callers, sources);
         source = sources[MESH_ALLOW];

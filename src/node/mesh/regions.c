@@ -30,8 +30,8 @@ static uint64_t table_hash(const struct node *n)
     return hash;
 }
 
-/* Drops issuers that no trusted root has signed. Below cluster version 9, users other than root
- * could write a region's record. */
+/* Drops issuing certificates that no trusted root has signed. They could be forged, because below
+ * cluster version 9 users other than root could write a region's CA record. */
 static void keep_signed_issuers(struct node *n, struct authority_region *r)
 {
     struct x509_cert_info facts;
@@ -94,8 +94,8 @@ static struct authority_region *update_begin(struct region_update *u, struct nod
     return u->all.items;
 }
 
-/* Creates this region's own issuer for each shared (all-region) issuer that has none yet. If
- * root_key is empty, the stored root keys are used. */
+/* Creates this region's issuing certificates. The region needs one for each issuing certificate in
+ * the CA record that all regions share. If root_key is empty, the stored root keys are used. */
 static enum err make_issuers(struct region_update *u, struct span root_key, size_t *made)
 {
     const struct authority *a = &u->node->state.mesh->authority;
@@ -105,7 +105,8 @@ static enum err make_issuers(struct region_update *u, struct span root_key, size
         if (authority_find_regional_issuer(own, s.issuer) || (!root_key.len && !s.root_key.len))
             continue;
         enum err e = mesh_create_issuer(u->node, a->domain, own->name, root_key, u->arena, &s);
-        /* During a rotation there are two roots, and root_key belongs to the other. */
+        /* root_key does not match this root. That is expected during a rotation, when there are two
+         * roots. */
         if (e == ERR_BAD_REQUEST)
             continue;
         if (e != ERR_OK)

@@ -29,7 +29,7 @@ static void finish(struct mesh_call *c, enum err e)
     call_answer_http(call, &a);
 }
 
-/* True if the verb creates or retires certificates of the CA, which a wrong clock would break. */
+/* True if the request creates or retires CA certificates, and therefore needs a correct clock. */
 static bool dates_the_ca(enum mesh_verb verb)
 {
     return verb == MESH_INIT || verb == MESH_ROTATE || verb == MESH_RENEW;
@@ -109,9 +109,9 @@ static const struct call_ops ops = {
     .run = run, .committed = committed, .refused = refused, .gone = on_call_gone
 };
 
-/* Fetching the root certificates needs no login, nor does requesting a certificate, which is
- * authorized by a token or the old certificate. Sidecars need both requests to stay in the mesh, so
- * neither is rate limited, and a renewal needs no quorum. */
+/* Two requests need no login: fetching the root certificates, and requesting a certificate, which
+ * is authorized by a token or the old certificate. Neither is rate limited, because sidecars need
+ * both to stay in the mesh. For the same reason a renewal needs no quorum. */
 void mesh_handle_rest(struct call *call)
 {
     struct mesh_call *c = ARENA_NEW(&call->arena, struct mesh_call);

@@ -27,7 +27,7 @@ struct seen_line {
 struct summary {
     struct arena *arena;
     struct tree lines;
-    /* Hashes of the client reports already added, because many clients report the same. */
+    /* Hashes of the xDS client reports already added, used to skip duplicates. */
     struct map known;
     struct buf text;
 };

@@ -60,8 +60,9 @@ static enum xds_host find_host(void *node, struct span name, struct catalog_addr
     return status == RESOLVER_PENDING ? XDS_HOST_PENDING : XDS_HOST_UNKNOWN;
 }
 
-/* Without its configs, a region would send every proxy the default rule, which admits all callers.
- * A proxy whose stream ends keeps what it has. Returns true if the streams were ended. */
+/* Ends all xDS streams if this region lacks its copy of the configs, and returns true if it did.
+ * Otherwise every proxy would be sent the default rule, which admits all callers. A proxy whose
+ * stream ends keeps its last configuration. */
 static bool end_streams_without_configs(struct node *n)
 {
     enum err e = region_check_config_copy(n->machine.region);

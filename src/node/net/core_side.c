@@ -42,8 +42,8 @@ static void close_stream(struct net_thread *t, struct net_stream *s)
     t->net->options.events->closed(s);
 }
 
-/* Schedules the core thread's half of a stream to be closed, if its response is small. The network
- * thread applies the same size limit and then sends no close event. */
+/* Schedules the core thread's side of a stream to be closed, if the response is small. The network
+ * thread uses the same size limit, and sends no close event for such a stream. */
 void net_thread_finish_stream(struct net_stream *s)
 {
     struct net_thread *t = s->conn->thread;
@@ -211,8 +211,8 @@ static void dispatch_event(struct net_thread *t, struct batch *b, const struct r
 
 /* ---- batches ---- */
 
-/* Dispatches the events from a network thread. The time budget per loop iteration is the one that
- * applies without network threads; the remaining events wait for the next iteration. */
+/* Dispatches the events from a network thread, within the same time budget per loop iteration as a
+ * server without network threads. The remaining events wait for the next iteration. */
 static void on_mail(void *context)
 {
     struct net_thread *t = context;

@@ -31,7 +31,8 @@ static void handshake_done(struct job *job)
     } else {
         tls_close(h->tls);
     }
-    mem_wipe(h->clear.data, h->clear.len); /* may hold a first request sent with the handshake */
+    /* The plaintext may hold a request that arrived with the handshake. */
+    mem_wipe(h->clear.data, h->clear.len);
     buf_close(&h->in);
     buf_close(&h->clear);
     buf_close(&h->wire);

@@ -157,7 +157,8 @@ static void run_command(struct far *f, const struct batch *b, const struct recor
     else if (r->kind == ORDER_SECRET)
         net_mark_sensitive(&r->far->local);
     else if (r->far->gone)
-        return; /* the core did not know yet that the connection is gone */
+        /* The core thread sent this command before it learned that the connection is closed. */
+        return;
     else if (r->stream)
         run_stream_command(b, r);
     else

@@ -222,7 +222,8 @@ void io_thread_report_sent_bytes(struct net_conn *c)
         if (taken == s->local.written || s->local.finished)
             unlist(s);
     }
-    /* For streams and complete responses, the core only needs to know whether the connection is
+    /* For HTTP/2 streams and complete HTTP/1.1 responses, report unsent bytes only once they reach
+     * OUTPUT_BYTES. The core thread only needs to know whether the connection's output buffer is
      * full. */
     size_t queued = net_conn_unsent_bytes(c);
     int64_t taken = c->written - (int64_t)(c->written || queued >= OUTPUT_BYTES ? queued : 0);

@@ -21,8 +21,8 @@ struct lingering {
 
 void socket_close(struct net_loop *on, int fd)
 {
-    net_counter_add(on, NET_CLOSED,
-                    1); /* count first: the peer may reconnect as soon as we close */
+    /* Update the counter before closing, because the peer may reconnect immediately. */
+    net_counter_add(on, NET_CLOSED, 1);
     tcp_close(fd);
 }
 
@@ -80,7 +80,8 @@ void linger_close_all(struct net_loop *on)
     while (on->lingering) {
         int fd = on->lingering->fd, reads = 0;
         while (reads < LAST_READS && tcp_read(fd, on->read_buffer, READ_BYTES) > 0)
-            reads++; /* unread input would cause a reset */
+            /* Discard pending input, because closing with unread input causes a TCP reset. */
+            reads++;
         finish_linger(on->lingering);
     }
 }

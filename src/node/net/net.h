@@ -50,7 +50,7 @@ struct net_stream {
     bool finished;     /* the response is complete, or the input is malformed */
     struct grpc_reader reader;
     size_t message_start;
-    /* Position, from 1, in the network thread's list of streams to close; 0 if not listed. */
+    /* One-based position in the network thread's list of streams to close; 0 if not listed. */
     size_t finished_place;
     int64_t written, taken; /* bytes passed to the network thread, and bytes that it has sent */
 };
@@ -79,9 +79,10 @@ void net_preparsed_release(struct net_preparsed *p); /* may be called after net_
 
 /* Callbacks for network events. Spans are valid only during the call unless noted otherwise. */
 struct net_events {
-    /* Called when the TLS handshake is complete, before any request. peer is the name in the
-     * client's certificate (buf_sized) followed by the certificate in DER. If the client claims a
-     * mesh identity, peer is only the unverified PEM. */
+    /* Called when the TLS handshake is complete, before any request. `peer` holds the name from the
+     * client's certificate, with a length prefix (buf_sized), followed by the certificate in DER.
+     * If `mesh` is set, the client claims a mesh identity, and `peer` holds only its unverified
+     * certificate in PEM. */
     void (*secured)(struct net_conn *c, bool mesh, struct span peer);
     void (*refused)(struct net_conn *c, const char *why); /* the TLS handshake failed */
     /* Delivers an HTTP/1.1 request. Its spans stay valid, and no other request is delivered, until
@@ -145,7 +146,8 @@ void net_tick(struct net *net);                    /* called every second; enfor
 void net_stop_accepting_requests(struct net *net); /* stops accepting new requests */
 void net_shut_down(struct net *net); /* closes all connections and joins all threads */
 
-int64_t net_socket_count(const struct net *net); /* includes lingering sockets */
+/* Includes sockets that are in a lingering close (linger.c). */
+int64_t net_socket_count(const struct net *net);
 /* Bytes used by the node's allocator and the network threads. */
 size_t net_memory_used_bytes(const struct net *net);
 void net_collect_metrics(const struct net *net, struct metrics *m, struct gauges *g);
@@ -192,8 +194,8 @@ void net_release_conn(struct net_conn *c);
  * also point to other memory that the caller leaves unchanged until net_poll_deferred_encoded
  * returns true. */
 
-/* Returns the arena for deferred responses, which is valid for this loop iteration. The connection
- * must belong to a network thread. */
+/* Returns the arena for responses that a network thread will encode (deferred responses). It is
+ * valid for this loop iteration. The connection must belong to a network thread. */
 struct arena *net_deferred_arena(struct net_conn *c);
 void net_send_deferred_http1_response(struct net_conn *c, int status,
                                       const struct http_header *headers, size_t n,
@@ -202,8 +204,8 @@ void net_stream_write_deferred(struct net_stream *s, const struct deferred *data
 /* Sends a gRPC message. If send_headers is true, the response headers are sent first. */
 void net_grpc_send_deferred_message(struct net_stream *s, bool send_headers,
                                     const struct deferred *message);
-/* Returns true if all deferred responses so far have been encoded or dropped. Otherwise the event
- * loop is woken when they have. */
+/* Returns true if the network threads have encoded or dropped all responses handed to them so far.
+ * Otherwise returns false, and the event loop is woken once they have. */
 bool net_poll_deferred_encoded(struct net *net);
 
 /* ---- stream.c: responses on an HTTP/2 stream ---- */
@@ -211,7 +213,8 @@ bool net_poll_deferred_encoded(struct net *net);
 void net_stream_send_headers(struct net_stream *s, const struct http_header *headers, size_t n,
                              bool end);
 void net_stream_write(struct net_stream *s, struct span data, bool end);
-/* Resets the stream with the code CANCEL, or else INTERNAL_ERROR. */
+/* Resets the HTTP/2 stream, with the code CANCEL if `cancel` is set and INTERNAL_ERROR
+ * otherwise. */
 void net_stream_reset(struct net_stream *s, bool cancel);
 size_t net_stream_unsent_bytes(const struct net_stream *s);
 

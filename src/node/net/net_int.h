@@ -13,12 +13,13 @@
 enum {
     READ_BYTES = 256 << 10, /* size of the shared read buffer */
     SMALL_BYTES = 64 << 10, /* output up to this size is sent in every iteration */
-    SEND_US = 2000,         /* time per iteration shared by connections with more output */
-    INPUT_BYTES = 1 << 20,  /* limit on one connection's unparsed input */
+    /* Time budget per loop iteration for connections with more than SMALL_BYTES of output. */
+    SEND_US = 2000,
+    INPUT_BYTES = 1 << 20, /* limit on one connection's unparsed input */
     HANDSHAKE_THREADS_MAX = 8,
 };
 
-/* The loop's thread writes these counters, and the core reads them. */
+/* The thread that runs the event loop writes these counters, and the core thread reads them. */
 enum net_counter {
     NET_RECEIVED_BYTES,
     NET_SENT_BYTES,
@@ -33,13 +34,14 @@ struct net_loop {
     const struct net_events *events;
     struct loop *loop;
     struct alloc *alloc, *pool;
-    struct transport *transports;         /* all transports, newest first */
-    struct transport *dirty, **dirty_end; /* transports with work at the end of the iteration */
-    void (*flushed)(struct net_conn *c);  /* called after each send attempt; may be NULL */
-    size_t sent_in_turn;                  /* bytes sent by the last transports_flush */
-    bool again;                           /* the next iteration has work */
-    bool secrets_came;                    /* a secret passed through in this iteration */
-    uint8_t *read_buffer;                 /* shared by all connections */
+    struct transport *transports; /* all transports, newest first */
+    /* List of transports that need processing at the end of this loop iteration. */
+    struct transport *dirty, **dirty_end;
+    void (*flushed)(struct net_conn *c); /* called after each send attempt; may be NULL */
+    size_t sent_in_turn;                 /* bytes sent by the last transports_flush */
+    bool again;                          /* the next iteration has work */
+    bool secrets_came;                   /* a connection carried a secret in this loop iteration */
+    uint8_t *read_buffer;                /* shared by all connections */
     struct buf output_spare; /* shared output buffer, used by one connection at a time */
     struct http1_limits http1;
     struct http1_large large;

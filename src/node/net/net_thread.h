@@ -12,12 +12,13 @@
 #include "node/net/preparse.h"
 
 enum {
-    /* A thread stops reading while the core's backlog of its events exceeds this size. Each record
-     * counts as RECORD_COST bytes plus its data. */
+    /* A network thread stops reading when more than this many bytes of its events wait for the core
+     * thread. Each event counts as RECORD_COST bytes plus its data. */
     NET_BACKLOG_BYTES_MAX = 1 << 20,
     RECORD_COST = 256,
-    /* The core closes a stream as soon as it has queued a response up to this size. A stream with a
-     * larger response stays until that is sent, so that it counts toward answer-bytes-max. */
+    /* The core thread closes a stream as soon as it has queued a response of at most this size.
+     * With a larger response, the stream stays open until the response is sent, so that it counts
+     * toward --answer-bytes-max. */
     NET_EARLY_CLOSE_BYTES_MAX = 16 << 10,
 };
 
@@ -41,14 +42,14 @@ enum event_kind {
     EVENT_RECALLED, /* acknowledges ORDER_RECALL; has no connection */
 };
 
-/* Commands for the thread. Each corresponds to a function of net.h. */
+/* Commands from the core thread to a network thread. Each corresponds to a function of net.h. */
 enum order_kind {
     ORDER_ADOPT,
     ORDER_TICK,
     ORDER_STOP,
     ORDER_END,
     ORDER_RECALL,
-    ORDER_ANSWER, /* the record's second_flag is set if the body is deferred */
+    ORDER_ANSWER, /* The record's second_flag is set if the network thread must encode the body. */
     ORDER_BEGIN_CHUNKS,
     ORDER_BEGIN_WEBSOCKET,
     ORDER_FORGET_REQUEST,
@@ -74,11 +75,12 @@ enum order_kind {
 struct record {
     uint8_t kind;
     bool flag, second_flag;
-    bool has_preparsed; /* owns the batch's next pre-parsed request */
+    /* True if the next request in the batch's `preparsed` list belongs to this record. */
+    bool has_preparsed;
     uint32_t stream;
     struct io_thread_conn *far;
     union {
-        struct net_conn *conn; /* the core's connection */
+        struct net_conn *conn; /* the core thread's struct for the connection */
         const struct deferred *deferred;
     };
     int64_t number;
@@ -102,9 +104,10 @@ struct batch {
     struct buf bytes;
     VEC(struct record) records;
     size_t replayed;
-    size_t copied; /* bytes copied into the arena, plus deferred bytes */
-    /* Flow-control credit for the network thread: the cost of its event batches that the core has
-     * processed. */
+    /* Bytes copied into the arena, plus the size of the responses that remain to be encoded. */
+    size_t copied;
+    /* Flow-control credit for the network thread: the total size of its event batches that the core
+     * thread has finished processing. */
     size_t credit;
     const struct net_head *head; /* the last request head copied; reused if the next one is equal */
     /* Pre-parsed requests: new ones travel to the core thread, and used ones back to the network
@@ -113,12 +116,12 @@ struct batch {
     struct batch *next_spare;
 };
 
-/* The batches that one side of the exchange fills and recycles. */
+/* The batches that one thread fills, sends to the other thread, and reuses. */
 struct batches {
     struct batch *open; /* being filled; NULL if there is nothing to send */
     struct batch *spares;
     int n_spares;
-    const struct alloc *like; /* batches are wiped if this allocator wipes */
+    const struct alloc *like; /* Batches zero their freed memory if this allocator does. */
 };
 
 struct batch *
@@ -180,12 +183,13 @@ struct net_thread {
     struct batches batches;
     struct net_conn *conns;
     int64_t conn_count;
-    /* Deferred responses were queued since the network thread was last asked to acknowledge them
-     * (ORDER_RECALL). */
+    /* True if responses were handed to the network thread for encoding since the last ORDER_RECALL,
+     * which asks it to confirm that it has encoded them. */
     bool lent;
-    int recalls;                 /* unacknowledged ORDER_RECALL commands */
-    size_t credit;               /* flow-control credit not yet sent to the network thread */
-    struct preparsed_list spent; /* used requests not yet returned to the thread */
+    int recalls;   /* unacknowledged ORDER_RECALL commands */
+    size_t credit; /* flow-control credit not yet sent to the network thread */
+    /* Finished pre-parsed requests that have not yet been returned to the network thread. */
+    struct preparsed_list spent;
     /* Streams to close at the end of this loop iteration; an entry is NULL if its stream is closed
      * already. */
     VEC(struct net_stream *) finished;
@@ -193,7 +197,7 @@ struct net_thread {
 
 struct net {
     struct net_options options;
-    struct net_loop own; /* used if there are no threads */
+    struct net_loop own; /* the core thread's transports, used if there are no network threads */
     struct net_thread *threads;
     int n_threads;
     int64_t adopted;
@@ -241,7 +245,7 @@ static inline struct record *net_thread_match_last_command(struct net_stream *s,
 struct io_thread_stream {
     struct net_stream local; /* must be first, so that a cast recovers this struct */
     const struct grpc_method *method;
-    bool forgotten; /* the core has closed it and needs no more events */
+    bool forgotten; /* the core thread has closed the stream and needs no more events */
     /* List of streams with written bytes not yet reported as sent. */
     struct io_thread_stream *next, **link;
 };

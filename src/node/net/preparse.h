@@ -22,6 +22,6 @@ void preparsed_list_recycle(struct preparsed_list *free_list, struct preparsed_l
 struct net_preparsed *preparse_request(struct preparsed_list *free_list,
                                        const struct http_request *r, bool copy_request,
                                        bool wipe_on_free);
-/* Loads the request into this CPU's cache; another CPU wrote it. */
+/* Prefetches the request into this CPU's cache, because another CPU wrote it. */
 void preparsed_prefetch(const struct net_preparsed *p);
 void preparsed_free(struct net_preparsed *p);

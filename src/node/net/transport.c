@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "node/net/net_int.h"
 
-/* First byte of a TLS handshake (RFC 8446 5.1), but of no HTTP method. */
+/* The first byte of a TLS handshake (RFC 8446 5.1). No HTTP method starts with it. */
 enum { TLS_HANDSHAKE = 22 };
 
 /* A send takes about 20 us. Without a limit per loop iteration, a ping or an event for every
@@ -47,7 +47,7 @@ void transport_abort(struct transport *t)
 static void transport_end(struct transport *t)
 {
     struct net_loop *l = t->on;
-    t->dirty = true; /* prevents it from being queued again */
+    t->dirty = true; /* prevents the transport from being queued again */
     *(t->prev ? &t->prev->next : &l->transports) = t->next;
     if (t->next)
         t->next->prev = t->prev;
@@ -120,8 +120,9 @@ static void on_end_of_input(struct transport *t)
 static void on_decrypted(struct transport *t, enum err e, struct span clear, bool ended)
 {
     transport_mark_dirty(t);
-    /* A request may be followed by a broken record or a partial TLS message, which makes tls_ready
-     * false again. No request may be delivered before the certificate was checked. */
+    /* Report the completed handshake before delivering any request, so that the certificate is
+     * checked first. Plaintext also proves completion: tls_ready can be false again if a broken
+     * record or a partial TLS message follows the request. */
     if (!t->secured && e == ERR_OK && (clear.len || tls_ready(t->tls)))
         report_secured(t);
     if (t->gone)
@@ -205,15 +206,15 @@ static void on_ready(void *context, int fd, int events)
     if (events & LOOP_READ && may_read(t))
         read_input(t);
     else if (events & LOOP_BROKEN)
-        t->gone = true; /* The socket broke while reading was paused, so it can never resume. */
+        t->gone = true; /* The socket failed while reading was paused, so close the connection. */
     if (events & LOOP_WRITE)
         transport_mark_dirty(t);
 }
 
 /* ---- sending ---- */
 
-/* Gives b the shared output buffer. One buffer serves all connections whose sockets accept their
- * output at once. */
+/* Lends the shared output buffer to b. One buffer is enough for all connections, as long as their
+ * sockets accept all output immediately. */
 static struct buf *acquire_buffer(struct net_loop *l, struct buf *b)
 {
     if (!b->cap) {
@@ -298,7 +299,9 @@ static bool send_output(struct transport *t, size_t most)
 
 static void update_poll_events(struct transport *t)
 {
-    bool waits = t->out.len && !t->dirty; /* a dirty transport is retried anyway */
+    /* A transport that is marked dirty is flushed again anyway, so it need not wait for the
+     * socket. */
+    bool waits = t->out.len && !t->dirty;
     int events = (may_read(t) ? LOOP_READ : 0) | (waits ? LOOP_WRITE : 0);
     if (events != t->events) {
         t->events = events;
@@ -323,8 +326,8 @@ static void flush(struct transport *t)
 {
     if (t->in.len)
         protocol_parse_buffered_input(t);
-    /* If little else was sent in this iteration, a large response goes out in one piece. If
-     * responses were sent in parts, each would need its own buffer. */
+    /* If little has been sent in this iteration, allow a large response to go out in one piece. A
+     * partly sent response would need its own buffer instead of the shared one. */
     size_t sent = t->on->sent_in_turn;
     size_t left = sent < OUTPUT_BYTES ? OUTPUT_BYTES - sent : 0;
     size_t most = t->large ? OUTPUT_BYTES : left > SMALL_BYTES ? left : SMALL_BYTES;

@@ -1,13 +1,13 @@
-/* Keeps a test copy away from the files and addresses that production's settings name. Every
- * setting that names a file that the server writes, or an address that it gives to others, belongs
- * here. Subsystems that only act on other systems check node_is_copy instead. */
+/* Keeps a test copy (`snapshot restore --copy`) from using the production cluster's files and
+ * addresses. This file must handle every setting for a file that the server writes or an address
+ * that it advertises. Subsystems that only act on external systems check node_is_copy instead. */
 #include <stdio.h>
 #include <string.h>
 #include "node/disk/disk.h"
 #include "node/host/new_cluster.h"
 #include "node/offline/offline.h"
 
-/* Replaces a setting that is in use, and adds a warning. */
+/* Overrides a setting that has a value, and adds a warning. */
 static void replace(struct params *p, const char *name, char *setting, const char *value)
 {
     if (!setting[0] || strcmp(setting, value) == 0)
@@ -40,7 +40,8 @@ void copy_isolate_settings(struct params *p)
         return;
     if (strcmp(p->advertise_peer, p->listen_peers) != 0)
         replace(p, "advertise-peer", p->advertise_peer, "");
-    /* The data directory already has the copy's members. */
+    /* Ignore the settings for joining a cluster, because the data directory already holds the test
+     * copy's membership. */
     p->join[0] = p->initial_cluster[0] = 0;
     p->auto_join = false;
 }

@@ -11,7 +11,7 @@
 enum {
     STEP_VERSIONS = 10000,
     PROGRESS_VERSIONS = 1000000,
-    SECTOR = 512, /* a database is a multiple of this, unless a checksum is appended */
+    SECTOR = 512, /* a database file's size is a multiple of this, not counting a checksum */
     HASH_BYTES = DATABASE_HASH_BYTES,
     MAGIC_AT = 16, /* the magic follows the 16-byte page header (bbolt db.go) */
     MAGIC = 0xed0cdaed,
@@ -60,8 +60,9 @@ static enum err check_hash(const struct database *d, struct span *file, char *wh
                             "its checksum is wrong; take another snapshot");
 }
 
-/* A copy of etcd's member/snap/db has no checksum, and is accepted. A file that ends within a
- * sector or has confman's own keys is a backup, so it has lost its checksum. */
+/* Decides whether to accept a file without a checksum. A copy of etcd's member/snap/db never has
+ * one, and is accepted. A file is refused if its size is not a multiple of SECTOR or it contains
+ * confman's reserved keys, because it must then be a backup that has lost its checksum. */
 static enum err check_missing_hash(const struct database *d, const struct machine *m, char *why)
 {
     if (!d->skip_hash && (d->size_bytes % SECTOR || database_lacks_confman_data(m)))

@@ -29,7 +29,8 @@ struct database {
  * has a message and only machine_close may be called. */
 enum err database_load_etcd_file(struct database *d, struct machine *m, char *why) MUST_CHECK;
 
-/* True if the state has confman's own keys, so that etcd's format does not hold all of it. */
+/* True if the state contains confman's reserved keys, which means that etcd's file format cannot
+ * represent all of the state. */
 bool database_lacks_confman_data(const struct machine *m);
-/* Prints a warning to standard error in that case. */
+/* Prints a warning to standard error if database_lacks_confman_data is true. */
 void database_warn_of_omissions(const char *path, const struct machine *m);

@@ -14,10 +14,10 @@ struct reader {
     struct etcd_dir *out;
     struct arena arena;
     VEC(const char *) files;
-    const struct machine *m;         /* the database */
-    uint64_t index;                  /* its applied index */
-    VEC(struct etcdfile_entry) tail; /* the later entries that can change data */
-    bool unusable;                   /* a member is not understood, or the list is too long */
+    const struct machine *m;         /* the state loaded from etcd's database */
+    uint64_t index;                  /* the database's applied index */
+    VEC(struct etcdfile_entry) tail; /* Log entries after the applied index that can change data. */
+    bool unusable; /* a member entry cannot be parsed, or the member list is too long */
 };
 
 static void add_file(void *context, const char *name)
@@ -66,7 +66,8 @@ static void add_entry(void *context, struct etcdfile_entry entry)
     VEC_PUSH(&r->tail, r->arena.alloc, entry);
 }
 
-/* Returns false unless the entry is a valid request of a kind that may have no effect. */
+/* Decodes a delete, transaction, lease grant or lease revocation, the requests that can turn out to
+ * be no-ops. Returns false for any other entry, or an invalid one. */
 static bool decode(const struct etcdfile_entry *e, struct arena *arena, struct request *out)
 {
     static const char *const paths[] = {
@@ -110,8 +111,9 @@ static bool is_revoked_later(const struct reader *r, size_t at, int64_t lease, s
     return false;
 }
 
-/* etcd 3.4 stores its applied index only when a key or a user changes, so later entries may have
- * been applied too. That does not matter for an entry that would leave the database as it is. */
+/* True if applying the log entry would not change the database. etcd 3.4 stores its applied index
+ * only when a key or a user changes, so entries after that index may already have been applied. For
+ * an entry without effect, it does not matter whether it was. */
 static bool has_no_effect(const struct reader *r, size_t at, struct arena *arena)
 {
     struct request q;

@@ -8,9 +8,11 @@
 #include "node/offline/snapshot.h"
 #include "node/offline/takeover.h"
 
-/* If the data directory is that of a test copy, changes the settings through which it could affect
- * production, and adds a warning for each. A second call changes nothing more. */
+/* If the data directory belongs to a test copy (`snapshot restore --copy`), overrides each setting
+ * that could affect the production cluster, and adds a warning for it. The function is
+ * idempotent. */
 void copy_isolate_settings(struct params *p);
-/* The same for a member that has just joined, but it keeps the peer addresses with which it did so.
- * Returns false if this is no test copy, or the settings are the copy's own. */
+/* Like copy_isolate_settings, for a member that has just joined a test copy. The peer addresses
+ * with which it joined are kept. Returns false if the cluster is not a test copy, or the settings
+ * are declared to be meant for the copy. */
 bool copy_isolate_joined_member(struct params *p);

@@ -313,9 +313,9 @@ static bool is_given(int argc, char **argv, const char *option)
     return false;
 }
 
-/* A copy takes its peer addresses only from the command line, because its settings file and
- * environment may be production's. Returns false if they list members: leaving those out would
- * split a copy. */
+/* For a test copy, clears the peer addresses that were not given on the command line, because the
+ * settings file and environment may be those of production. Returns false if --initial-cluster
+ * comes from one of those sources. Ignoring it would split the copy into separate clusters. */
 static bool drop_production_peers(struct params *p, int argc, char **argv)
 {
     if (p->settings_for_copy)

@@ -19,7 +19,8 @@
 #include "node/offline/snapshot.h"
 #include "node/params/slog.h"
 
-/* Exists from a start with --force-new-cluster until the next start without it. */
+/* This marker file is created by a start with --force-new-cluster, and removed by the next start
+ * without the flag. */
 #define FORCED_FILE "forced"
 
 struct takeover {
@@ -38,8 +39,9 @@ static enum err refuse(struct takeover *t, const char *what)
     return restore_dir_format_path_error(ERR_BAD_REQUEST, t->why, t->params.data_dir, what);
 }
 
-/* The recorded incarnation tells the first start that --initial-cluster and --join describe the old
- * cluster, and must not be compared with the directory. */
+/* Writes a data directory for a cluster of one. The membership includes the directory's random ID
+ * (incarnation). This makes the first start skip comparing the directory with --initial-cluster and
+ * --join, which still describe the old cluster. */
 static enum err write_sole_member(struct takeover *t, uint64_t cluster, uint64_t member,
                                   struct span peer_url)
 {
@@ -104,8 +106,8 @@ static enum err on_record(void *context, const struct log_record *record)
     return ERR_OK;
 }
 
-/* Applies the whole log. This member may not know that its last entries were committed, and their
- * writers may have been told so. */
+/* Applies the whole log, including entries not known to be committed. They may have been committed,
+ * and acknowledged to clients, without this member's knowledge. */
 static enum err apply_log(struct takeover *t)
 {
     struct arena scratch;
@@ -189,8 +191,9 @@ static const char etcd_refusal[] =
     "is etcd's own data directory, and not a fresh one from `etcdutl snapshot restore`. Convert it "
     "with `confman import etcd`, or start one member alone with --force-new-cluster";
 
-/* The members of a cluster that has run have stopped at different revisions, so their directories
- * cannot form one cluster again. */
+/* Without --force-new-cluster, accepts only a freshly restored etcd directory. Once a cluster has
+ * run, its members may have stopped at different revisions, so their directories cannot form one
+ * cluster again. */
 static enum err check_etcd_log(void *context, uint64_t index)
 {
     struct takeover *t = context;
@@ -201,7 +204,8 @@ static enum err check_etcd_log(void *context, uint64_t index)
     if (e == ERR_OK && t->etcd.dropped)
         slog(SLOG_WARN, "dropping writes that this etcd did not know to be committed, as etcd does",
              "writes=%zu", t->etcd.dropped);
-    /* Older runbooks put only a snapshot at member/snap/db. */
+    /* Accept a missing log, because older recovery procedures only copy a snapshot to
+     * member/snap/db. */
     return e == ERR_NOT_FOUND ? ERR_OK : e;
 }
 
@@ -246,12 +250,14 @@ static void detect_forced_file(void *context, const char *name)
 static bool was_forced(const char *dir)
 {
     bool found = false;
-    (void)!file_list(dir, detect_forced_file, &found); /* a new directory does not exist yet */
+    /* Ignore errors, because the directory may not exist yet. */
+    (void)!file_list(dir, detect_forced_file, &found);
     return found;
 }
 
-/* A flag that stays in the settings would otherwise split this member off at its next start, and
- * both sides would accept writes. */
+/* Creates or removes the marker file that makes --force-new-cluster take effect only once.
+ * Otherwise a flag left in the settings would split this member off at its next start, and both
+ * clusters would accept writes. */
 static enum err record_force(const struct params *p, char *why)
 {
     char path[STORAGE_PATH_MAX];
@@ -260,7 +266,8 @@ static enum err record_force(const struct params *p, char *why)
         return ERR_OK;
     snprintf(path, sizeof(path), "%.480s/LOCK", p->data_dir);
     enum err e = file_open(path, FILE_LOCK, &lock);
-    if (e != ERR_OK) /* a directory in use is reported when the server opens it */
+    /* Ignore ERR_LOCKED here; the server reports it when it opens the directory. */
+    if (e != ERR_OK)
         return e == ERR_LOCKED ? ERR_OK : restore_dir_format_system_error(e, why);
     snprintf(path, sizeof(path), "%.480s/" FORCED_FILE, p->data_dir);
     if (!p->force_new_cluster)
@@ -279,7 +286,7 @@ static enum err build_replacement(struct takeover *t)
     bool ours = false, of_etcd = false;
     snprintf(member, sizeof(member), "%.480s/member", t->params.data_dir);
     if (storage_check_dir_initialized(t->params.data_dir, &ours) != ERR_OK)
-        return ERR_OK; /* reported when the server opens the directory */
+        return ERR_OK; /* The error is reported when the server opens the directory. */
     (void)!file_list(member, detect_etcd_dir, &of_etcd);
     if (ours && of_etcd)
         return refuse(t, "has both confman's files and etcd's directory `member`. To start from "
@@ -316,12 +323,14 @@ bool takeover_prepare_data_dir(const struct params *p)
     alloc_heap(&heap);
     struct takeover *t = mem_zero(&heap, sizeof(*t));
     t->params = *p;
-    t->params.advertise_peer[strcspn(p->advertise_peer, ",")] = 0; /* a member has one address */
+    /* Keep only the first address, because a member has a single peer address. */
+    t->params.advertise_peer[strcspn(p->advertise_peer, ",")] = 0;
     alloc_heap(&t->heap);
     arena_open(&t->arena, &t->heap);
     machine_open(&t->m, &t->heap);
     snprintf(t->next, sizeof(t->next), "%.480s/" RESTORE_REPLACEMENT, p->data_dir);
-    enum err e = install_replacement(p->data_dir, t->why); /* left by a crash */
+    /* First finish any replacement of the data files that a crash interrupted. */
+    enum err e = install_replacement(p->data_dir, t->why);
     if (e == ERR_OK)
         e = build_replacement(t);
     if (e == ERR_OK)

@@ -4,7 +4,7 @@
 #include <stdbool.h>
 #include "node/params/param.h"
 
-/* Carries out --force-new-cluster, converts a directory that `etcdutl snapshot restore` has made,
- * and completes either after a crash. Leaves other directories of confman unchanged. Returns false,
- * and logs the reason, if the server must not start. */
+/* Performs --force-new-cluster, or converts a directory created by `etcdutl snapshot restore`. If a
+ * crash interrupted one of these operations, finishes it. Any other confman data directory is left
+ * unchanged. Returns false, and logs the reason, if the server must not start. */
 bool takeover_prepare_data_dir(const struct params *p);

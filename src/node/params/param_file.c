@@ -11,7 +11,8 @@ struct settings_file {
     const char *path;
     char where[544];          /* "path:line" of the entry that is being read */
     size_t line[PARAM_COUNT]; /* where each parameter was last set; 0 if it was not */
-    const struct yaml_item *source[PARAM_COUNT]; /* the mapping that has set it, or NULL */
+    /* For each parameter, the YAML mapping that set it, or NULL. */
+    const struct yaml_item *source[PARAM_COUNT];
     char *why;
 };
 
@@ -40,7 +41,8 @@ static bool is_null(const struct yaml_item *scalar, enum param_type type)
 static enum err read_list(struct settings_file *f, const struct param *row,
                           const struct yaml_item *list)
 {
-    char joined[PARAM_TEXT_MAX + 1] = ""; /* one byte more, so that the length check refuses it */
+    /* The extra byte lets an overlong list fail the length check instead of being truncated. */
+    char joined[PARAM_TEXT_MAX + 1] = "";
     size_t len = 0;
     for (const struct yaml_item *item = list->first; item && len < PARAM_TEXT_MAX;
          item = item->next) {
@@ -114,7 +116,8 @@ static enum err read_merge(struct settings_file *f, const struct yaml_item *merg
     return e;
 }
 
-/* The first mapping that sets a parameter wins: own keys come first, then merged ones in order. */
+/* Reads the parameters of a YAML mapping. Its own keys take precedence over merged mappings, and an
+ * earlier merged mapping over a later one. */
 static enum err read_mapping(struct settings_file *f, const struct yaml_item *mapping)
 {
     enum err e = ERR_OK;
@@ -125,7 +128,8 @@ static enum err read_mapping(struct settings_file *f, const struct yaml_item *ma
     return e;
 }
 
-/* A line such as `a = "b: c"` is valid YAML, but no setting has "=" in its name. */
+/* True if a key contains "=", which no setting's name does. This detects `name = value` lines that
+ * happen to be valid YAML, such as `a = "b: c"`. */
 static bool has_assignment(const struct yaml_item *root)
 {
     for (const struct yaml_item *entry = root->first; entry; entry = entry->next)
@@ -137,7 +141,8 @@ static bool has_assignment(const struct yaml_item *root)
 static enum err read_bytes(const char *path, struct arena *arena, struct span *out, char *why,
                            size_t why_bytes)
 {
-    /* The file may be a pipe, whose size is unknown. One byte more shows that it is too large. */
+    /* The file may be a pipe, whose size is unknown. Read one byte more than the limit to detect a
+     * file that is too large. */
     uint8_t *text = arena_alloc(arena, YAML_SETTINGS_BYTES_MAX + 1);
     FILE *file = fopen(path, "rb");
     size_t len = file ? fread(text, 1, YAML_SETTINGS_BYTES_MAX + 1, file) : 0;
@@ -188,8 +193,9 @@ static enum err read_text(struct params *p, const char *path, struct span text, 
     return e == ERR_OK ? read_mapping(&f, &root) : e;
 }
 
-/* A comment of JSON can be part of an unquoted value in YAML. Released versions read such a file as
- * YAML, so comments are removed only if that fails. */
+/* Parses the file as YAML first, and as JSON with comments only if that fails. YAML can read a JSON
+ * comment as part of an unquoted value, and such a file must keep the meaning that it had in
+ * earlier releases. */
 static enum err read_yaml_or_json(struct params *p, const char *path, struct span text,
                                   struct arena *arena, char *why)
 {

@@ -48,7 +48,7 @@ static void print_introduction(void)
 void param_print_help(void)
 {
     static const struct {
-        const char *heading; /* starts a group, unless it is NULL */
+        const char *heading; /* heading of the group of parameters that starts here, or NULL */
         int row;
     } common[] = {
         { "Start", PARAM_ROW_config_file },

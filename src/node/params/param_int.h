@@ -32,7 +32,8 @@ enum err param_refuse(char *why, const char *format, ...) __attribute__((format(
 
 /* ---- param_value.c ---- */
 
-bool param_is_list(const struct param *row); /* its value is separated by commas */
+/* True if the parameter's value is a comma-separated list. */
+bool param_is_list(const struct param *row);
 /* Parses and stores a value. `where` names the source in messages. */
 enum err param_set_value(struct params *p, const struct param *row, const char *value,
                          const char *where, char *why) MUST_CHECK;

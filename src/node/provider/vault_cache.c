@@ -19,7 +19,7 @@ enum { KEEP_MIN_MS = 1000, RETRY_MS = 1000, TOKEN_RETRY_MS = 5000, TOKEN_REFUSED
 struct entry {
     struct providers *cache;
     struct buf path, lease_id;
-    uint8_t *data; /* in locked pages; valid only if err is ERR_OK */
+    uint8_t *data; /* the secret, in locked memory pages; valid only if err is ERR_OK */
     size_t size;
     enum err err;
     char why[FETCH_WHY_MAX];
@@ -43,7 +43,8 @@ struct providers {
     VEC(struct entry *) entries; /* sorted by path */
     VEC(struct cache_waiter *) waiters;
     struct vault_request *token_request;
-    int64_t token_ms, token_stamp; /* next token renewal; change stamp of the token file */
+    /* Time of the next token renewal, and a value that changes when the token file does. */
+    int64_t token_ms, token_stamp;
 };
 
 /* ---- waiting calls ---- */

@@ -47,8 +47,8 @@ static const char *send_request(struct vault_request *r, struct buf *answer)
     return good && (r->body || r->answer.data.len) ? NULL : "its answer is not a secret";
 }
 
-/* Skips a request that has queued too long behind a hanging Vault, because its callers have given
- * up. */
+/* Sends the request, unless it was queued for so long behind requests to an unresponsive Vault that
+ * its callers have given up. */
 static void request_run(struct job *job)
 {
     struct vault_request *r = (struct vault_request *)job;

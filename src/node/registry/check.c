@@ -14,7 +14,8 @@ static bool needs_newer_cluster(const struct catalog_check *c, enum probe_kind k
            (c->method.len && !span_is(c->method, "GET"));
 }
 
-/* True for the forms of a target that members before cluster version 13 report as failing. */
+/* True if the check's target uses a form that members do not support before cluster version 13.
+ * They would report the check as failing. */
 static bool has_newer_form(const struct catalog_check *c, const struct probe_target *t)
 {
     if (t->kind >= PROBE_SCRIPT)

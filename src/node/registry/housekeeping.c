@@ -71,7 +71,8 @@ void registry_run_housekeeping(struct node *n)
                                   .now_ms = loop_wall_ms(n->loop),
                                   .arena = &n->turn } };
     struct txn t;
-    /* Without its tombstone, a deregistration would lose to an older provisional registration. */
+    /* Keep tombstones while a member may have unmerged provisional writes. Without its tombstone, a
+     * deregistration would be undone by an older provisional registration. */
     bool keeps_tombstones = partition_may_have_unmerged_writes(n);
     d->lists_due = true;
     if (!replica_clock_is_trusted(n))

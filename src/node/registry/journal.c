@@ -35,7 +35,8 @@ static size_t padded(size_t size)
 static size_t load_batch(struct node *n, struct span in)
 {
     const uint8_t *batch = in.data;
-    /* The time cached by the loop is from before the log was read, so entries would look newer. */
+    /* Read the clock directly. The loop's cached time is from before the Raft log was read, and
+     * would make the entries look newer than they are. */
     uint64_t written_ms, now = (uint64_t)loop_wall_now_ms();
     uint32_t crc, size;
     struct span entries;
@@ -157,7 +158,8 @@ static void done(struct job *job)
     if (j->err != ERR_OK && due)
         slog(SLOG_ERROR, "provisional registry writes cannot be stored", "error=%s",
              slog_quote(j->why));
-    for (struct journal_wait *w; (w = due) != NULL;) { /* a callback may end other calls */
+    /* Take the list's head each time, because a callback may end other waiting calls. */
+    for (struct journal_wait *w; (w = due) != NULL;) {
         registry_journal_cancel_wait(w);
         w->stored(w, j->err);
     }

@@ -1,6 +1,7 @@
 /* Commits the registry writes that this member accepted without a quorum, once it has a leader
- * again. Each round obtains a read index, asks the members how old the competing versions are, and
- * proposes one transaction for each instance. Writes that fail are retried in the next round. */
+ * again. Each round obtains a read index, asks the other members for the ages of conflicting
+ * writes, and proposes one transaction for each instance. Writes that fail are retried in the next
+ * round. */
 #include "node/registry/partition.h"
 
 enum { MERGE_WAIT_MS = 3000 }; /* the longest wait for a member to reply or reconnect */

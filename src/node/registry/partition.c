@@ -5,10 +5,11 @@
 enum {
     COPY_BYTES = 128 << 10, /* entry bytes in one frame */
     QUEUE_BYTES = 1 << 20,  /* nothing more is sent to a member with this backlog */
-    /* Half-life, in seconds, of the counts of healthy and unhealthy signals from instances. */
+    /* Half-life, in seconds, of the counters of healthy and unhealthy observations of instances. */
     HALF_LIFE_S = 10,
-    ABSENT_MS = 5000,          /* A member that is silent for this long counts as absent. */
-    MERGE_MS = 10 * 60 * 1000, /* time for a member that has returned to merge its journal */
+    ABSENT_MS = 5000, /* A member that is silent for this long counts as absent. */
+    /* Time allowed for a reconnected member to merge its provisional writes. */
+    MERGE_MS = 10 * 60 * 1000,
 };
 
 static struct partition *state(const struct node *n)
@@ -131,22 +132,27 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     enum err e = provisional_load_entries(partition_begin_change(n), j->entries,
                                           (int64_t)took_ms / 2, false);
     partition_publish_changes(n);
-    if (e != ERR_OK) /* the member that accepted the writes still has them */
+    /* A failure loses nothing, because the member that accepted the writes still has them. */
+    if (e != ERR_OK)
         slog(SLOG_WARN, "some provisional writes of another member are not shown here",
              "member=%llx error=%s", (unsigned long long)p->id, slog_quote(err_text(e)));
     p->process = j->process;
     p->copied = j->last;
 }
 
-/* When a partition heals, TCP delivers the frames that it has held, and their writes would look
- * newer than every provisional write. Only a round trip to the sender shows that none are left. */
+/* True if frames from a peer may have been delayed by a partition. When a partition heals, TCP
+ * delivers the frames that it has buffered, and the writes that they report would look newer than
+ * every provisional write. Only a round trip that began after the partition, at round_trip_ms,
+ * proves that no such frames remain. */
 static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
 {
     return !partition_has_no_entries(n) &&
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
-/* The merge asks for these ages again. Once it has built its question, it needs the others. */
+/* True if the frame is an unrequested report of write ages that a partition may have delayed. It
+ * can be dropped if the merge will request these ages anyway. Once the merge has built its request,
+ * reports about writes that are not in the request must be kept. */
 static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
@@ -203,8 +209,10 @@ static bool lacks_a_member(struct node *n)
     return false;
 }
 
-/* A merge asks for these times. That of a failure is also sent ahead, in case this member stops.
- * That of a pass is not: in a delayed frame, it would look newer than a later failure. */
+/* Records when a check's status was reported, because other members request that time when they
+ * merge. While a member is absent, the time of a failing status is also sent at once, in case this
+ * member stops. The time of a passing status is not, because a delayed frame would make it look
+ * newer than a later failure. */
 void partition_record_check_update(struct node *n, const struct catalog_write *w,
                                    const struct catalog_key_parts *at, int64_t accepted_ms)
 {
@@ -251,7 +259,8 @@ bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
     if (!registry_is_cut_off(n))
         return uncommitted;
     *(good ? &p->good : &p->bad) += 1;
-    /* When most probes fail, this member's own network is the more likely cause. */
+    /* Trust a failed probe only while at most half of the probes fail. Beyond that, this member's
+     * own network is the more likely cause. */
     provisional_on_probe_result(partition_begin_change(n), i, f, p->bad <= p->good);
     partition_publish_changes(n);
     return true;
@@ -318,8 +327,8 @@ static void changed(struct node *n, const struct machine_done *d)
         note_commit(n);
 }
 
-/* A restarted member serves no client until it has applied the last permission change in its
- * log. */
+/* Arranges for the commit index to be persisted after a permission change. A restarted member
+ * serves no client until it has applied the last such change in its log. */
 static void authorized(struct node *n, const struct reply *reply)
 {
     (void)reply;

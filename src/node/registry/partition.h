@@ -6,7 +6,8 @@
 #include "node/registry/registry_int.h"
 
 enum {
-    PARTITION_WAIT_MS = 1000, /* wait for a quorum before a write becomes provisional */
+    /* How long a write waits for a quorum before it is accepted provisionally. */
+    PARTITION_WAIT_MS = 1000,
     PARTITION_TICK_MS = 200,
     /* A peer's reply that takes longer than this is ignored and requested again. */
     PARTITION_REPLY_MS = 1000,
@@ -25,7 +26,8 @@ struct registry_journal {
     struct node *node;
     struct worker *worker; /* NULL after shutdown */
     struct journal_wait *waits;
-    /* The provisional_stats counters that the file reflects once the running job has finished. */
+    /* The values of the provisional_stats counters that the journal file will match after the
+     * running write job. */
     uint64_t newest, merges;
     uint64_t size; /* file size; 0 makes the next job replace the file */
     struct buf batch;
@@ -48,7 +50,9 @@ struct merging {
     struct node *node;
     enum { MERGE_IDLE, MERGE_AWAITS_INDEX, MERGE_AWAITS_AGES } phase;
     struct buf question;
-    int64_t since_ms; /* when this member asked its peers how old the competing writes are */
+    /* When this member asked its peers for the ages of the writes that conflict with its
+     * provisional writes. */
+    int64_t since_ms;
     uint64_t applied; /* this member's applied index when it asked its peers */
     size_t proposals; /* proposals in flight */
 };
@@ -61,7 +65,7 @@ bool merge_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame 
 struct partition_peer {
     uint64_t id;
     uint64_t process, copied; /* the peer's process ID, and the last entry copied from it */
-    /* When this member sent the last request for the ages of writes that the peer has answered. */
+    /* The send time of the latest request for write ages that this peer has answered. */
     int64_t answered_ms;
 };
 
@@ -71,12 +75,15 @@ struct partition {
     struct merging merging;
     struct partition_peer peers[RAFT_MEMBERS_MAX]; /* in the order of the cluster's members */
     struct loop_timer timer;
-    /* Ages of registry writes that only this member knows, to send to the other members. */
+    /* Queued for the other members: how long ago this member accepted certain registry writes,
+     * which only it knows. */
     struct buf ages;
-    uint64_t process;     /* random ID; entry numbers are valid within one process */
+    /* Random ID of this process. The numbers of provisional entries are valid only together with
+     * it. */
+    uint64_t process;
     int64_t no_leader_ms; /* when this member last had no leader */
     int64_t no_quorum_ms; /* when a write last became provisional for lack of a quorum */
-    uint64_t good, bad;   /* recent healthy and unhealthy signals from instances */
+    uint64_t good, bad;   /* Recent counts of healthy and unhealthy observations of instances. */
     /* At the leader: since when all members have been in contact, and in which term. */
     int64_t complete_ms;
     uint64_t complete_term;
@@ -102,7 +109,7 @@ void partition_broadcast(struct node *n, const struct peer_frame *f);
 void partition_record_quorum_write(struct node *n, const struct catalog_write *w,
                                    const struct catalog_key_parts *at, int64_t accepted_ms,
                                    bool unchanged);
-/* The same for an update of a TTL check that is not in the journal. */
+/* Like partition_record_quorum_write, for a TTL check update that is not in the journal. */
 void partition_record_check_update(struct node *n, const struct catalog_write *w,
                                    const struct catalog_key_parts *at, int64_t accepted_ms);
 /* True if a member may still have provisional writes to merge. The leader calls it each second. */

@@ -11,7 +11,8 @@ enum {
     STEP_US = 2000, /* time budget per step of loading or publishing */
     UNSETTLED_MS = 120000,
     WRITES_MAX = 1000, /* maximum catalog records published per second */
-    /* Round trips are rounded to this, so jitter rarely reorders regions. */
+    /* Round-trip times are rounded to a multiple of this, so that jitter rarely reorders
+     * regions. */
     DISTANCE_STEP_US = 10000,
 };
 
@@ -25,7 +26,7 @@ struct mirror {
     struct catalog_mirror of;
 };
 
-/* A service whose records published for other regions may be out of date. */
+/* A service that may have changed since it was last published to the other regions. */
 struct stale {
     struct tree_node node;
     struct span ns, service;
@@ -36,7 +37,7 @@ struct remote {
     struct node *node;
     struct mirror mirrors[REGIONS_MAX];
     struct catalog_region items[REGIONS_MAX];
-    struct catalog_regions view; /* view.n is also the number of mirrors */
+    struct catalog_regions view; /* view.n is also the number of remote catalog copies */
     char self[REGION_NAME_MAX + 1];
     struct buf loading;  /* Key of the next published catalog record to load; empty when done. */
     struct buf scanning; /* next key for a new leader to scan; empty when done */
@@ -56,7 +57,7 @@ const struct catalog_regions *registry_remote_catalogs(const struct node *n)
     return r && !r->loading.len ? &r->view : NULL;
 }
 
-/* Returns NULL unless this cluster is one of the table's regions. */
+/* Returns the region table, or NULL if this cluster is not one of its regions. */
 static const struct region_table *own_table(const struct node *n)
 {
     const struct region_table *t =

@@ -117,7 +117,7 @@ static bool open(struct node *n)
     d->catalog = catalog_open(&d->alloc);
     n->state.registry = d;
     d->clock_read_ms = loop_now_ms(n->loop);
-    d->clock_ms = 1; /* 0 means that no heartbeat was ever received */
+    d->clock_ms = 1; /* Start at 1, because the time 0 means that no heartbeat was ever received. */
     buf_open(&d->heartbeats, &n->alloc);
     buf_open(&d->retired, &n->alloc);
     char why[NETWORKS_WHY_MAX];

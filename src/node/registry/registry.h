@@ -18,12 +18,14 @@ const struct catalog *registry_catalog(const struct node *n);
  * loading. */
 const struct catalog_regions *registry_remote_catalogs(const struct node *n);
 bool registry_is_loading_remote_catalogs(const struct node *n);
-/* Returns an age such that this member has everything that the region published earlier. */
+/* Returns how stale the local copy of a region's catalog may be. The copy has everything that the
+ * region published more than this many milliseconds ago. */
 int64_t registry_remote_staleness_ms(struct node *n, struct span region);
 /* Returns the name that every protocol reports as the local datacenter: the region's name, or
  * --datacenter if this is not a region. */
 struct span registry_datacenter(const struct node *n);
-/* True if another region has this name. Otherwise, --datacenter also names the local datacenter. */
+/* True if another region has this name. The value of --datacenter is an alias for the local
+ * datacenter only if no other region has that name. */
 bool registry_is_other_region(const struct node *n, struct span name);
 /* Fills in the catalog node of member i of replica_cluster(n). Returns false if its address is
  * unknown. */
@@ -59,7 +61,7 @@ enum call_consistency registry_write_consistency(const struct node *n);
 
 /* ---- writing ---- */
 
-/* These return why members cannot run a check, or NULL if they can. */
+/* These functions return the reason why members cannot run a health check, or NULL if they can. */
 const char *registry_validate_check(struct node *n, const struct catalog_check *c);
 const char *registry_validate_checks(struct node *n, const struct catalog_record *r);
 
@@ -84,17 +86,18 @@ void registry_update(struct call *call, const struct catalog_write *write, regis
  * local caller, or the one that a trusted proxy reports (--trusted-proxies). Allocated in the
  * call's arena. */
 struct span registry_caller_host(struct call *call, const struct http_request *r);
-/* Records in new checks who defines them, which decides whether their output may show a response.
- * The caller must have been authenticated. */
+/* Records the caller as the source of new checks. The source determines whether a check's output
+ * may include the target's response. The caller must have been authenticated. */
 void registry_set_check_source(struct call *call, struct catalog_check *checks, size_t n);
 
 /* ---- for node/health ---- */
 
 /* How the last heartbeat of a check arrived (catalog_ttl.via). */
 enum {
-    REGISTRY_VIA_RECORD, /* none did: the instance was alive when its record was written */
+    /* No heartbeat has arrived; the write of the instance's record counts as one. */
+    REGISTRY_VIA_RECORD,
     REGISTRY_VIA_SELF,
-    REGISTRY_VIA_OTHERS, /* and above: through another member */
+    REGISTRY_VIA_OTHERS, /* This and higher values: the heartbeat arrived through another member. */
 };
 
 /* Returns the catalog even while it is being built. The pointer never changes. */
@@ -112,7 +115,7 @@ bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
                               const struct catalog_report *f);
 /* Any member calls this each second; see catalog_realign_indexes. */
 void registry_realign_indexes(struct node *n);
-/* These two need a leader with a ready catalog. */
+/* Call these two functions only on the leader, once the catalog is ready. */
 void registry_write_list_hashes(struct node *n);
 void registry_run_housekeeping(struct node *n);
 

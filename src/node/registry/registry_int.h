@@ -51,8 +51,10 @@ struct registry {
     struct service_counts counted, counting; /* last complete pass, and current pass */
     struct buf counted_to;
     struct service_feeds feeds;
-    int64_t clock_ms, clock_read_ms; /* see registry_clock_ms; and when it was last advanced */
-    struct buf heartbeats; /* received in this loop iteration, to send to the other members */
+    /* The value of registry_clock_ms, and the time when it was last advanced. */
+    int64_t clock_ms, clock_read_ms;
+    /* Heartbeats received in this loop iteration, to be sent to the other members. */
+    struct buf heartbeats;
     struct partition *partition;
     struct catalog *catalog;
     /* Copies of the other regions' catalogs (regions.c); NULL if this cluster is not a region. */
@@ -60,7 +62,7 @@ struct registry {
     bool state;     /* false while a checkpoint replaces the store */
     bool lists_due; /* the hash of a service list may have changed */
     int64_t lists_again_ms;
-    struct buf retired;      /* catalog cursor of housekeeping */
+    struct buf retired;      /* where housekeeping.c continues its scan of the catalog */
     struct alloc alloc;      /* allocator of the catalog */
     struct networks proxies; /* --trusted-proxies */
 };
@@ -69,5 +71,6 @@ struct registry {
  * catalog must be ready. */
 bool registry_awaits_failover(const struct node *n, struct span ns, struct span service,
                               const struct span *tags, size_t n_tags);
-/* Loads a small part of those catalogs at once. Returns true if they are complete. */
+/* Runs one short step of loading the other regions' catalogs. Returns true if they are fully
+ * loaded. */
 bool registry_load_remote_catalogs(struct node *n);

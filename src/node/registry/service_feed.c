@@ -2,8 +2,8 @@
  *
  * All subscribers of a service share a feed, which remembers what was last sent. A catalog change
  * marks the affected feeds as due. At the end of the loop iteration each due feed is compared with
- * the catalog, and the difference is encoded once for all subscribers. A subscriber whose queue is
- * full gets the whole service again once it has drained. */
+ * the catalog, and the difference is encoded once for all subscribers. If a subscriber's queue
+ * fills up, the whole service is sent again once the queue has drained. */
 #include "base/check.h"
 #include "api/rest/push/push.h"
 #include "api/rest/service/service.h"
@@ -96,7 +96,8 @@ static void refresh_feed(struct node *n, struct feed *f)
     struct arena memory;
     struct buf b;
     if (registry_awaits_failover(n, f->topic.ns, f->topic.service, NULL, 0))
-        return; /* The end of loading marks all feeds as changed. */
+        /* Wait for the other regions' catalogs. All feeds are refreshed when these have loaded. */
+        return;
     buf_open(&b, &n->alloc);
     arena_open_small(&memory, &n->alloc);
     if (push_encode_service_update(registry_catalog(n), topic_of(n, f), kv_revision(n->machine.kv),
@@ -285,7 +286,8 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     s->n++;
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
     if (f->due)
-        refresh_feed(n, f); /* otherwise the pending change would be sent twice */
+        /* Flush the pending change first, or the new subscriber would receive it twice. */
+        refresh_feed(n, f);
     send_full_state(n, u);
 }
 

@@ -82,7 +82,8 @@ static void refuse_write(struct call *call, enum err e)
         detail = call->rest->service->verb == SERVICE_HEARTBEAT
                      ? "no instance with this ID waits for a heartbeat: register it again"
                      : "no instance is registered with this ID";
-    /* The caller was already authorized for the service that it named. */
+    /* The caller was already authorized for the service that it named, so the denial probably
+     * concerns another service that uses the same ID. */
     if (e == ERR_PERMISSION_DENIED && call->rest->service->verb == SERVICE_REGISTER)
         detail = "permission denied: if another service on this host uses this instance ID or "
                  "check ID, choose another ID";
@@ -146,14 +147,14 @@ static struct span heartbeat_of(struct call *call)
     return arena_take(&call->arena, &b);
 }
 
-/* A registration drops the checks that it does not name, except in maintenance mode, because that
- * would end the maintenance. */
+/* Makes the registration replace the instance's stored checks. An instance in maintenance mode is
+ * exempt, because replacing its checks would end the maintenance. */
 static enum err choose_replacement(struct call *call, const struct catalog_instance *stored,
                                    struct catalog_write *write)
 {
     struct span reason;
     size_t at;
-    if (!stored) /* the instance may be changing its service name */
+    if (!stored) /* The instance may be stored under a different service name. */
         stored = catalog_find_write_target(registry_catalog(call->node), write, &at, &call->arena);
     write->replace =
         stored && stored->record && !catalog_in_maintenance(stored, &call->arena, &reason);
@@ -233,7 +234,8 @@ void services_handle_rest(struct call *call)
 
 /* ---- instance counts, gathered in steps and therefore slightly stale ---- */
 
-enum { SERVICES_COUNT_STEP = 50000 }; /* instances per second, which takes about 2 ms */
+/* Instances counted each second. Counting this many takes about 2 ms. */
+enum { SERVICES_COUNT_STEP = 50000 };
 
 static void count_one(void *context, const struct catalog_instance *i)
 {

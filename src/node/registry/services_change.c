@@ -23,8 +23,8 @@ static const char *complete_registration(struct call *call, struct service_reque
     return why;
 }
 
-/* Checked even when there is nothing to write, so that a caller without permission cannot learn
- * whether the instance exists. */
+/* Checks the caller's permission on the instance. This is done even if there is nothing to write,
+ * so that an unauthorized caller cannot learn whether the instance exists. */
 static enum err permitted(struct call *call, const struct service_request *s)
 {
     struct arena *turn = &call->node->turn;
@@ -91,8 +91,8 @@ static bool is_duplicate(const struct service_changes *c, size_t at)
     return false;
 }
 
-/* Collection stops once the transaction limit is exceeded; change_build_txn then refuses the
- * transaction. */
+/* The compares and operations collected for the transaction. Collecting stops once they exceed the
+ * transaction limit; change_build_txn then refuses the transaction. */
 struct plan {
     struct kv_compare *compares;
     struct kv_op *ops;

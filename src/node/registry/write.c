@@ -18,14 +18,15 @@ struct registry_work {
     struct loop_timer timer;
     struct journal_wait stored;
     int64_t began_ms, accepted_ms, stamp;
-    bool replanned; /* true once it was planned again to remove a duplicate ID */
-    /* True while a heartbeat stores nothing but new output. It succeeds even if that fails. */
+    bool replanned; /* the write was already planned again to remove a duplicate instance ID */
+    /* True if a heartbeat is writing only the check's new output. The heartbeat succeeds even if
+     * that write fails. */
     bool output_only;
 };
 
-/* Sets the request's resource. Its key only selects the rate limits, because an unknown instance
- * has no service to check permissions on. A write is authorized on the keys that it changes, or by
- * authorize_instance if it changes nothing. */
+/* Sets the request's resource. The resource's key is used only to select rate limits, because the
+ * service of an unknown instance is not known. Permissions are checked on the keys that the write
+ * changes, or by authorize_instance if it changes nothing. */
 static enum err describe(struct call_request *request)
 {
     struct registry_work *w = request->context;
@@ -51,7 +52,7 @@ static enum err revise_write(struct registry_work *w)
     size_t at;
     const struct catalog_instance *i =
         catalog_find_write_target(registry_catalog(n), &w->ask, &at, &n->turn);
-    /* An instance that has moved to another service is not the one that the write names. */
+    /* Treat the instance as missing if its ID now belongs to a different service. */
     bool named = i && i->record && (!i->service || span_equal(i->service->key, w->place.service));
     return w->revise(w->call, named ? i : NULL, &w->ask);
 }
@@ -127,7 +128,8 @@ static void add_to_journal(struct registry_work *w)
     static const char *const names[] = { "key" };
     struct node *n = w->call->node;
     struct provisional_origin origin = { w->request->user, w->accepted_ms, w->stamp };
-    /* A partition can heal before this member notices that it has no leader. */
+    /* Record the lack of a quorum here, because a partition can heal before this member notices
+     * that it has no leader. */
     if (!provisional_has_entries(partition_get_entries(n), &w->ask) || !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
     enum err e = provisional_add_write(partition_begin_change(n), &w->ask, &origin);
@@ -167,8 +169,9 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
     return e == ERR_OK ? machine_would(&n->machine, &r, &n->turn) : e;
 }
 
-/* True if a check update that repeats the local status goes into the journal. Such updates must not
- * fill it, and a pass with a short TTL is sent again soon. */
+/* True if a check update must be journaled although it leaves the local status unchanged. Such
+ * updates may use only a small share of the journal. A passing status with a short TTL is skipped,
+ * because the client soon sends it again. */
 static bool journals_repeat(const struct registry_work *w)
 {
     enum { LONG_TTL_MS = 60000, SHARE = 10 };
@@ -280,7 +283,8 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
-    /* A revised record may repeat the stored checks, and point into the replaced version. */
+    /* Drop a record that `revise` built. It may repeat the stored checks, and point into the key
+     * version that this write has replaced. */
     if (w->revise)
         w->ask.record = NULL;
     if (w->ask.op != CATALOG_CHECK_UPDATE && partition_allows_provisional(n) &&
@@ -300,7 +304,8 @@ static bool registered_duplicate(const struct registry_work *w)
     return a && catalog_has_duplicate_id(a, w->ask.id);
 }
 
-/* A registration that is planned again removes the duplicate, as if it had come second. */
+/* If a concurrent request registered the same ID under another service, runs this registration once
+ * more. That removes the duplicate, as if this request had come second. */
 static void committed(struct call_request *request, const struct reply *reply)
 {
     struct registry_work *w = request->context;
@@ -341,7 +346,8 @@ static bool heartbeat_is_current(struct registry_work *w)
     return call_read_barrier(&w->commit, CALL_AVAILABLE);
 }
 
-/* Returns true if it has planned the write of a heartbeat's new output. */
+/* Plans a write of the new check output that a heartbeat reports. Returns false if no write was
+ * planned. */
 static bool plan_output(struct registry_work *w, struct txn *out)
 {
     struct node *n = w->call->node;
@@ -353,7 +359,8 @@ static bool plan_output(struct registry_work *w, struct txn *out)
            catalog_set_check_output(&x, w->ask.check_id, w->ask.text, out) == ERR_OK && out->n_ops;
 }
 
-/* With a quorum, a repeat adds no entry, which would only delay the end of the merge. */
+/* True if the write must go into the provisional journal. With a quorum, an unchanged check status
+ * is not journaled, because the entry would only prolong the merge. */
 static bool needs_journal(const struct registry_work *w, bool repeats_status)
 {
     bool no_quorum = w->commit.barrier_skipped || registry_is_cut_off(w->call->node);
@@ -381,8 +388,8 @@ static void run(struct call_request *request)
         commit(w, &t);
         return;
     }
-    /* Without a transaction, no compare detects a stale state, so the response needs a read
-     * index. */
+    /* Pass a read barrier before responding. There is nothing to commit, so no compare would detect
+     * that the local state is stale. */
     if (!heartbeat &&
         !call_read_barrier(request, may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT))
         return;

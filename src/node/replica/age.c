@@ -2,9 +2,9 @@
  * to have applied every committed entry. */
 #include "node/replica/replica_int.h"
 
-/* Updates the time at which this member was last up to date. It waits for one commit index to be
- * applied before it tracks a newer one, so a member that always lags slightly reports a small age
- * instead of never appearing to catch up. */
+/* Updates the time at which this member was last up to date. One commit index is tracked until it
+ * is applied, even if newer ones arrive. Otherwise a member that always lags slightly would never
+ * appear to catch up. */
 void replica_update_staleness(struct node *n)
 {
     struct age *a = &n->state.replica->age;
@@ -24,9 +24,10 @@ void replica_update_staleness(struct node *n)
 
 /* ---- stalls ---- */
 
-/* In election timeouts, but at least in seconds. A follower is behind if its state is older than
- * BEHIND. It is stalled if its state is older than STALLED and it has been behind for BEHIND more,
- * which gives it time to catch up after an election or a pause of its process. */
+/* The unit of both limits is the election timeout or one second, whichever is longer. A follower is
+ * behind if its state is older than BEHIND. It is stalled if its state is older than STALLED and it
+ * has already been behind for a period of BEHIND. That period lets it catch up after an election or
+ * a process pause. */
 enum { BEHIND = 2, STALLED = 5 };
 
 static int64_t stall_unit_ms(const struct node *n)
@@ -51,8 +52,8 @@ bool replica_is_stalled(const struct node *n)
     return n->state.replica->age.stalled && is_behind(n);
 }
 
-/* A member without a leader is not stalled: no other member may have newer data, so it serves what
- * it has. */
+/* A member without a leader never counts as stalled. It is possible that no other member has newer
+ * data, so it keeps serving its own state. */
 void replica_check_for_stall(struct node *n)
 {
     struct age *a = &n->state.replica->age;
@@ -91,8 +92,8 @@ bool replica_has_caught_up_once(const struct node *n)
 
 /* ---- the age ---- */
 
-/* Estimates the age after a start, before any leader has reported a commit index. The state was up
- * to date when its newest write was made. */
+/* Estimates the state's staleness after startup, before any leader has reported a commit index. The
+ * estimate is the time since the newest write, when the state was certainly up to date. */
 static int64_t since_last_write(const struct node *n)
 {
     struct kv_cursor newest = { .revision = kv_revision(n->machine.kv) };
@@ -112,7 +113,9 @@ int64_t replica_staleness_ms(struct node *n)
     replica_update_staleness(n);
     int64_t now = loop_lasting_ms();
     if (n->state.replica->cluster.alone && n->state.replica->update.role == RAFT_LEADER)
-        a->age_ms = 0; /* a sole leader is never stale: no client has seen an unapplied entry */
+        /* The only voter is never stale, because no client can have seen an entry that it has not
+         * applied. */
+        a->age_ms = 0;
     else if (!a->known_ms)
         a->age_ms = since_last_write(n);
     else

@@ -52,7 +52,8 @@ static void count_applied(struct metrics *m, const struct reply *reply)
     m->leases_revoked += is_revoke(reply->type);
 }
 
-/* Announces the changes of a goal once, as the creation or deletion of a user if there is one. */
+/* Notifies the subsystems once for all changes of one auth update. If the update creates or deletes
+ * a user, it is reported as that operation. */
 static void publish_auth_changes(struct node *n, struct auth_changes changes)
 {
     struct reply summary = { .type = REQUEST_AUTH_UPDATE };

@@ -1,11 +1,13 @@
-/* --auto-join: a member with an empty data directory asks all others in --initial-cluster whether
- * the cluster exists, because it cannot tell a first start from a lost disk.
+/* Implements --auto-join. A member with an empty data directory cannot tell a first start from a
+ * lost disk, so it asks all others in --initial-cluster whether the cluster exists.
  *
- * It takes its initial member id only if every other member answers that no election has begun.
- * Whatever an earlier disk promised under that id is then void, since a candidate stores its term
- * before it asks for votes. In every other case it waits for the leader, which removes the old
- * member and adds one with a new id. Silence never counts as an answer, so a member that is cut off
- * creates no second cluster. */
+ * It uses its initial member id only if every other member replies that no election has begun. A
+ * candidate stores its term before it requests votes, so no vote that was cast under that id before
+ * a disk loss can then matter.
+ *
+ * In every other case it waits for the leader, which removes the old member and adds one with a new
+ * id. A missing reply never counts as an answer, so a partitioned member cannot create a second
+ * cluster. */
 #include <stdio.h>
 #include "base/check.h"
 #include "base/crc.h"
@@ -73,7 +75,8 @@ static bool is_address(struct span url, const char *text)
     return tcp_parse(text, &a, NULL) == ERR_OK && peers_same_address(&a, url);
 }
 
-/* Finds the member that the caller is, or is to replace. */
+/* Finds the member with the joining server's address, or else with its name. The server either is
+ * that member or will replace it. */
 static const struct member *find_caller(struct node *n, const struct peer_auto_join *j)
 {
     const struct cluster *c = &n->state.replica->cluster;
@@ -88,8 +91,9 @@ static const struct member *find_caller(struct node *n, const struct peer_auto_j
     return named;
 }
 
-/* True if this member holds only the initial membership, which is entry 1 of term 1, and has never
- * met another data directory of the caller. A restored member has applied its checkpoint. */
+/* True if this member can report to the caller that the cluster is new. Its log must hold only the
+ * initial membership (index 1, term 1), and it must never have seen the caller with an earlier data
+ * directory. A restored member is not new; its applied index is nonzero. */
 static bool is_new_to(struct node *n, const struct member *caller)
 {
     const struct replica *r = n->state.replica;
@@ -111,8 +115,9 @@ static void on_changed(void *context, const struct reconfigured *r)
         slog(SLOG_INFO, "auto-join: added a member", "member=%llx", (unsigned long long)r->member);
 }
 
-/* Starts the next change that the caller needs, and returns what it has to wait for. The caller
- * asks again, so a new leader continues where this one stopped. */
+/* Starts the next membership change for a joining server, and returns a text that says what the
+ * server must wait for. The server repeats its request, so a new leader can continue the
+ * process. */
 static const char *change_membership(struct node *n, const struct peer_auto_join *j,
                                      const struct member *old)
 {
@@ -150,11 +155,12 @@ struct peer_frame auto_join_answer(struct node *n, const struct peer_auto_join *
 {
     const struct replica *r = n->state.replica;
     const struct peers *p = r->peers;
-    /* A stale DNS record may lead the caller to one member twice, or to itself. */
+    /* Refuse a request that was meant for another address. A stale DNS record could make the caller
+     * reach the same member twice, or reach itself. */
     if (!is_address(j->to, p->peer_url) || !j->incarnation)
         return refusal(PEER_REFUSED_MEMBER, NULL);
-    /* The cluster id cannot be compared with that of a running cluster, because it changes with
-     * --initial-cluster. */
+    /* Compare the cluster token instead of the cluster id. The caller derives its id from
+     * --initial-cluster, which may have changed since the cluster was created. */
     if (j->token != auto_join_token(n))
         return refusal(PEER_REFUSED_CLUSTER, "it has another --initial-cluster-token");
     const struct member *m = p->o.member ? find_caller(n, j) : NULL;

@@ -33,8 +33,8 @@ void cluster_journal_member_change(struct node *n, const struct request *r, uint
         propose_event(n, &told);
 }
 
-/* A restored cluster has a different id from the one in its journal. If two leaders both record the
- * restore, only the first entry counts. */
+/* Detects a restore by the cluster id, which then differs from the id recorded in the journal. If
+ * two leaders both record the restore, only the first entry counts. */
 void cluster_journal_restore_once(struct node *n)
 {
     char revision[40];

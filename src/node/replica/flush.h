@@ -3,7 +3,7 @@
 
 struct node;
 
-/* The replica runs first in an iteration, so later subsystems can queue work that it has not seen.
- * Sends their frames, and requests another iteration for their proposals and reads. On an idle
- * member, these would otherwise wait for the next timer. */
+/* Sends the peer frames that other subsystems have queued, and requests another loop iteration for
+ * their proposals and reads. The replica runs first in an iteration, so on an idle member this work
+ * would otherwise wait for the next timer. */
 void replica_flush(struct node *n);

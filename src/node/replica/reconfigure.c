@@ -23,7 +23,7 @@ struct reconfigure {
     struct arena arena;
     struct request request;
     uint64_t member;  /* id of the affected member */
-    struct span name; /* its name; empty if unknown */
+    struct span name; /* name of the affected member; empty if unknown */
     enum {
         STEP_WAITING,
         STEP_SENT,
@@ -105,7 +105,8 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
      * RAFT_INVITED and votes only later (raft.h). */
     bool known = n->machine.level >= MACHINE_LEVEL_RECONFIGURE;
     if (!known && !r->member.learner && n->state.replica->cluster.alone && !n->params.hold_level)
-        return ERR_CHANGE_PENDING; /* a new cluster records its version in a moment */
+        /* Retry shortly, when the newly started cluster has recorded its cluster version. */
+        return ERR_CHANGE_PENDING;
     unsigned voter = known ? RAFT_INVITED : RAFT_VOTER;
     membership_builder_add(w, x->member, r->member.learner ? 0 : voter, &info);
     return ERR_OK;
@@ -119,7 +120,8 @@ static bool parse_url(struct span url, struct tcp_address *out)
     return tcp_parse(text, out, NULL) == ERR_OK;
 }
 
-/* A member would be cut off at a wildcard address, or at another member's client address. */
+/* True if a member may use this peer URL. It would be unreachable at a wildcard address or at
+ * another member's client address. */
 static bool can_move_to(const struct node *n, uint64_t id, struct span url)
 {
     const struct cluster *c = &n->state.replica->cluster;
@@ -198,14 +200,16 @@ static bool is_started(const struct member *m)
     return m && (m->info.incarnation || m->info.name.len);
 }
 
-/* A stalled member answers heartbeats, but does not help to commit entries. */
+/* True if the member is alive and keeps up with the log. A stalled member answers heartbeats, but
+ * does not help to commit entries. */
 static bool is_replicating(const struct node *n, uint64_t id)
 {
     return is_alive(n, id) && !replica_member_is_stalled(n, id);
 }
 
-/* A member with a new peer address is down while it moves there. With one or two voters, that
- * outage is the only way to move a member. */
+/* Refuses a change of peer addresses that would cost the quorum, counting each moving member as
+ * down. Clusters with one or two voters are exempt, because they cannot move a member without an
+ * outage. */
 static enum err check_new_addresses(const struct node *n, const struct raft_member *members,
                                     size_t count)
 {
@@ -243,7 +247,8 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
         if (m && !m->votes && !alive)
             return ERR_LEARNER_BEHIND;
         voters++;
-        /* An added member votes only after it has caught up, so it may replace a stalled one. */
+        /* When adding a member, count stalled members as up, so that they can be replaced. This is
+         * safe because the new member votes only after it has caught up. */
         up += adds ? alive : is_replicating(n, members[i].id);
         started += alive || is_started(m);
     }
@@ -304,7 +309,8 @@ static enum err send_change(struct node *n, struct reconfigure *x, struct wanted
     } else if (peers_protocol_version(n, n->state.replica->update.leader) <
                    MACHINE_LEVEL_RECONFIGURE &&
                reconfigure_check_quorum(n, w->members, w->n) != ERR_OK) {
-        e = ERR_UNHEALTHY; /* an older leader would not check this */
+        /* Refuse here, because a leader of an older release does not check the quorum. */
+        e = ERR_UNHEALTHY;
     } else {
         struct buf b;
         buf_open(&b, &n->alloc);
@@ -408,7 +414,9 @@ enum err reconfigure_check(struct node *n, const struct request *r)
     arena_open(&x.arena, &n->alloc);
     enum err e = try_change(n, &x);
     arena_close(&x.arena);
-    return e == ERR_CHANGE_PENDING ? ERR_OK : e; /* A real change would wait. */
+    /* ERR_CHANGE_PENDING is not a failure, because a real request would wait for the pending
+     * change. */
+    return e == ERR_CHANGE_PENDING ? ERR_OK : e;
 }
 
 /* ---- request life cycle ---- */
@@ -434,7 +442,8 @@ static void on_result(struct reconfigure *x, enum err e)
     node_request_iteration(x->node);
 }
 
-/* The entry of a cancelled change is committed too, together with the entry that undoes it. */
+/* True if the membership shows that the change was cancelled. A commit alone does not prove
+ * success, because a cancelled change is committed together with the entry that undoes it. */
 static bool was_cancelled(const struct reconfigure *x)
 {
     const struct member *m = cluster_find_member(x->node, x->member);

@@ -46,10 +46,11 @@ struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
                                       reconfigure_done *done, void *context);
 /* The request's completion callback will not be called. */
 void reconfigure_cancel_callback(struct reconfigure *x);
-/* Checks a membership change or leadership transfer as far as this member can, and does nothing. */
+/* Validates a membership change or leadership transfer as far as this member can, without
+ * performing it. */
 enum err reconfigure_check(struct node *n, const struct request *r) MUST_CHECK;
-/* A message that names the voters that are down, or the member that cannot lead, and says what to
- * do. Returns NULL if e is another refusal. */
+/* Returns an error message that names the voters that are down or the member that cannot lead, and
+ * says what to do. Returns NULL if e has a different cause. */
 const char *reconfigure_explain_refusal(const struct node *n, const struct request *r, enum err e,
                                         struct arena *arena);
 void reconfigure_advance_requests(struct node *n);

@@ -192,7 +192,8 @@ static void shut_down(struct node *n)
     thread_drain(n->state.replica->disk);
     finish_checkpoint_readers(n);
     upkeep_write_final_checkpoint(n);
-    finish_checkpoint_readers(n); /* a backup that waited for a checkpoint opens this one */
+    /* Let backups that were waiting for a checkpoint use the final one. */
+    finish_checkpoint_readers(n);
     thread_close(n->state.replica->disk);
     thread_close(n->state.replica->writer);
     proposer_fail_all(n);

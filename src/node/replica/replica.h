@@ -22,8 +22,8 @@ struct txn;
 
 extern const struct subsystem replica_subsystem;
 
-/* True if this process is the first to run on a data directory that was restored from a backup of
- * that cluster. A backup that records no cluster id matches every cluster. */
+/* True if this is the first start after the data directory was restored from a backup of `cluster`.
+ * A backup that records no cluster id matches every cluster. */
 bool replica_started_from_backup_of(const struct node *n, uint64_t cluster);
 
 /* ---- writing and reading ---- */
@@ -33,14 +33,14 @@ enum {
 };
 
 /* Proposes a write, locally or through the leader. The waiter t, if not NULL, receives the outcome
- * later. `lease` is the id of the lease that the leader expires or whose TTL checkpoint it clears,
- * else 0. After an error (ERR_STOPPED, ERR_NOSPACE, ERR_TOO_MANY_REQUESTS, ...) nothing was
- * proposed. */
+ * later. `lease` is 0, except when the leader expires a lease or clears its TTL checkpoint; it is
+ * then the lease's id. After an error (ERR_STOPPED, ERR_NOSPACE, ERR_TOO_MANY_REQUESTS, ...)
+ * nothing was proposed. */
 enum err replica_propose(struct node *n, const struct request *r, struct waiter *t,
                          int64_t lease) MUST_CHECK;
-/* Proposes a transaction as the node itself, without a waiter. Returns the errors of
- * replica_propose, or ERR_UNHEALTHY on a stalled follower: callers repeat a transaction until they
- * see it applied, so such a member would fill the log of the others. */
+/* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
+ * replica_propose, or ERR_UNHEALTHY if this follower cannot keep up with the log. Callers retry
+ * until they see the transaction applied locally, so such a follower would flood the log. */
 enum err replica_propose_txn(struct node *n, const struct txn *t) MUST_CHECK;
 /* Returns the error that the request would get now, without proposing it. Besides the errors of
  * replica_propose, this may be ERR_QUOTA_EXCEEDED or ERR_CORRUPT_CLUSTER. */
@@ -64,22 +64,25 @@ bool upkeep_will_free_versions(const struct node *n);
 int64_t replica_staleness_ms(struct node *n);
 /* True if entries are applied moments after their commit, as opposed to log replay or catch-up. */
 bool replica_is_caught_up(struct node *n);
-/* True if there is a leader, but this member has been unable to apply what it commits for about
- * five seconds. Other members have newer data, so this one must not serve its own as current. */
+/* True if there is a leader, but this member has been unable to apply newly committed entries for
+ * about five seconds. Other members have newer data, so this member must not serve its state as
+ * current. */
 bool replica_is_stalled(const struct node *n);
-/* The same for any member, as far as it has reported in the last seconds. */
+/* Like replica_is_stalled, for any member, based on that member's reports of the last few
+ * seconds. */
 bool replica_member_is_stalled(const struct node *n, uint64_t id);
 /* True if another member has answered in the last seconds. A frozen process stays connected, but
  * does not answer. */
 bool replica_member_responds(const struct node *n, uint64_t id);
-/* True on the leader if the member has answered a Raft message within the election timeout. After
- * the member's start, this is true up to a second before replica_member_responds. */
+/* On the leader: true if the member has answered a Raft message within the election timeout. When a
+ * member starts, this becomes true up to a second earlier than replica_member_responds. */
 bool replica_leader_has_heard(const struct node *n, uint64_t id);
 /* Returns how many entries the leader has committed that are not applied here. */
 uint64_t replica_lag(const struct node *n);
 /* True once this member has caught up with a leader since it started. */
 bool replica_has_caught_up_once(const struct node *n);
-/* Records the applied index in the log, so that a restart without a leader can apply as far. */
+/* Records the applied index in the log, so that after a restart this member can apply entries up to
+ * that index even without a leader. */
 void replica_persist_commit_index(struct node *n);
 
 /* ---- requests to the leader ---- */
@@ -117,8 +120,8 @@ uint64_t replica_leader_id(const struct node *n); /* 0 if no leader is known */
  * lease deadlines. */
 bool replica_is_established_leader(const struct node *n);
 const struct cluster *replica_cluster(const struct node *n);
-/* The highest committed index that is on this member's disk. Other members, also the followers of
- * this one, may have applied more: see replica_lag. */
+/* Returns the highest committed index that is on this member's disk. Other members may have applied
+ * more, even if this member is the leader; see replica_lag. */
 uint64_t replica_commit_index(const struct node *n);
 uint64_t replica_last_index(const struct node *n); /* index of the newest log entry */
 /* On the leader, gets the replication progress of another member. Returns false if it is
@@ -135,8 +138,8 @@ void replica_set_client_url(struct node *n, const char *url); /* up to PEER_URL_
  * While a majority of the voters agree on the time, loop_wall_ms returns that time, whatever this
  * machine's clock says. Without a majority it returns the machine's. */
 
-/* Code that deletes, publishes or rotates something because its time has come must do nothing while
- * this is false. */
+/* True if the wall clock can be trusted. While it cannot, nothing may be deleted, published or
+ * rotated because of the time. */
 bool replica_clock_is_trusted(const struct node *n);
 enum clock_state replica_clock_state(const struct node *n);
 
@@ -171,16 +174,17 @@ bool replica_auth_enabled_on_disk(const struct node *n);
 typedef enum err author_check(struct node *n, const struct request *r);
 void replica_set_author_check(struct node *n, author_check *check);
 
-/* Called when a server with an empty data directory asks to join. If that address was admitted with
- * a join token and is not a member yet, it starts the change and returns a text for the caller's
- * log. Otherwise it returns NULL. */
+/* Called when a server with an empty data directory asks to join. If a join token was redeemed for
+ * that address and it is not a member yet, the callback starts the membership change and returns a
+ * message for the joining server's log. Otherwise it returns NULL. */
 typedef const char *member_admission(struct node *n, struct span peer_url);
 void replica_set_member_admission(struct node *n, member_admission *admission);
 
 /* ---- hooks for replication between regions: called only if regions are configured ---- */
 
 struct replica_regions {
-    /* Checks whether a command may be proposed. Sets *stamped if it needs the leader's clock. */
+    /* Checks whether a command may be proposed. Sets *stamped if the command needs a timestamp from
+     * the leader's clock. */
     enum err (*admit)(struct node *n, const struct request *r, bool *stamped);
     /* Builds the command that carries the leader's clock reading. It is proposed ahead of any batch
      * in which a command needs a timestamp. */
@@ -199,9 +203,11 @@ const char *replica_peer_url(const struct node *n); /* the address that other me
 
 /* True if writes are refused for lack of disk or memory. */
 bool replica_is_out_of_space(const struct node *n);
-/* For lack of space. A follower whose disk is full still forwards writes while it can follow. */
+/* True if this member refuses ordinary writes for lack of space. A follower with a full disk still
+ * forwards writes for as long as it can keep up with the log. */
 bool replica_refuses_ordinary_writes(const struct node *n);
-/* True if --quota-backend-bytes leaves no room for the write, and neither does the reserve. */
+/* True if the write fits neither within --quota-backend-bytes nor in the reserve that a full store
+ * keeps for essential writes. */
 bool replica_is_over_quota(struct node *n, const struct request *r);
 int64_t replica_store_bytes_max(const struct node *n);
 bool replica_compacts_automatically(const struct node *n);

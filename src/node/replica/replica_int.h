@@ -17,13 +17,14 @@ enum {
     COMPACT_STEP = 512,     /* history entries compacted per loop iteration */
     APPLY_PER_TURN = 20000, /* entries applied per loop iteration */
     LONG_KEYS = 5000,       /* an entry that deletes this many keys is applied in steps */
-    LONG_STEP = 500,        /* keys per step */
+    LONG_STEP = 500,        /* keys deleted per step of a large delete */
     LONG_US = 4000,         /* time per loop iteration for applying a large delete */
     LEARNERS_MAX = 8,
     CHECKPOINT_STEP_BYTES = 256 << 10,
     DISK_RESERVE_BYTES = 16 << 20, /* with less free space, the disk counts as full */
     SPACE_CHECK_MS = 500,          /* interval between checks of disk and memory */
-    SPACE_CHECK_BYTES = 1 << 20,   /* the disk is also checked after this much log */
+    /* Free disk space is also checked each time this many bytes were appended to the log. */
+    SPACE_CHECK_BYTES = 1 << 20,
     /* Proposals allowed beyond pending-max for lease expiries, revocations and TTL checkpoints. */
     PENDING_RESERVE = 10000,
 };
@@ -48,7 +49,7 @@ struct disk_job {
     uint32_t next_segment_bytes;
     uint64_t number;          /* number of the newest Raft update in the batch */
     bool spare_used, waiting; /* waiting: the disk was full, so the batch must be retried */
-    bool may_retry;           /* set at each check of the disk */
+    bool may_retry; /* set at each disk space check, to allow a retry of the waiting batch */
     int64_t took_us;
     enum err err;
 };
@@ -59,10 +60,11 @@ struct past {
 };
 
 struct compactor {
-    int64_t keep_ms, keep_revisions; /* the retention; at most one of them is not 0 */
-    int64_t next_ms;                 /* time of the next check */
-    int64_t asked;                   /* the newest revision proposed for compaction */
-    struct past *past;               /* ring of samples */
+    /* How much history to keep. At most one of the two is nonzero. */
+    int64_t keep_ms, keep_revisions;
+    int64_t next_ms;   /* time of the next check */
+    int64_t asked;     /* the newest revision proposed for compaction */
+    struct past *past; /* ring of samples */
     size_t first, n;
 };
 
@@ -78,11 +80,11 @@ struct age {
 struct space {
     size_t unchecked_bytes; /* see space_count_log_bytes */
     bool store_full;
-    bool disk_low;    /* the log has only the space that was preallocated for it */
-    bool log_blocked; /* that is used up too, and a batch waits */
-    bool quorum_low;  /* this member leads, and those with disk space are no quorum */
-    bool logged;      /* the log says that writes are refused */
-    bool was_needed;  /* the reserve was needed at the last check */
+    bool disk_low;    /* the disk is nearly full, so the log can use only preallocated space */
+    bool log_blocked; /* the preallocated log space is used up, and a batch is waiting */
+    bool quorum_low;  /* on the leader: too few voters have disk space to form a quorum */
+    bool logged;      /* the message that writes are refused has been logged */
+    bool was_needed;  /* at the last check, writes could use only the emergency reserve */
     int64_t reserve_used_bytes;
     int64_t floor_bytes; /* the store's smallest size since the reserve came into use */
 };
@@ -99,7 +101,8 @@ struct vitals {
     struct member_vitals members[RAFT_MEMBERS_MAX];
     struct clock_verdict clock;
     enum clock_state logged;
-    unsigned unfit_ticks; /* for how long this member has been leading while unfit */
+    /* Consecutive ticks during which this member was the leader although it was unfit to lead. */
+    unsigned unfit_ticks;
     int64_t asked_ms;
     int64_t hand_over_ms; /* earliest time for the next leadership transfer */
 };
@@ -140,20 +143,21 @@ struct replica {
     const struct replica_regions *regions;
     author_check *check_author;
     member_admission *admission;
-    bool stamped; /* a pending command needs the leader's clock */
+    bool stamped; /* a pending command needs a timestamp from the leader's clock */
     struct storage *storage;
     struct buf records; /* log records waiting for the disk */
     uint64_t records_last, records_number;
     struct worker *disk, *writer; /* the threads that write the log and the checkpoints */
     struct disk_job disk_job;
     bool disk_busy;
-    int64_t slow_apply_log_ms;     /* No slow apply is logged before this time. */
-    struct proposal long_proposal; /* proposal of the entry being applied in steps */
+    int64_t slow_apply_log_ms; /* No slow apply is logged before this time. */
+    /* The proposal of the large delete that is being applied in steps. */
+    struct proposal long_proposal;
     /* Result of the entry that is being applied in steps; NULL until it is complete. */
     const struct machine_done *long_done;
-    size_t long_step;   /* keys per step; smaller in tests */
+    size_t long_step;   /* keys deleted per step of a large delete; smaller in tests */
     bool taking;        /* true inside proposer_handle_update */
-    bool has_new_work;  /* a proposal or read was queued after proposer_process_pending looked */
+    bool has_new_work;  /* a proposal or read was queued after proposer_process_pending ran */
     bool level_news;    /* a member connected or changed, so the cluster version may rise */
     bool level_settled; /* startup no longer waits for the cluster version to rise */
     /* When startup began to wait for the cluster version to rise; 0 if it is not waiting. */
@@ -164,8 +168,10 @@ struct replica {
     struct vitals vitals;
     int64_t store_bytes_max;
     struct upkeep *upkeep;
-    uint64_t spare;       /* number of a preallocated segment; 0 if none */
-    uint32_t spare_bytes; /* its size; if there is none, at most that of the newest segment */
+    uint64_t spare; /* number of a preallocated segment; 0 if none */
+    /* Size of the preallocated segment. If there is none, this is at most the size of the newest
+     * segment. */
+    uint32_t spare_bytes;
     uint32_t next_segment_bytes; /* from storage_next_segment_bytes */
     uint64_t auth_index;         /* index of the last auth change in the log at startup */
     bool auth_asked;         /* the checkpoint and log at startup leave authentication enabled */
@@ -208,7 +214,8 @@ void replica_on_joined(struct node *n, uint64_t cluster, uint64_t member);
  * to why (PEERS_WHY_MAX bytes). */
 enum err auto_join_start(struct node *n, const struct raft_member *members, size_t count,
                          uint64_t cluster, uint64_t self, char *why) MUST_CHECK;
-/* True if this node is asking, and every other initial member has answered that it is new. */
+/* True if --auto-join is in progress, and every other initial member has replied that the cluster
+ * does not exist yet. */
 bool auto_join_all_are_new(const struct node *n);
 
 /* ---- restored.c ---- */
@@ -245,15 +252,18 @@ void replica_check_for_stall(struct node *n);  /* called every second */
 
 /* ---- space.c ---- */
 
-/* Measures the disk and the store. lacks_segment: no spare log segment could be allocated. */
 void space_check_store(struct node *n); /* called after entries were applied */
+/* Measures the disk and the store. lacks_segment: no spare log segment could be allocated. */
 void space_update(struct node *n, bool lacks_segment);
 /* Call this after each append to the log. */
 void space_count_log_bytes(struct node *n, size_t bytes);
-bool space_refuses_writes(const struct node *n); /* for any reason, including the alarm */
-/* True if the store exceeds its limit, and much of it is kv_held_deletion_bytes. */
+/* True if writes are refused for any space-related reason, including the NOSPACE alarm. */
+bool space_refuses_writes(const struct node *n);
+/* True if the store exceeds its limit largely because of tombstones that only a later compaction
+ * can free (kv_held_deletion_bytes). */
 bool space_is_held_by_deletions(const struct node *n);
-/* Returns the class that the request already has, or else that of reserve_classify. */
+/* Returns the write's class, which decides whether a full store accepts it. Calls reserve_classify
+ * unless the request is already classified. */
 struct request_reserve space_classify(struct node *n, const struct request *r);
 enum err space_admit(struct node *n, const struct request *r) MUST_CHECK; /* ERR_NOSPACE */
 void space_charge(struct node *n, const struct request *r); /* call once a write is proposed */
@@ -265,9 +275,10 @@ void vitals_on_iteration(struct node *n);
 void vitals_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 bool vitals_clock_is_suspect(const struct node *n);
 bool vitals_is_fit_to_lead(const struct node *n);
-/* Returns why another member would not keep the leadership if it got it from this one, or NULL. */
+/* Returns the reason why member `id` would give up leadership again if it were made the leader, or
+ * NULL if it would not. */
 const char *vitals_why_would_hand_back(const struct node *n, uint64_t id);
-/* True if the other voters with full disks leave too few for a quorum. */
+/* True if so many other voters have full disks that the rest cannot form a quorum. */
 bool vitals_quorum_lacks_disk(const struct node *n);
 
 /* ---- apply.c ---- */
@@ -276,8 +287,8 @@ void apply_committed_entries(struct node *n);
 /* Abandons the entry that is being applied in steps and fails its proposal with e. Used at shutdown
  * and before the state is replaced. */
 void apply_abort_large_delete(struct node *n, enum err e);
-/* If the client of the entry that is being applied in steps began to wait earlier than before_ms,
- * answers it with ERR_TIMEOUT. */
+/* Fails the client of the large delete in progress with ERR_TIMEOUT, if it has been waiting since
+ * before before_ms. */
 void apply_expire_large_delete_waiter(struct node *n, int64_t before_ms);
 void apply_update_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
 

@@ -75,8 +75,9 @@ static const char *quote(struct node *n, struct span text)
     return slog_quote(arena_text(&n->turn, text));
 }
 
-/* Checks that every listed member is in the restored membership. A list of one is not checked: it
- * names no other member, and `confman etcd` makes one up when the flag is missing. */
+/* Checks that every member in --initial-cluster is in the restored membership. A list with a single
+ * member is not checked, because it names no other member, and `confman etcd` generates such a list
+ * when the flag is missing. */
 static bool has_all_listed(struct node *n, const struct membership *stored,
                            const struct membership *listed)
 {
@@ -134,7 +135,7 @@ bool restored_dir_matches_options(struct node *n, const struct raft_start *start
     const struct peer_info *self = fresh_self(start, n->header.member_id, &stored);
     if (!self)
         return true;
-    /* This undoes the XOR in snapshot_restore. */
+    /* Recover the backup's cluster id, which snapshot_restore stored XORed with the new id. */
     n->state.replica->backup_cluster =
         journal_get_cluster_id(n->machine.journal) ^ n->header.cluster_id;
     if (!span_is(self->name, p->name) && has_name(&stored, span_text(p->name))) {

@@ -13,8 +13,9 @@ bool replica_is_out_of_space(const struct node *n)
     return space_of(n)->disk_low || space_of(n)->store_full;
 }
 
-/* A follower's log gets every write, whichever member accepted it. So as long as it can write its
- * log, it leaves the decision to the leader, which knows whether a quorum has space. */
+/* True if this follower lets the leader decide whether there is space for a write. It does so for
+ * as long as it can write its log. Refusing would not help, because its log receives every write
+ * anyway, and only the leader knows whether a quorum has space. */
 static bool defers_to_leader(const struct node *n)
 {
     const struct space *s = space_of(n);
@@ -22,16 +23,17 @@ static bool defers_to_leader(const struct node *n)
            n->machine.level >= MACHINE_LEVEL_VITALS;
 }
 
-/* The leader also stops when too few members have disk space to form a quorum. Otherwise ordinary
- * writes would use up the log space that those members need for deletes and emergencies. */
+/* The leader also refuses writes when too few members have disk space to form a quorum. Otherwise
+ * ordinary writes would use up the log space that those members need for deletes and emergency
+ * writes. */
 bool replica_refuses_ordinary_writes(const struct node *n)
 {
     return (replica_is_out_of_space(n) || space_of(n)->quorum_low) && !defers_to_leader(n);
 }
 
-/* Returns the size that counts towards the store's limits. A compaction keeps the deletions of its
- * own revision, and a later one needs a new revision. If those deletions counted, a full store
- * would refuse the write that makes this revision, and so stay full. */
+/* Returns the size that counts towards the store's limits. It excludes the tombstones at the
+ * compact revision, which only a compaction at a later revision can free. If they counted, a full
+ * store would refuse the write that creates that later revision, and would stay full. */
 static int64_t counted_bytes(const struct node *n)
 {
     return (int64_t)kv_used_bytes(n->machine.kv) - (int64_t)kv_held_deletion_bytes(n->machine.kv);
@@ -65,8 +67,9 @@ static bool needs_reserve(const struct node *n, int64_t cost)
     return space_refuses_writes(n) || exceeds_backend_quota(n, cost);
 }
 
-/* On disk, even the smallest write may take a whole block of the log. The reserve must fit into
- * half of a preallocated segment, so writes count several times while segments are small. */
+/* Returns how much of the emergency reserve a write uses. Even the smallest write may occupy a
+ * whole log block. The reserve must fit into half of a preallocated log segment, so the charge is
+ * multiplied while segments are small. */
 static int64_t charge_of(const struct node *n, int64_t cost)
 {
     const struct replica *r = n->state.replica;
@@ -100,12 +103,13 @@ enum err space_admit(struct node *n, const struct request *r)
         return ERR_OK;
     if (space_classify(n, r).class)
         return fits_reserve(n, r, cost) ? ERR_OK : ERR_NOSPACE;
-    /* Under the alarm, the state machine refuses the write, after it has checked permissions. */
+    /* The NOSPACE alarm is not checked here. The state machine enforces it, after it has checked
+     * permissions. */
     return replica_refuses_ordinary_writes(n) ? ERR_NOSPACE : ERR_OK;
 }
 
-/* Returns to the reserve what deletes and compaction have freed. Log space does not come back that
- * way, so a full disk gets nothing back. */
+/* Credits the emergency reserve with the space that deletes and compaction have freed in the store.
+ * Nothing is credited while the disk is full, because they free no log space. */
 static void refill_reserve(struct node *n)
 {
     struct space *s = space_of(n);
@@ -122,7 +126,8 @@ void space_charge(struct node *n, const struct request *r)
     int64_t cost = request_cost(r);
     if (!cost || !needs_reserve(n, cost) || !space_classify(n, r).class)
         return;
-    /* Otherwise the next periodic check would take this write for part of the full store. */
+    /* Record the store's size before the first write that uses the reserve. Otherwise the next
+     * periodic check would include this write in the baseline size. */
     if (!space_of(n)->was_needed)
         refill_reserve(n);
     space_of(n)->reserve_used_bytes += charge_of(n, cost);
@@ -130,8 +135,9 @@ void space_charge(struct node *n, const struct request *r)
 
 /* ---- measuring ---- */
 
-/* A fast writer could use up the preallocated log between two periodic checks. The reserve and
- * deletes need that space, so the disk is also checked after a fixed amount of log. */
+/* Checks free disk space after every SPACE_CHECK_BYTES of log. Between two periodic checks, a fast
+ * writer could otherwise use up the preallocated log space that deletes and emergency writes
+ * need. */
 void space_count_log_bytes(struct node *n, size_t bytes)
 {
     struct space *s = space_of(n);
@@ -143,7 +149,8 @@ void space_count_log_bytes(struct node *n, size_t bytes)
         s->disk_low = true;
 }
 
-/* A fast writer would otherwise go far beyond the limit before the next periodic check. */
+/* Checks the store's size after entries were applied, so that a fast writer cannot go far beyond
+ * the limit before the next periodic check. */
 void space_check_store(struct node *n)
 {
     if (n->machine.applied_index > replica_last_index_at_startup(n) &&
@@ -151,7 +158,7 @@ void space_check_store(struct node *n)
         space_of(n)->store_full = true;
 }
 
-/* Both conditions clear only with some margin (hysteresis). */
+/* The "disk full" and "store full" states end only once there is some margin (hysteresis). */
 void space_update(struct node *n, bool lacks_segment)
 {
     struct replica *r = n->state.replica;

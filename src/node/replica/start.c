@@ -18,10 +18,12 @@ void replica_on_joined(struct node *n, uint64_t cluster, uint64_t member)
     n->header.member_id = member;
 }
 
-/* Two restores of one backup have the same ids, so a refusal may come from a member of the other
- * restore. A directory that its cluster has recorded therefore yields only to a majority, or to a
- * removal reported by a member that its cluster has recorded too. Any other directory yields at
- * once, so that empty members cannot outvote the last one that has the data. */
+/* True if this member must accept a peer's claim that it was removed or replaced. Two clusters
+ * restored from one backup have the same ids, so the claim may come from the other cluster.
+ *
+ * If the membership records this data directory's ID, the claim needs a majority. For a removal,
+ * one peer whose directory ID is also recorded is enough. A member with an unrecorded directory
+ * accepts any claim, so that empty members cannot outvote the last member that has the data. */
 static bool must_yield(const struct node *n, uint64_t id, unsigned reason)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
@@ -34,7 +36,7 @@ static bool must_yield(const struct node *n, uint64_t id, unsigned reason)
 
 static void on_refused(struct node *n, uint64_t id, unsigned reason, struct span text)
 {
-    (void)text; /* the transport has logged it */
+    (void)text; /* the transport has already logged the text */
     if (!id || (reason != PEER_REFUSED_REMOVED && reason != PEER_REFUSED_WIPED) ||
         n->state.stopping || !must_yield(n, id, reason))
         return;
@@ -242,7 +244,8 @@ bool replica_connect_peers(struct node *n)
     char why[PEERS_WHY_MAX];
     size_t count;
     const struct raft_member *members = raft_members(n->state.replica->raft, &count);
-    /* Until the membership lists an auto-joined member, it has its address in --initial-cluster. */
+    /* A member added by --auto-join keeps using its address from --initial-cluster until it appears
+     * in the membership. */
     if (!n->params.auto_join || cluster_find_member(n, n->header.member_id))
         find_peer_url(n, members, count, n->header.member_id);
     if (n->state.replica->cluster.alone && !n->params.listen_peers[0])

@@ -1,10 +1,11 @@
-/* Members ask each other every second for their clock and their fitness to lead. The answers decide
- * whether this member's clock is trusted, and whether the leader hands over. */
+/* Every second, members ask each other for their wall clock and whether they are fit to lead. The
+ * replies decide whether this member's clock is trusted, and whether the leader transfers
+ * leadership. */
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
 
 enum {
-    ROUND_TRIP_MS_MAX = 4000, /* a slower answer says too little about the sender's clock */
+    ROUND_TRIP_MS_MAX = 4000, /* a slower reply measures the sender's clock too imprecisely */
     ASK_AGAIN_MS = 50,
     FITNESS_VALID_MS = 3500,
     HAND_OVER_RETRY_MS = 5000,
@@ -55,7 +56,7 @@ bool replica_leader_has_heard(const struct node *n, uint64_t id)
 bool replica_clock_is_trusted(const struct node *n)
 {
     const struct clock_verdict *v = &vitals_of(n)->clock;
-    /* The second test notices a jump since the last vote. */
+    /* clock_bases_agree detects a jump of the wall clock since the members last compared clocks. */
     return v->state == CLOCK_TRUSTED &&
            clock_bases_agree(loop_wall_ms(n->loop) - loop_lasting_ms(), v->trusted_base_ms);
 }
@@ -92,7 +93,8 @@ static void log_clock_state(struct node *n, int64_t own_base_ms)
     s->logged = state;
 }
 
-/* A member that may run an older release has no vote, so that nothing pauses during an upgrade. */
+/* Decides by majority whether this member's wall clock is trusted. Members that may run an older
+ * release are not counted, so that time-based work does not pause during an upgrade. */
 static void vote_on_clock(struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
@@ -152,8 +154,8 @@ bool vitals_quorum_lacks_disk(const struct node *n)
     return low && voters - low - down <= voters / 2;
 }
 
-/* A member of an older release does not report its fitness. It takes over only from a leader that
- * cannot write its log at all. */
+/* Returns a member's enum fitness. A member of an older release reports none, and is ranked so that
+ * it takes over only from a leader that cannot write its log at all. */
 static unsigned fitness_of(const struct node *n, uint64_t id)
 {
     const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
@@ -203,9 +205,9 @@ const char *vitals_why_would_hand_back(const struct node *n, uint64_t id)
     return v->fitness == UNFIT_STALLED ? "it is stalled" : "its disk is full";
 }
 
-/* Leadership moves only to a member that is better off, so it cannot go round in circles. The
- * leader waits one tick first, for answers that are newer than its own trouble. All members hold
- * the same data, so a full store is no reason to hand over. */
+/* Transfers leadership if this leader is unfit and another member is strictly fitter, which rules
+ * out cycles. The leader first waits one tick, so that the members' reports are newer than its own
+ * problem. A full store causes no transfer, because all members hold the same data. */
 static void hand_over_if_unfit(struct node *n)
 {
     struct vitals *s = vitals_of(n);
@@ -294,7 +296,7 @@ void vitals_tick(struct node *n)
     ask_all(n);
 }
 
-/* After a start, the clock should be confirmed without waiting for the next tick. */
+/* Gets the clock confirmed soon after startup, without waiting for the next tick. */
 void vitals_on_iteration(struct node *n)
 {
     if (replica_clock_state(n) != CLOCK_UNKNOWN || !replica_leader_id(n) ||

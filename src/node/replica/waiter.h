@@ -39,7 +39,7 @@ struct waiter {
     const struct waiter_ops *ops;
     unsigned waiting;  /* number of outstanding requests */
     bool needs_leader; /* fail if there has been no leader for a while (etcd's "hasleader") */
-    bool dry_run;      /* True if nothing may be proposed for it. */
+    bool dry_run;      /* True for a dry run, for which nothing may be proposed. */
 };
 
 /* An observer of one proposal's outcome. The `end` callback is called once, and the struct is not

@@ -60,7 +60,8 @@ static uint8_t newest_version(const struct region *r)
     return r->n->machine.level >= MACHINE_LEVEL_REGIONS ? FEED_VERSION : FEED_VERSION_MIN;
 }
 
-/* An older region cannot read an upgraded table, not even a proposed one. */
+/* Returns the oldest protocol version that a peer may use. It rises as soon as an upgrade of the
+ * region table is proposed, because older regions cannot read the new format. */
 static uint8_t oldest_version(const struct region *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
@@ -78,7 +79,8 @@ void channel_check_version(const struct region *r, struct channel *c)
 void channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f)
 {
     if (c->version < oldest_version(r))
-        return; /* channel_check_version is about to disconnect it */
+        /* The peer's protocol is too old, so channel_check_version is about to disconnect it. */
+        return;
     if (region_conn_queued_bytes(c->line) > PEER_FRAME_MAX + PEER_QUEUE_BYTES_MAX)
         region_conn_disconnect(c->line, "it does not read what it is sent");
     send_on(r, c->line, f);

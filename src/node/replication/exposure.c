@@ -17,8 +17,8 @@ struct region_inquiry {
     void *context;
 };
 
-/* Returns the origin's highest record number that a region other than the region named `lost` is
- * known to have. A region whose history has diverged does not count, as its records differ. */
+/* Returns the highest record number of the writer `origin` that any region other than `lost` is
+ * known to have. Regions whose history has diverged are ignored, because their records differ. */
 static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint32_t group,
                                   uint64_t origin)
 {

@@ -80,8 +80,8 @@ static void send_vectors(struct region *r, struct channel *c)
     }
 }
 
-/* Reports how far the regions that the peer misses have written. Their records reach it through
- * this region, so it can still bound the age of its copy. */
+/* Reports the write progress of the regions that the peer has no contact with. The peer receives
+ * their records through this region, and needs the progress to know how stale its copy is. */
 static void send_progress_of_others(struct region *r, struct channel *c)
 {
     const struct region_table *t = region_active_table(r);
@@ -183,9 +183,9 @@ static bool measure_clock(struct region *r, struct channel *c, const struct feed
     return true;
 }
 
-/* True if the cluster at a region's address has no table. It has lost its disks and does not
- * represent the region. A new region briefly lags behind those that added it, so the error is
- * delayed. */
+/* True if the cluster at a region's address has no region table, which means that it has lost its
+ * data and does not represent the region. The error is reported only after a delay, because a newly
+ * added region gets the table slightly later than the others. */
 static bool is_empty_cluster(const struct region *r, struct channel *c,
                              const struct feed_heartbeat *h)
 {
@@ -342,9 +342,11 @@ void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_
     update_staleness(r, p);
 }
 
-/* Proposes received table gossip if it changes anything. The leader is itself connected to every
- * region in the table, so a follower proposes only if the sender is new, removed or unreachable, or
- * may be a restored cluster at an address that the table lacks. */
+/* Proposes the region table gossip received on this connection, if it contains a change.
+ *
+ * A follower normally leaves this to the leader, which has its own connection to every region in
+ * the table. The follower proposes only if the leader may not get the message: the sender is new,
+ * removed or unreachable, or may be a restored cluster at an unlisted address. */
 static void evaluate_gossip(struct region *r, struct channel *c)
 {
     const struct remote *x = remote_find(r, span_text(c->name));

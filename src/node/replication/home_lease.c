@@ -1,14 +1,16 @@
 /* Keeps two regions from writing as the home of one prefix when failover is automatic.
  *
- * A home writes only while a majority of regions confirms that it is the home. Each member asks the
- * other regions with every heartbeat. A confirmation counts for HOME_LEASE_MS from the moment of
- * the request, less the age of the state that it came from, so it ends at most HOME_LEASE_MS after
- * the confirming region has committed a takeover. A new home waits longer than that after its first
- * majority. Two majorities share a region, so the old home has stopped by then. The wait is skipped
- * if all regions confirm, because the old home is one of them.
+ * A home region writes only while a majority of regions confirms that it is the home. Each member
+ * requests this confirmation with every heartbeat. It is valid for HOME_LEASE_MS from the request,
+ * minus the staleness of the confirming member's state. It therefore expires at most HOME_LEASE_MS
+ * after the confirming region has committed a takeover.
+ *
+ * A new home region waits longer than HOME_LEASE_MS after a majority first confirms it. Any two
+ * majorities overlap, so the old home has stopped writing by then. The wait is skipped if all
+ * regions confirm, because they include the old home.
  *
  * Only durations on one member's clock are compared, and that clock also runs during a suspend.
- * Nothing depends on the value of --region-failover-seconds or on who leads, and a member that
+ * Safety does not depend on --region-failover-seconds or on which member leads. A member that
  * restarts begins without a lease. */
 #include "node/replication/replication_int.h"
 #include "base/hash.h"
@@ -17,14 +19,19 @@
 
 enum {
     HOME_LEASE_MS = 2500, /* below REGION_AWAY_MS, the shortest silence that leads to a takeover */
-    SETTLE_MS = 3000,     /* the margin over HOME_LEASE_MS allows for clocks of different speed */
-    LOST_AFTER_MS = 2000, /* a shorter lapse delays writes, and does not affect health */
+    /* How long a new home region waits before writing. It exceeds HOME_LEASE_MS to allow for clock
+     * drift. */
+    SETTLE_MS = 3000,
+    /* A lease that is missing for less than this only delays writes, and does not affect the
+     * region's health. */
+    LOST_AFTER_MS = 2000,
     FENCED_REGIONS_MIN = 3,
     FIRST_CONTACT_MS = 2000, /* how long a member that starts waits for silent regions */
 };
 
-/* Returns a hash of the homes that `home` has according to this region's state, or 0 if it has
- * none. Prefixes that `witness` does not share are left out, as it does not see them move. */
+/* Returns a hash of the prefixes whose home is the region `home`, according to the local state, or
+ * 0 if there are none. Prefixes that the region `witness` does not share are left out, because it
+ * does not see their homes move. */
 static uint64_t hash_homes(const struct region *r, struct span home, struct span witness)
 {
     const struct region_table *t = region_active_table(r);
@@ -56,8 +63,8 @@ static bool failover_is_recorded(const struct region *r)
     return kv_get(r->n->machine.kv, keys_prefix(KEYS_FAILOVER), 0) != NULL;
 }
 
-/* A home that restarts while it is cut off cannot ask the others for their settings, so the leader
- * stores what they last reported. */
+/* On the leader, stores the failover settings that the other regions last reported. A home region
+ * that restarts during a partition cannot ask for them. */
 void home_lease_record_failover(struct region *r)
 {
     const struct region_table *table = region_active_table(r);
@@ -75,7 +82,8 @@ void home_lease_record_failover(struct region *r)
         txn_put(&t, keys_prefix(KEYS_FAILOVER), &empty);
     else
         txn_delete(&t, keys_prefix(KEYS_FAILOVER), SPAN_NONE);
-    (void)!replica_propose_txn(r->n, &t); /* repeated every second until it is applied */
+    /* Ignore errors: the proposal is repeated every second until it is applied. */
+    (void)!replica_propose_txn(r->n, &t);
 }
 
 /* ---- after a start ----
@@ -95,7 +103,8 @@ static bool awaits_rollback_check(struct region *r)
         awaits =
             awaits || (x->ever_heard ? !x->saw_no_rollback && remote_is_alive(r, x) : starting);
     }
-    /* In these states, writes are refused for a better reason. */
+    /* Do not wait on standby or while the region needs a new writer id. Writes are then refused
+     * with a more specific error. */
     return (awaits || !r->first_tick_ms) && !standby_is_active(r) &&
            !regions_renewal_reason(r->n->machine.regions) &&
            hash_homes(r, region_own_name(r), region_own_name(r));
@@ -110,7 +119,7 @@ static bool can_be_fenced(const struct region *r)
            !regions_removal_reason(r->n->machine.regions);
 }
 
-/* Starts over if this region's homes have changed. */
+/* Resets the lease if the set of prefixes whose home is this region has changed. */
 static void follow_homes(struct region *r)
 {
     struct home_lease *l = &r->home_lease;
@@ -182,7 +191,8 @@ void home_lease_tick(struct region *r)
     if (!r->first_tick_ms && region_active_table(r))
         r->first_tick_ms = region_now_ms(r);
     bool held = region_home_lease(r->n) == REGION_LEASE_HELD;
-    r->advanced |= !held || r->home_lease.was_missing; /* writes may be waiting for it */
+    /* Wake the writes that may be waiting for the lease. */
+    r->advanced |= !held || r->home_lease.was_missing;
     r->home_lease.was_missing = !held;
     if (region_home_lease(r->n) == REGION_LEASE_AWAITED)
         r->heartbeat_ms = 0;

@@ -8,7 +8,8 @@
 #include "core/region/region.h"
 #include "node/replication/spool.h"
 
-/* Hashes are kept this many times longer than their records, and until all regions have them. */
+/* Cumulative hashes are retained this many times longer than the replication records, and at least
+ * until all regions have them. */
 enum { OUTBOX_CHAINS_LONGER = 10 };
 
 struct outbox_stream {
@@ -31,7 +32,8 @@ void outbox_recover(struct outbox *o, const struct region_state *state);
 void outbox_close(struct outbox *o); /* syncs, and waits for the worker */
 
 void outbox_append(struct outbox *o, const struct region_written *w, int64_t wall_ms);
-/* Drops the records beyond the state's applied vectors, or all records if state is NULL. */
+/* Drops the records that `state` has not applied according to its version vectors, or all records
+ * if `state` is NULL. */
 void outbox_rewind(struct outbox *o, const struct region_state *state);
 void outbox_sync(struct outbox *o);
 

@@ -1,19 +1,19 @@
-/* Finds out whether a cluster that is not yet a region can be reached. The probe is a HELLO without
- * a federation. Every member refuses that, but only after the mutual TLS handshake, and it changes
- * nothing on either side. */
+/* Tests whether a cluster that is not yet a region is reachable, by sending a HELLO frame without a
+ * federation id. The peer always refuses this frame, but only after the mutual TLS handshake has
+ * succeeded. Nothing changes on either side. */
 #include "node/replication/replication_int.h"
 
 enum {
-    UNUSED_MS = 3000, /* a probe that nobody has asked about for this long is closed */
+    UNUSED_MS = 3000, /* a probe is closed if its result has not been requested for this long */
     FRESH_MS = 2 * PEER_RETRY_MAX_MS,
 };
 
 struct region_probe {
     struct line *line;
     char url[REGION_URL_MAX + 1];
-    char error[FEED_TEXT_MAX + 1]; /* the last one that was logged */
+    char error[FEED_TEXT_MAX + 1]; /* the last error that was logged */
     int64_t asked_ms, answered_until_ms;
-    bool answered; /* on the current connection */
+    bool answered; /* the peer has answered on the current connection */
 };
 
 bool region_probe_address(struct node *n, struct span url)

@@ -3,7 +3,8 @@
 #include "node/replication/replication_int.h"
 
 enum {
-    POLLS_MAX = 10000, /* limit on other regions' polls that wait here */
+    /* maximum number of quorum polls from other regions that wait for our vote */
+    POLLS_MAX = 10000,
     LINGER_MS = 2,
 };
 

@@ -9,7 +9,7 @@
 #include "node/replication/replication_int.h"
 
 enum {
-    CREDIT_BYTES = 4 << 20, /* per stream; less if there are many streams */
+    CREDIT_BYTES = 4 << 20, /* flow-control window per stream; smaller if there are many streams */
     CREDIT_BYTES_MIN = 128 << 10,
     CREDIT_BYTES_ALL = 64 << 20,
     LOGGED_MAX = 4096, /* records proposed but not yet applied; leaves capacity for clients */
@@ -27,8 +27,11 @@ struct stream_receiver {
     struct buf queue;
     size_t head;
     uint64_t logged, received, chain; /* chain: the hash after the last received record */
-    int64_t credit, granted;          /* the total window; bytes that the source may still send */
-    /* While space is short: the last record examined, and the last emergency among them. */
+    /* `credit` is the flow-control window; `granted` is how many bytes the source may still
+     * send. */
+    int64_t credit, granted;
+    /* Used while this member is out of space: the number of the last queued record examined, and of
+     * the last one that holds an emergency write (core/reserve). */
     uint64_t examined, emergency;
     struct region_relay relay;
     enum alarm_kind trouble;
@@ -199,8 +202,8 @@ void receiver_on_batch(struct region *r, struct remote *x, const struct feed_bat
         region_conn_disconnect(x->channel.line, "it sent a batch that was not asked for");
         return;
     }
-    /* A batch may be damaged, or too large if an older release sent it. The source would only send
-     * it again, so this region must catch up by anti-entropy. */
+    /* A batch may be damaged, or too large if an older release sent it. Requesting it again would
+     * return the same batch, so this region must catch up by anti-entropy. */
     bool usable = feed_batch_decompress(b, &r->scratch, &records) == ERR_OK &&
                   records.len <= REGION_RECORD_BYTES_MAX;
     if (!usable)
@@ -256,8 +259,10 @@ static bool pause_for(struct stream_receiver *in, enum alarm_kind trouble, uint6
     return false;
 }
 
-/* Records cannot be skipped, and may depend on those of other streams. So a full region applies all
- * streams until the last queued emergency is in the log, up to RESERVE_BYTES in total. */
+/* True if there is space to propose received records. A full region still accepts emergency writes
+ * (core/reserve), but records cannot be skipped and may depend on other streams. So it accepts
+ * records of all streams until the last queued emergency write is in the log, up to RESERVE_BYTES
+ * in total. */
 static bool has_space(const struct region *r)
 {
     const struct intakes *all = &r->intakes;

@@ -2,8 +2,8 @@
 #include "node/replication/replication_int.h"
 
 enum {
-    /* We keep connecting to a removed region until it learns of its removal, but at most this long.
-     * If it has removed us as well, this is the only way to detect the split. */
+    /* How long to keep connecting to a removed region that has not learned of its removal. If the
+     * two regions have removed each other, only this connection can detect the split. */
     FORMER_MS = 7 * 24 * 3600 * 1000,
     /* How long to stay connected to a region that knows it was removed, so that the response to its
      * removal request can be delivered. */

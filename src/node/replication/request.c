@@ -4,12 +4,13 @@
 
 enum {
     FORWARDINGS_MAX = 10000,
-    CONNECT_MS = 2500,   /* how long a request waits for a connection to a live region */
-    RELAY_SILENCE_S = 2, /* a relay must have heard the target more recently than this */
+    CONNECT_MS = 2500, /* how long a request waits for a connection to a live region */
+    /* a relay must have had contact with the target within this many seconds */
+    RELAY_SILENCE_S = 2,
     RELAY_TIMEOUT_MS_MAX = 3600 * 1000,
-    /* Statuses of an ANSWER that is no response. */
+    /* Status values of a FEED_ANSWER frame that carries no HTTP response. */
     STATUS_NOT_EXECUTED = 0,
-    STATUS_UNKNOWN = 1, /* a relay has sent the request on, and has lost the response */
+    STATUS_UNKNOWN = 1, /* a relay forwarded the request, but received no response */
 };
 
 #define THIS_MEMBER UINT64_MAX /* channel id for requests that run locally */
@@ -19,8 +20,9 @@ struct region_forwarding {
     uint64_t channel; /* id of the channel it was sent on; 0 if not sent yet */
     char region[REGION_NAME_MAX + 1];
     uint32_t groups;
-    char from[REGION_NAME_MAX + 1]; /* the region for which it is relayed, or empty */
-    struct region_caller caller;    /* where the response to a relayed request goes */
+    /* The region on whose behalf the request is relayed, or empty. */
+    char from[REGION_NAME_MAX + 1];
+    struct region_caller caller; /* where the response to a relayed request goes */
     struct buf frame;
     int64_t begun_ms, deadline_ms;
     enum err failed;
@@ -265,7 +267,8 @@ bool forwarded_on_relay(struct region *r, struct channel *c, const struct feed_r
     if (accepted && span_equal(f->to, region_own_name(r))) {
         r->hooks->request(r->n, how.caller, f->from, &inner.request);
     } else if (accepted && span_is(f->from, c->name) && f->timeout_ms <= RELAY_TIMEOUT_MS_MAX &&
-               r->forwardings.n < FORWARDINGS_MAX / 2) { /* the rest is for our own clients */
+               /* Keep half of the slots for our own clients. */
+               r->forwardings.n < FORWARDINGS_MAX / 2) {
         memcpy(how.from, c->name, sizeof(how.from));
         r->n->metrics.region_requests_relayed++;
         begin(r, f->to, &inner.request, (int64_t)f->timeout_ms, &how);

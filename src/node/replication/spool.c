@@ -451,7 +451,8 @@ enum spool_read spool_read(struct spool *s, uint64_t number, struct span *entrie
     if (!b || b->state == BLOCK_LOST)
         return SPOOL_MISSING;
     load(s, b);
-    load(s, block_with(s, b->first + b->count)); /* prefetch, since most readers continue there */
+    /* Prefetch the next block, because most readers are sequential. */
+    load(s, block_with(s, b->first + b->count));
     if (b->state == BLOCK_LOADING)
         return SPOOL_LOADING;
     *count = b->first + b->count - number;

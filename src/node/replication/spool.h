@@ -26,7 +26,8 @@ struct spool_dir {
     char path[SPOOL_DIR_MAX];
     size_t jobs, backlog_bytes;
     void *context;
-    void (*loaded)(void *context); /* a read that returned SPOOL_LOADING can be retried */
+    /* Called when a read that returned SPOOL_LOADING can be retried. */
+    void (*loaded)(void *context);
     void (*failed)(void *context, const char *why); /* a block was lost */
 };
 

@@ -1,20 +1,22 @@
 /* Keeps two clusters from acting as the same region.
  *
  * A cluster is on standby if it was restored from a backup, or if another cluster has taken its
- * place in the region table. It then refuses writes to shared keys, applies nothing from other
- * regions, and sends heartbeats that do not count as the region's. So the silences in the other
- * regions' heartbeats tell whether the other cluster is alive.
+ * place in the region table. It then refuses writes to shared keys and applies nothing from other
+ * regions. Other regions do not count its heartbeats as contact with the region. So if they still
+ * report contact with the region, a rival cluster is alive.
  *
- * If no region hears the other cluster, this one takes over. Once one has heard it, only an
- * operator can start the takeover: a short outage must not hand the region to a forgotten copy.
- * The sighting is stored in a local key, so that it survives restarts and reaches every member. */
+ * If no region has contact with a rival, this cluster takes over. Once any region has reported a
+ * rival, only an operator can start the takeover, because a short outage must not hand the region
+ * to a forgotten copy. The report is stored in a region-local key, so that it survives restarts and
+ * reaches every member. */
 #include "node/replication/replication_int.h"
 #include "base/format.h"
 #include "core/keys/keys.h"
 #include "core/txn/txn.h"
 
 enum {
-    /* A region that still hears this region's name after so long is hearing another cluster. */
+    /* If a peer keeps reporting contact with this region for this long while we are on standby,
+     * another cluster is acting as this region. */
     RIVAL_MS = REGION_AWAY_MS + 2000,
 };
 
@@ -47,14 +49,16 @@ static void found_rival(struct region *r, const struct channel *c)
     snprintf(r->standby.witness, sizeof(r->standby.witness), "%s", c->name);
 }
 
-/* The key is below KEYS_FAILOVER because older releases also keep that prefix local. */
+/* Returns the key that records that another cluster acts as this region. It is under KEYS_FAILOVER,
+ * a prefix that older releases also do not replicate. */
 static struct span rival_key(const struct region *r)
 {
     return ARENA_JOIN(&r->n->turn, keys_prefix(KEYS_FAILOVER), SPAN("/duplicate"));
 }
 
-/* The key's value is this text, followed by the witness. The text identifies one period of standby,
- * so the key has no effect after a takeover or in a restored backup. */
+/* Returns a text that identifies the current period of standby. The value at rival_key is this
+ * text, followed by the name of the region that reported the rival cluster. The value therefore has
+ * no effect after a takeover or in a restored backup. */
 static struct span standby_id(const struct region *r)
 {
     return arena_format_span(&r->n->turn, "%llx %llx ", (unsigned long long)r->n->header.cluster_id,
@@ -68,7 +72,8 @@ static struct span stored_witness(const struct region *r)
     return v && span_starts(kv_value(v), id) ? span_from(kv_value(v), id.len) : SPAN_NONE;
 }
 
-/* Returns a region that has heard the other cluster during this standby, or an empty span. */
+/* Returns a region that, during this standby, has had contact with another cluster acting as this
+ * region. Returns an empty span if there is none. */
 static struct span find_witness(const struct region *r)
 {
     return r->standby.witness[0] ? span_text(r->standby.witness) : stored_witness(r);
@@ -82,7 +87,8 @@ static void store_witness(struct region *r)
     buf_span(&value, standby_id(r));
     buf_text(&value, r->standby.witness);
     txn_put(&t, rival_key(r), &value);
-    (void)!replica_propose_txn(r->n, &t); /* repeated every second until it is applied */
+    /* Ignore errors: the proposal is repeated every second until it is applied. */
+    (void)!replica_propose_txn(r->n, &t);
 }
 
 void standby_on_gossip(struct region *r, const struct channel *c)
@@ -96,13 +102,14 @@ void standby_on_gossip(struct region *r, const struct channel *c)
     if (place < 0 || t.regions[place].origin == origin)
         return;
     r->standby = (struct standby){ .replaced = origin };
-    /* A disk that was rolled back learns of its newer origin as soon as it connects. */
+    /* If our disk was merely rolled back, we learn of the newer writer id right after connecting. A
+     * change that arrives later must come from a rival cluster. */
     if (region_now_ms(r) - c->up_ms > RIVAL_MS)
         found_rival(r, c);
 }
 
-/* Returns how long the sender has not heard this region, INT64_MAX if it does not list it, or -1 if
- * the heartbeat does not say. */
+/* Returns how long the heartbeat's sender has had no contact with this region. Returns INT64_MAX if
+ * the sender's table does not list this region, and -1 if the heartbeat does not say. */
 static int64_t reported_silence_s(struct region *r, const struct channel *c,
                                   const struct feed_heartbeat *h)
 {
@@ -111,8 +118,8 @@ static int64_t reported_silence_s(struct region *r, const struct channel *c,
     uint64_t seconds = 0;
     if (!read_tables(r, c, &t, &next))
         t = *region_active_table(r);
-    /* A cluster on standby sends no table. If all regions were restored, they must not wait for
-     * each other. */
+    /* A sender on standby sends no region table, so treat it as having no contact with this region.
+     * Otherwise regions that were all restored would wait for each other. */
     if (t.epoch != h->epoch)
         return h->fault == FEED_STANDBY ? INT64_MAX : -1;
     if (h->age_ms > REGION_AWAY_MS && h->fault != FEED_STANDBY)
@@ -152,7 +159,8 @@ static const struct channel *find_newest_table(struct region *r)
     return newest;
 }
 
-/* True if the region has reported that it does not hear this one, or is being removed. */
+/* True if the named region does not block a takeover: it has reported having no contact with this
+ * region, or it is being removed. */
 static bool has_no_objection(struct region *r, struct span name)
 {
     struct region_table t, next;
@@ -180,8 +188,8 @@ struct span standby_awaited_region(struct region *r)
     return SPAN_NONE;
 }
 
-/* One command records the new cluster id and adopts the newest table. Either makes the region
- * switch to a new origin, and ends the standby on every member. */
+/* Ends the standby with one command, which records the new cluster id and adopts the newest region
+ * table. Either change gives the region a new writer id, and ends the standby on every member. */
 enum err standby_take_over(struct region *r, struct waiter *t)
 {
     const struct channel *c = find_newest_table(r);

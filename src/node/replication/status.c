@@ -97,7 +97,8 @@ void region_update_gauges(struct node *n, struct gauges *g)
     g->region_conflicts = (double)region_conflict_count(r);
 }
 
-/* Several alarms share a name, but a series may appear only once in a scrape. */
+/* True if an earlier alarm has the same metric labels as alarm i. Several alarms can share a name,
+ * but Prometheus allows each series only once per scrape. */
 static bool repeats_labels(const struct region_alarm *alarms, size_t i)
 {
     for (size_t k = 0; k < i; k++)

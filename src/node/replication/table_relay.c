@@ -1,8 +1,10 @@
-/* Passes table gossip and beats between two regions whose link is down.
+/* Relays region table gossip and replication progress reports (beats) between two regions whose
+ * direct link is down.
  *
- * A frame goes from the sender's leader to a third region, from there to a member of the receiver,
- * and on to that member's leader. Gossip may be lost or delayed, so nothing is acknowledged. Only
- * proposals and confirmations take this path: a new table arrives in the third region's gossip. */
+ * A frame goes from the sending region's leader to a third region, then to a member of the
+ * receiving region, and on to that member's leader. Nothing is acknowledged, because gossip
+ * tolerates loss and delay. Only proposed table changes and their confirmations are relayed. A new
+ * table arrives in the third region's own gossip. */
 #include "node/replication/replication_int.h"
 
 static bool can_relay(const struct remote *x)
@@ -54,7 +56,7 @@ static void receive(struct region *r, const struct feed_table_relay *f)
     x->epoch = now.epoch;
     x->state = f->state;
     struct region_command gossip = { .kind = REGION_DO_GOSSIP, .bytes = f->gossip };
-    if (news) /* after a failure, the next frame repeats it */
+    if (news) /* If the proposal fails, the next frame brings the same gossip again. */
         region_propose_with_cluster_id(r, gossip, region_federation_id(r), NULL);
 }
 
@@ -77,7 +79,9 @@ bool table_relay_hears(const struct region *r, const struct remote *x)
 {
     if (!x || remote_is_alive(r, x))
         return x != NULL;
-    if (!r->term) /* a follower that answers a dry run gets no relayed frames */
+    /* Only the leader receives relayed frames. A follower, which gets here in a dry run, just
+     * checks that a relay is available. */
+    if (!r->term)
         return can_relay(forwarded_find_relay(r, x->name, 0));
     return x->relayed_ms && region_now_ms(r) - x->relayed_ms <= REGION_AWAY_MS;
 }

@@ -1,5 +1,5 @@
-/* Finds and explains what the region table has against an operator task. Every member has the
- * table, so a dry run needs neither the leader nor the region that would run the task. */
+/* Validates an operator task against the region table, and explains any refusal. Every member has
+ * the table, so a dry run needs neither the leader nor the region that would run the task. */
 #include "core/region/state.h"
 #include "node/replication/replication_int.h"
 
@@ -74,7 +74,8 @@ bool task_explain_last_copy(struct region *r, struct span name, char *detail)
     return true;
 }
 
-/* A region that left in an orderly way has given up its prefixes, and does not get them again. */
+/* True if the region left gracefully. It has then given up its prefixes, and does not get them
+ * back. */
 static bool has_left(const struct region_table *table, struct span name)
 {
     for (size_t i = table->n_ended; i-- > 0;)
@@ -142,7 +143,8 @@ enum err task_check_repair(struct region *r, struct span only, const struct regi
 
 /* ---- dry runs ---- */
 
-/* c is the change that a third region may relay, or NULL if the task needs the direct link. */
+/* Checks that the named region is reachable. If c is not NULL, it is enough that a third region can
+ * relay that change. Otherwise the direct link is required. */
 static enum err check_reachable(struct region *r, struct span name, const struct region_change *c,
                                 char *detail)
 {
@@ -186,7 +188,8 @@ static enum err check_rule(struct region *r, const struct region_change *c, bool
         return e;
     e = region_check_rule_change(r->n->machine.region, c, &r->n->turn);
     if (!here && (e == ERR_REGION_ABSENT || e == ERR_REGION_HOME || e == ERR_REGION_JOINING))
-        return ERR_OK; /* These are about this region, not the one that would act. */
+        /* Ignore these errors: they concern this region, but another region would run the task. */
+        return ERR_OK;
     task_explain_rule(r, c->prefix, e, detail);
     return e;
 }

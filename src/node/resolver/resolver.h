@@ -8,7 +8,8 @@
 #include "io/tcp/tcp.h"
 
 enum {
-    /* Names per subsystem (enum resolver_user), so that none can crowd out another. */
+    /* Maximum number of cached names per subsystem (enum resolver_user), so that one subsystem
+     * cannot crowd out another. */
     RESOLVER_NAMES_MAX = 16384,
     RESOLVER_PENDING_MS = 2000, /* time after which a name's first lookup counts as slow */
     RESOLVER_REFRESH_MS = 30000,

@@ -8,8 +8,9 @@
 #include "node/rest/rest_int.h"
 #include "wire/json/json.h"
 
-/* Enabling an account writes its revocation marker, so that the Vault tokens from before stay
- * revoked. Returns false if the change does not concern the marker. */
+/* Plans the change to the account's revocation marker, a key that invalidates all Vault tokens
+ * older than itself. Enabling an account writes the marker, so that its earlier tokens stay
+ * revoked. Returns false if the request does not affect the marker. */
 static bool plan_marker(struct node *n, const struct access_request *ask, struct kv_op *op)
 {
     struct account before;
@@ -176,7 +177,8 @@ static void submit_change(struct call *call)
     call_submit(call, request);
 }
 
-/* A PUT never changes keys, so leaving one out of its list must not look like a revocation. */
+/* True if a PUT lists the account's keys but omits one. Such a request is refused, because a PUT
+ * never changes keys and the client might believe that it has revoked the key. */
 static bool omits_a_key(struct call *call)
 {
     const struct access_request *ask = call->rest->access;
@@ -197,7 +199,8 @@ static bool omits_a_key(struct call *call)
 bool accounts_on_reply(struct call *call, const struct reply *reply)
 {
     enum err e = ERR_OK;
-    if (reply->type == REQUEST_USER_LIST) { /* It has passed the read barrier. */
+    /* This reply means that the call has passed the read barrier. */
+    if (reply->type == REQUEST_USER_LIST) {
         if (omits_a_key(call))
             call_refuse_http(call, ERR_BAD_REQUEST,
                              "keys omits a key of the account, but a PUT revokes none; leave the "

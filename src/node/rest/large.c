@@ -14,7 +14,7 @@
 enum {
     LARGE_MAX = 16, /* concurrent requests on one member */
     STEP_US = 300,  /* time budget per loop iteration for all requests */
-    YIELD_US = 50,  /* the budget while other clients are being served */
+    YIELD_US = 50,  /* the time budget while other clients are being served */
     PAUSE_MS = 1,   /* pause after a step while other clients are served */
     STEP_KEYS = 20, /* keys processed between two clock checks */
     STORES_MAX = 4, /* transactions in flight while storing a batch */
@@ -30,7 +30,8 @@ struct large {
     struct call *call;
     struct alloc heap; /* also used by the worker thread while busy */
     struct arena arena;
-    struct span user; /* whose share of LARGE_MAX this request uses; may be empty */
+    /* The user against whose share of LARGE_MAX this request counts; may be empty. */
+    struct span user;
     struct buf file;
     enum phase phase;
     bool busy, gone;
@@ -232,7 +233,7 @@ static bool deletes_too_much(struct large *x)
         count += c->items[i].deletes;
     if (!count)
         return false;
-    /* The work item is popped first, because a refusal would otherwise free it at a time that
+    /* Pop the work item before the check. Otherwise a refusal would free the item, at a time that
      * depends on the protocol. */
     work_pop(x->call, &x->work);
     bool refused = x->node->subsystems.hooks->regions->deletes(x->call, count);
@@ -477,7 +478,8 @@ static bool open(struct node *n)
     return true;
 }
 
-/* Batches continue without this node, so waiting clients get a 202 with the current progress. */
+/* At shutdown, answers waiting clients with 202 and the current progress. Their batches continue on
+ * the other members. */
 static void stop(struct node *n)
 {
     struct larges *all = n->state.larges;
@@ -579,7 +581,8 @@ static enum err not_found_error(const struct call_request *request, int64_t id)
     return e == ERR_OK ? ERR_BATCH_NOT_FOUND : e;
 }
 
-/* The batch keeps its author, whose permissions the leader checks for each step. */
+/* Resumes a batch. It keeps its original author, whose permissions the leader checks for each
+ * step. */
 static void resume(struct call_request *request, const struct batch *b)
 {
     struct call *call = request->call;

@@ -13,7 +13,7 @@ struct request_state {
     struct call *call;
     struct rollout_rest_request *ask;
     struct census *census;
-    bool admitted; /* it is in rollouts.calls */
+    bool admitted; /* the request is listed in rollouts.calls */
     /* The remaining fields are used only to start a rollout. */
     struct span asked;           /* the encoded plan with its waves as requested */
     struct rollout_plan settled; /* the plan with its waves expanded for the connected clients */
@@ -97,7 +97,8 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
 
 /* ---- starting a rollout ---- */
 
-/* Returns the key whose readers may use a query or hook gate with the server's credentials. */
+/* Returns the key that a user must be allowed to read in order to use this Prometheus or webhook
+ * gate. The gate is queried with the server's credentials. */
 static struct span gate_permission_key(const struct rollout_gate *g, struct arena *arena)
 {
     struct span root = keys_prefix(KEYS_OUTSIDE);
@@ -111,8 +112,8 @@ static bool may_use_gate(const struct request_state *a, const struct rollout_gat
            call_allows(&a->request, call_key(CALL_READ, gate_permission_key(g, &a->call->arena)));
 }
 
-/* Checks the gates that the caller adds to those of guards. Returns false after responding with an
- * error. */
+/* Authorizes the gates that the caller has specified. Gates that a guard requires need no
+ * permission. Returns false after responding with an error. */
 static bool authorize_gates(struct request_state *a)
 {
     const struct rollout_start *s = &a->ask->start;

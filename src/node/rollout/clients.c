@@ -1,8 +1,6 @@
-/* Computes the rollout status of this member's clients.
- *
- * No per-client state is kept. The revision of an acknowledgement or error shows whether it
- * concerns the new values: the rollout's state at that revision says whether the client had
- * them. */
+/* Computes the rollout status of this member's clients, without keeping per-client state. Each
+ * acknowledgement or error from a client carries a revision. The rollout's state at that revision
+ * shows whether the client had the new values. */
 #include "node/registry/registry.h"
 #include "base/hash.h"
 #include "core/delivery/delivery.h"
@@ -17,16 +15,16 @@ struct client_scan {
     struct rollout_plan plan;
     const struct rollout *rollout; /* NULL if this member has not seen the rollout start */
     struct span state_key, region;
-    /* caches: rollout states by revision, and affected subscriptions by scope and user. */
+    /* Two caches: rollout states by revision, and affected subscriptions by scope and user. */
     struct map states, scopes;
     struct buf *out;
     int64_t now_ms;
-    bool tracks; /* the cluster version allows the fields that the roster needs */
+    bool tracks; /* the cluster version supports tracking individual client processes */
     bool polls;  /* the table of polling clients is being visited */
     /* State of the client whose subscriptions are being visited. */
     struct rollout_client client;
     bool concerned, speaks, behind, of_flags;
-    int64_t since_ms; /* when its connection began or ended */
+    int64_t since_ms; /* when the client connected or disconnected */
 };
 
 /* Returns the rollout's state at a revision. For a compacted revision, uses the oldest remaining
@@ -61,8 +59,9 @@ static bool may_read(const struct client_scan *x, struct span user, struct span 
     return call_authorize_user(x->node, user, call_key(CALL_READ, key)) == ERR_OK;
 }
 
-/* Returns the plan with only the changes that the row's user may read, in their own environment or
- * in the subscribed one. A subscription can claim to use any keys, and can refer to any. */
+/* Returns a copy of the plan with only the changes that the subscription's user may read, either in
+ * the change's environment or in the subscribed one. The check is needed because a subscription can
+ * name or refer to any keys. */
 static const struct rollout_plan *readable_plan(struct client_scan *x,
                                                 const struct delivery_row *row, struct arena *arena)
 {
@@ -107,8 +106,10 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
     return *known;
 }
 
-/* True if a service that this user registered counts for another user's client. The user must be
- * named as a reporter or, if the plan names none, be able to report on one of its keys anyway. */
+/* True if the health of a service that `user` registered may be attributed to another user's
+ * client. Unless an administrator, the user must be one of the plan's reporters. If the plan names
+ * none, the user must be allowed to read one of the plan's keys, and so could report errors
+ * anyway. */
 static bool may_report_health(void *context, struct span user)
 {
     const struct client_scan *x = context;
@@ -179,8 +180,9 @@ static bool has_remote_gate(const struct rollout_plan *p)
     return false;
 }
 
-/* True if the roster needs the record of a disconnected client: for an orderly shutdown during the
- * rollout, or a disconnection of a process that it lists. */
+/* True if a disconnected client must still be reported, to update the rollout's list of processes
+ * that have the new values. This applies if it left during the rollout, and either shut down
+ * cleanly or had received the new values. */
 static bool is_recent_departure(const struct client_scan *x)
 {
     const struct rollout_client *c = &x->client;
@@ -189,8 +191,8 @@ static bool is_recent_departure(const struct client_scan *x)
     return (c->flags & ROLLOUT_IS_UNIT) && c->flags & (ROLLOUT_LEFT | ROLLOUT_DELIVERED);
 }
 
-/* Writes the current client. A disconnected client is included only if it reported an error, is
- * critical, or matters to the roster. */
+/* Encodes the current client. A disconnected client is included only if it reported an error, is
+ * critical, or is_recent_departure is true. */
 static void finish_client(struct client_scan *x)
 {
     struct rollout_client *c = &x->client;
@@ -203,7 +205,8 @@ static void finish_client(struct client_scan *x)
         evaluate_health(x);
     if (gone && !(c->flags & ROLLOUT_CRITICAL))
         c->flags &= ~(uint32_t)(ROLLOUT_REGISTERED | ROLLOUT_HEALTH_UNKNOWN);
-    /* A read shows only that a client has the values. Something else must show that they work. */
+    /* A poll shows only that the client has the new values, not that they work. A polling client
+     * therefore counts only if a health status or an external gate can verify it. */
     bool verifiable =
         !x->polls || c->flags & (ROLLOUT_HEALTHY | ROLLOUT_REGISTERED) || has_remote_gate(&x->plan);
     if (!x->speaks || !verifiable)
@@ -228,8 +231,8 @@ static void identify_process(struct client_scan *x, const struct delivery_row *r
         c->gone_ms = x->now_ms - row->since_ms;
 }
 
-/* True if the wave waits for this subscription. A polling client is waited for only while it keeps
- * to its usual interval. */
+/* True if the rollout's current wave waits for this subscription to acknowledge the new values. It
+ * waits for a polling client only while that client polls at its usual interval. */
 static bool acknowledges(struct client_scan *x, const struct delivery_row *row)
 {
     if (span_is(rollout_get_label(row->waves, SPAN("passive")), "true"))
@@ -261,7 +264,8 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
     x->speaks = x->behind = false;
 }
 
-/* Returns true if the subscription makes its client a unit, as far as its environment goes. */
+/* Records the client's environment. Returns false if the rollout is limited to certain environments
+ * and the client has no subscription in any of them so far. */
 static bool note_environment(struct client_scan *x, const struct delivery_scope *s)
 {
     struct rollout_client *c = &x->client;
@@ -283,7 +287,8 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
     return client_error_tag(row->error, key, s->kind != DELIVERY_KEY, &x->arena);
 }
 
-/* The start of a rollout checks the labels of all clients, including those that it will ignore. */
+/* True if this user's clients are included in the count. Before a rollout starts, that includes
+ * users whose reports it will ignore, because the labels of all clients are validated. */
 static bool is_listed(const struct client_scan *x, struct span user)
 {
     return rollout_accepts_reports_from(&x->plan, user) ||

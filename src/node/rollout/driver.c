@@ -6,7 +6,7 @@
 
 enum {
     PROPOSE_RETRY_MS = 2000, /* after this time, a proposed step has been applied or lost */
-    CLIENTS_PER_MS = 10,     /* each this many clients add 1 ms to the interval between steps */
+    CLIENTS_PER_MS = 10,     /* the interval between steps grows by 1 ms per this many clients */
 };
 
 struct driver {
@@ -16,7 +16,8 @@ struct driver {
     uint64_t term;
     bool home; /* false if this region only reports to the home region */
     struct rollout_leader_state memory;
-    struct census *census; /* the running client count; if NULL, the timer will start the next */
+    /* The count of clients that is in progress. If NULL, the timer starts the next count. */
+    struct census *census;
     struct loop_timer timer;
     struct rollout_gate_query asks[ROLLOUT_GATES_MAX];
     int64_t proposed_on, proposed_ms; /* state revision and time of the last proposal */
@@ -68,7 +69,7 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
     }
     if (next->phase == s->phase && span_equal(next->gate, s->gate) &&
         !memcmp(next->bounds, s->bounds, sizeof(s->bounds)) && next->n_waves == s->n_waves)
-        return; /* only the roster has changed */
+        return; /* Only the list of processes that have the new values has changed. */
     n->metrics.rollouts_done += next->phase == ROLLOUT_DONE;
     n->metrics.rollouts_undone += next->phase == ROLLOUT_UNDONE;
     slog(bad ? SLOG_WARN : SLOG_INFO, "a rollout takes a step", "id=%lld state=%s wave=%zu why=%s",

@@ -188,10 +188,10 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     return hosts;
 }
 
-/* Returns the result for a query in which $in (hosts with the new values) or $out (the other hosts)
- * is empty. That is expected for $in before the first wave and for $out in the last wave; otherwise
- * the gate holds the rollout. It also holds if the first wave reaches everybody, because the query
- * would never be evaluated. */
+/* Returns the gate's result if its query's $in (hosts with the new values) or $out (the other
+ * hosts) is empty. An empty $in is expected before the first wave, and an empty $out in the last
+ * wave. In any other case the gate blocks the rollout. It also blocks if the first wave covers all
+ * clients, because the query would then never be evaluated. */
 static struct rollout_gate_result without_hosts(const struct rollout *r,
                                                 const struct rollout_census *clients)
 {

@@ -25,7 +25,8 @@ struct rollouts {
     uint64_t census_id;
     struct driver *drivers;
     struct worker *gate_workers;
-    const struct call_request *calls[ROLLOUT_CALLS_MAX]; /* those in progress, except commands */
+    /* The rollout requests in progress, not counting commands to a running rollout. */
+    const struct call_request *calls[ROLLOUT_CALLS_MAX];
     size_t n_calls;
     bool ended;
 };

@@ -7,7 +7,7 @@
 
 enum {
     FORWARD_TIMEOUT_MS = 2000
-}; /* after this, read-only requests are answered from local knowledge */
+}; /* After this timeout, a read-only request is answered from this member's own state. */
 
 struct task {
     struct work work;
@@ -149,8 +149,9 @@ static bool is_listed(const struct region_rest_request *a, struct span name)
     return !a->n_list;
 }
 
-/* Returns the region that changes a shared prefix's rule: one that has its keys and keeps them, if
- * possible its home, or else this region. */
+/* Returns the region that must execute a change to a shared prefix's replication rule. It should
+ * store the prefix both before and after the change. The prefix's home region is preferred, then
+ * this region. */
 static struct span changer_of(const struct regions *regions, const struct region_rule *rule,
                               const struct region_rest_request *a)
 {
@@ -190,7 +191,9 @@ static void answer_dry_run(struct call *call, bool here)
     struct region_task task = task_of(call);
     const char *detail;
     if (t && a->name.len && a->verb != REGIONS_ADD && region_find(t, a->name) < 0) {
-        if (a->verb == REGIONS_REJOIN) /* After a split, the other side is not in the table. */
+        /* A rejoin may name an unknown region, because after a split brain the other side is not in
+         * our region table. */
+        if (a->verb == REGIONS_REJOIN)
             call_answer_dry_run(call, "whether that region exists; this one does not list it",
                                 NULL);
         else
@@ -239,7 +242,8 @@ static void run(struct call_request *request)
 {
     struct call *call = request->call;
     enum region_verb verb = call->rest->regions->verb;
-    call_leave(request); /* Forwarding and tasks do their own waiting. */
+    /* Leave the pipeline, because forwarding and operator tasks manage their own waits. */
+    call_leave(request);
     if (!has_valid_peers(call))
         call_end(call, ERR_REGION_URLS);
     else if (!merging_webhook_is_allowed(call->rest->regions->webhook, &call->arena))

@@ -74,7 +74,8 @@ static void on_read_index(struct call *call, enum err e)
     leave_barrier(call);
     work_pop(call, &b->work);
     if (e == ERR_TIMEOUT && quorum_is_requested(call) && call->node->machine.regions)
-        e = ERR_QUORUM_UNREACHABLE; /* unlike a timeout, this guarantees that nothing was written */
+        /* Unlike a timeout, this error tells the client that nothing was written. */
+        e = ERR_QUORUM_UNREACHABLE;
     if (e != ERR_OK) {
         call_end(call, e);
         return;

@@ -10,8 +10,9 @@ enum { ASK_MS = 2000 }; /* how long a region may take to list or discard */
 
 struct survey {
     struct work work;
-    struct span method; /* of the client's request */
-    /* The first region is this one. A body is empty unless that region answered with 200. */
+    struct span method; /* HTTP method of the client's request */
+    /* The name and response body of each region, starting with the local region. A body is empty
+     * unless the region answered with 200. */
     struct span names[REGIONS_MAX + 1], bodies[REGIONS_MAX + 1];
     bool silent[REGIONS_MAX + 1];
     bool timed_out; /* some region may yet execute the request */
@@ -58,7 +59,9 @@ static json_t *parse(struct span body)
 struct cursor {
     json_t *page;
     size_t at;
-    struct span id; /* of the item at `at`, or else the page's token; empty at the list's end */
+    /* ID of the item at index `at`. After the page's last item, this is the token for the next
+     * page, or empty if there is none. */
+    struct span id;
 };
 
 static json_t *cursor_item(const struct cursor *c)
@@ -78,8 +81,8 @@ static void cursor_seek(struct cursor *c, size_t at, struct arena *arena)
     c->id = arena_take(arena, &text);
 }
 
-/* Returns the cursor with the lowest id, or NULL. Among equals, one at the end of its page comes
- * first: the merged page must end there, as that region may have more. */
+/* Returns the cursor with the lowest id, or NULL. On a tie, prefers a cursor at the end of its
+ * page. The merged page must end there, because that region may have more items. */
 static const struct cursor *lowest(const struct cursor *cursors, size_t n)
 {
     const struct cursor *best = NULL;
@@ -101,7 +104,8 @@ static bool is_restored(const json_t *item)
            json_equal(json_object_get(now, "type"), json_object_get(item, "type"));
 }
 
-/* False if the region is not on the list of the key's prefix, and so cannot know its value. */
+/* True if the region stores the prefix of the conflict's key. Other regions cannot know the key's
+ * value. */
 static bool stores_key(const struct node *n, struct span region, const json_t *item)
 {
     uint32_t group = region_place(n->machine.regions, jsonr_get_text(item, "key")).group;
@@ -192,7 +196,8 @@ static void ask_next(struct call *call, struct survey *s)
     }
     if (lists || ask->verb == REGIONS_CONFLICT) {
         call->http.method = SPAN("GET");
-    } else if (s->result.len) { /* Only the other regions' copies remain to be removed. */
+    } else if (s->result.len) {
+        /* Only the other regions' copies of the conflict remain to be removed. */
         call->http.method = SPAN("DELETE");
         call->http.path = ARENA_JOIN(&call->arena, SPAN("/v1/conflicts/"), ask->name);
         call->http.query = call->http.body = SPAN_NONE;

@@ -1,6 +1,6 @@
-/* Resolves the conflicts of key rings without dropping an encryption key: the loser's keys are kept
- * (core/secret/keyring.h), and a ring that exists is overwritten only to undo the destruction of a
- * transit key. */
+/* Resolves conflicts on key rings (sets of encryption keys) without losing a key. The keys in the
+ * losing write are saved (core/secret/keyring.h). An existing ring is overwritten only to undo the
+ * destruction of a transit key. */
 #include "core/secret/keyring.h"
 #include "core/txn/txn.h"
 #include "node/routing/routing_int.h"
@@ -61,7 +61,8 @@ void conflict_keep_replaced_keys(struct call *call, const struct region_conflict
         return;
     t->ops[t->n_ops++] =
         (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keep.name, .value = keep.value } };
-    /* The replaced versions may have been deleted and restored before. */
+    /* Clear the ring's deletion markers, because the key versions being saved may have been deleted
+     * and restored earlier. */
     struct span deletions = keyring_prefix(KEYRING_DELETED, c->key, &call->arena);
     txn_delete(t, deletions, kv_prefix_end(deletions, &call->arena));
 }

@@ -1,11 +1,10 @@
-/* Calls that run in this region but must write in the home region. There are two cases: the first
- * request of an OIDC user creates that user, and the Vault API authorizes with region-local tokens
- * while one transaction may write both a token and a key of the home region. The node sends only
- * the home region's portion of the command, waits until the result has been replicated back, and
- * then writes the local portion.
+/* Handles calls that run in this region but must write in the home region. There are two cases. The
+ * first request of an OIDC user creates that user. A Vault request is authorized with a
+ * region-local token, but its transaction may write both a token and a key of the home region.
  *
- * The response body is an error code, which is "precondition" if the transaction's conditions
- * failed. */
+ * The node sends only the home region's portion of the command, waits until the result has been
+ * replicated back, and then writes the local portion. The home region's response body is an error
+ * code, which is "precondition" if the transaction's conditions failed. */
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 

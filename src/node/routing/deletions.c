@@ -1,6 +1,6 @@
-/* The guard against mass deletion. A user who deletes more than 1,000 keys and more than a tenth of
- * a group within a minute must confirm the number. Each member counts only the requests that it
- * receives. */
+/* Protects against mass deletion. A user who deletes more than 1,000 keys and more than a tenth of
+ * a replication group's keys within a minute must confirm the number. Each member counts only the
+ * requests that it receives. */
 #include "base/hash.h"
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"

@@ -1,10 +1,12 @@
-/* Lets a region switch flags off for itself while their home is unreachable or fenced.
+/* Lets a region switch flags off locally while their home region is unreachable or may not write.
  *
- * The request is authorized and validated like any write of a flag. Only then are its puts
- * redirected to local keys below "confman/pending/", which are served in place of the flags
- * (core/rollout/override.c). Once the home is back, the leader sends it the same switch as a
- * request of the same user, applied to the flag's newest definition. The override is deleted when
- * this region's copy shows the flag off or deleted, so the flag is never on in between. */
+ * The request is authorized and validated like any flag write. Its puts are then redirected to
+ * region-local keys under "confman/pending/". These overrides are served in place of the flags
+ * (core/rollout/override.c).
+ *
+ * Once the home region is back, the leader asks it, as the same user, to switch off the flag's
+ * newest definition. The override is deleted only when this region's copy shows the flag as off or
+ * deleted, so the flag is never on in between. */
 #include "base/format.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
@@ -14,11 +16,14 @@
 #include "node/routing/routing_int.h"
 
 enum {
-    SENDING_MAX = 32, /* deliveries in flight or waiting for their result to replicate */
-    RETRY_MS = 1000,  /* after a delivery that may have worked, or may work next time */
+    /* Maximum number of overrides being sent to the home region, or waiting for the result to
+     * replicate back. */
+    SENDING_MAX = 32,
+    /* Delay before sending an override again, after an unknown outcome or a temporary failure. */
+    RETRY_MS = 1000,
     REFUSED_RETRY_MS = 30000,
     HISTORY_MAX = 100,
-    CLOCK_MARGIN_MS = 2000, /* the home's clock may be this far behind ours */
+    CLOCK_MARGIN_MS = 2000, /* the home region's clock may be this far behind ours */
 };
 
 /* The stored flag that an environment has or inherits, or NULL. */
@@ -49,8 +54,9 @@ static const struct kv_version *served_override(struct node *n, struct span key)
     return NULL;
 }
 
-/* True if the flag stays off when the definition replaces the override. A kill is not always
- * enough, because a killed flag serves its default variant, which can be "on". */
+/* True if the flag stays off once the local override is removed and `definition` is served. It is
+ * not always enough that the definition has its kill switch set, because the flag then serves its
+ * default variant, which can be "on". */
 static bool stays_off(struct span definition, const struct kv_version *override,
                       struct arena *arena)
 {
@@ -71,7 +77,9 @@ bool flag_override_begin(struct regional *x)
         return false;
     rest->override_region = arena_copy(&call->arena, regions_own_name(n->machine.regions));
     rest->home_was_silent = x->err == ERR_HOME_SILENT;
-    rest->consent.keeps_unchanged = true; /* the home may have switched it on meanwhile */
+    /* Write the override even if the flag is already off here, because the home region may have
+     * switched it on meanwhile. */
+    rest->consent.keeps_unchanged = true;
     x->answerer = SPAN_NONE;
     x->go_on(call);
     return true;
@@ -82,7 +90,8 @@ static bool is_put_below(const struct kv_op *op, enum keys_name row)
     return op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(row));
 }
 
-/* A 503 promises that nothing was written, which is unknown if the home got the request. */
+/* Chooses the error for a refused override. A 503 promises that nothing was written, so it cannot
+ * be used if the home region may have received the request. */
 static enum err refusal(const struct call *call, enum err e)
 {
     return call->regional->err == ERR_HOME_SILENT ? ERR_HOME_SILENT : e;
@@ -119,8 +128,9 @@ static void append_compare(struct kv_txn *txn, struct kv_compare compare, struct
     txn->compares = all;
 }
 
-/* A kill that still serves a variant was checked only against the overrides that this member has
- * applied. If another one is committed first, the write fails and is checked again. */
+/* Adds a compare that no override has changed, if the write kills a flag that will still serve a
+ * variant. Such a write was validated only against the overrides applied on this member. If another
+ * override is committed first, the write fails and is validated again. */
 static enum err require_unchanged_overrides(struct call *call, struct kv_txn *txn)
 {
     bool serves = false;
@@ -161,7 +171,8 @@ enum err flag_override_redirect(struct call *call, struct request *r)
     }
     r->txn.success = ops;
     r->txn.n_success = count;
-    /* The home later acts as the stored author, so an unauthenticated name is not stored. */
+    /* Do not store an unauthenticated author name, because the home region later executes the write
+     * as that user. */
     if (!r->auth_revision && !call->node->params.client_cert_auth)
         r->author = SPAN_NONE;
     r->auth_revision = REQUEST_BY_NODE;
@@ -173,7 +184,7 @@ enum err flag_override_redirect(struct call *call, struct request *r)
 struct override_delivery {
     struct node *node;
     struct keys_buffer flag;
-    struct region_forwarding *forwarding; /* NULL once it has been answered */
+    struct region_forwarding *forwarding; /* NULL once the home region has answered */
     int64_t retry_ms;
     bool refused;
 };
@@ -185,7 +196,8 @@ static struct span reason_key(struct span flag, struct arena *arena)
     return arena_copy(arena, rollout_pending_key(log, &buffer));
 }
 
-/* A flag that is stored as off is still on for some users while a rollout switches it on. */
+/* True if the flag is off for all users. A flag that is stored as off is on for some users while a
+ * rollout is switching it on. */
 static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
                                  const struct kv_version *override)
 {
@@ -194,8 +206,9 @@ static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
            !rollout_find_by_changed_key(active, kv_key(flag));
 }
 
-/* True if the flag is gone or off. Also true if it was off at some time after the override, because
- * whoever switched it on again did so knowingly. */
+/* True if the override is no longer needed, because the flag is deleted or off. Also true if the
+ * flag was off at any time after the override was written, because someone has then deliberately
+ * switched it on again. */
 static bool is_obsolete(struct node *n, const struct kv_version *override, struct span key)
 {
     const struct kv_version *now = stored_flag(n, key), *history[HISTORY_MAX];
@@ -310,7 +323,8 @@ static void forget_delivery(struct node *n, size_t at)
     mem_free(&n->alloc, d, sizeof(*d));
 }
 
-/* True if this region's copy of the flags is current, and the home can probably be written. */
+/* True if this region's copy of the flags is up to date, and the home region probably accepts
+ * writes. */
 static bool home_is_back(struct node *n, struct region_place place)
 {
     if (place.may == REGION_WRITABLE)
@@ -319,7 +333,8 @@ static bool home_is_back(struct node *n, struct region_place place)
            region_staleness_ms(n, place.home, place.group) < REGION_AWAY_MS;
 }
 
-/* An older copy may show the flag off although the home had switched it on before the override. */
+/* True if this region's copy of the flags is at least as recent as the override. An older copy may
+ * show the flag as off although the home region had already switched it on. */
 static bool copy_is_newer(struct node *n, struct region_place place,
                           const struct kv_version *override)
 {

@@ -95,7 +95,8 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
 {
     struct node *n = x->call->node;
     struct buf headers;
-    if (x->call->waiter.dry_run) { /* The other region would make the change. */
+    /* Do not forward a dry run, because the other region would really make the change. */
+    if (x->call->waiter.dry_run) {
         call_answer_dry_run(x->call,
                             "permissions and state in the region that would make the change", NULL);
         return;
@@ -136,7 +137,8 @@ static bool fits(const struct http_request *r, struct span user)
            r->body.len <= FEED_BODY_MAX && user.len <= FEED_USER_MAX;
 }
 
-/* The user name that the other region may rely on, or none. */
+/* Returns the caller's user name if it is authenticated, so that the other region can trust it.
+ * Otherwise returns an empty span. */
 static struct span proven_user(const struct call *call, const struct request *who)
 {
     bool proven = who->auth_revision || call->node->params.client_cert_auth || call->from->relayed;
@@ -191,7 +193,8 @@ static void on_consul_response(struct regional *x)
 {
     struct request who = { .type = REQUEST_TXN };
     bool valid = x->answer && x->answer->status >= 200 && x->answer->status <= 599;
-    /* The other region cannot notice that the token was revoked during a blocking query. */
+    /* Check the caller's credential again, because the other region cannot notice that the token
+     * was revoked during a blocking query. */
     enum err e = x->reads ? login_set_request_author(x->call, &who) : ERR_OK;
     if (e != ERR_OK)
         call_end(x->call, e);
@@ -259,7 +262,8 @@ void forward_send_response(struct regional *x)
     } else if (call->rest) {
         if (call->rest->secret)
             conn_mark_sensitive(call->conn);
-        call->rest->page = NULL; /* The other region has translated the list. */
+        /* The other region has already converted the list to the paged format. */
+        call->rest->page = NULL;
         call_answer_http(call, a);
     } else if (code) {
         call_finish(call, code, arena_text(&call->arena, a->body));
@@ -279,7 +283,8 @@ struct incoming {
     struct incoming *next, **link;
 };
 
-/* Replaces a response that does not fit in a frame. After a write, it must not suggest a retry. */
+/* Builds the error that replaces a response too large for one frame. If the request was a write,
+ * the error must not suggest a retry. */
 static struct feed_answer size_refusal(const struct call *call, int status)
 {
     const enum err e = ERR_ANSWER_TOO_LARGE;
@@ -348,11 +353,12 @@ static enum err admit(struct regional *x)
     if (!http_header_find(r, HOPS_HEADER, &value) || !number_read(value, &x->hops))
         return ERR_BAD_REQUEST;
     bool sender_has_auth = http_header_find(r, AUTH_HEADER, &value) && span_is(value, "1");
-    /* The sender relies on this region to check the caller's permissions. */
+    /* Refuse if only the sending region has authentication enabled, because it relies on this
+     * region to check the caller's permissions. */
     if (!auth_enabled(n->machine.auth))
         return sender_has_auth ? ERR_HOME_OPEN : ERR_OK;
-    /* A command is the only request that the sender authorizes. Without authentication it has
-     * allowed everybody. */
+    /* Refuse a METHOD_COMMAND request from a region without authentication. It is the only kind of
+     * request that the sender authorizes, and such a sender allows everyone. */
     return !sender_has_auth && span_is(r->method, METHOD_COMMAND) ? ERR_REGION_AUTH_OFF : ERR_OK;
 }
 

@@ -1,7 +1,10 @@
-/* Enforces session tokens and consistency levels for reads that are never forwarded: subscriptions,
- * etcd's watches, xDS, the APIs of flagd, Vault, Consul and Eureka, and REST views of this region's
- * copy, such as the timeline. Such a read waits until this region has what the session has seen, or
- * is rejected. So does any read while a new region has only a part of its first copy. */
+/* Enforces session tokens and consistency levels for reads that are never forwarded to another
+ * region. These are subscriptions, etcd watches, xDS, the APIs of flagd, Vault, Consul and Eureka,
+ * and REST views of local data such as the timeline.
+ *
+ * Such a read waits until this region has applied everything that the session has seen, or is
+ * rejected. Reads also wait or are rejected while a new region is still receiving its initial copy
+ * of the data. */
 #include "api/rest/push/push.h"
 #include "node/routing/routing_int.h"
 #include "wire/websocket/websocket.h"
@@ -28,16 +31,20 @@ static bool awaits_copy(const struct call *call, struct span key)
     return region_awaits_copy(call->node->machine.region, key);
 }
 
-/* A removed region has deleted its copy, and an expelled one gets no more changes. */
+/* True if this region has been removed from the federation. It has then deleted its copy of the
+ * shared data or, if it was expelled, receives no more changes. */
 static bool is_removed(const struct call *call)
 {
     return region_place(call->node->machine.regions, HOME_KEY).may == REGION_ABSENT;
 }
 
-/* Notes the groups of a key range. x->key stays empty, because the call must not be forwarded. */
+/* Records the replication groups that a key range belongs to. x->key stays empty, because the call
+ * must not be forwarded. */
 static void classify(struct regional *x, struct span key, struct span range_end)
 {
-    x->key = HOME_KEY; /* prevents a copy of each key that a long-lived stream watches */
+    /* Set a placeholder, so that session_track_key does not copy every watched key into the arena
+     * of a long-lived stream. */
+    x->key = HOME_KEY;
     x->groups = x->absent = 0;
     x->arriving = x->incomplete = x->unopened = x->homed_elsewhere = false;
     x->homed_here = x->home_in_transit = false;
@@ -45,7 +52,8 @@ static void classify(struct regional *x, struct span key, struct span range_end)
     x->key = SPAN_NONE;
 }
 
-/* The keys look local, but a region table that this member has not applied may share them. */
+/* True if the keys look region-local, but may be shared according to a newer region table that this
+ * member has not applied. */
 static bool table_is_outdated(const struct regional *x)
 {
     return x->arriving || (!x->groups && !x->absent && session_has_newer_table(x->call));
@@ -139,8 +147,10 @@ bool local_read_check_stream(struct call *call)
 
 /* ---- REST ---- */
 
-/* A stream without a subscription reads nothing: each POST that subscribes has its own token. The
- * messages of a WebSocket have no headers, so its handshake stands for all of them. */
+/* True if the request counts as subscribing to keys that regions share. An SSE stream without a
+ * subscription does not, because each POST that subscribes carries its own session token. A
+ * WebSocket does, because its messages have no headers, so the handshake's token applies to all of
+ * them. */
 static bool subscribes_to_shared_keys(const struct call *call)
 {
     const struct push_message *m = call->rest->push;
@@ -158,8 +168,9 @@ static bool reads_own_keys(const struct call *call)
            route == ROUTE_SINK_FEED || route == ROUTE_MESH || route == ROUTE_MESH_TRUST;
 }
 
-/* True if the request's own query subscribes to shared keys. A WebSocket without one may serve only
- * services, which are local; its messages are checked one by one. */
+/* True if the request's query string subscribes to keys that regions share. A WebSocket without
+ * such a query might subscribe only to services, which are region-local, so its messages are
+ * checked individually. */
 static bool subscribes_by_query(const struct call *call)
 {
     const struct push_message *m = call->rest->push;
@@ -177,7 +188,7 @@ bool local_read_of_rest(struct call *call, void (*go_on)(struct call *call))
     int route = call->rest->route;
     bool streams = rest_streams_events(call->rest) || route == ROUTE_SNAPSHOT;
     enum consistency level = session_level(call);
-    /* The ordinary routing rejects these. */
+    /* Leave these requests to the normal routing code, which rejects them. */
     if (level == CONSISTENCY_GLOBAL ||
         (streams && (level == CONSISTENCY_HOME || call->from->relayed)))
         return false;
@@ -219,7 +230,8 @@ static void hold_message(struct regional *x, struct span bytes)
     x->local_read->end = &m->next;
 }
 
-/* A replayed message may begin another wait, which then holds the rest again. */
+/* Processes the messages that arrived while the stream was waiting. If one of them starts another
+ * wait, the remaining messages are queued again. */
 static void replay_messages(struct regional *x)
 {
     const struct local_read *r = x->local_read;

@@ -1,6 +1,6 @@
 /* Sends the concurrent values (siblings) of a key to its prefix's merge webhook, and replaces them
- * with the result. Only the leader of a group's first region does this, because merging in two
- * regions would create new siblings. */
+ * with the result. Only the leader of the replication group's first region does this, because
+ * merging in two regions would create new siblings. */
 #include "core/txn/txn.h"
 #include "io/fetch/fetch.h"
 #include "io/thread/thread.h"

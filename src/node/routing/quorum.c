@@ -1,13 +1,15 @@
-/* Implements consistency=GLOBAL_QUORUM. When node/replication signals that the request may run, it
- * is forwarded to this same member, so that its response can be held back regardless of which API
- * produces it. */
+/* Implements consistency=GLOBAL_QUORUM. Once node/replication allows the request to run, this
+ * member forwards the request to itself. That captures the response of any API, so that it can be
+ * held back until a majority of regions has confirmed it. */
 #include "node/routing/routing_int.h"
 
 struct quorum_call {
     struct work work;
     struct region_rounds *rounds;
     uint32_t group;
-    uint64_t cut; /* of the region table when the rounds began */
+    /* The region table's `cut` when the quorum rounds began, used to detect a changed prefix
+     * rule. */
+    uint64_t cut;
 };
 
 bool quorum_is_requested(const struct call *call)
@@ -71,8 +73,9 @@ static void finish(struct regional *x)
     work_pop(x->call, &x->quorum->work);
 }
 
-/* The response to a retry confirms the first attempt. A majority has that attempt's record by now,
- * but it may have it only as a conflict. */
+/* True if the request is a retry whose first attempt may have lost to a concurrent write. The
+ * normal response would confirm that attempt. A majority of regions has the attempt by now, but
+ * possibly only as a conflict record. */
 static bool repeats_lost_write(const struct regional *x)
 {
     struct call *call = x->call;
@@ -82,8 +85,8 @@ static bool repeats_lost_write(const struct regional *x)
            region_request_may_have_lost(call->node->machine.region, x->id, &call->node->turn);
 }
 
-/* True if the call's prefix has left the group, or may have left it in other regions. A majority of
- * that group then proves nothing. */
+/* True if the call's prefix has left the replication group, here or possibly in other regions. A
+ * majority of that group's regions then proves nothing. */
 static bool prefix_left_group(const struct regional *x, uint32_t group)
 {
     const struct regions *r = x->call->node->machine.regions;
@@ -93,7 +96,8 @@ static bool prefix_left_group(const struct regional *x, uint32_t group)
                            span_equal(regions_current_table(r)->target.prefix, place.rule)));
 }
 
-/* A read may span prefixes, so any change of a rule voids its votes. */
+/* True if a change of the region table has invalidated the votes collected so far. For a read that
+ * may span several prefixes, a change to any prefix's rule does so. */
 static bool votes_are_void(const struct regional *x)
 {
     const struct region_table *t = regions_current_table(x->call->node->machine.regions);
@@ -159,7 +163,8 @@ void quorum_begin_request(struct regional *x)
         call_end(call, ERR_QUORUM_KEYS);
         return;
     }
-    /* The only region of a group needs no vote, so no other region would stop a copy of it. */
+    /* Check for standby here. A replication group with one region needs no votes, so no other
+     * region would stop a restored copy of that region. */
     if (routing_reject_on_standby(call, ERR_QUORUM_UNREACHABLE))
         return;
     if (n->state.federation->n_forwarded >= CALLS_MAX) {

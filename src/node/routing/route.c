@@ -90,7 +90,7 @@ static bool is_moving(const struct regional *x)
     return x->forwardable && (may == REGION_MOVING || may == REGION_JOINING);
 }
 
-/* Returns the state of the home's lease if the call needs this region as the home. */
+/* Returns the state of this region's home lease, if this region is the home of the call's keys. */
 static enum region_lease lease_for(const struct regional *x)
 {
     struct region_place place = place_of(x);
@@ -112,7 +112,9 @@ static void on_fenced(struct regional *x)
     call_end(x->call, ERR_REGION_FENCED);
 }
 
-/* A move does not end while the new home is unreachable, and must not block a kill switch. */
+/* Handles a call whose keys currently have no writable home region. A request that switches flags
+ * off runs locally, because a move to an unreachable region does not finish and must not block a
+ * kill switch. */
 static void on_no_home(struct regional *x, struct region_place place)
 {
     enum err e = place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING;
@@ -135,7 +137,8 @@ static void route(struct regional *x)
     struct region_place place = place_of(x);
     bool is_long = call->rest && call->rest->change &&
                    (call->rest->change->import || call->rest->change->gathers);
-    /* The home does not know an attempt that was discarded when this region was removed. */
+    /* Do not forward a retry of a write that this region has applied. If the first attempt was
+     * discarded when this region was removed, the home region would not recognize the retry. */
     bool forwards = x->forwardable && place.may == REGION_ELSEWHERE && !earlier_attempt(x);
     if (place.may == REGION_ABSENT)
         refuse_absent(call, x->key);
@@ -335,8 +338,8 @@ static void classify_message(struct regional *x, const struct request *r)
         x->key = arena_copy(&call->arena, v.key);
 }
 
-/* Locks and elections are local. Routing refuses them at GLOBAL_QUORUM, because a success would
- * suggest that no other region has a holder. */
+/* True if a lock or election is requested with GLOBAL_QUORUM, which is refused. Locks and elections
+ * are region-local, and a success would wrongly suggest that no other region has a holder. */
 static bool wants_global_lock(const struct call *call, const struct request *r)
 {
     return (r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN || r->type == REQUEST_PROCLAIM ||
@@ -446,8 +449,9 @@ static void propose_held_write(struct regional *x)
     call_propose(x->call, x->held_write);
 }
 
-/* Holds a write back, once per call, while this home waits for its lease. Returns true if it does.
- * A home has no lease for a moment after a restart or a move. */
+/* Delays a write, at most once per call, while this region waits for its lease as home region.
+ * Returns true if the write is delayed. The lease is briefly missing after a restart or a move of
+ * the home. */
 static bool await_lease(struct regional *x, const struct request *r, const struct region_verdict *v,
                         enum err refusal)
 {
@@ -487,8 +491,8 @@ static bool on_propose_shared(struct call *call, struct request *r)
     session_track_key(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_store(call, r) != ERR_OK)
         return false; /* the state machine will deny the request without revealing the key count */
-    /* A range that is too large for one record is deleted in steps, but the mass-deletion guard
-     * checks its total key count. */
+    /* A range that is too large for one replication record is deleted in steps, but the
+     * mass-deletion limit applies to its total key count. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
     v.deletions = steps ? count_range(call, &r->del) : v.deletions;
     if ((e == ERR_OK || steps) && !deletion_guard_allows(x, r->author, &v))

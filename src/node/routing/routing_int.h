@@ -7,14 +7,16 @@
 #include "node/call/pipeline.h"
 
 enum {
-    SESSION_WAIT_MS = 2000,   /* how long to wait for the records that a session has seen */
+    /* How long a request waits for this region to apply the writes that its session token
+     * covers. */
+    SESSION_WAIT_MS = 2000,
     MOVE_WAIT_MS = 4000,      /* how long to wait while a key's home region is moving */
     FORWARD_MS = 15000,       /* timeout of a request forwarded to the home region */
     FORWARD_LONG_MS = 600000, /* timeout of a forwarded import or rollback */
     SHED_RETRY_MS = 10000,
     FORWARD_HOPS_MAX = 3,
-    CALLS_MAX = 10000, /* limit for each of waiting, forwarded and incoming calls */
-    /* Consul's requests are refused earlier, so that blocking queries cannot crowd out writes. */
+    CALLS_MAX = 10000, /* separate limit on waiting calls, forwarded calls and incoming calls */
+    /* A lower limit for Consul requests, so that blocking queries cannot crowd out writes. */
     CONSUL_CALLS_MAX = CALLS_MAX / 2,
 };
 
@@ -37,7 +39,7 @@ struct federation {
     size_t n_incoming, n_forwarded, n_at_barrier;
     struct buf push_token; /* see session_token_for_push */
     int64_t push_token_revision;
-    bool caught_up;          /* has caught up with the leader since the state was loaded */
+    bool caught_up; /* this member has caught up with the leader since it loaded its state */
     struct merging *merging; /* NULL until a prefix has a webhook */
     VEC(struct override_delivery *) deliveries;
     struct deleter *deleters; /* NULL until a shared key is deleted */
@@ -50,21 +52,25 @@ struct regional {
     struct session session;
     /* the replication groups that the call accesses, as a bit mask of table indexes */
     uint32_t groups;
-    uint32_t absent;      /* likewise, for the groups that this region is not in */
-    struct span key;      /* a shared key of the request; empty if it has none */
-    bool arriving;        /* touches a prefix that another region is about to share */
-    bool unopened;        /* touches a prefix whose existing keys have not all arrived */
-    bool incomplete;      /* touches a prefix for which region_awaits_copy was true */
-    bool homed_elsewhere; /* touches a key whose home is another region */
-    bool homed_here;      /* touches a key whose home is this region */
-    bool home_in_transit; /* touches a key whose home is moving, or is catching up here */
-    bool anonymous;       /* the response must not have a session token */
+    /* Bit mask of the accessed replication groups that this region does not belong to. */
+    uint32_t absent;
+    /* One of the request's keys that is replicated between regions; empty if there is none. */
+    struct span key;
+    bool arriving;        /* the call accesses a prefix that another region is about to share */
+    bool unopened;        /* the call accesses a prefix whose existing keys have not all arrived */
+    bool incomplete;      /* the call accesses a prefix for which region_awaits_copy was true */
+    bool homed_elsewhere; /* the call accesses a key whose home is another region */
+    bool homed_here;      /* the call accesses a key whose home is this region */
+    /* The call accesses a key whose home is moving, or whose home is this region and is still
+     * catching up. */
+    bool home_in_transit;
+    bool anonymous; /* the response must not have a session token */
     bool reads;
     struct local_read *local_read;
-    size_t held_bytes; /* of a watch stream's messages that had to wait, in total */
+    size_t held_bytes; /* total size of a watch stream's messages that had to wait */
     int64_t confirm_deletions, hops;
-    /* The deletions of the call's last write that the mass-deletion guard has counted, and a hash
-     * of that write's first key, which identifies a retry. */
+    /* How many deletions of the call's last write were counted against the mass-deletion limit.
+     * counted_key is a hash of that write's first key, used to recognize a retry. */
     int64_t counted_deletions;
     uint64_t counted_key;
     bool has_id, proposed;
@@ -76,7 +82,7 @@ struct regional {
     struct region_need need; /* how current this member must be for a GLOBAL_QUORUM request */
     bool forwardable;
     bool past_barrier;
-    /* Runs the call here; NULL if it must restart in the home region. */
+    /* Runs the call in this region; NULL if the call must start again in the home region. */
     void (*go_on)(struct call *call);
     struct span message; /* the request message of a gRPC call */
     /* Used while the call waits. */
@@ -92,7 +98,8 @@ struct regional {
     enum err err;         /* the error, if there is no response */
     struct http_answer *answer;
     void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
-    struct request *held_write;  /* a write that has waited for the home's lease */
+    /* A write that has waited for this region to obtain its lease as home region. */
+    struct request *held_write;
     struct span rest_of_command; /* the local writes of a transaction split between regions */
 };
 
@@ -106,7 +113,7 @@ void routing_wait_until(struct regional *x, bool (*ready)(struct regional *x), i
 /* Ends a call of any API with the error's text, followed by the formatted detail in parentheses. */
 __attribute__((format(printf, 3, 4))) void routing_reject_call(struct call *call, enum err e,
                                                                const char *format, ...);
-/* Likewise, but the text replaces that of the error. */
+/* Like routing_reject_call, but `text` replaces the error's standard text. */
 void routing_reject_with_text(struct call *call, enum err e, const char *text);
 /* A response whose body is one JSON object. */
 struct json_answer {
@@ -125,8 +132,8 @@ void json_add_time(struct jsonw *w, const char *name, int64_t ms);
 /* True if the caller is authenticated. Other callers must learn nothing about regions; their API
  * rejects them. */
 bool routing_is_authenticated(struct call *call);
-/* If this cluster is on standby, rejects the call with the code e and that reason, and returns
- * true. */
+/* If this cluster is on standby (node/replication/standby.c), rejects the call with the error e and
+ * a message that says so, and returns true. */
 bool routing_reject_on_standby(struct call *call, enum err e);
 
 /* ---- local_read.c: the functions that take over a call return true if they did ---- */
@@ -153,18 +160,20 @@ void read_barrier_on_state_dropped(struct node *n);
 
 enum consistency session_level(const struct call *call);
 bool session_is_present(const struct call *call); /* true if the call has a session token */
-/* True if the session has seen a region table that this member has not applied. */
+/* True if the call's session token refers to a newer region table than this member has applied. */
 bool session_has_newer_table(const struct call *call);
 /* Rejects a call with a session token if this cluster is not a region, and returns true if it did.
  * The cluster may be a region's empty replacement, and cannot tell which keys are shared. */
 bool session_reject_outside_federation(struct call *call);
-/* Returns a token for this member's configs and flags. It is valid until the state changes. */
+/* Returns a session token that covers this member's current configs and flags. The span is valid
+ * until the state changes. */
 struct span session_token_for_push(struct node *n);
 /* Records that the call accesses the replication groups of this key or range. */
 void session_track_key(struct regional *x, struct span key, struct span range_end);
 void session_track_request_keys(struct regional *x, const struct request *r);
-/* True if this region has applied everything that the client's session has seen in the groups that
- * the call accesses, or has left one of them and never will. */
+/* True if the call need not wait for its session token. Either this region has applied all that the
+ * session has seen in the accessed replication groups, or it has left one of those groups and will
+ * never catch up. */
 bool session_is_caught_up(struct regional *x);
 /* Returns false, and rejects the call, if this region cannot satisfy its session or
  * max_staleness_ms. */
@@ -205,10 +214,12 @@ struct span delegate_encode_write(struct call *call, const struct request *r);
 
 /* ---- flag_override.c ---- */
 
-/* For a call whose home is unavailable. If it switches flags off, runs it here and returns true. */
+/* Called when a call's home region is unavailable. If the call switches flags off, runs it in this
+ * region and returns true. */
 bool flag_override_begin(struct regional *x);
 enum err flag_override_check(struct call *call, const struct request *r) MUST_CHECK;
-/* Authorizes and checks the write of such a call, and turns it into one of local overrides. */
+/* Authorizes and validates the write of a call that flag_override_begin has accepted, and changes
+ * it to write region-local flag overrides. */
 enum err flag_override_redirect(struct call *call, struct request *r) MUST_CHECK;
 void flag_overrides_tick(struct node *n);
 void flag_overrides_end(struct node *n);
@@ -234,11 +245,14 @@ void conflicts_handle_request(struct call *call);
 /* ---- conflicts_keyring.c ---- */
 
 struct txn;
-/* True if the conflict's key holds a key ring now, which a restore must not overwrite. */
+/* True if the conflict's store key currently holds a key ring (a set of encryption keys), which
+ * restoring the conflict must not overwrite. */
 bool conflict_is_of_live_ring(struct call *call, const struct region_conflict *c);
-/* Adds to t a write that keeps the encryption keys that restoring the conflict would drop. */
+/* Adds to t a write that saves the encryption keys which would be lost by restoring the conflict's
+ * losing write. */
 void conflict_keep_replaced_keys(struct call *call, const struct region_conflict *c, struct txn *t);
-/* True if keeping the loser's keys restores all of it. Otherwise refuses the call. */
+/* True if the conflict's losing write can be fully restored just by saving its encryption keys.
+ * Otherwise refuses the call and returns false. */
 bool conflict_ring_can_merge(struct call *call, const struct region_conflict *c);
 /* Adds to t a write that keeps the encryption keys of a conflict, if it has any. Returns false if
  * it has refused the call. */
@@ -246,7 +260,8 @@ bool conflict_keep_keys(struct call *call, const struct region_conflict *c, stru
 
 /* ---- conflicts_all.c ---- */
 
-enum { CONFLICTS_PAGE_BYTES_MAX = 4 << 20 }; /* a page ends with the conflict that reaches this */
+/* A page of conflicts ends once it has reached this size. */
+enum { CONFLICTS_PAGE_BYTES_MAX = 4 << 20 };
 /* Continues a request in the other regions, and responds. `body` is this region's response, or
  * empty if it does not have the conflict. */
 void conflicts_ask_other_regions(struct call *call, struct span body);

@@ -1,6 +1,6 @@
-/* Session consistency across regions: finds the groups that a call touches, checks that this region
- * is recent enough, and builds the response headers. A call that touches only local keys never
- * waits for another region. */
+/* Session consistency across regions: finds the replication groups that a call accesses, checks
+ * that this region is recent enough, and builds the response headers. A call that accesses only
+ * region-local keys never waits for another region. */
 #include <stdio.h>
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
@@ -52,14 +52,15 @@ static uint32_t bit_of(const struct regional *x, uint32_t group)
     return g ? UINT32_C(1) << (g - t->groups) : 0;
 }
 
-/* True if the call touches the group, whether or not this region is in it. */
+/* True if the call accesses the replication group, whether or not this region belongs to it. */
 static bool touches(const struct regional *x, uint32_t group)
 {
     return (x->groups | x->absent) & bit_of(x, group);
 }
 
-/* True while the keys that another region had below a prefix before sharing it are on their way. A
- * token does not cover them, because no record had them yet. */
+/* True while this region is still receiving the keys that existed under a prefix before another
+ * region shared it. Session tokens do not cover these keys, because they were written without
+ * replication records. */
 static bool awaits_existing_keys(const struct regional *x, struct region_place place)
 {
     const struct regions *r = x->call->node->machine.regions;
@@ -70,8 +71,9 @@ static bool awaits_existing_keys(const struct regional *x, struct region_place p
     return place.may == REGION_JOINING;
 }
 
-/* True if the session has seen a newer table, which may have moved the prefix to another group. The
- * token of that group says nothing about the group that the prefix has here. */
+/* True if the session has seen a newer region table, in which the prefix may belong to another
+ * replication group. The session token's position in that group says nothing about the group that
+ * this member has for the prefix. */
 static bool may_have_changed_group(const struct regional *x, struct region_place place)
 {
     const struct region_table *t = table_of(x);
@@ -123,7 +125,8 @@ void session_track_key(struct regional *x, struct span key, struct span range_en
         return;
     for (size_t i = 0; i < t->n_rules; i++)
         track_prefix_in_range(x, t->rules[i].prefix, key, range_end);
-    /* Below confman/, local and shared prefixes alternate. */
+    /* Some reserved prefixes under "confman/" are shared between regions and others are not, so
+     * check each shared one. */
     for (size_t i = 0; span_starts(key, SPAN("confman/")) && i < KEYS_COUNT; i++)
         if (keys_rows[i].region != KEYS_REGION_LOCAL)
             track_prefix_in_range(x, keys_rows[i].prefix, key, range_end);
@@ -163,8 +166,7 @@ void session_track_request_keys(struct regional *x, const struct request *r)
 
 /* ---- session tokens ---- */
 
-/* True while the call would see only a part of the keys that a prefix had when this region was
- * added to it. */
+/* True while this region is still receiving its initial copy of a prefix that the call accesses. */
 static bool awaits_copy(const struct regional *x)
 {
     const struct region_table *t = table_of(x);
@@ -223,7 +225,8 @@ static uint64_t drop_lost(struct regional *x)
 
 /* ---- staleness ---- */
 
-/* A cluster that was restored or set back may lack writes that its own region has acknowledged. */
+/* Returns how stale this cluster may be with respect to its own region's writes. After a restore or
+ * a disk rollback, it may lack writes that the region has acknowledged. */
 static int64_t own_staleness_ms(const struct node *n, uint32_t group)
 {
     bool incomplete = region_is_on_standby(n) || regions_renewal_reason(n->machine.regions) ||
@@ -252,8 +255,9 @@ static int64_t staleness_ms(const struct regional *x, struct span only, struct s
     return most;
 }
 
-/* True if a removed region is asked how current its copy is. A region that is merely outside a
- * prefix's list has no copy. */
+/* True if this region was removed and the read demands fresh data, which its leftover copy cannot
+ * provide. This does not apply to a region that simply does not store the prefix, because it has no
+ * copy. */
 static bool has_abandoned_copy(const struct regional *x, bool bounded)
 {
     return x->absent && (bounded || session_level(x->call) == CONSISTENCY_HOME) &&
@@ -271,8 +275,8 @@ static bool home_is_fenced(const struct regional *x)
     return x->homed_here && region_home_lease(x->call->node) != REGION_LEASE_HELD;
 }
 
-/* Rejects a read that this cluster cannot serve for its region, or as the home, and returns true if
- * it did. */
+/* Rejects a read, and returns true, if this cluster is not entitled to answer for its region or as
+ * the keys' home region. */
 static bool reject_without_authority(struct regional *x, bool bounded)
 {
     bool home = x->reads && session_level(x->call) == CONSISTENCY_HOME;

@@ -154,7 +154,8 @@ static void write_exposed(struct jsonw *w, const struct region_exposed_write *x)
     jsonw_object_end(w);
 }
 
-/* The outbox keeps no records of a prefix that has one region, so its writes cannot be listed. */
+/* Lists the prefixes that only `region` stores. Their individual writes cannot be listed, because
+ * no replication records are kept for them. */
 static void write_sole_prefixes(struct jsonw *w, const struct region_table *t, struct span region)
 {
     jsonw_put_array(w, "sole_prefixes");

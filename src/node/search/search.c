@@ -13,15 +13,18 @@
 #include "wire/jdoc/jdoc.h"
 
 enum {
-    /* The budget of one step. A key, service or instance costs 1, and so do COST_BYTES of text. */
+    /* The work budget of one search step. Each key, service or instance costs 1, as does every
+     * COST_BYTES bytes of text. */
     STEP_COST = 2000,
     COST_BYTES = 64,
     RESULT_COST = 4,
     KEYS_PER_PAGE = 256,
-    PAUSE_MS = 1,             /* between two steps */
+    PAUSE_MS = 1,             /* pause between two search steps */
     PAGE_BYTES_MAX = 1 << 20, /* a page ends early once its results are this large */
-    WRITES_MAX = 16,          /* writes of a secret that are searched for a version's author */
-    COMMIT_MS_MAX = 5000,     /* from creating a secret's version to storing it */
+    /* Maximum number of a secret's past writes that are searched for the author of a version. */
+    WRITES_MAX = 16,
+    /* Longest expected time between creating a secret's version and committing it. */
+    COMMIT_MS_MAX = 5000,
 };
 
 struct search {
@@ -31,7 +34,8 @@ struct search {
     struct arena *turn;
     int64_t budget;
 
-    /* The scan continues after `position`: "SCOPE/NAME" as in keys, or empty at a kind's start. */
+    /* The scan continues after `position`, which is "SCOPE/NAME" as in store keys. It is empty at
+     * the start of each kind of item. */
     enum search_kind kind;
     struct buf position;
     bool inclusive; /* the key at `position` has not been visited yet */
@@ -42,9 +46,9 @@ struct search {
     bool service_matches;
     uint8_t tag_bytes[SEARCH_TAGS_MAX][SEARCH_FIELD_MAX], address_bytes[SEARCH_FIELD_MAX];
 
-    struct span *results; /* as JSON */
+    struct span *results; /* each result, encoded as JSON */
     size_t n_results, result_bytes;
-    enum search_kind last_kind; /* of the last result */
+    enum search_kind last_kind; /* kind of the last result */
     struct span last_position;
     bool full; /* a match was found that does not fit the page */
 };
@@ -144,9 +148,10 @@ static bool read_flag(struct search *s, struct span json, struct search_item *it
     return contains(s, item->description) || contains(s, item->owner) || contains(s, tags);
 }
 
-/* Returns who created the secret's newest version. Its record is also written when a version is
- * deleted or encrypted again, so this looks for the first write that has the version. If the writes
- * before that one were compacted, its time shows whether it is the first. */
+/* Returns the user who created the secret's newest version. The secret's record is also rewritten
+ * when a version is deleted or re-encrypted, so this looks for the oldest write that contains the
+ * version. If earlier history was compacted, the write's timestamp shows whether it created the
+ * version. */
 static struct span find_author(struct search *s, struct span key, struct secret_version newest,
                                struct secret *scratch)
 {
@@ -227,7 +232,8 @@ static void scan_keys(struct search *s)
                 return;
             }
         }
-        if (page.n < KEYS_PER_PAGE && !page.over) { /* it has skipped many deleted keys */
+        /* A short page means that the scan skipped many deleted keys, so end this step. */
+        if (page.n < KEYS_PER_PAGE && !page.over) {
             s->budget = 0;
             set_position(s, span_from(page.next, root.len));
             s->inclusive = true;
@@ -286,8 +292,9 @@ static struct span address_of(struct search *s, const struct catalog_instance *i
     return arena_format_span(s->turn, "%.*s:%u", SPAN_ARG(host), i->port);
 }
 
-/* Scans instances from s->next_instance on. Returns false if some are left. A service gets a full
- * budget of its own, so that only a very large one is counted across changes to the catalog. */
+/* Scans the service's instances, starting at s->next_instance. Returns false if some remain. Each
+ * service gets a full step budget, so only a very large service is split across steps, between
+ * which the catalog may change. */
 static bool scan_instances(struct search *s, const struct catalog_service *service)
 {
     const struct catalog_tags *tags = NULL;
@@ -317,7 +324,8 @@ static void visit_service(struct search *s, struct span ns, const struct catalog
 {
     struct search_item *item = &s->service;
     struct span name = catalog_service_name(service, s->turn);
-    if (service->instances.items[0]->record) /* the name was parsed from it */
+    /* Charge for the record from which the service's name was parsed. */
+    if (service->instances.items[0]->record)
         spend_bytes(s, service->instances.items[0]->record->value_size);
     if (!s->next_instance) {
         *item = (struct search_item){ .kind = SEARCH_SERVICE };
@@ -381,7 +389,8 @@ static void run(struct call_request *request)
             return;
         }
     }
-    enum err e = call_charge(call, 3 * s->result_bytes); /* results, positions and the body */
+    /* Reserve memory for the results, their positions and the response body. */
+    enum err e = call_charge(call, 3 * s->result_bytes);
     if (e != ERR_OK) {
         call_refuse(request, e);
     } else if (!s->full && s->kind <= s->query->last) {

@@ -1,4 +1,5 @@
-/* Reads and writes the encryption keys that regions keep for good (core/secret/keyring.h). */
+/* Reads and writes the permanent copies of encryption keys, which keep a conflict between regions
+ * from losing a key (core/secret/keyring.h). */
 #include <inttypes.h>
 #include "base/siphash.h"
 #include "core/keys/keys.h"
@@ -18,8 +19,9 @@ bool keyring_is_enabled(const struct node *n)
     return keyring_has_regions(n) && regions_upgraded(n->machine.regions);
 }
 
-/* A region's backup in etcd's format restores its kept keys, but not its region table. The secrets
- * of that cluster still depend on those keys. */
+/* True if the cluster has saved copies of encryption keys from a time when it was a region. An
+ * etcd-format backup restores these copies but not the region table, and the restored secrets still
+ * depend on them. */
 static bool has_inherited_keys(const struct node *n)
 {
     return !n->machine.regions &&
@@ -54,7 +56,8 @@ static bool was_deleted(const struct kv_range_result *deletions, const struct se
     return false;
 }
 
-/* Another home may have delivered its copy of a transit key after that was deleted. */
+/* Removes deleted transit key versions from `kept`. Another home region's copy of a key may have
+ * arrived after the key was deleted. */
 static void drop_deleted(struct node *n, struct span at, struct kept_rings *kept)
 {
     struct kv_range_result deletions =
@@ -110,8 +113,8 @@ static bool open_with(struct node *n, const struct seal_keys *all, enum secret_p
     return false;
 }
 
-/* Returns this node's seal keys, or only that with the id `only`, and all that they have replaced.
- * The caller wipes them. */
+/* Returns this node's seal keys, plus the older seal keys that they have replaced. If `only` is not
+ * NULL, starts from just the key with that id. The caller must wipe the result. */
 static struct seal_keys all_seal_keys(struct node *n, const uint8_t *only)
 {
     const struct seal *s = seal_of(n);
@@ -132,7 +135,7 @@ static struct seal_keys all_seal_keys(struct node *n, const uint8_t *only)
         }
         cipher_id(key, all.items[all.n++].id);
         older.items[i] = older.items[--older.n];
-        i = 0; /* this key may open an entry that was skipped */
+        i = 0; /* Start over, because the new key may decrypt an entry that was skipped. */
     }
     return all;
 }
@@ -282,7 +285,8 @@ void keyring_destroy(struct node *n, struct txn *t, struct span from, struct spa
         txn_delete(t, from, end);
 }
 
-/* Only after a forced move can another home have a copy to deliver. */
+/* The marker is written only after a forced move of the home region. Otherwise no other region can
+ * have its own copy of the key to deliver later. */
 void keyring_record_deletion(struct node *n, struct txn *t, struct span at)
 {
     struct secret_keys ring;
@@ -302,7 +306,8 @@ void keyring_record_deletion(struct node *n, struct txn *t, struct span at)
     txn_put(t, ARENA_JOIN(t->arena, keyring_prefix(KEYRING_DELETED, at, t->arena), id), &b);
 }
 
-/* Replicates the keys that the state machine has kept in this region. */
+/* Replicates to the other regions the encryption keys that the state machine has saved locally
+ * under KEYRING_NEW. */
 void keyring_publish(struct node *n)
 {
     struct secrets *s = n->state.secrets;

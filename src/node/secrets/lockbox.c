@@ -50,7 +50,8 @@ static bool try_keys(struct node *n, const struct secret_keys *keys, struct span
     return opened;
 }
 
-/* The ciphertext does not name its key's version, so this tries all, including the kept ones. */
+/* The ciphertext does not record its key version, so this tries every version, including the saved
+ * copies (core/secret/keyring.h). */
 enum err lockbox_decrypt(struct node *n, struct span bound, struct span box, struct buf *out)
 {
     struct ring ring = mesh_ring();

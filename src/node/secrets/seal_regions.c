@@ -1,8 +1,9 @@
-/* Makes all regions follow the seal of the home region.
+/* Makes all regions use the seal of the home region.
  *
- * The root keys are replicated and name the seal key that encrypts them. The configuration of that
- * seal is replicated under the key's id, so it matches the root keys whichever write of them wins.
- * A region's own configuration for the same key has priority, because its KMS may be another. */
+ * The root keys are replicated, and record the id of the seal key that encrypts them. The seal's
+ * configuration is replicated under that id, so the right one is found whichever concurrent write
+ * of the root keys wins. A region's own configuration for the same seal key takes precedence,
+ * because the region may use a different KMS. */
 #include "base/text.h"
 #include "core/region/region.h"
 #include "core/region/table.h"
@@ -37,7 +38,8 @@ const struct kv_version *seal_find_config(struct node *n)
 {
     const struct kv_version *own = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
     const uint8_t *id = current_seal_id(n);
-    /* This runs after every batch of writes, so the costly count comes last. */
+    /* Call keyring_count last, because it is slow and this code runs after every batch of
+     * writes. */
     if (!id || describes(own, id) || (!n->machine.regions && !keyring_count(n)))
         return own;
     const struct kv_version *shared = secrets_store_get(n, shared_config_key(n, id));
@@ -90,9 +92,10 @@ static bool all_regions_have(const struct node *n, struct span key)
            e.number <= region_vector_get(region_stable_vector(n->machine.region, group), e.origin);
 }
 
-/* A root key must never exist only under a seal key that another home does not know. So the seal
- * changes only when all regions have the root keys, and a root key is added only when all regions
- * have the last change of the seal. */
+/* True if earlier changes have replicated far enough to allow `verb`. The seal may change only when
+ * all regions have the root keys. A root key may be added only when all regions have the last seal
+ * change. Otherwise a root key could exist only under a seal key that another home region does not
+ * know. */
 bool seal_has_spread(struct node *n, enum secret_verb verb)
 {
     struct span prefix = keyring_prefix(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);
@@ -156,8 +159,8 @@ enum err seal_export(struct node *n, struct span *out, const char **detail)
     return ERR_OK;
 }
 
-/* Deletes the root keys that a new cluster has made for itself, on the condition that they encrypt
- * nothing. Returns false if they do. */
+/* Deletes the root keys that a new cluster has generated for itself. Returns false instead if any
+ * data is encrypted with them. */
 static bool delete_unused_roots(struct node *n, struct txn *t)
 {
     const struct span roots[] = { SPAN(SECRET_SEAL "/"), SPAN(SECRET_TRANSIT), SPAN(SECRET_MESH) };

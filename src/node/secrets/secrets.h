@@ -34,7 +34,7 @@ uint64_t secrets_compute_seal_proof(struct node *n, uint64_t federation);
  * must wipe it. Fails with ERR_SECRET_NOT_FOUND, ERR_SEALED or an authorization error. */
 enum err secrets_read_for_reference(struct call *call, const struct secret_ask *ask,
                                     struct span *data) MUST_CHECK;
-/* The same without the audit record; see struct referenced_secret. */
+/* Like secrets_read_for_reference, but writes no audit record. See struct referenced_secret. */
 struct referenced_secret;
 enum err secrets_read_for_stream(struct call *call, struct referenced_secret *s) MUST_CHECK;
 /* Executes a request of /v1/secrets or /v1/seal, once the read of its key is authorized. */
@@ -45,8 +45,9 @@ void secrets_on_rest_reply(struct call *call, const struct reply *reply);
 enum seal_source {
     SEAL_SOURCE_FILE,
     SEAL_SOURCE_SHARES,
-    SEAL_SOURCE_EXTERNAL,      /* a transit server or a KMS */
-    SEAL_SOURCE_REPLACED_FILE, /* --seal-key-file is not yet the key that encrypts the root keys */
+    SEAL_SOURCE_EXTERNAL, /* a transit server or a KMS */
+    /* The root keys are not yet encrypted with the key in --seal-key-file. */
+    SEAL_SOURCE_REPLACED_FILE,
 };
 /* Returns where members get the seal key from. With SEAL_SOURCE_FILE it also copies the key, for a
  * joining member. The seal must be open. */
@@ -119,12 +120,13 @@ struct kept_rings {
     size_t n;
 };
 struct kept_rings keyring_read(struct node *n, struct span at);
-/* Adds to t a write that keeps these keys of the ring `at`. Does nothing without regions. */
+/* Adds to t a write that saves these keys of the ring `at` in a separate entry, which another
+ * region's write cannot overwrite (core/secret/keyring.h). Does nothing without regions. */
 void keyring_keep(struct node *n, struct txn *t, struct span at, const struct secret_keys *keys);
-/* Adds to t a record that the versions of this transit key are deleted, so that they are ignored if
- * they are kept later. */
+/* Adds to t a deletion marker for the versions of this transit key, so that saved copies which
+ * arrive later from another region are ignored. */
 void keyring_record_deletion(struct node *n, struct txn *t, struct span at);
-/* Adds to t the deletion of the kept keys in the range, if there are any. */
+/* Adds to t the deletion of any encryption keys that keyring_keep has saved in the range. */
 void keyring_destroy(struct node *n, struct txn *t, struct span from, struct span end);
 
 /* ---- verify.c: checking a backup, on a node that is not running ---- */
@@ -140,8 +142,8 @@ struct secrets_tally {
     size_t opened, failed;
     void (*on_failure)(struct secrets_tally *tally, struct span store_key);
 };
-/* Decrypts all of one record, and adds the number of ciphertexts to *opened. `name` is its key
- * without the prefix. */
+/* Decrypts every ciphertext in one record, and adds their number to *opened. `name` is the record's
+ * store key without the prefix. */
 typedef bool secrets_verifier(struct node *n, struct span name, struct span value, size_t *opened);
 void secrets_verify_prefix(struct node *n, struct span prefix, secrets_verifier *verify,
                            struct secrets_tally *tally);
@@ -155,7 +157,8 @@ void secrets_verify_transit_keys(struct node *n, struct secrets_tally *tally);
  * keeps Vault's retention rules. */
 #define SECRETS_IMPORT_MARK "confman/vault/data/%s/imported/%s"
 
-/* Encodes the outcome of a request, if call->secret_responder points to it. */
+/* Callbacks that encode the outcome of a secrets request. An API installs them in
+ * call->secret_responder. */
 struct secrets_responder {
     void (*result)(struct call *call, struct secret_answer *a);
     void (*error)(struct call *call, enum err e, const char *detail);

@@ -1,5 +1,5 @@
-/* Opens the seal of a state that was loaded from a backup, and decrypts all that it protects. The
- * node is not running: it has only its parameters, its state machine and this subsystem. */
+/* Unseals a state that was loaded from a backup, and decrypts all its encrypted data. The node is
+ * not running: it has only its parameters, its state machine and this subsystem. */
 #include <stdio.h>
 #include "node/secrets/secret_int.h"
 
@@ -111,7 +111,8 @@ static bool verify_key(struct node *n, enum secret_purpose purpose, struct span 
     return good;
 }
 
-/* Includes the keys that regions have kept after they left the ring. */
+/* Decrypts the keys of a ring, including the saved copies of keys that are no longer in it
+ * (core/secret/keyring.h). */
 static bool verify_ring(struct node *n, const char *prefix, enum secret_purpose purpose,
                         struct span name, struct span value, size_t *opened)
 {

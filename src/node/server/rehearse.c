@@ -1,6 +1,6 @@
 /* Runs the server's startup validation for `confman init` and `confman join`, without data or
- * sockets. Standard input may describe the cluster's seal, which the settings must then open.
- * Problems are logged to standard output as JSON. */
+ * sockets. If standard input describes the cluster's seal, also checks that the settings can unseal
+ * it. Problems are logged to standard output as JSON. */
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
@@ -43,7 +43,9 @@ static void replace_later_files(struct params *p, const char *cert, const char *
                          p->sinks,
                          p->rollout_metrics_headers_file };
     for (size_t i = 0; i < sizeof(pairs) / sizeof(*pairs); i++) {
-        /* The managed key is generated, so no certificate that exists now can match it. */
+        /* If one file of a certificate and key pair does not exist yet, use stand-ins for both.
+         * Files in --managed-tls-dir are exempt: the managed key will be generated, so no existing
+         * certificate can match it. */
         if (appears_later(p, pairs[i][1]) && !strstr(pairs[i][1], p->managed_tls_dir))
             snprintf(pairs[i][0], PARAM_TEXT_MAX, "%s", cert);
         if (appears_later(p, pairs[i][0]) && !strstr(pairs[i][0], p->managed_tls_dir))
@@ -96,7 +98,8 @@ static bool check_seal(struct node *n)
     return !why || fail("this member could not open the cluster's seal", why);
 }
 
-/* Otherwise the member would start, but refuse all other members. */
+/* Checks that --peer-cert-allowed-cn accepts the common name of managed certificates. Otherwise the
+ * member would start, but refuse all other members. */
 static bool allows_managed_certificates(const struct params *p)
 {
     char list[PARAM_TEXT_MAX + 2];

@@ -26,8 +26,8 @@ const struct http_api server_http_apis[] = {
     { NULL, NULL },
 };
 
-/* The handlers that the rows of api/rest/route.def name. call_send_rest_to_store executes the
- * request that rest_read_x built, which also authorizes the caller. */
+/* The handlers named in api/rest/route.def. call_send_rest_to_store authorizes and executes the
+ * store request that the route's rest_read_* function has built. */
 /* clang-format off */
 static const struct rest_handler
     on_store       = { .start = call_send_rest_to_store, .catches_up = true,

@@ -17,7 +17,8 @@ struct catch_up {
     bool (*has_room)(const struct watcher *w); /* true if the watcher can resume */
     void (*tell)(struct node *n, const struct watch_batch *batch);
     void (*level)(struct node *n, struct watcher *w); /* the watcher has caught up */
-    void (*lost)(struct node *n, struct watcher *w);  /* compaction has overtaken the watcher */
+    /* Called when the history that the watcher needs has been compacted. */
+    void (*lost)(struct node *n, struct watcher *w);
     /* Called after each round of deliveries, when it is safe to end streams. */
     void (*told)(struct node *n);
 };

@@ -1,4 +1,5 @@
-/* Authorizes and reads the resolved configs of a request, and parks it until they may differ. */
+/* Authorizes and reads the resolved configs of a request, and suspends the request until they may
+ * have changed. */
 #include "node/streams/config_poll.h"
 #include "base/check.h"
 #include "base/siphash.h"
@@ -6,7 +7,8 @@
 #include "node/streams/resolved.h"
 #include "node/streams/resolved_read.h"
 
-enum { PENDING_RETRY_MS = 50, PENDING_MAX_MS = 10000 }; /* waits for an external provider */
+/* Retry interval and time limit while waiting for an external provider. */
+enum { PENDING_RETRY_MS = 50, PENDING_MAX_MS = 10000 };
 
 static struct config_poll *poll_of(struct call_request *request)
 {
@@ -33,7 +35,8 @@ static struct delivery_scope scope_of(const struct config_poll *p)
 
 /* ---- authorizing ---- */
 
-/* Returns the store key in the nearest environment that has the config, or else in its own. */
+/* Returns the config's store key in the nearest environment that defines it, or in the requested
+ * environment if none does. */
 static struct span find_effective_key(struct config_poll *p, const struct kv *kv)
 {
     struct rollout_view rollouts = rollouts_of(p);
@@ -45,7 +48,7 @@ static struct span find_effective_key(struct config_poll *p, const struct kv *kv
     return config_key(&p->arena, p->environment, p->text);
 }
 
-/* The permissions are those of GET /v1/config/KEY, or of a resolved list. */
+/* Requires the same permissions as GET /v1/config/KEY, or as listing configs with `resolve`. */
 static enum err describe(struct call_request *request)
 {
     struct config_poll *p = poll_of(request);
@@ -71,8 +74,9 @@ static uint64_t mix(uint64_t tag, uint64_t number, struct span a, struct span b)
     return siphash((struct siphash_key){ tag, number }, a, b);
 }
 
-/* A hash of a value with a secret would let anybody who sees it test guesses of the secret. Such a
- * config is identified by its text as written, and by the fingerprints of its secrets. */
+/* Hashes the configs. For a config that contains a secret, it hashes the unresolved text and the
+ * secrets' fingerprints. A hash of the resolved value would let anyone who sees it test guesses of
+ * the secret. */
 static uint64_t compute_tag(const struct resolved_read *r)
 {
     uint64_t tag = 0;
@@ -107,7 +111,8 @@ static struct config_poll_result result_of(struct resolved_read *r, bool expired
         const struct read_config *c = &r->configs.items[i];
         configs[i] = (struct document_config){ c->name, c->value, c->type };
     }
-    /* Clients take 404 to mean that there are no configs. */
+    /* Do not report an unresolved reference as 404, which clients take to mean that there are no
+     * configs. */
     if (r->err == ERR_OK && r->unresolved) {
         result.err = err_http(r->first_failure) == 404 ? ERR_REFERENCE_UNKNOWN : r->first_failure;
         result.detail = r->first_failure_detail;
@@ -126,7 +131,8 @@ static int64_t newer(int64_t revision, const struct kv *kv, struct push_range ra
     return written > revision ? written : revision;
 }
 
-/* Deletions count too. The store forgets them only below kv_kept_revision. */
+/* Deletions count as changes. The result is at least kv_kept_revision, because the store has no
+ * record of older deletions. */
 int64_t config_poll_unchanged_since(const struct config_poll *p,
                                     const struct config_poll_result *result)
 {
@@ -168,7 +174,8 @@ static void respond_or_wait(struct config_poll *p, struct resolved_read *r,
     call_wait(&p->request, left_ms);
 }
 
-/* A lagging member may not know that the caller's credential or permission was revoked. */
+/* Requires a read barrier before secrets are returned, because a lagging member may not know that
+ * the caller's credential or permission was revoked. */
 static bool may_reveal_secrets(struct config_poll *p)
 {
     const struct node *n = p->request.call->node;

@@ -10,13 +10,14 @@
 struct resolved_read;
 struct resolved_subscriber;
 
-/* Valid only during the `respond` callback. */
+/* The result of one read. It is valid only during the `respond` callback. */
 struct config_poll_result {
-    enum err err; /* also if a config cannot be resolved */
+    enum err err; /* the error of the read, or of a config that cannot be resolved */
     const char *detail;
     const struct document_config *configs;
     size_t n;
-    /* Changes if the configs do. Secrets enter it only in a form that reveals nothing of them. */
+    /* A hash that changes whenever the configs do. It reveals nothing about the values of
+     * secrets. */
     uint64_t tag;
     bool has_secrets;
     bool expired; /* wait_ms has passed */
@@ -28,23 +29,27 @@ struct config_poll {
     struct call_request request; /* must be first; the protocol sets only its consistency */
     struct span environment, text, labels;
     bool exact;           /* `text` is a key, not a prefix */
-    bool without_secrets; /* configs that hold a secret are left out, and none is read */
+    bool without_secrets; /* omit the configs that contain a secret, and read no secrets */
     int64_t wait_ms;
-    /* Called after each read. Returns false to wait for a change, which it must not do after an
-     * error or if the result is `expired`. Otherwise it ends as call_ops.run does. */
+    /* Called after each read. Returns false to wait for a change, which is not allowed after an
+     * error or if result->expired is set. If it returns true, the rules of call_ops.run apply. */
     bool (*respond)(struct config_poll *poll, const struct config_poll_result *result);
 
     /* The remaining fields are private. */
-    struct arena arena; /* holds the resources and levels until the next authorization */
+
+    /* Holds the request's resources and inherited environments until the next authorization. */
+    struct arena arena;
     struct span levels[ENVIRONMENT_LEVELS_MAX];
     size_t n_levels;
     int64_t deadline_ms;
-    int64_t pending_since_ms; /* since when it waits for an external provider; 0 if it does not */
+    /* When the poll began to wait for an external provider; 0 if it is not waiting. */
+    int64_t pending_since_ms;
     struct resolved_subscriber *waiting;
 };
 
 void config_poll_submit(struct call *call, struct config_poll *poll);
-/* Audits the secrets of a result. Call it before the result or its error is sent. */
+/* Writes audit records for the secrets that the read used. Call it before sending the result or its
+ * error. */
 void config_poll_audit(const struct config_poll *poll, const struct config_poll_result *result);
 /* For a poll without secrets: returns a revision since which its result has not changed. It is not
  * raised by writes to other configs. */

@@ -40,7 +40,8 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     bool unchanged = r->err == ERR_OK && client_has_tag(call->rest, tag);
     call->rest->request.author = p->request.user;
     if (unchanged && !r->expired) {
-        pollers_on_rest_answer(call, &a); /* rollouts count a client while it waits */
+        /* Record the client now, so that rollouts count it during the long poll. */
+        pollers_on_rest_answer(call, &a);
         return false;
     }
     buf_open(&body, &call->node->alloc);
@@ -60,8 +61,8 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     return true;
 }
 
-/* Without a read index, a client that moves to a lagging member would take older configs for a
- * change. */
+/* Chooses the read's consistency. Without a read index, a client that switches to a lagging member
+ * would mistake older configs for a new change. */
 static enum call_consistency consistency_of(const struct call *call)
 {
     if (!call->rest->request.serializable)

@@ -96,7 +96,7 @@ static void record_call(struct call *call, bool failed)
 void pollers_on_rest_answer(struct call *call, const struct http_answer *answer)
 {
     const struct rest_call *rest = call->rest;
-    /* A rollout may delete a config, so its absence is a successful read. */
+    /* "Config not found" counts as a successful read, because a rollout may delete a config. */
     if (rest->labels.len && !rest->revision && !rest->stable)
         record_call(call, answer->status >= 400 && answer->problem != ERR_CONFIG_NOT_FOUND);
 }

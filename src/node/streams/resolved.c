@@ -1,4 +1,5 @@
-/* Decides when the subscribers with resolve are due, and sends them their views. */
+/* Serves subscriptions with the `resolve` option. Detects when a subscriber's resolved configs may
+ * have changed, and sends the differences in a message called a view. */
 #include "node/streams/resolved.h"
 #include "api/rest/change/rollout.h"
 #include "base/check.h"
@@ -9,59 +10,63 @@
 #include "node/streams/secret_rotation.h"
 
 enum {
-    SEND_BUDGET_US = 2000, /* per loop iteration, after its first read */
+    SEND_BUDGET_US = 2000, /* time budget per loop iteration, not counting the first read */
     CACHED_READS = 8,
-    RETRY_MS = 50,         /* between two attempts of a subscriber that waits */
-    RETRY_MAX_MS = 10000,  /* total wait for external providers or for memory */
-    STAY_MS = 30000,       /* how long a subscription lasts that began without a leader */
-    SMALL_VIEW = 64 << 10, /* bytes that are sent even if the send queues are full */
+    RETRY_MS = 50,        /* retry interval for a subscriber whose update has to wait */
+    RETRY_MAX_MS = 10000, /* total wait for external providers or for memory */
+    /* How long a subscription that began without a leader may continue without one. */
+    STAY_MS = 30000,
+    SMALL_VIEW = 64 << 10, /* Messages up to this size are sent even if the send queues are full. */
 };
 
-/* A link of a circular list. It points to itself while it is in no list. */
+/* A link in a circular list. An unlinked element points to itself. */
 struct ring {
     struct ring *next, *prev;
     void *owner;
 };
 
-/* The names and hashes of a read's configs. Subscribers that have the same configs share one. It
- * holds no values, and lives as long as a subscriber or a cached read refers to it. */
+/* The names and hashes, but not the values, of the configs from one read. Subscribers that have the
+ * same configs share a snapshot. It lives as long as a subscriber or a cached read refers to it. */
 struct snapshot {
-    struct ring link; /* in resolved_views.current, until it is outdated */
+    struct ring link; /* link in resolved_views.current, until the snapshot is outdated */
     struct ring subscribers;
     size_t holders;
     uint64_t digest;
     struct arena arena;
-    struct delivery_scope scope; /* a copy of its kind, text and levels */
+    struct delivery_scope scope; /* A copy of the scope's fields `kind`, `text` and `levels`. */
     struct snapshot_config {
         struct span name;
         uint64_t hash;
     } * configs;
     size_t n;
-    struct watcher **watchers; /* of what it depends on; none once it is outdated */
+    /* Watchers on the keys that the snapshot depends on. An outdated snapshot has none. */
+    struct watcher **watchers;
     size_t n_watchers;
-    int64_t expires_ms; /* when it is outdated without a write; 0 for never */
+    int64_t expires_ms; /* when the snapshot becomes outdated even without a write; 0 for never */
     bool unresolved;
 };
 
-/* A subscription, or else a parked request, which uses only the two rings and the snapshot. */
+/* A subscription or a waiting long poll. A long poll uses only the two list links and
+ * `snapshot`. */
 struct resolved_subscriber {
     struct subscription *subscription;
     struct call_request *request;
     struct ring queue;         /* in resolved_views.due or .waiting, or in neither */
     struct ring sharing;       /* in snapshot->subscribers */
-    struct snapshot *snapshot; /* what the client has; NULL before its first view */
-    uint64_t waves;            /* hash of the rollouts whose new values its last view had */
-    int64_t runs;              /* from the subscribe message */
-    uint64_t barrier;          /* the read barrier that precedes the first view; 0 for none */
-    int64_t since_ms;          /* when it subscribed */
-    int64_t waits_since_ms;    /* since when its attempts have had to wait; 0 if they have not */
-    int64_t retry_ms;          /* when it makes the next attempt */
-    bool forced;               /* the next view is sent even if it is empty */
-    bool owes_progress;        /* flags were sent on its stream since it was last served */
-    bool failed;               /* it was sent an error, and is never due again */
+    struct snapshot *snapshot; /* the configs that the client has; NULL before the first message */
+    uint64_t waves;            /* hash of the rollouts whose new values the client last received */
+    int64_t runs; /* The revision that the client is using, according to its subscribe message. */
+    uint64_t barrier;       /* the read barrier to pass before the first message; 0 for none */
+    int64_t since_ms;       /* when the client subscribed */
+    int64_t waits_since_ms; /* when the pending update first had to wait; 0 if it has not */
+    int64_t retry_ms;       /* time of the next attempt to send the update */
+    bool forced;            /* send the next message even if no config has changed */
+    bool owes_progress;     /* flags were sent on the stream since this subscriber's last update */
+    bool failed;            /* the subscriber was sent an error, and gets no more updates */
 };
 
-/* A read is kept while subscribers are due, for those with the same scope, user and waves. */
+/* A read of resolved configs, cached while subscribers are waiting for updates. Subscribers with
+ * the same scope, user and rollout values reuse it. */
 struct cached_read {
     struct buf key; /* empty if the slot is free */
     struct resolved_read read;
@@ -284,8 +289,9 @@ static size_t encode_difference(const struct resolved_subscriber *v, const struc
     return n_sent;
 }
 
-/* A client that has configs and flags from one stream applies a revision once both subscriptions
- * have reached it. One that reads history gets its progress message when it has caught up. */
+/* Sends a progress message to the stream's flag subscriptions. A client that gets configs and flags
+ * on one stream applies a revision only when both subscriptions have reached it. A subscription
+ * that is replaying history gets the message when it has caught up. */
 static void send_progress_of_flags(struct push_stream *s, int64_t revision)
 {
     for (const struct subscription *o = s->first; o; o = o->sibling)
@@ -335,8 +341,9 @@ static void send_view(struct resolved_subscriber *v, struct buf *configs)
     n->metrics.push_resolved_views++;
 }
 
-/* A revision that this store has not reached is from before a restore, or from another region. If
- * it were recorded, the client's later acknowledgements would be ignored as older. */
+/* Records the revision that the client says it is using. A revision ahead of the store is ignored,
+ * because it is from before a restore or from another region. Recording it would make the client's
+ * later acknowledgements look outdated. */
 static void record_running_revision(struct resolved_subscriber *v)
 {
     struct subscription *u = v->subscription;
@@ -357,7 +364,8 @@ static uint64_t hash_waves(const struct rollout_view *rollouts)
     return hash;
 }
 
-/* True if deliveries or a rollout's gate wait for a newer acknowledgement than the last view's. */
+/* True if delivery tracking or a rollout needs the client to acknowledge a newer revision than the
+ * one it was last sent. */
 static bool needs_newer_revision(const struct resolved_subscriber *v, uint64_t waves)
 {
     const struct subscription *u = v->subscription;
@@ -401,8 +409,8 @@ static void adopt_snapshot(struct resolved_views *x, struct resolved_subscriber 
     send_owed_progress(v);
 }
 
-/* The subscription gets no more views. It stays in the deliveries, so that a rollout waits for the
- * client and does not count it as lost. */
+/* Sends an error, after which the subscription gets no more updates. The client stays in the
+ * delivery table, so that a rollout waits for it instead of counting it as lost. */
 static void fail(struct resolved_views *x, struct resolved_subscriber *v, enum err e,
                  const char *detail)
 {
@@ -431,7 +439,8 @@ static void retry_or_fail(struct resolved_views *x, struct resolved_subscriber *
         ring_move_to_end(&x->waiting, &v->queue);
 }
 
-/* Authorizes the subscriber as a list request would be now, and returns its user. */
+/* Applies the permission checks of a config list request to the subscriber, and returns its
+ * user. */
 static enum err authorize(struct subscription *u, struct span *user)
 {
     struct request r = call_resource_to_request((struct call_resource){ .verb = CALL_ANYONE });
@@ -445,8 +454,9 @@ static bool is_confirmed(const struct node *n, const struct resolved_subscriber 
     return v->snapshot || !v->barrier || read_barrier_has_passed(n, v->barrier);
 }
 
-/* Without a quorum, the first view is this member's own state. That must not be older than what
- * the client runs, and must not reveal secrets to a caller whose permissions may be gone. */
+/* True if the first message must not be served from this member's state without a quorum. That is
+ * the case if the client already uses a newer revision. It is also the case if the message contains
+ * secrets, because the caller's permissions may have been revoked. */
 static bool needs_quorum(const struct node *n, const struct resolved_subscriber *v,
                          const struct resolved_read *r)
 {
@@ -459,7 +469,8 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
     struct node *n = x->node;
     struct subscription *u = v->subscription;
     struct span user;
-    if (v->snapshot && v->snapshot->n_watchers && !v->forced) { /* Its configs are unchanged. */
+    /* The subscriber's snapshot is still current, so its configs are unchanged. */
+    if (v->snapshot && v->snapshot->n_watchers && !v->forced) {
         send_owed_progress(v);
         return;
     }
@@ -509,7 +520,8 @@ bool resolved_send_due(struct node *n)
     if (!x->n_subscribers && !x->n_requests)
         return false;
     resume_waiting(x);
-    /* The budget starts after the first subscriber, so that others can share a long read. */
+    /* Start the time budget after the first subscriber, so that the others have time to reuse its
+     * read even if that was slow. */
     for (bool first = true; !ring_is_alone(&x->due) && (first || loop_left(n->loop));
          first = false) {
         struct resolved_subscriber *v = x->due.next->owner;
@@ -525,7 +537,8 @@ bool resolved_send_due(struct node *n)
     }
     bool more = !ring_is_alone(&x->due);
     for (struct cached_read *c = x->cache; c < x->cache + CACHED_READS; c++)
-        if (!more || !c->snapshot) /* nothing would outdate a failed read */
+        /* Always evict a failed read, because it has no watchers that would invalidate it. */
+        if (!more || !c->snapshot)
             evict(x, c);
     if (!ring_is_alone(&x->waiting))
         loop_timer_set(n->loop, &x->retry, loop_now_ms(n->loop) + RETRY_MS);
@@ -534,8 +547,9 @@ bool resolved_send_due(struct node *n)
 
 /* ---- events ---- */
 
-/* True if one of the rollouts changes a key that the snapshot depends on. A rollout's gate also
- * counts the clients whose references stop before its keys. */
+/* True if one of the rollouts changes a key that the snapshot depends on. A snapshot with an
+ * unresolved reference matches every rollout, because resolution may have stopped before reaching
+ * the rollout's keys, and the rollout still counts such clients. */
 static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *set)
 {
     bool is = set->n && (s->unresolved || rest_subscription_in_rollout(&s->scope, set));
@@ -555,7 +569,8 @@ void resolved_on_changes(struct node *n, const struct kv_change *changes, size_t
     if (!x->n_subscribers && !x->n_requests)
         return;
     watch_match(x->hub, changes, count, &n->apply, &batches, &total);
-    /* The owners are collected first, because an outdated snapshot frees all its watchers. */
+    /* Collect the affected snapshots first, because marking a snapshot as outdated frees all its
+     * watchers. */
     struct snapshot **changed = ARENA_ARRAY(&n->apply, struct snapshot *, total + 1);
     for (size_t i = 0; i < total; i++)
         changed[i] = batches[i].watcher->owner;
@@ -565,7 +580,8 @@ void resolved_on_changes(struct node *n, const struct kv_change *changes, size_t
     const struct rollout_set *after = rollout_active_set(config_get_rollout_index(n));
     if (before == after)
         return;
-    evict_all(x); /* each remaining snapshot has a subscriber */
+    /* Empty the cache first, so that every remaining snapshot is kept alive by a subscriber. */
+    evict_all(x);
     for (struct ring *r = x->current.next, *next; r != &x->current; r = next) {
         next = r->next;
         if (is_in_rollout(r->owner, after) || is_in_rollout(r->owner, before))
@@ -576,16 +592,17 @@ void resolved_on_changes(struct node *n, const struct kv_change *changes, size_t
 void resolved_on_permissions_changed(struct node *n)
 {
     struct resolved_views *x = views_of(n);
-    if (x->permissions == permissions_version(n)) /* only credentials are being checked again */
+    /* Users and roles are unchanged; this call only rechecks credentials. */
+    if (x->permissions == permissions_version(n))
         return;
     x->permissions = permissions_version(n);
     while (!ring_is_alone(&x->current))
         snapshot_outdate(x, x->current.next->owner);
 }
 
-/* A member without a leader may be cut off from a majority that goes on changing configs, so its
- * views end with no_leader. Views that began without a leader end later, because their clients
- * may have found no better member. */
+/* Ends the resolved subscriptions with no_leader, because a member without a leader may be cut off
+ * from a majority that keeps changing configs. Subscriptions that began without a leader are ended
+ * later, because their clients may have found no better member. */
 static void fail_leaderless(struct resolved_views *x)
 {
     struct node *n = x->node;
@@ -715,7 +732,8 @@ void resolved_unsubscribe(struct subscription *u)
     free_subscriber(x, v);
     u->resolved = NULL;
     x->n_subscribers--;
-    /* The cache names a scope by its address, which may be freed now. */
+    /* Empty the cache if this was the scope's last resolved subscription. Cache keys contain the
+     * scope's address, and the scope may now be freed. */
     for (const struct subscription *o = u->view->first; o && !others; o = o->next)
         others = o->resolved != NULL;
     if (!others)

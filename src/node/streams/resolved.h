@@ -12,8 +12,9 @@ void resolved_close(struct node *n); /* all subscriptions must have ended */
 void resolved_subscribe(struct subscription *u, const struct push_message *m);
 void resolved_unsubscribe(struct subscription *u);
 
-/* Calls call_resume, in a later step of the event loop, once something that the read depended on
- * has changed. The result must be passed to resolved_end_wait, whether that has happened or not. */
+/* Suspends the request until something that the read depended on changes, and then calls
+ * call_resume in a later loop iteration. The returned handle must always be passed to
+ * resolved_end_wait. */
 struct resolved_read;
 struct resolved_subscriber *resolved_begin_wait(struct call_request *request,
                                                 const struct resolved_read *read,
@@ -23,16 +24,19 @@ const struct resolved_keys *resolved_get_keys(const struct node *n);
 
 void resolved_on_changes(struct node *n, const struct kv_change *changes, size_t count);
 void resolved_on_permissions_changed(struct node *n);
-/* Sends a view soon even if no config differs, so that the client has a revision to acknowledge. */
+/* Schedules a message for the subscriber even if no config has changed, so that the client gets a
+ * revision to acknowledge. */
 void resolved_force_view(struct subscription *u);
 void resolved_tick(struct node *n); /* every second */
 /* Serves due subscribers within a time budget. Returns true if more work is ready. */
 bool resolved_send_due(struct node *n);
 
-/* Each resolved subscription of the stream gets a view, or else a progress message. */
+/* Call after sending flags on a stream. Each of its subscriptions with `resolve` then gets its
+ * changed configs, or a progress message if there are none. */
 void resolved_on_flags_sent(struct push_stream *s);
 
-/* True if the subscription has resolve, and may lack the current state. */
+/* True if the subscription uses the `resolve` option and its client may not have the current
+ * configs. */
 bool resolved_is_due(const struct subscription *u);
 bool resolved_any_waits(const struct node *n);
 void resolved_collect_gauges(const struct node *n, struct gauges *g);

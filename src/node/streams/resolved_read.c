@@ -8,7 +8,7 @@ struct reader {
     struct resolved_read *out;
     struct call *call;
     struct arena scratch;
-    struct map keys, secrets; /* what was recorded already, by hash */
+    struct map keys, secrets; /* the keys and secrets already recorded, by hash */
     uint64_t seed;
     struct siphash_key external_key;
     const struct resolved_query *query;
@@ -63,7 +63,8 @@ static struct used_secret *fetch_secret(struct reader *x, struct span provider,
     return used;
 }
 
-/* Each secret is fetched once. The resolver wipes what it gets, so it gets a copy. */
+/* Fetches a secret, at most once per read. *data is a copy, because the code that resolves
+ * references wipes it after use. */
 static struct used_secret *use_secret(struct reader *x, struct span provider,
                                       struct span name_space, struct span path, struct span *data)
 {
@@ -129,7 +130,8 @@ static void record_config(void *context, const struct push_view_config *config)
     r->digest = hash_bytes(span_of(&copy.hash, sizeof(copy.hash)), r->digest);
 }
 
-/* The plaintexts are in the iteration's arena, which the read outlives. */
+/* Wipes the decrypted secrets. They are in the loop iteration's arena, and the read can outlive
+ * that arena. */
 static void wipe_plaintexts(struct resolved_read *r)
 {
     for (size_t i = 0; i < r->secrets.n; i++) {

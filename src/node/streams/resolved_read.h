@@ -7,45 +7,45 @@
 struct used_secret {
     struct referenced_secret secret;
     enum err err;
-    uint64_t audited; /* the number of the last message for which it was audited */
+    uint64_t audited; /* number of the last message for which this secret was audited */
 };
 
 struct read_config {
     struct span name;
-    struct span json, value; /* one of them, depending on wants_values */
+    struct span json, value; /* only one of the two is set, depending on wants_values */
     uint8_t type;
     uint64_t hash, template_hash;
-    size_t secrets_end; /* its entries of resolved_read.secrets end before this index */
+    size_t secrets_end; /* this config's entries in resolved_read.secrets end before this index */
 };
 
 struct resolved_read {
     struct arena arena;
     enum err err;
     const char *detail;
-    bool pending;           /* it failed because an external provider has not answered yet */
+    bool pending;           /* the read failed because an external provider has not answered yet */
     bool unresolved;        /* some config has a reference that cannot be resolved */
-    enum err first_failure; /* of such a config */
+    enum err first_failure; /* the error of the first config that cannot be resolved */
     const char *first_failure_detail;
     VEC(struct read_config) configs; /* sorted by name */
     VEC(struct used_secret *) secrets;
-    VEC(struct span) keys; /* the store keys that references were looked up under */
-    int64_t valid_ms;      /* how long the result holds without a write; 0 for ever */
-    uint64_t digest;       /* of the configs and the keys */
+    VEC(struct span) keys; /* the store keys that were read to resolve references */
+    int64_t valid_ms; /* how long the result stays valid if nothing is written; 0 for no limit */
+    uint64_t digest;  /* hash of `configs` and `keys` */
 };
 
 struct resolved_query {
-    struct call *call; /* whose permissions apply */
+    struct call *call; /* the call whose permissions apply */
     const struct delivery_scope *scope;
     const struct rollout_view *rollouts;
     int64_t waited_ms;    /* how long the call has been waiting for external providers */
-    bool wants_values;    /* bare values, instead of the items of a list */
-    bool without_secrets; /* configs that refer to a secret are left out, and none is read */
+    bool wants_values;    /* return plain values instead of JSON list items */
+    bool without_secrets; /* omit the configs that refer to a secret, and read no secrets */
 };
 
-/* Random for each process. */
+/* Hash keys, chosen at random by each process. */
 struct resolved_keys {
-    uint64_t seed;               /* of the hashes and digests */
-    struct siphash_key external; /* of the fingerprints of external values */
+    uint64_t seed;               /* seed for config hashes and digests */
+    struct siphash_key external; /* key for the fingerprints of external values */
 };
 
 void resolved_read_open(struct resolved_read *r, const struct resolved_query *query,

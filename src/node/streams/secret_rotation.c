@@ -24,7 +24,7 @@ struct rotation {
     struct node *node;
     struct arena arena;
     struct config_callbacks world;
-    struct span user; /* whose permissions `world` checks */
+    struct span user; /* the user whose permissions the callbacks in `world` check */
     int64_t since;
     bool referenced; /* a config may refer to one of the changed secrets */
     struct map cache;
@@ -48,7 +48,8 @@ static void rotation_open(struct rotation *r, struct node *n)
     *r = (struct rotation){ .node = n, .world = { .provides = has_provider, .context = r } };
     config_fill_callbacks(n, &r->world);
     r->world.permits = permits;
-    /* The index of references lacks the values that a rollout has staged. */
+    /* During a rollout, assume that a config refers to the secret, because the reference index does
+     * not cover the rollout's new values. */
     r->referenced = rollout_active_set(config_get_rollout_index(n))->n > 0;
     arena_open(&r->arena, &n->alloc);
     map_open(&r->cache, &n->alloc);
@@ -76,7 +77,8 @@ static struct span cache_key(struct rotation *r, const struct secret_user *u, st
     return buf_all(b);
 }
 
-/* Completes `u` and searches. The caller has set r->user. */
+/* Fills in the rest of `u` and finds the changed secrets that it uses. The caller must have set
+ * r->user. */
 static const struct secret_changes *search(struct rotation *r, struct secret_user u,
                                            struct span labels)
 {
@@ -176,8 +178,9 @@ static int by_application(const void *a, const void *b)
     return (x->application > y->application) - (x->application < y->application);
 }
 
-/* Spaces the instances of each application evenly over the range of staggers. Each application on
- * each member starts at another offset, so that applications with one instance differ too. */
+/* Sends the notifications, each with a stagger value that keeps clients from reacting all at once.
+ * An application's instances are spread evenly over PUSH_STAGGER_RANGE. The starting offset varies
+ * by application and member, so that single-instance applications are spread out too. */
 static void send_staggered(struct rotation *r)
 {
     struct node *n = r->node;
@@ -260,7 +263,8 @@ void secret_rotation_on_changes(struct node *n, const struct kv_change *changes,
     rotation_close(&r);
 }
 
-/* Opens a search for a client that resumes, unless no secret can have changed since then. */
+/* Starts a search for the secrets that changed after revision `since`, for a resuming client.
+ * Returns false if none can have changed. */
 static bool open_for_resume(struct rotation *r, struct node *n, int64_t since)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
@@ -274,7 +278,8 @@ static bool open_for_resume(struct rotation *r, struct node *n, int64_t since)
     return true;
 }
 
-/* Clients that resume are notified one by one, so their stagger is random. */
+/* Notifies a resuming client and ends the search. The client is notified alone, so it gets a random
+ * stagger value instead of an evenly spaced one. */
 static void close_after_resume(struct rotation *r)
 {
     if (r->notifications.n)
@@ -291,7 +296,8 @@ void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t 
         return;
     const struct secret_changes *unseen = seen ? search_subscription(&r, u, seen) : NULL;
     int64_t due = runs && u->known ? search_subscription(&r, u, runs)->revision : 0;
-    /* `due` may be a later write of metadata, but the client has already read the new version. */
+    /* The client has already read the secret's new version, so do not require a revision after
+     * `seen`. `due` may be that of a later metadata write. */
     if (unseen && !unseen->revision && due > seen)
         due = seen;
     if (due)

@@ -10,8 +10,8 @@ struct rotation;
 
 /* `changes` has the applied changes, or is NULL after the state was replaced. */
 void secret_rotation_on_changes(struct node *n, const struct kv_change *changes, size_t count);
-/* Handles the secrets that changed before a subscription began. The client has read the revision
- * `seen` and runs the revision `runs`; 0 means none. */
+/* Handles the secrets that changed before a subscription began. `seen` is the revision that the
+ * client has read, and `runs` the revision that it is using; 0 means none. */
 void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t runs);
 
 /* A watch of /v1/watch with secrets=true. */
@@ -24,5 +24,5 @@ void secret_rotation_add_watch(struct rotation *r, const struct secret_watch *w)
 /* The same as secret_rotation_on_subscribe, for a watch that resumes after w->revision. */
 void secret_rotation_on_watch(const struct secret_watch *w);
 
-/* watch_stream.c: calls secret_rotation_add_watch for each such watch. */
+/* watch_stream.c: calls secret_rotation_add_watch for each watch with secrets=true. */
 void watch_stream_list_secret_watches(struct node *n, struct rotation *r);

@@ -28,7 +28,8 @@ void progress_send_or_delay(struct delayed_progress *d)
     }
 }
 
-/* Iterates backwards, because a notification that is sent is replaced by the last one. */
+/* Iterates backwards, because sending a notification moves the array's last element into its
+ * slot. */
 static void send_delayed_progress(struct node *n)
 {
     for (size_t i = n->state.streams->delayed.n; i-- > 0;)
@@ -80,8 +81,9 @@ bool stream_key_is_absent(const struct node *n, struct span key)
     return n->machine.regions && region_place(n->machine.regions, key).may == REGION_ABSENT;
 }
 
-/* A region that no longer shares a prefix deletes its copy. The keys still exist elsewhere, so
- * their streams must end before they report these deletions. */
+/* Ends the streams on prefixes that this region no longer shares. The region will delete its copy,
+ * and the streams must not report those deletions, because the keys still exist in other
+ * regions. */
 static void follow_region_table(struct node *n)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -169,7 +171,8 @@ static void tick(struct node *n)
 {
     if (cluster_is_leaderless(n))
         watch_stream_end_on_leader_loss(n);
-    if (replica_is_stalled(n)) /* so that the clients move to a member that gets the changes */
+    /* End the streams of a stalled member, so that clients move to one that receives changes. */
+    if (replica_is_stalled(n))
         stop_all(n);
     follow_region_table(n);
     watch_stream_end_if_ahead_of_store(n);

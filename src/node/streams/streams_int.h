@@ -22,7 +22,8 @@ struct delayed_progress {
 };
 
 struct streams {
-    uint64_t region_epoch; /* of the region table that the streams were last checked against */
+    /* Epoch of the region table against which the streams were last checked. */
+    uint64_t region_epoch;
 
     /* State of the watch streams (watch_stream.c). */
     struct watch_hub *hub;
@@ -63,20 +64,22 @@ void watch_stream_reauthorize(struct node *n);
 void watch_stream_deliver_changes(struct node *n, const struct machine_done *d);
 /* Ends the flag streams that inherit from an environment whose parent has changed. */
 void watch_stream_on_env_change(struct node *n, const struct kv_change *changes, size_t count);
-/* Sends flag streams what rollouts and local overrides change. */
+/* Sends to flag streams the changes caused by rollouts and by region-local flag overrides. */
 void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *own, size_t n_own);
 bool watch_stream_catch_up(struct node *n); /* returns true if more work is ready */
 /* Sends the periodic progress notifications to idle watchers. */
 void watch_stream_notify_progress(struct node *n);
 void watch_stream_end_on_leader_loss(struct node *n); /* ends the streams that require a leader */
-/* Runs each second. Ends the streams that resume from a revision that the state does not have. */
+/* Called every second. Ends the streams that resume from a revision newer than the store's. */
 void watch_stream_end_if_ahead_of_store(struct node *n);
-/* Polls a read barrier. A heartbeat would prove nothing, because it may have been delayed. */
+/* True once the read barrier has passed. A heartbeat from the leader would not prove that this
+ * member is up to date, because it may have been delayed. */
 bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
-/* True if the key is shared among regions, and this region is not one of them. */
+/* True if the key is replicated between regions, but not to this region. */
 bool stream_key_is_absent(const struct node *n, struct span key);
-void watch_stream_end_absent(struct node *n); /* ends the watches of such keys */
+/* Ends the watches on keys for which stream_key_is_absent is true. */
+void watch_stream_end_absent(struct node *n);
 
 /* ---- subscription.c ---- */
 
@@ -118,6 +121,7 @@ void sse_on_forward_result(struct node *n, uint64_t from, const struct peer_stre
 
 /* ---- deliveries.c ---- */
 
-enum { DELIVERIES_WAIT_MS = 1000, DELIVERIES_REQUESTS_MAX = 100 /* concurrent requests */ };
+/* DELIVERIES_REQUESTS_MAX limits concurrent requests to /v1/deliveries. */
+enum { DELIVERIES_WAIT_MS = 1000, DELIVERIES_REQUESTS_MAX = 100 };
 
 void deliveries_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);

@@ -204,7 +204,7 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
     s->due = revision;
     for (struct subscription *u = v->first, *next; u; u = next) {
         next = u->next;
-        if (u->resolved) /* it is authorized again before its next view */
+        if (u->resolved) /* A resolved subscription is authorized again before its next update. */
             continue;
         subscription_stop_history_replay(u);
         if (subscription_check_permission(u->stream, s) == ERR_OK) {
@@ -256,7 +256,8 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
         if (u->behind || u->seen >= w.revision)
             continue;
         struct span text = waves_encoded_changes(n, &w, v->scope, u->stream->labels, &n->apply);
-        if (u->resolved) { /* its view may have to wait */
+        /* Only record that the revision is due. resolved.c sends the update, possibly later. */
+        if (u->resolved) {
             if (text.len && u->known)
                 delivery_due(u->known, w.revision);
         } else if (text.len && push_has_queue_space(u->stream)) {
@@ -309,8 +310,8 @@ void subscription_deliver_changes(struct node *n, const struct kv_change *change
     struct rollout_transition w = newest_step(n);
     if (w.before == w.after)
         return;
-    /* Advancing a rollout changes no key that a view watches, so the views that were not matched
-     * must be checked too. */
+    /* Advancing a rollout changes no watched key, so also check the subscriptions whose watchers
+     * matched nothing. */
     for (struct push_stream *s = n->state.streams->subscriptions->streams; s; s = s->next)
         for (struct subscription *u = s->first; u; u = u->sibling)
             if (u->view->told != w.revision)

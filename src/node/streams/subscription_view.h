@@ -21,7 +21,9 @@ struct view {
 struct view_history {
     const struct kv_change **changes;
     size_t n;
-    struct span *texts; /* indexed by each revision's first change; empty if nothing to send */
+    /* The encoded message of each revision, at the index of the revision's first change. It is
+     * empty if there is nothing to send. */
+    struct span *texts;
 };
 
 struct subscription {
@@ -33,7 +35,8 @@ struct subscription {
     int64_t seen; /* the client has everything up to this revision */
     /* A read barrier, requested if the client's revision is newer than the store's; else 0. */
     uint64_t ahead_barrier;
-    struct watcher *behind; /* history watcher; NULL if served live by the view */
+    /* The watcher that replays history; NULL if the subscription gets live changes. */
+    struct watcher *behind;
     /* Where the client's acknowledgements are recorded; NULL if the client has no name. */
     struct delivery_sub *known;
     /* The revision that the client resumed from, if its labels (and so its rollout values) may have
@@ -42,8 +45,9 @@ struct subscription {
     bool wants_secrets; /* the client is notified of changed secrets */
     /* These fields of the subscribe message are stored right after this struct. */
     struct span reads, named_secrets;
-    struct resolved_subscriber *resolved; /* NULL unless it gets resolved views */
-    bool waves;                           /* while lagging, it also reads the history of rollouts */
+    /* NULL unless the subscription uses the `resolve` option. */
+    struct resolved_subscriber *resolved;
+    bool waves; /* while it lags, the subscription also reads the history of rollouts */
 };
 
 /* A watcher's id says whether its owner is a view or a lagging subscription. */
@@ -61,9 +65,10 @@ enum err subscription_check_permission(struct push_stream *s, const struct deliv
 /* ---- subscription_send.c ---- */
 
 void subscription_init_catch_up(struct subscriptions *p);
-/* Starts a message with values in the shared buffer: its type, id and, in a region, session. */
+/* Starts a message that will carry values, in the shared buffer. Writes the message type, the
+ * subscription id and, if the cluster is a region, the session token. */
 struct buf *subscription_begin_message(struct subscription *u, enum push_server_type type);
 void subscription_resume(struct subscription *u, const struct push_message *m);
-/* Runs each second. Tells clients whose revision the store lacks, as after a restore, to read
- * everything again. */
+/* Called every second. If a client's revision is newer than the store's, as after a restore, tells
+ * the client to read everything again. */
 void subscription_reset_if_ahead_of_store(struct node *n);

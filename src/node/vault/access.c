@@ -1,11 +1,13 @@
-/* Authentication and authorization of all Vault API requests.
+/* Authenticates and authorizes all Vault API requests.
  *
  * A token carries a list of names: the policies it was given, or the roles of its user. Each name
- * grants the ACL policy of that name and the key permissions of the role of that name. A "deny" in
- * the deciding rule rejects the request; otherwise either a policy or a role can allow it. A "deny"
- * that binds one of the token's creators binds the token too (creators.c). A deleted policy grants
- * nothing, but still restricts the tokens that have its name (policy.c). So does the policy of a
- * role that the token's user has lost. */
+ * grants the ACL policy of that name and the key permissions of the role of that name. If the
+ * best-matching policy rule is a "deny", the request is rejected. Otherwise either a policy or a
+ * role can allow it.
+ *
+ * A "deny" that applies to one of the token's creators also applies to the token (creators.c). A
+ * deleted policy grants nothing, but still restricts the tokens that list it (policy.c). The same
+ * holds for the policy of a role that the token's user has lost. */
 #include "node/vault/vault_int.h"
 
 static const struct auth *auth_of(const struct vault_work *w)
@@ -152,7 +154,8 @@ bool vault_authenticate(struct vault_work *w)
         return deny(w, w->unproven);
     if (w->caller.key.len)
         vault_set_caller(w, t);
-    /* The pipeline learns only now whose token this is. */
+    /* Check for ERR_REGION_DISTRUST here, because the pipeline has only just learned which user the
+     * token belongs to. */
     if (w->caller.key.len && w->pipeline.credential_error == ERR_REGION_DISTRUST)
         return deny(w, ERR_REGION_DISTRUST);
     if (!t->uses)
@@ -247,8 +250,9 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
     return first;
 }
 
-/* A rule that grants nothing because of a template's value can still narrow another rule. A second
- * set of matches includes such rules. */
+/* Matches the path against the token's policies. A templated rule can be skipped because of the
+ * value substituted into it. It then grants nothing, but can still restrict a broader rule, so a
+ * second set of matches that includes such rules is appended. */
 static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
                                                 const char *path, bool folder)
 {
@@ -407,7 +411,8 @@ static bool is_allowed(struct vault_work *w, json_t *given)
            (granted != POLICY_DENY && roles_allow_route(w, t, w->route->access, w->key, method));
 }
 
-/* As with leases, a client can always keep its token alive or give it up. */
+/* True if rate limits apply to the route. As with leases, a client can always renew or revoke its
+ * own token. */
 static bool is_metered(const struct vault_route *route)
 {
     return !(route->access & VAULT_LOCAL) && route->op != VAULT_TOKEN_RENEW_SELF &&
@@ -421,7 +426,9 @@ bool vault_authorize(struct vault_work *w, json_t *given)
             w->by_policy = w->sudo = true;
         else if (!is_allowed(w, given))
             return deny(w, ERR_PERMISSION_DENIED);
-        call_identify(&w->pipeline); /* A policy may have granted what the user's roles do not. */
+        /* Update the pipeline's view of the caller, because a policy may allow a request that the
+         * user's roles do not. */
+        call_identify(&w->pipeline);
     }
     w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;
     if (w->key && w->request.method == VAULT_LIST && w->names.name[0])
@@ -492,8 +499,8 @@ static size_t match_cost_bytes(struct vault_work *w, const struct bearer_token *
     return bytes;
 }
 
-/* Each path is matched against every policy of the token and of its creators, so this limits the
- * number of paths times the size of the policies. */
+/* True if a capabilities query is small enough. Each path is matched against every policy of the
+ * token and its creators, so the limit is on the number of paths times the size of the policies. */
 static bool capabilities_fit(struct vault_work *w, const struct bearer_token *t,
                              const struct vault_creator *creators, size_t paths)
 {

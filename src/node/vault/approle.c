@@ -109,7 +109,9 @@ static struct role load_if_has_id(struct vault_work *w, const char *name, const 
 struct role_search {
     struct vault_work *work;
     const char *id;
-    struct span prefix, member; /* the "role_id" member as JSON, to avoid parsing each role */
+    /* `member` is the "role_id" field as JSON text, so that roles can be searched without
+     * parsing. */
+    struct span prefix, member;
     struct role found;
 };
 
@@ -153,8 +155,9 @@ static bool add_to_filter(void *context, struct span key, const struct kv_versio
     return true;
 }
 
-/* False if no role below the prefix has this role ID, which is given as JSON. Anyone can try to log
- * in, so a wrong ID must not cost a scan. The filter is built once after each change of roles. */
+/* Returns false if no role under the prefix has this role ID, which is given as a JSON string.
+ * Anyone can try to log in, so a wrong ID must not cause a scan of all roles. The filter is rebuilt
+ * once after each change to the roles. */
 static bool filter_has(struct vault_state *state, const struct kv *kv, struct span prefix,
                        struct span id)
 {
@@ -166,8 +169,9 @@ static bool filter_has(struct vault_state *state, const struct kv *kv, struct sp
     return id.len && map_get(&state->role_ids, hash_role_id(span_from(id, 1), s.seed));
 }
 
-/* The index of role IDs is only a hint. A role and its index entry are separate keys, so after two
- * home regions have written, one may have won and the other lost. Such a role takes a scan. */
+/* Finds a role through the role ID index, or else by a scan. The index is only a hint: a role and
+ * its index entry are separate keys, so a conflict between two home regions can keep one and
+ * discard the other. */
 static struct role find_by_id(struct vault_work *w, const char *id)
 {
     const struct kv_version *v = vault_store_get(w, vault_record_key(w, "role-id", id));
@@ -179,7 +183,8 @@ static struct role find_by_id(struct vault_work *w, const char *id)
     struct span text = vault_encode_json(w, vault_autorelease(w, vault_json(span_text(id))));
     s.member = ARENA_JOIN(w->arena, SPAN("\"role_id\":"), text);
     s.prefix = span_text(vault_mount_prefix(w, &w->mount));
-    /* A write of a role would invalidate the filter at once. */
+    /* Use the filter only for logins. A request that writes a role would invalidate it right after
+     * building it. */
     if (w->route->op != VAULT_APPROLE_LOGIN ||
         filter_has(vault_state(w->node), w->node->machine.kv, s.prefix, text))
         kv_scan(w->node->machine.kv, s.prefix, 0, visit_role, &s);
@@ -238,7 +243,8 @@ static json_t *id_list(struct vault_work *w, const struct role *r)
 }
 
 /* Returns the hash of the secret ID with this accessor, or "". The accessor of a generated secret
- * ID is the first half of its hash. Custom ones and those of older releases take a scan. */
+ * ID is the first half of its hash, which allows a direct lookup. Custom secret IDs and those from
+ * older releases are found by a scan. */
 static const char *find_by_accessor(struct vault_work *w, const struct role *r,
                                     const char *accessor)
 {
@@ -321,7 +327,8 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
     bool built_in = !w->mount.record || w->request.native;
     r.record = vault_copy_json(w, r.record);
     if (!before[0]) {
-        /* A home of an older release keeps the secret IDs that another home gave a deleted role. */
+        /* Remove leftover secret IDs before creating the role. A home region of an older release
+         * keeps those that another home region issued for a deleted role. */
         if (vault_count_keys(w, id_key(w, &r, "")))
             vault_remove_prefix(w, id_key(w, &r, ""));
         vault_set(r.record, "role_id",
@@ -337,7 +344,8 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
     json_object_update(r.record, fields);
     if (vault_has_cluster_version(w))
         vault_note_old_names(w->route->fields, w->given, r.record);
-    /* An imported role brings its own role ID, and its name does not refer to a local user. */
+    /* The role does not log in as the confman user of the same name if it has policies or is
+     * imported. An imported role is recognized by its explicit role ID. */
     if (json_array_size(json_object_get(r.record, "token_policies")) ||
         (w->request.native && vault_has(fields, "role_id")))
         json_object_del(r.record, "as_user");
@@ -455,7 +463,8 @@ bool vault_on_secret_id_create(struct vault_work *w)
         ttl_s = bearer_sooner(ttl_s, jsonr_get_integer(w->mount.record, "max_lease_ttl"));
     json_t *id = vault_autorelease(
         w, vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c", w->in));
-    /* A custom secret ID may be weak enough to be guessed from a part of its hash. */
+    /* Give a custom secret ID a random accessor. It may be weak enough to be guessed from an
+     * accessor that contains part of its hash. */
     w->wrapped_accessor = vault_make_uuid(w, custom ? NULL : hash);
     vault_set(id, "secret_id_accessor", w->wrapped_accessor);
     vault_set_number(id, "secret_id_num_uses", uses);

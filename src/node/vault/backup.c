@@ -125,8 +125,9 @@ static bool has_gaps(const struct vault_key *k)
     return k->latest - k->versions.items[0].number >= (int64_t)k->versions.n;
 }
 
-/* Vault's archive is an array that is indexed by version. If versions have jumped, it is an object
- * instead, which Vault refuses before it stores anything. */
+/* In Vault's backup format, the archive is an array indexed by key version. If the version numbers
+ * have gaps (core/region/era.h), an object is written instead. Vault refuses such a backup before
+ * it stores anything. */
 static struct span encode_backup(struct vault_work *w, const struct vault_key *k)
 {
     json_t *policy =
@@ -303,8 +304,9 @@ static bool restore_versions(struct vault_work *w, struct vault_key *k, json_t *
     return true;
 }
 
-/* For Vault, a key whose first version has jumped is backed up as if it were trimmed. Here that
- * would retire another home's lower versions permanently, so the real minimums are restored. */
+/* Restores the key's real minimum versions. If its version numbers start above 1
+ * (core/region/era.h), the backup presents the key as trimmed, for compatibility with Vault.
+ * Keeping those minimums would permanently retire lower versions from another home region. */
 static void restore_minimums(struct vault_key *k, json_t *minimums)
 {
     int64_t first = jsonr_get_integer(minimums, "min_available_version");

@@ -1,11 +1,10 @@
-/* Finds the tokens and the user that a token descends from. A token is denied whatever one of these
- * creators is denied, so that dropping a policy from a new token never lifts a "deny".
+/* Finds a token's creators: its ancestor tokens and its user. Whatever is denied to a creator is
+ * denied to the token, so leaving a policy out of a new token never lifts a "deny". Parents and
+ * users are looked up on each request. An orphan token has no parent, so it stores its creators'
+ * policy names and aliases.
  *
- * Parents and users are looked up on each request. An orphan has no parent, so it stores the names
- * and aliases of its creators.
- *
- * A token also stores the roles that its user has had, because the policy of a role that the user
- * loses keeps restricting it. They are recorded when the token is issued, and then by the leader's
+ * A token also stores every role that its user has had, because the policy of a lost role keeps
+ * restricting the token. The roles are recorded when the token is issued, and then by the leader's
  * periodic scan. It therefore does not matter how the user loses a role, or in which region. */
 #include "node/vault/vault_int.h"
 
@@ -30,7 +29,8 @@ static bool is_same_identity(const struct bearer_token *a, const struct bearer_t
            span_equal(a->alias_meta, b->alias_meta);
 }
 
-/* Adds a creator to the list of t, unless it cannot deny more than t or the others do. */
+/* Adds `creator` to the list of t's creators. Skips it if it cannot deny anything beyond what t or
+ * the listed creators deny. */
 static void add_creator(struct vault_work *w, const struct bearer_token *t,
                         const struct bearer_token *creator, struct vault_creator **list)
 {
@@ -63,7 +63,9 @@ const struct vault_creator *vault_creators_of(struct vault_work *w, const struct
 {
     struct vault_creator *list = NULL;
     struct bearer_token above = *t;
-    if (!t->chosen) /* it has all roles of its user, as its creators do */
+    /* A token without explicit policies has all its user's roles, like its creators, so they add no
+     * restrictions. */
+    if (!t->chosen)
         return NULL;
     if (t->user.len)
         add_creator(w, t, &(struct bearer_token){ .user = t->user, .user_roles = t->user_roles },
@@ -146,7 +148,9 @@ bool vault_make_orphan(struct vault_work *w, struct bearer_token *t)
     buf_open(&all, w->arena->alloc);
     buf_open(&one, w->arena->alloc);
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
-        if (!c->token.chosen) /* the orphan keeps its user */
+        /* Skip a creator that only has the user's roles, because the orphan token keeps that
+         * user. */
+        if (!c->token.chosen)
             continue;
         buf_reset(&one);
         bearer_token_write(&c->token, &one);

@@ -55,8 +55,8 @@ static bool write_entry(struct vault_work *w, const struct vault_token_ref *h, c
     if (!vault_store_get(w, place) &&
         vault_count_keys(w, entry_key(w, h, "")) >= CUBBYHOLE_ENTRIES_MAX)
         return VAULT_BAD(w, "a cubbyhole has at most %d entries", CUBBYHOLE_ENTRIES_MAX);
-    if (!secrets_store_get(w->node,
-                           h->key)) /* the token is gone, so the entry would never be removed */
+    /* Fail if the token was deleted, because nothing would ever remove the entry. */
+    if (!secrets_store_get(w->node, h->key))
         return vault_check_err(w, ERR_AUTH_TOKEN);
     txn_if_unchanged(w->txn, w->node->machine.kv, h->key);
     vault_put(w, place, crypt_entry(w, h, place, body_of(w), true));
@@ -83,9 +83,9 @@ bool vault_on_cubbyhole(struct vault_work *w)
 
 /* ---- response wrapping ---- */
 
-/* Like an orphan token, a wrapping token outlives the Vault token that created it, but not that
- * token's user or the credential with which the user logged in. An administrator's wrapping tokens
- * depend on the user alone. */
+/* Sets what a wrapping token depends on. Like an orphan token, it outlives the Vault token that
+ * created it. It becomes invalid with that token's user, or with the credential that the user
+ * logged in with. An administrator's wrapping tokens depend only on the user. */
 static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
                             struct bearer_token *t)
 {
@@ -132,7 +132,8 @@ static bool wrap(struct vault_work *w, const struct bearer_token *creator, struc
 bool vault_wrap_response(struct vault_work *w)
 {
     int64_t ttl_s = w->request.wrap_ttl_s;
-    const struct bearer_token nobody = { 0 }; /* a login does not depend on a token sent with it */
+    /* A wrapped login response does not depend on any token that was sent with the request. */
+    const struct bearer_token nobody = { 0 };
     return wrap(w, w->route->access & VAULT_OPEN ? &nobody : &w->caller.token, w->answer.body,
                 span_text(w->request.path),
                 (ttl_s < BEARER_TTL_DEFAULT_S ? ttl_s : BEARER_TTL_DEFAULT_S) * 1000);

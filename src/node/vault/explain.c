@@ -39,7 +39,8 @@ static bool token_of_approle(struct vault_work *w, const char *name)
            VAULT_FAIL(w, 404, "AppRole \"%s\" does not exist", name);
 }
 
-/* Sets the token that the subject would send. A user's name takes precedence over the prefixes. */
+/* Sets w's token to the one that the subject of the can-i query would send. If `name` is a user,
+ * prefixes such as "approle:" in it are not interpreted. */
 static bool find_subject(struct vault_work *w, struct span name, bool is_user)
 {
     if (is_user) {
@@ -52,7 +53,8 @@ static bool find_subject(struct vault_work *w, struct span name, bool is_user)
         return token_of_approle(w, arena_text(w->arena, name));
     if (!take_prefix(&name, "accessor:"))
         return vault_check_err(w, ERR_USER_NOT_FOUND);
-    if (name.len != ACCESSOR_DIGITS) /* the older form needs a scan of all tokens */
+    /* Refuse accessors in the older format, because finding one needs a scan of all tokens. */
+    if (name.len != ACCESSOR_DIGITS)
         return VAULT_BAD(w,
                          "an accessor must have %d characters; for an older token, ask about "
                          "its user",
@@ -83,8 +85,8 @@ static bool find_route(struct vault_work *w, const struct can_i_query *q)
                      SPAN_ARG(q->verb), w->request.path);
 }
 
-/* Names the policies that have the deciding rule or, without `rule`, the roles that allow the
- * request by themselves. */
+/* Lists the policies that contain `rule`. If `rule` is NULL, lists the roles that are each
+ * sufficient to allow the request. */
 static const char *find_names(struct vault_work *w, const struct policy_match *rule,
                               struct can_i_result *out)
 {
@@ -124,7 +126,8 @@ static const struct vault_match *find_refusal(struct vault_work *w)
     return all;
 }
 
-/* If a creator of the token is denied the request, makes it the subject and sets its match. */
+/* If the request is denied to one of the token's creators, makes that creator the subject of the
+ * explanation and sets *match to the denying rule. */
 static bool find_denied_creator(struct vault_work *w, const struct vault_match **match)
 {
     struct bearer_token token = w->caller.token;
@@ -208,7 +211,7 @@ static void decide(struct vault_work *w, struct can_i_result *out)
 enum err vault_explain(struct node *n, const struct can_i_query *q, bool is_user,
                        struct arena *arena, struct can_i_result *out, const char **detail)
 {
-    /* Authorization marks the call that it allows, so it gets one that is never answered. */
+    /* Use a dummy call, because authorization marks the call that it allows. */
     struct vault_work *w = ARENA_NEW(arena, struct vault_work);
     w->call = ARENA_NEW(arena, struct call);
     w->node = w->call->node = n;

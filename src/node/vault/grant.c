@@ -40,8 +40,9 @@ static bool check_origin(struct vault_work *w, struct bearer_token *t)
     return true;
 }
 
-/* Records the names that are neither a policy nor a role now, so that a role that is created later
- * grants the token nothing. `inherited` has those of the token's creator. */
+/* Records which of the token's policy names currently match neither a policy nor a role, so that a
+ * role created later under such a name grants the token nothing. `inherited` is the same list from
+ * the token's creator. */
 static void record_unknown_names(struct vault_work *w, struct bearer_token *t,
                                  struct span inherited)
 {
@@ -177,7 +178,8 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
                    .uses = jsonr_get_integer(role, "token_num_uses") }
     };
     struct bearer_token *t = &h.token;
-    /* With AppRole, one application may log in on behalf of another. */
+    /* Check the token's bound networks at login, except with AppRole, where one application may log
+     * in on behalf of another. */
     if (t->networks.len && w->mount.engine != VAULT_ENGINE_APPROLE &&
         !bearer_networks_have(t->networks, span_text(vault_client_address(w))))
         return vault_check_err(w, ERR_USER_EMPTY);
@@ -252,8 +254,9 @@ static void warn_if_unknown(struct vault_work *w, const char *name)
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
-/* Returns a requested name as the new token stores it. A caller that can only pass on what it holds
- * gets its own spelling, and so never another role whose name differs only in case. */
+/* Returns the spelling under which the new token stores a requested policy name. If the caller may
+ * only pass on its own policies, the spelling comes from `held`. That keeps it from obtaining
+ * another role whose name differs only in case. */
 static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, const char *name)
 {
     if (vault_lists(held, name) || strcmp(name, "root") == 0 || strcmp(name, "default") == 0)
@@ -273,7 +276,8 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     json_t *names = vault_autorelease(w, json_array());
     bool no_default = jsonr_get_bool(w->in, "no_default_policy") ||
                       jsonr_get_bool(role, "token_no_default_policy");
-    /* A list of blank names, as -policy="" sends, asks for no policy and inherits none. */
+    /* A list of blank names, which -policy="" sends, means no policies. The parent's policies are
+     * not inherited in that case. */
     json_t *given = json_object_get(w->given, "policies");
     if (!json_array_size(wanted) && !json_array_size(given) && !json_string_length(given))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
@@ -413,7 +417,8 @@ bool vault_on_token_role(struct vault_work *w)
         return false;
     const char *suffix = jsonr_get_string(role, "path_suffix");
     vault_set(role, "name", w->names.name);
-    /* Only an empty value gets here. Vault returns null until the field is written. */
+    /* Only an empty allowed_entity_aliases passes validation. Store it anyway, because Vault
+     * returns null for the field only until it is written. */
     if (json_object_get(w->given, "allowed_entity_aliases"))
         json_object_set_new(role, "allowed_entity_aliases", json_array());
     return (!suffix[0] || vault_check_name(w, suffix)) && vault_check_role(w, role) &&

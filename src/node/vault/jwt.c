@@ -256,7 +256,8 @@ bool vault_on_jwt_role(struct vault_work *w)
     if (!role)
         return false;
     vault_set(role, "name", w->names.name);
-    /* As in Vault, new claims are patterns only if the same request says so. */
+    /* As in Vault, new bound_claims are glob patterns only if the same request sets
+     * bound_claims_type. */
     if (vault_has(w->in, "bound_claims") && !vault_has(w->in, "bound_claims_type"))
         json_object_del(role, "bound_claims_type");
     if (vault_is(role, "user_claim", ""))

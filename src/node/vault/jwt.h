@@ -8,7 +8,9 @@
  * arena. */
 struct vault_fetch {
     struct fetch request;
-    const char *token_file; /* read on the worker; if it exists, replaces the first header */
+    /* Read on the worker thread. If the file exists, its token replaces the request's first
+     * header. */
+    const char *token_file;
     enum err err;
 };
 /* Starts the HTTP request on a worker thread. The Vault handler then runs again, with the response

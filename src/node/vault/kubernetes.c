@@ -12,8 +12,9 @@ static bool load_reviewer(struct vault_work *w, struct vault_key *k)
     return vault_key_load(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/reviewer", w->mount.store), k);
 }
 
-/* The config says if it has no reviewer. One that is stored all the same belongs to a config that
- * another home region wrote, and may be meant for another API server. */
+/* True if the config has a reviewer token. If the config says "no_reviewer", a stored token is
+ * ignored. It then belongs to a config that another home region wrote, and may be meant for another
+ * API server. */
 static bool has_reviewer(json_t *config, const struct vault_key *reviewer)
 {
     return reviewer->latest && !jsonr_get_bool(config, "no_reviewer");

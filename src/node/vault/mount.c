@@ -14,7 +14,7 @@ enum {
     MOUNT_PATH_MAX = 128,
     STORE_STEM_MAX = SECRET_NAMESPACE_MAX - 9,
     OTHER_ACCESSORS_MAX = TXN_MAX / 2, /* leaves room for the rest of the transaction */
-    DUPLICATES_MAX = 4,                /* records that a change removes besides the mount's own */
+    DUPLICATES_MAX = 4, /* Maximum number of duplicate mount records that one change removes. */
 };
 
 static const struct kind {
@@ -212,7 +212,8 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
     return record;
 }
 
-/* A displaced mount without a record gets the default settings, and keeps its accessor. */
+/* Fills in m from a displaced mount, one that is inactive after a conflict between regions
+ * (core/mount). Without a record it gets the default settings, and keeps its accessor. */
 static void from_displaced(struct vault_work *w, const struct mount *d, struct vault_mount *m)
 {
     const char *name = mount_name(d, w->arena);
@@ -228,7 +229,8 @@ static void from_displaced(struct vault_work *w, const struct mount *d, struct v
     from_record(w, name, record, m);
 }
 
-/* Like find_exactly, but also finds a displaced mount by its name. */
+/* Like find_exactly, but also accepts the "displaced:" name of a mount that is inactive after a
+ * conflict between regions. */
 static bool find_listed(struct vault_work *w, const char *path, struct vault_mount *out)
 {
     for (const struct mount *d = is_displaced_name(path) ? all_mounts(w)->first : NULL; d;
@@ -262,7 +264,7 @@ static json_t *config_of(const struct vault_mount *m, bool effective)
     return config;
 }
 
-/* Adds the paths that another home gave this mount, and that are not in effect. */
+/* Adds to `out` the inactive paths that another home region gave to this mount. */
 static void add_lost_paths(struct vault_work *w, const struct vault_mount *m, json_t *out)
 {
     json_t *paths = vault_autorelease(w, json_array());
@@ -469,7 +471,8 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
            VAULT_BAD(w, "there are at most %d mounts", SECRET_NAMESPACES_MAX);
 }
 
-/* A new mount adopts the data of a live built-in mount, but never that of a displaced one. */
+/* True if a new mount cannot use this storage name. A new mount may adopt the data of an active
+ * built-in mount, but not of a mount that a conflict between regions has displaced. */
 static bool store_is_taken(struct vault_work *w, const char *path, const char *store)
 {
     bool displaced = false, live = false;
@@ -533,13 +536,15 @@ static bool enable(struct vault_work *w, const char *path)
     from_record(w, path, record, &m);
     if (!w->by_policy && !is_kv(&m))
         return vault_check_err(w, ERR_PERMISSION_DENIED);
-    /* A home of an older release keeps what another home wrote below a disabled auth method. */
+    /* Remove leftover credentials. A home region of an older release keeps those that another home
+     * region wrote under a disabled auth method. */
     if (mount_is_auth(path) && !is_built_in_auth(m.store) && w->node->machine.regions)
         remove_credentials(w, m.store);
     return path_is_free(w, path, m.engine) && save_mount(w, path, record);
 }
 
-/* A store has several accessors if two homes have enabled the same auth method at once. */
+/* Removes the accessors of the mount's storage name. There are several if two home regions enabled
+ * the same auth method concurrently. */
 static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
 {
     const char *own = vault_mount_accessor(w, m);
@@ -557,8 +562,8 @@ static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
     }
 }
 
-/* Returns an auth method that has the same roles or users as m, or NULL. With `placed`, it must be
- * live or have a record. */
+/* Returns an auth method that shares its stored roles or users with m, or NULL. If `placed` is set,
+ * only considers auth methods that are active or have a mount record. */
 static const struct mount *sharing_roles(struct vault_work *w, const struct vault_mount *m,
                                          bool placed)
 {
@@ -570,7 +575,7 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
     return x;
 }
 
-/* Removes the keys that belong to a store, whatever the type of its mount. */
+/* Removes the keys of the mount's storage name that do not depend on the mount's type. */
 static void remove_store(struct vault_work *w, const struct vault_mount *m)
 {
     if (mount_is_auth(m->path))
@@ -582,8 +587,8 @@ static void remove_store(struct vault_work *w, const struct vault_mount *m)
     vault_remove(w, VAULT_TEXT(w, MOUNT_STORES "%s", m->store));
 }
 
-/* Two homes may have given one store to mounts of different types. What they have in common is then
- * removed with the last of them. */
+/* Disables a mount. Two home regions may have given the same storage name to mounts of different
+ * types. The keys that such mounts share are removed when the last of them is disabled. */
 static bool disable(struct vault_work *w, const struct vault_mount *m)
 {
     bool shared = mount_sharing_store(all_mounts(w), m->type, m->store);
@@ -602,7 +607,9 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (m->engine == VAULT_ENGINE_TRANSIT)
         vault_destroy_kept_keys(w, prefix);
     if (is_kv(m)) {
-        struct secret_keys keys; /* another home may have written secrets meanwhile */
+        /* Save the encryption keys, because another home region may have written secrets with them
+         * meanwhile. */
+        struct secret_keys keys;
         if (seal_read_ring(w->node, span_text(ring), &keys) == ERR_OK)
             keyring_keep(w->node, w->txn, span_text(ring), &keys);
         vault_remove(w, ring);
@@ -651,7 +658,8 @@ bool vault_on_tune(struct vault_work *w)
     json_t *record = record_of(w, &m);
     if (w->request.method == VAULT_POST && m.engine <= VAULT_ENGINE_CUBBYHOLE)
         return VAULT_BAD(w, "cannot tune \"%s/\"", path);
-    /* Tuning gives a built-in mount a record, which must not displace another. */
+    /* Tuning a built-in mount creates a record for it, which must not overlap the path of another
+     * mount. */
     const struct mount *below = m.record ? NULL : mount_overlapping(recorded_mounts(w), path);
     if (w->request.method == VAULT_POST && below)
         return VAULT_BAD(w, "cannot tune \"%s/\": move the mount %s/ first", path,

@@ -34,7 +34,9 @@ static json_t *rules_of(struct vault_work *w, const char *what, const char *name
     json_t *rules =
         text.data ? vault_parse_cached(w, vault_state(w->node)->policies, text, policy_parse_acl)
                   : NULL;
-    if (text.data && !rules) /* written through another API; fail, as it might contain a deny */
+    /* An invalid policy was written through another API. Fail, because it might contain a
+     * "deny". */
+    if (text.data && !rules)
         vault_fail(w, 500,
                    VAULT_TEXT(w, "the %s \"%s\" cannot be parsed: write it again", what, name));
     return rules;
@@ -45,9 +47,10 @@ json_t *vault_policy(struct vault_work *w, const char *name)
     return rules_of(w, "policy", name, text_of(w, name));
 }
 
-/* A policy can restrict other policies: by a "deny", by a more specific rule that grants less, or
- * by constraints on parameters. Its text is therefore kept when it is deleted, as the value of the
- * key that reserves its name. Earlier releases left that value empty. */
+/* Returns the text of a deleted policy, which is stored in the key that reserves its name. Earlier
+ * releases left that key's value empty. The text is kept because a policy can restrict other
+ * policies: by a "deny", by a more specific rule that grants less, or by constraints on
+ * parameters. */
 struct span vault_deleted_policy_text(struct vault_work *w, const char *name)
 {
     if (text_of(w, name).data)
@@ -67,9 +70,9 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
     return text_of(w, name).len;
 }
 
-/* Deleting a policy must never add permissions, so its name stays reserved. Tokens and auth methods
- * that still list the name do not fall back to a role of the same name. Nor does a role that
- * is created after a token add to that token's permissions. */
+/* True if a name in the token's policy list grants the confman role of that name. It does not if a
+ * policy has that name, even a deleted one, because deleting a policy must never add permissions.
+ * Nor does it if the role was created after the token. */
 bool vault_name_means_role(struct vault_work *w, const struct bearer_token *t, const char *name)
 {
     for (struct span rest = t->unknown_names; rest.len;)
@@ -108,7 +111,8 @@ const char *vault_spell_as_role(struct vault_work *w, const char *name)
     return find_roles(w, name, &role) == 1 ? role : name;
 }
 
-/* Confman users are bound by the policies named after their roles, and only in this API. */
+/* Warns if a "deny" rule will not fully restrict confman users. Only the policies named after their
+ * roles apply to them, and only in the Vault API. */
 static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, json_t *rules)
 {
     const char *role = NULL;

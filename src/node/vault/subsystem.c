@@ -79,7 +79,8 @@ static void dropped(struct node *n)
     forget_caches(n);
 }
 
-/* A command that is applied in steps reports its changes when it is complete. */
+/* Counts the next page of tokens. Counting pauses while a large command is being applied in steps,
+ * because its changes are reported only at the end. */
 static bool step(struct node *n)
 {
     return !machine_at_work(&n->machine) &&

@@ -26,7 +26,8 @@ static json_t *respond_server_status(struct vault_work *w, const struct secret_a
     return out;
 }
 
-/* The client can choose another status with the named parameter. */
+/* Sets the HTTP status of sys/health, which the client can override with the named query
+ * parameter. */
 static bool set_health_status(struct vault_work *w, const char *parameter, int status)
 {
     int64_t chosen = jsonr_get_integer(w->in, parameter);
@@ -34,8 +35,9 @@ static bool set_health_status(struct vault_work *w, const char *parameter, int s
     return true;
 }
 
-/* Every member serves all requests, so none is a standby. One that cannot serve them for lack of a
- * leader or of its state responds like a standby that cannot reach Vault's active node. */
+/* Every member serves all requests, so no member is a standby in Vault's sense. A member that has
+ * no leader or no complete state responds like a Vault standby that cannot reach the active
+ * node. */
 bool vault_on_health(struct vault_work *w)
 {
     struct secret_answer s;
