@@ -29,6 +29,18 @@ class TwoHomes(Readable):
         for key, text in [t for t in texts if t[0] == "old"] + texts[-1:]:
             self.assertTrue(decrypts(us, "copy-" + key, text))
 
+    def check_old_homes_versions_can_be_named(self):
+        us = self.us
+        text = transit(us, "encrypt/old", plaintext=TEXT, key_version=3)["ciphertext"]
+        self.assertTrue(text.startswith("vault:v3:") and decrypts(us, "old", text))
+        transit(us, "keys/signer/config", min_decryption_version=2, min_encryption_version=2)
+        transit(us, "keys/signer/trim", min_available_version=2)
+        signature = transit(us, "sign/signer", input=TEXT, key_version=2)["signature"]
+        self.assertTrue(transit(us, "verify/signer", input=TEXT, signature=signature)["valid"])
+        # This version has another type than the key.
+        self.assertEqual(vault(us, "transit/encrypt/new", plaintext=TEXT, key_version=1).status,
+                         400)
+
     def check_private_version_needs_config(self, text):
         """The old home created the key as private, and the new home as exportable."""
         us = self.us
@@ -104,6 +116,7 @@ class TwoHomes(Readable):
         rotate_all(us)
         self.expect_readable([us], secrets, texts)
 
+        self.check_old_homes_versions_can_be_named()
         transit(us, "keys/old/config", deletion_allowed=True)
         self.assertEqual(vault(us, "transit/keys/old", "DELETE").status, 204)
         for path in "keys/old", "keys/old/rotate", "keys/old/rotate":

@@ -99,3 +99,18 @@ struct keyring_loss keyring_loss(struct span at, struct span lost, struct span w
     out.keep = keyring_entry(KEYRING_NEW, at, &loser, arena);
     return out;
 }
+
+/* Some of Vault's clients hold a version in 32 bits, so late eras get narrow ranges. A key that has
+ * used up its narrow range continues in a wide one above 2^31. */
+int64_t keyring_next_version(int64_t last, int64_t era)
+{
+    enum { WIDE_ERAS = 10000, NARROW_VERSIONS = 1000 };
+    int64_t base = era * SECRET_ERA_VERSIONS;
+    if (era >= WIDE_ERAS) {
+        int64_t narrow =
+            (int64_t)WIDE_ERAS * SECRET_ERA_VERSIONS + (era - WIDE_ERAS) * NARROW_VERSIONS;
+        int64_t end = narrow + NARROW_VERSIONS;
+        base = last < end && end <= INT32_MAX ? narrow : base + INT32_MAX;
+    }
+    return (last > base ? last : base) + 1;
+}

@@ -30,6 +30,8 @@ struct keyring_entry {
 struct keyring_entry keyring_entry(const char *root, struct span at, const struct secret_keys *keys,
                                    struct arena *arena);
 
+/* Returns the transit key version after `last` for a home in this era (core/region/era.h). */
+int64_t keyring_next_version(int64_t last, int64_t era);
 /* Identifies a version of a transit key, whichever root key encrypts it. */
 uint64_t keyring_fingerprint(const struct secret_key *k);
 /* True if the transit key `before` has a version that `after`, which may be empty, lacks. */

@@ -67,3 +67,16 @@ TEST(keyring_reports_lost_settings_and_respects_a_destroyed_transit_key)
     EXPECT(!keyring_loss(NAMESPACE, SPAN("damaged"), lost, false, &a).only_keys);
     arena_close(&a);
 }
+
+TEST(keyring_versions_of_late_eras_are_distinct_and_fit_32_bits)
+{
+    EXPECT(keyring_next_version(7, 0) == 8 && keyring_next_version(7, 225) == 22500001);
+    for (int64_t era = 9999; era < INT64_C(36000) * 32; era++) {
+        int64_t first = keyring_next_version(7, era), next = keyring_next_version(7, era + 1);
+        EXPECT(first + 1000 <= next && next <= INT32_MAX);
+        EXPECT(keyring_next_version(first, era) == first + 1);
+    }
+    int64_t full = keyring_next_version(7, 30001) - 1, wide = keyring_next_version(full, 30000);
+    EXPECT(wide > INT32_MAX && keyring_next_version(wide, 30000) == wide + 1);
+    EXPECT(keyring_next_version(wide, 30001) == wide + SECRET_ERA_VERSIONS);
+}

@@ -253,11 +253,11 @@ static int64_t next_version(struct vault_work *w, const struct vault_key *k)
 {
     if (w->node->machine.level < MACHINE_LEVEL_ERAS)
         return k->latest + 1;
-    int64_t last = regions_version_era(w->node->machine.regions, k->ring.at) * SECRET_ERA_VERSIONS;
+    int64_t last = k->latest;
     struct vault_kept kept = vault_key_load_kept(w, k);
     for (size_t i = 0; i < kept.n; i++)
         last = kept.items[i].latest > last ? kept.items[i].latest : last;
-    return (k->latest > last ? k->latest : last) + 1;
+    return keyring_next_version(last, regions_version_era(w->node->machine.regions, k->ring.at));
 }
 
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k)
@@ -383,6 +383,7 @@ bool vault_on_key_usage(struct vault_work *w)
     struct vault_key k;
     if (!load_existing(w, &k))
         return false;
+    vault_key_include_kept(w, &k, VAULT_DISCLOSE_PUBLIC);
     json_t *counts = json_object();
     for (size_t i = 0; i < k.versions.n; i++) {
         const char *key = count_key(w, &k, k.versions.items[i].number);
@@ -539,10 +540,14 @@ bool vault_on_key_trim(struct vault_work *w)
     struct vault_key k;
     if (!load_existing(w, &k))
         return false;
-    if (!version_of(&k, from) || from > k.oldest ||
+    struct vault_key all = k;
+    vault_key_include_kept(w, &all, VAULT_DISCLOSE_PUBLIC);
+    if (!version_of(&all, from) || from > k.oldest ||
         from > jsonr_get_integer(k.settings, "min_encryption_version"))
         return VAULT_BAD(w, "min_available_version must be a version that exists, and at most "
                             "min_decryption_version and min_encryption_version");
+    if (from > k.latest)
+        return VAULT_BAD(w, VAULT_KEY_RETIRED);
     while (k.versions.items[0].number < from)
         k.versions.items++, k.versions.n--;
     vault_set_number(k.settings, "min_available_version", from);

@@ -41,7 +41,7 @@ struct vault_material {
 
 bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out);
 /* Returns the keys that other home regions have written under k's name, and that have lost to k.
- * Each has its own settings and some versions, which only decrypt and verify. */
+ * Each has its own settings and some versions. */
 struct vault_kept vault_key_load_kept(struct vault_work *w, const struct vault_key *k);
 /* Adds to k the versions that only other home regions wrote, if they have k's type and unused
  * numbers. k must not be saved afterwards.

@@ -325,9 +325,9 @@ static const char *prepare(struct vault_work *w, const struct vault_key *k,
         why = prepare_proof(w, k, b, in, it);
     if (why || only_reads)
         return why;
-    if (version > k->latest)
+    if (version > newest_version(k, b))
         return "requested version for encryption is higher than the latest key version";
-    if (k->latest < vault_key_min_encryption_version(k))
+    if (!version && k->latest < vault_key_min_encryption_version(k))
         return VAULT_KEY_RETIRED;
     if (version && version < vault_key_min_encryption_version(k))
         return "requested version for encryption is less than the minimum encryption key version";
@@ -514,6 +514,14 @@ static bool has_asymmetric_key(const struct operation *b)
     return found;
 }
 
+static bool names_a_version(json_t *items)
+{
+    for (size_t i = 0; i < json_array_size(items); i++)
+        if (jsonr_get_integer(json_array_get(items, i), "key_version"))
+            return true;
+    return false;
+}
+
 bool vault_on_transit(struct vault_work *w)
 {
     struct vault_key k;
@@ -529,6 +537,8 @@ bool vault_on_transit(struct vault_work *w)
     b->type = k.type;
     b->kept = vault_key_load_kept(w, &k);
     b->n = json_array_size(items);
+    if (b->kept.n && names_a_version(items))
+        vault_key_include_kept(w, &k, VAULT_DISCLOSE_PUBLIC);
     b->items = ARENA_ARRAY(w->arena, struct item, b->n);
     for (size_t i = 0; i < b->n; i++)
         b->items[i].error = prepare(w, &k, b, json_array_get(items, i), &b->items[i]);
