@@ -182,9 +182,20 @@ class Recovery(unittest.TestCase):
         old_us.join(old_eu.token("--region", "us", "--this-region", "eu"))
         old_us.start()
         old_eu.root("secret", "put", "s", "k=kept")
+        old_eu.root("config", "set", "gone", "v")
         for old in old_eu, old_us:
             old.root("put", "local", old.name)
-            old.root("snapshot", "save", old.home + "/backup")
+        old_eu.root("snapshot", "save", old_eu.home + "/backup")
+        old_eu.root("del", "confman/config/default/gone")
+        old_eu.root("config", "set", "last", "v")
+
+        def status(machine):
+            return json.loads(machine.root("region", "status", "--json").stdout)
+
+        wait_until(lambda: old_us.root("config", "get", "last", status=None).returncode == 0
+                   and not status(old_us)["tombstones"], 60, "us has forgotten the deletion")
+        old_us.root("snapshot", "save", old_us.home + "/backup")
+        for old in old_eu, old_us:
             old.stop()
         pathlib.Path(site.password_file).write_text("new-password\n", encoding="utf-8")
         for old, new, other in (old_eu, eu, "us"), (old_us, us, "eu"):
@@ -199,6 +210,7 @@ class Recovery(unittest.TestCase):
         wait_until(lambda: "kept" in us.root("secret", "get", "s", status=None).stdout, 60,
                    "us has the secret")
         self.assertIn("us1", us.root("get", "local").stdout)
+        wait_until(lambda: "lack deletions" in str(status(us)["alarms"]), 60, "us raises lost")
 
     def test_unsealing_needs_no_leader_after_a_crash(self):
         site = self.enterContext(Site())

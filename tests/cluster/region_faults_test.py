@@ -646,7 +646,7 @@ class Origins(Regions):
         self.assertEqual(set(self.equal()), {"eu"})
         self.assertIn(("r/us", "expelled"), losers(us))
 
-    def test_a_side_that_forgot_deletions_rejoins_only_by_force(self):
+    def test_a_side_that_forgot_deletions_cannot_be_given_up(self):
         eu, us = self.regions(eu=1, us=1)
         self.cut(eu, us)
         for one, other in (eu, us), (us, eu):
@@ -657,9 +657,9 @@ class Origins(Regions):
         eventually(lambda: not us.get("regions")["tombstones"])
         self.all.proxy.tell("heal")
         alarm(us, "split")
-        self.assertIn("no longer remembers", us.cli("region", "rejoin", "--from", "eu", status=1))
-        us.cli("region", "rejoin", "--from", "eu", "--force")
-        eventually(lambda: "forced rejoin" in alarm(us, "lost"))
+        self.assertIn("remembers", us.cli("region", "rejoin", "--from", "eu", "--force", status=1))
+        alarm(eu, "split")
+        eu.cli("region", "rejoin", "--from", "us")
         self.equal()
 
 

@@ -1,10 +1,12 @@
 """A region catches up from a third region that has lost its outbox."""
+import contextlib
 import os
 import shutil
 import unittest
 
 import pytest
 
+from lib.etcd_api import pb
 from lib.regions import PATIENCE, Federation, eventually, shared
 
 pytestmark = pytest.mark.check
@@ -45,6 +47,10 @@ class Fork(unittest.TestCase):
         start(us)
         eventually(lambda: shared(us.door) == dict.fromkeys(keys, "new"), "us has caught up")
         eventually(lambda: "without verifying" in str(us.get("regions")["alarms"]))
+        with contextlib.closing(us.door.api()) as api:
+            alarm, replaced = (api.Range(pb.RangeRequest(key=key), timeout=PATIENCE).kvs[0]
+                               for key in (b"confman/failover/lost/us/4", b"r/k"))
+        self.assertLess(alarm.create_revision, replaced.mod_revision)
         conflict, = eventually(lambda: us.get("conflicts")["items"], "the conflict")
         us.cli("region", "restore", conflict["id"])
         eu.sees("r/k", "lost")

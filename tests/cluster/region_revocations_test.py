@@ -19,6 +19,10 @@ def write(region, path, method="POST", **body):
     return a
 
 
+def losses(region):
+    return [a["text"] for a in region.get("regions")["alarms"] if a["kind"] == "lost"]
+
+
 def read(region, path):
     return vault(region, path, "GET").json.get("data")
 
@@ -197,7 +201,12 @@ class Revocations(Readable):
         self.assertEqual(eu.ask("GET", "secrets/db?version=1").status, 404)
 
         # The alarm outlasts the process that noticed the revert.
-        eventually(lambda: eu.count("confman/failover/lost/"))
         eu.door.kill()
         eu.door.start().wait_ready(PATIENCE)
-        eventually(lambda: any(a["kind"] == "lost" for a in eu.get("regions")["alarms"]))
+        [text] = eventually(lambda: losses(eu))
+        eu.cli(*text.split("run here: confman ")[1].split())
+        eventually(lambda: not losses(eu))
+
+        # An alarm from 1970 has not expired.
+        eu.cli("put", "confman/failover/lost/eu/2", "\x02\x02\x02euLong ago")
+        self.assertIn("Long ago", eventually(lambda: losses(eu))[0])

@@ -25,14 +25,19 @@ struct raised {
     bool stands;
 };
 
+static struct raised *find_alarm(struct region *r, enum alarm_kind kind, struct span region)
+{
+    for (size_t i = 0; i < r->alarms.all.n; i++)
+        if (r->alarms.all.items[i]->kind == kind && span_is(region, r->alarms.all.items[i]->region))
+            return r->alarms.all.items[i];
+    return NULL;
+}
+
 void alarms_raise(struct region *r, enum alarm_kind kind, struct span region, const char *format,
                   ...)
 {
-    struct raised *a = NULL;
+    struct raised *a = find_alarm(r, kind, region);
     va_list args;
-    for (size_t i = 0; i < r->alarms.all.n; i++)
-        if (r->alarms.all.items[i]->kind == kind && span_is(region, r->alarms.all.items[i]->region))
-            a = r->alarms.all.items[i];
     bool is_new = !a;
     if (is_new) {
         a = mem_alloc(&r->n->alloc, sizeof(*a));
@@ -53,6 +58,16 @@ void alarms_raise(struct region *r, enum alarm_kind kind, struct span region, co
     if (is_new)
         slog(SLOG_ERROR, "region alarm", "kind=%s region=%s text=%s", kinds[kind].name, a->region,
              slog_quote(arena_text(&r->n->turn, buf_all(&a->text))));
+}
+
+void alarms_mark_stored(struct region *r, enum alarm_kind kind, struct span region, struct span key,
+                        int64_t since_ms)
+{
+    struct raised *a = find_alarm(r, kind, region);
+    if (!a)
+        return;
+    a->since_ms = since_ms;
+    buf_format(&a->text, ". To clear this alarm, run here: confman del %.*s", SPAN_ARG(key));
 }
 
 static void remove_alarm(struct region *r, size_t at)
@@ -123,32 +138,12 @@ static void check_outbound(struct region *r, const struct remote *x)
                      x->error[0] ? x->error : "no response");
 }
 
-static void check_lost(struct region *r, struct remote *x, const struct region_peer_status *s)
-{
-    if (s->lost + s->left_behind > x->lost)
-        x->lost_ms = region_now_ms(r);
-    x->lost = s->lost + s->left_behind;
-    if (!recent(r, x->lost_ms))
-        return;
-    if (s->left_behind)
-        loss_raise(r, LOSS_LEFT_BEHIND, x->name, x->lost_ms,
-                   arena_format(&r->n->turn,
-                                "At least %llu writes of %s were not replicated before its removal",
-                                (unsigned long long)s->left_behind, x->channel.name));
-    if (s->lost)
-        loss_raise(r, LOSS_LOST, x->name, x->lost_ms,
-                   arena_format(&r->n->turn,
-                                "At least %llu writes of %s reached no other region and are lost",
-                                (unsigned long long)s->lost, x->channel.name));
-}
-
 static void check_remote(struct region *r, struct remote *x)
 {
     struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
     const char *name = x->channel.name;
     int64_t silent_ms = region_now_ms(r) - x->heard_ms;
     const struct remote *via = forwarded_find_relay(r, x->name, 0);
-    check_lost(r, x, &s);
     if (region_find(region_active_table(r), x->name) < 0)
         return;
     if (x->refusal && x->refusal != FEED_REFUSED_NOT_READY)
@@ -281,18 +276,6 @@ static void check_self(struct region *r)
     if (recent(r, r->alarms.repaired_ms))
         alarms_raise(r, TROUBLE_REPAIRED, self, "Repairs have found %llu entries that differed",
                      (unsigned long long)n->metrics.region_repaired);
-    if (recent(r, r->alarms.rolled_back_ms))
-        loss_raise(r, LOSS_ROLLED_BACK, self, r->alarms.rolled_back_ms,
-                   "This cluster lacked records of its region, as after a disk was set back. "
-                   "What it wrote before it noticed may have replaced them without a conflict");
-    else if (recent(r, r->alarms.unverified_ms))
-        loss_raise(r, LOSS_ROLLED_BACK, self, r->alarms.unverified_ms,
-                   "This region caught up without verifying another region's history. "
-                   "If a disk was reverted there, writes were replaced: see the conflicts");
-    if (recent(r, r->alarms.forgotten_ms))
-        loss_raise(r, LOSS_FORGOTTEN, self, r->alarms.forgotten_ms,
-                   "A forced rejoin may have undone deletions and revocations that this region "
-                   "made during the split");
     if (recent(r, r->alarms.outbox_ms))
         alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
     if (regions_removal_reason(n->machine.regions))
@@ -322,7 +305,7 @@ void alarms_check(struct region *r)
 {
     if (region_active_table(r) &&
         regions_removal_reason(r->n->machine.regions) != REGION_END_LEFT) {
-        loss_raise_stored(r);
+        loss_raise_alarms(r);
         for (size_t i = 0; i < r->remotes.n; i++)
             check_remote(r, r->remotes.items[i]);
         for (size_t i = 0; i < r->channels.n; i++)

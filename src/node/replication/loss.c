@@ -1,5 +1,5 @@
-/* Raises the alarm "lost". It may be the only trace of a write, so it is also kept in a local key,
- * which survives restarts and reaches the next leader. */
+/* Raises the alarm "lost". It may be the only trace of a write, so it is stored in a local key
+ * before recovery removes the evidence. It lasts until an operator deletes that key. */
 #include "node/replication/replication_int.h"
 #include "base/format.h"
 #include "core/txn/txn.h"
@@ -7,60 +7,145 @@
 #define LOSS_KEYS "confman/failover/lost/"
 
 static const enum alarm_kind alarm_of[LOSSES] = { TROUBLE_LOST, TROUBLE_LEFT_BEHIND,
-                                                  TROUBLE_ROLLED_BACK, TROUBLE_FORGOTTEN };
+                                                  TROUBLE_ROLLED_BACK, TROUBLE_FORGOTTEN,
+                                                  TROUBLE_UNVERIFIED };
 
-struct stored_loss {
-    uint8_t loss;
-    int64_t wall_ms;
-    struct span region, text;
-};
-
-/* Returns false if v holds no loss, or one whose alarm has ended. */
-static bool read_recent(const struct region *r, const struct kv_version *v, struct stored_loss *out)
+static struct span key_of(struct region *r, enum loss loss, struct span region)
 {
-    int64_t now_ms = loop_wall_ms(r->n->loop);
-    out->text = v ? kv_value(v) : SPAN_NONE;
-    return span_u8(&out->text, &out->loss) && out->loss < LOSSES &&
-           span_whole(&out->text, &out->wall_ms) &&
-           span_sized(&out->text, REGION_NAME_MAX, &out->region) &&
-           out->wall_ms > now_ms - INCIDENT_MS && out->wall_ms < now_ms + INCIDENT_MS;
+    return arena_format_span(&r->n->turn, LOSS_KEYS "%.*s/%d", SPAN_ARG(region), (int)loss);
 }
 
-void loss_raise(struct region *r, enum loss loss, struct span region, int64_t at_ms,
-                const char *text)
+static const char *describe(const struct unsaved_loss *u, struct arena *arena)
 {
-    struct node *n = r->n;
-    struct txn t = { .arena = &n->turn };
-    struct span key = arena_format_span(&n->turn, LOSS_KEYS "%.*s/%d", SPAN_ARG(region), (int)loss);
-    int64_t wall_ms = loop_wall_ms(n->loop) - (region_now_ms(r) - at_ms);
-    struct stored_loss stored;
-    struct buf value;
-    alarms_raise(r, alarm_of[loss], region, "%s", text);
-    if (!r->term || wall_ms < 0 ||
-        (read_recent(r, kv_get(n->machine.kv, key, 0), &stored) &&
-         stored.wall_ms > wall_ms - NODE_TICK_MS))
-        return;
-    buf_open(&value, &n->alloc);
-    buf_u8(&value, (uint8_t)loss);
-    buf_whole(&value, wall_ms);
-    buf_sized(&value, region);
-    buf_text(&value, text);
-    txn_put(&t, key, &value);
-    (void)!replica_propose_txn(n, &t); /* repeated every second until it is applied */
+    switch (u->loss) {
+    case LOSS_LOST:
+        return arena_format(arena,
+                            "At least %llu writes of %s reached no other region and are lost",
+                            (unsigned long long)u->count, u->region);
+    case LOSS_LEFT_BEHIND:
+        return arena_format(arena,
+                            "At least %llu writes of %s were not replicated before its removal",
+                            (unsigned long long)u->count, u->region);
+    case LOSS_ROLLED_BACK:
+        return "This cluster lacked records of its region, as after a disk was set back. "
+               "What it wrote before it noticed may have replaced them without a conflict";
+    case LOSS_FORGOTTEN:
+        return "The other regions lack deletions or revocations that this region no longer "
+               "remembers, as after a restore from an older backup";
+    case LOSS_UNVERIFIED:
+    case LOSSES:
+    default:
+        return "This region caught up without verifying another region's history. "
+               "If a disk was reverted there, writes were replaced";
+    }
 }
 
-static bool raise_if_recent(void *context, struct span key, const struct kv_version *v)
+/* ---- detecting ---- */
+
+void loss_record(struct region *r, enum loss loss, struct span region, uint64_t count)
 {
-    struct region *r = context;
-    struct stored_loss stored;
-    if (!span_starts(key, SPAN(LOSS_KEYS)))
+    struct unsaved_loss u = { .loss = loss,
+                              .count = count,
+                              .revision = kv_revision(r->n->machine.kv) };
+    snprintf(u.region, sizeof(u.region), "%.*s", SPAN_ARG(region));
+    for (size_t i = 0; i < r->losses.n; i++)
+        if (r->losses.items[i].loss == loss && span_is(region, r->losses.items[i].region)) {
+            r->losses.items[i] = u;
+            return;
+        }
+    VEC_PUSH(&r->losses, &r->n->alloc, u);
+}
+
+void loss_detect(struct region *r)
+{
+    bool forked = r->term && regions_renewal_reason(r->n->machine.regions) == REGION_END_FORKED;
+    if (forked && !r->alarms.forked)
+        loss_record(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
+    r->alarms.forked = forked;
+    for (size_t i = 0; i < r->remotes.n; i++) {
+        struct remote *x = r->remotes.items[i];
+        struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
+        if (s.lost > x->lost)
+            loss_record(r, LOSS_LOST, x->name, s.lost);
+        if (s.left_behind > x->left_behind)
+            loss_record(r, LOSS_LEFT_BEHIND, x->name, s.left_behind);
+        x->lost = s.lost;
+        x->left_behind = s.left_behind;
+    }
+}
+
+bool loss_delays_table(struct region *r, struct span gossip)
+{
+    const struct region_table *own = region_active_table(r);
+    uint64_t origin = regions_own_origin(r->n->machine.regions);
+    struct region_table t, next;
+    if (!own || !regions_gossip_tables(gossip, &r->n->turn, &t, &next) || t.epoch <= own->epoch ||
+        region_find_origin(&t, origin) >= 0 || !region_sync_would_lose_deletions(r->sync, gossip) ||
+        kv_get(r->n->machine.kv, key_of(r, LOSS_FORGOTTEN, region_own_name(r)), 0))
         return false;
-    if (read_recent(r, v, &stored))
-        alarms_raise(r, alarm_of[stored.loss], stored.region, "%.*s", SPAN_ARG(stored.text));
+    loss_record(r, LOSS_FORGOTTEN, region_own_name(r), 0);
     return true;
 }
 
-void loss_raise_stored(struct region *r)
+/* ---- storing ---- */
+
+/* Returns true once any member has stored the loss. */
+static bool save(struct region *r, struct unsaved_loss *u)
 {
-    kv_scan(r->n->machine.kv, SPAN(LOSS_KEYS), 0, raise_if_recent, r);
+    struct node *n = r->n;
+    struct span key = key_of(r, u->loss, span_text(u->region));
+    const struct kv_version *v = kv_get(n->machine.kv, key, 0);
+    if (v && v->mod_revision > u->revision)
+        return true;
+    if (region_now_ms(r) < u->retry_ms || !replica_leader_id(n))
+        return false;
+    struct txn t = { .arena = &n->turn };
+    struct buf value;
+    u->retry_ms = region_now_ms(r) + NODE_TICK_MS;
+    buf_open(&value, &n->alloc);
+    buf_u8(&value, (uint8_t)u->loss);
+    buf_whole(&value, loop_wall_ms(n->loop));
+    buf_sized(&value, span_text(u->region));
+    buf_text(&value, describe(u, &n->turn));
+    txn_if_unchanged(&t, n->machine.kv, key);
+    txn_put(&t, key, &value);
+    (void)!replica_propose_txn(n, &t);
+    return false;
+}
+
+bool loss_save_all(struct region *r)
+{
+    bool saved = true;
+    for (size_t i = r->losses.n; i-- > 0;)
+        if (save(r, &r->losses.items[i]))
+            r->losses.items[i] = r->losses.items[--r->losses.n];
+        else if (span_is(region_own_name(r), r->losses.items[i].region))
+            saved = false;
+    return saved;
+}
+
+/* ---- raising ---- */
+
+static bool raise_stored(void *context, struct span key, const struct kv_version *v)
+{
+    struct span text = v ? kv_value(v) : SPAN_NONE, region;
+    uint8_t loss;
+    int64_t wall_ms;
+    if (!span_starts(key, SPAN(LOSS_KEYS)))
+        return false;
+    if (span_u8(&text, &loss) && loss < LOSSES && span_whole(&text, &wall_ms) &&
+        span_sized(&text, REGION_NAME_MAX, &region)) {
+        alarms_raise(context, alarm_of[loss], region, "%.*s", SPAN_ARG(text));
+        alarms_mark_stored(context, alarm_of[loss], region, key, wall_ms);
+    }
+    return true;
+}
+
+void loss_raise_alarms(struct region *r)
+{
+    for (size_t i = 0; i < r->losses.n; i++) {
+        const struct unsaved_loss *u = &r->losses.items[i];
+        alarms_raise(r, alarm_of[u->loss], span_text(u->region), "%s", describe(u, &r->n->turn));
+    }
+    kv_scan(r->n->machine.kv, SPAN(LOSS_KEYS), 0, raise_stored, r);
 }

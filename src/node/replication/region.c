@@ -25,6 +25,8 @@ uint64_t region_federation_id(const struct region *r)
 
 enum err region_propose_command(struct region *r, const struct region_command *c, struct waiter *t)
 {
+    if (c->kind == REGION_DO_GOSSIP && loss_delays_table(r, c->bytes))
+        return ERR_REGION_PENDING;
     return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, t, 0);
 }
 
@@ -95,9 +97,9 @@ static void update_sync_metrics(struct region *r)
     if (s.comparisons > r->synced.comparisons)
         slog(SLOG_INFO, "caught up by comparison", "region=%s", r->sync_source);
     if (s.rollbacks > r->synced.rollbacks)
-        r->alarms.rolled_back_ms = region_now_ms(r);
+        loss_record(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     if (s.unverified > r->synced.unverified)
-        r->alarms.unverified_ms = region_now_ms(r);
+        loss_record(r, LOSS_UNVERIFIED, region_own_name(r), 0);
     if (s.source.len)
         snprintf(r->sync_source, sizeof(r->sync_source), "%.*s", SPAN_ARG(s.source));
     r->synced = s;
@@ -107,6 +109,8 @@ static void sync_work(struct region *r)
 {
     loop_spend(r->n->loop, SYNC_US);
     do {
+        if (!loss_save_all(r))
+            return; /* until the next tick */
         r->sync_due = region_sync_step(r->sync, region_now_ms(r), loop_wall_ms(r->n->loop));
         update_sync_metrics(r);
     } while (r->sync_due && loop_left(r->n->loop));
@@ -141,6 +145,7 @@ static void follow_leadership(struct region *r)
     if (region_propose_with_cluster_id(r, clock, region_federation_id(r), NULL) != ERR_OK)
         return;
     r->term = n->header.term;
+    loss_detect(r);
     r->intakes.stale = true;
     region_sync_set_leader(r->sync, true);
 }
@@ -154,6 +159,7 @@ static void tick(struct region *r)
     for (; r->sync_refused; r->sync_refused--)
         region_sync_on_applied(r->sync);
     remotes_tick(r);
+    loss_detect(r);
     probes_close_unused(r);
     standby_tick(r);
     forwarded_requests_tick(r);
@@ -283,9 +289,6 @@ static void follow_state(struct region *r)
     if (r->jumps == region_vector_reset_count(m->region) &&
         r->version == regions_version(m->regions))
         return;
-    bool replaying = m->applied_index <= replica_last_index_at_startup(r->n);
-    if (regions_renewal_reason(m->regions) == REGION_END_FORKED && !replaying)
-        r->alarms.rolled_back_ms = region_now_ms(r);
     outbox_rewind(&r->outbox, m->region);
     r->jumps = region_vector_reset_count(m->region);
     r->version = regions_version(m->regions);
@@ -430,6 +433,7 @@ static void close_subsystem(struct node *n)
     unreplicated_queries_close(r);
     region_alarms_clear(r);
     region_sync_close(r->sync);
+    VEC_CLOSE(&r->losses, &n->alloc);
     VEC_CLOSE(&r->probes, &n->alloc);
     VEC_CLOSE(&r->channels, &n->alloc);
     buf_close(&r->frame);

@@ -107,8 +107,8 @@ struct remote {
     int64_t reached_ms;
     int64_t listed_ms;  /* when the table last listed the region */
     int64_t relayed_ms; /* when its table last arrived through a third region, or 0 */
-    int64_t compared_ms, lost_ms;
-    uint64_t lost; /* number of the region's records that no remaining region has */
+    int64_t compared_ms;
+    uint64_t lost, left_behind; /* counts of the region's records that no remaining region has */
     bool ever_heard, takes_homes;
     bool saw_no_rollback;       /* at some time, it had no record of ours that this member lacked */
     int64_t confirmed_until_ms; /* how long its confirmation of our homes counts */
@@ -165,8 +165,26 @@ struct home_lease {
 struct alarms_raised {
     VEC(struct raised *) all;
     char outbox_why[DETAIL_BYTES];
-    int64_t outbox_ms, repaired_ms, proposed_ms, sourced_ms, rolled_back_ms, unverified_ms;
-    int64_t forgotten_ms; /* when a forced rejoin undid deletions that have no tombstones left */
+    int64_t outbox_ms, repaired_ms, proposed_ms, sourced_ms;
+    bool forked; /* this leader has recorded the fork that the region is recovering from */
+};
+
+/* Stored: append, never renumber. */
+enum loss {
+    LOSS_LOST,
+    LOSS_LEFT_BEHIND,
+    LOSS_ROLLED_BACK,
+    LOSS_FORGOTTEN,
+    LOSS_UNVERIFIED,
+    LOSSES
+};
+
+struct unsaved_loss {
+    enum loss loss;
+    char region[REGION_NAME_MAX + 1];
+    uint64_t count;   /* of the lost records, if known */
+    int64_t revision; /* the store's revision when the loss was detected */
+    int64_t retry_ms;
 };
 
 struct region {
@@ -188,6 +206,7 @@ struct region {
     struct home_lease home_lease;
     int64_t first_tick_ms; /* when this member first ran with a region table */
     struct alarms_raised alarms;
+    VEC(struct unsaved_loss) losses;
     VEC(struct region_forwarding *) forwardings; /* sorted by id */
     VEC(struct region_task_run *) tasks;
     VEC(struct region_inquiry *) inquiries;
@@ -412,13 +431,16 @@ void task_explain_silent_region(struct region *r, const char *lead, struct span 
 /* True if the change needs force because its list omits a removed region that had the prefix. */
 bool task_explain_omitted_region(struct region *r, const struct region_change *c, char *detail);
 
-/* ---- loss.c: call during alarms_check ---- */
+/* ---- loss.c ---- */
 
-/* Stored: append, never renumber. */
-enum loss { LOSS_LOST, LOSS_LEFT_BEHIND, LOSS_ROLLED_BACK, LOSS_FORGOTTEN, LOSSES };
-void loss_raise(struct region *r, enum loss loss, struct span region, int64_t at_ms,
-                const char *text);
-void loss_raise_stored(struct region *r);
+void loss_record(struct region *r, enum loss loss, struct span region, uint64_t count);
+/* Records the losses that the region table and the heartbeats show. */
+void loss_detect(struct region *r);
+/* True if adopting the table would undo deletions, and the alarm for that is not stored yet. */
+bool loss_delays_table(struct region *r, struct span gossip);
+/* Proposes the recorded losses. Returns false while recovery must wait for one to be stored. */
+bool loss_save_all(struct region *r);
+void loss_raise_alarms(struct region *r); /* call during alarms_check */
 
 /* ---- alarm.c, status.c ---- */
 
@@ -426,6 +448,9 @@ void alarms_check(struct region *r);
 /* Call during alarms_check. An alarm stays active for as long as every check raises it again. */
 __attribute__((format(printf, 4, 5))) void
 alarms_raise(struct region *r, enum alarm_kind kind, struct span region, const char *format, ...);
+/* Call after alarms_raise if the alarm lasts until `key` is deleted. */
+void alarms_mark_stored(struct region *r, enum alarm_kind kind, struct span region, struct span key,
+                        int64_t since_ms);
 const struct region_alarm *alarms_list(const struct region *r, struct arena *arena, size_t *n);
 void region_alarms_clear(struct region *r);
 void region_update_gauges(struct node *n, struct gauges *g);

@@ -566,11 +566,12 @@ static void rejoin_begin(struct region *r, struct region_task_run *t)
         end_task(t, ERR_REGION_UNKNOWN);
         return;
     }
-    bool forgot = c && region_sync_would_lose_deletions(r->sync, buf_all(&c->word));
-    if (forgot && !t->task.force) {
+    if (c && r->sync_proposer.waiter.waiting)
+        return; /* that command may drop tombstones */
+    if (c && region_sync_would_lose_deletions(r->sync, buf_all(&c->word))) {
         EXPLAIN(t, "this region no longer remembers all that it deleted or revoked since the "
-                   "split, so users, permissions, secrets and keys may come back without a "
-                   "conflict. Export what you need to compare them, and add --force");
+                   "split, so a rejoin would undo that. Keep this side instead, or export its "
+                   "data and add it to the other side with empty disks");
         end_task(t, ERR_REGION_SPLIT);
         return;
     }
@@ -581,8 +582,6 @@ static void rejoin_begin(struct region *r, struct region_task_run *t)
                                        .flag = true,
                                        .bytes = buf_all(&c->word) };
         t->proposed = region_propose_with_cluster_id(r, word, c->federation, &t->proposer.waiter);
-        if (forgot && t->proposed == ERR_OK)
-            r->alarms.forgotten_ms = region_now_ms(r);
     }
     set_step(r, t, rejoin_propose);
 }

@@ -85,7 +85,7 @@ static const char *find_alarm(void)
         const struct jdoc *alarms = jdoc_get(status.json, "alarms");
         if (!alarms)
             return FORMAT("%s has no status: %s", region_names[r], status.body);
-        /* `lost` stays for an hour after an expulsion; the workloads check what was lost. */
+        /* `lost` stays after an expulsion; the workloads check what was lost. */
         for (const struct jdoc *a = alarms->items; a < alarms->items + alarms->n; a++)
             if (!span_is(jdoc_get_text(a, "kind"), "lost"))
                 return FORMAT("%s has the alarm %s: %s", region_names[r], text_at(a, "kind"),
