@@ -134,11 +134,34 @@ class TwoHomes(Readable):
         [before] = conflicts(us, "confman/secret/")
         us.cli("secret", "destroy", "db", "--versions", str(first))
         eventually(lambda: conflicts(us, "confman/secret/")[0]["value"] != before["value"])
-        us.do("DELETE", "secrets/db?all=true")
         us.cli("region", "restore", before["id"], "--force", "--region", "*")
         self.assertTrue(reads(us, "db"))
         self.assertEqual(us.ask("GET", "secrets/db?version=%d" % first).status, 404)
         self.assertEqual([conflicts(r) for r in (eu, us)], [[], []])
+
+    def test_a_removed_secret_leaves_the_conflicts(self):
+        eu, us = self.eu, self.us
+        paths = "during", "after", "recreated"
+
+        def destroyed(region, path):
+            [c] = conflicts(region, "confman/secret/secret/" + path)
+            return ["destroyed" in version for version in c["summary"].split(",")]
+
+        for path in paths:
+            put(eu, path)
+        with self.two_homes():
+            for path in paths:
+                put(eu, path)
+            us.do("DELETE", "secrets/during?all=true")
+            for path in paths[1:]:
+                put(us, path)
+        for path in paths[1:]:
+            self.assertEqual(destroyed(us, path), [False, False])
+            us.do("DELETE", "secrets/%s?all=true" % path)
+        put(us, "recreated")
+        for r in eu, us:
+            eventually(lambda: all(destroyed(r, "after") + destroyed(r, "recreated")))
+            self.assertEqual(destroyed(r, "during"), [True, False])
 
 
 class Recovery(Readable):

@@ -120,6 +120,26 @@ class Standby(unittest.TestCase):
         self.assertEqual([copy.ask("GET", "keys/" + k).status for k in gone], [404, 404, 404, 421])
         self.assertCountEqual([c["key"] for c in copy.get("conflicts")["items"]], written)
 
+    def test_resolved_conflicts_do_not_return_with_a_backup(self):
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        eu.cli("region", "share", "r/", "replicated")
+        f.settle()
+        with f.without(us):
+            for r in eu, us:
+                for key in "resolved", "open":
+                    r.do("PUT", "keys/r/" + key, r.name)
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        for r, key in (eu, "resolved"), (us, "open"):
+            [conflict] = r.get("conflicts?prefix=r/" + key)["items"]
+            r.do("DELETE", "conflicts/" + conflict["id"])
+        eventually(lambda: us.count("confman/resolved/") == 2)
+        eu.door.kill()
+        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        copy.cli("region", "rejoin", "--force")
+        us.cli("region", "add", "eu", "--peer", copy.peers[0])
+        eventually(lambda: [c["key"] for c in copy.get("conflicts")["items"]] == ["r/open"])
+
     def test_a_backup_of_a_new_standby_keeps_its_writes(self):
         f = self.enterContext(Federation(eu=1, us=1))
         eu, us = f.join()

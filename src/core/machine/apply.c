@@ -495,6 +495,7 @@ static enum err apply_region(struct apply *a)
     region_set_rewind_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_REWINDS);
     region_set_failover_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_FAILOVER);
     region_set_era_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_ERAS);
+    region_set_conflict_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_CONFLICTS);
     region_set_recovery_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_RECOVERY);
     struct region_done done = region_execute_command(a->machine->region, &a->request->region,
                                                      a->command->now_ms, a->arena);

@@ -78,6 +78,7 @@ enum err shared_keys_validate_request(struct machine *m, struct request *r, enum
     region_set_rewind_rules(m->region, m->level >= MACHINE_LEVEL_REWINDS);
     region_set_failover_rules(m->region, m->level >= MACHINE_LEVEL_FAILOVER);
     region_set_era_rules(m->region, m->level >= MACHINE_LEVEL_ERAS);
+    region_set_conflict_rules(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
     if (err)
         return err;
     if (r->id && region_find_request_revision(m->region, r->id))

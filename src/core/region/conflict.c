@@ -65,6 +65,13 @@ static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
            !region_vector_covers(&g->theirs, &g->applied);
 }
 
+static bool is_bookkeeping(const struct region_state *s, struct span key)
+{
+    return (s->cascade_rules && span_is(key, KEYS_DISABLED_STORE)) ||
+           (s->vault_rules && mount_key_is_bookkeeping(key)) ||
+           (s->conflict_rules && span_starts(key, keys_prefix(KEYS_RESOLVED)));
+}
+
 /* True if the lost write has its effect all the same: the winner is equal, or a revocation marker
  * carries the change. Older releases record these conflicts, and members must agree. */
 static bool takes_effect(const struct region_state *s, uint32_t group, const struct entry *lost,
@@ -72,9 +79,7 @@ static bool takes_effect(const struct region_state *s, uint32_t group, const str
 {
     if (!regions_upgraded(s->table) || lost->space == REGION_PART)
         return false;
-    if (s->cascade_rules && lost->space == REGION_KEY && span_is(lost->key, KEYS_DISABLED_STORE))
-        return true;
-    if (s->vault_rules && lost->space == REGION_KEY && mount_key_is_bookkeeping(lost->key))
+    if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
     if (revocation_keeps_secret_change(s, lost, won))
         return true;
@@ -135,9 +140,9 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
 {
     struct entry write = *lost;
     struct arena arena;
+    bool revoked = why && !strcmp(why, "revoked");
     /* Revoked versions must not decrypt, so only the conflict keeps them. */
-    bool revoked_key =
-        s->failover_rules && why && !strcmp(why, "revoked") && keyring_is_transit(lost->key);
+    bool revoked_key = s->failover_rules && revoked && keyring_is_transit(lost->key);
     bool may_exist = s->failover_rules && !won->there && deletion_may_be_undone(s, group, lost);
     if (nothing_lost(lost, won) || (!revoked_key && keyring_keep_loser(s, lost, won)) ||
         takes_effect(s, group, lost, won) ||
@@ -151,6 +156,8 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
         write.number = 0;
     }
     arena_open_small(&arena, s->alloc);
+    if (!revoked) /* the enforcing write has markers even for the versions that must be kept */
+        revocation_erase_destroyed_versions(s, &write, &arena);
     struct entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);
     conflict_store_encoded(s, &conflict);
     arena_close(&arena);

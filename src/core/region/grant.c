@@ -391,15 +391,43 @@ bool grants_exist(const struct entry *e, struct arena *arena)
     return any;
 }
 
-struct span region_restorable_value(struct span key, struct span lost, struct span current,
-                                    struct arena *arena)
+/* True if the conflict's winner was a secret, and a client has removed that secret since. A key can
+ * also be absent because the winner was discarded, or has not been copied yet. */
+static bool winning_secret_was_removed(const struct region_state *s,
+                                       const struct region_conflict *c, int64_t revision)
 {
-    struct entry e = { .key = key, .there = THERE_VALUE, .value = current };
+    if (row_of(c->space, c->key) != KEYS_SECRET || c->won.deleted || !c->won.number ||
+        !state_in_group(s, AUTH_GROUP) || region_is_catching_up(s, AUTH_GROUP) ||
+        region_vector_get(&s->groups[AUTH_GROUP].applied, c->won.origin) < c->won.number)
+        return false;
+    const struct region_ended *end =
+        region_find_retired_origin(state_table(s), AUTH_GROUP, c->won.origin);
+    if (end && end->rewinds && c->won.number > end->common)
+        return false;
+    const struct kv_version *v = kv_get(s->kv, c->key, 0);
+    struct secret now;
+    return !v || (kv_create_revision(v) > revision && secret_read(kv_value(v), &now) == ERR_OK &&
+                  now.created_ms > c->won.time_ms);
+}
+
+struct span region_restorable_value(const struct region_state *s, const struct region_conflict *c,
+                                    int64_t revision, struct arena *arena)
+{
+    const struct kv_version *v = s ? kv_get(s->kv, c->key, 0) : NULL;
+    bool removed = winning_secret_was_removed(s, c, revision);
+    if (!v && !removed)
+        return c->value;
+    struct entry e = { .key = c->key,
+                       .there = THERE_VALUE,
+                       .value = removed ? c->value : kv_value(v) };
     struct grants now;
     struct map destroyed;
     list(&e, false, arena, &now);
-    index_ids(&destroyed, now.destroyed.items, now.destroyed.n, arena);
-    e.value = lost;
+    if (removed)
+        index_ids(&destroyed, now.ids.items, now.ids.n, arena);
+    else
+        index_ids(&destroyed, now.destroyed.items, now.destroyed.n, arena);
+    e.value = c->value;
     grants_remove(&e, &destroyed, false, arena);
     map_close(&destroyed);
     grants_close(&now, arena);

@@ -303,9 +303,10 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena,
                                 struct region_conflict *out) MUST_CHECK;
 
 /* Returns the value to write when a conflict is restored over the key's current value. It is the
- * lost value, except that the versions of a secret which were destroyed since stay destroyed. */
-struct span region_restorable_value(struct span key, struct span lost, struct span current,
-                                    struct arena *arena);
+ * lost value, except that the versions of a secret which were destroyed since stay destroyed.
+ * `revision` is when this region stored the conflict, or INT64_MAX. s may be NULL. */
+struct span region_restorable_value(const struct region_state *s, const struct region_conflict *c,
+                                    int64_t revision, struct arena *arena);
 
 /* True if restoring the conflict could bring back a credential, permission, secret or transit key
  * that was revoked or destroyed. */

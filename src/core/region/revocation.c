@@ -468,6 +468,28 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
     return changed || restricted;
 }
 
+void revocation_erase_destroyed_versions(const struct region_state *s, struct entry *lost,
+                                         struct arena *arena)
+{
+    struct items markers = { 0 };
+    struct span no_replacement = SPAN_NONE;
+    struct map revoked;
+    struct marker m;
+    if (!s->conflict_rules || !is_secret(lost) || lost->there != THERE_VALUE)
+        return;
+    find_markers_for(s, lost, &markers);
+    map_open(&revoked, s->alloc);
+    for (size_t i = 0; i < markers.list.n; i++) {
+        struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
+        if (marker_read(markers.list.items[i], &m) && !marker.fate &&
+            applies(s, lost, &marker, m.grant, NULL))
+            map_set(&revoked, m.grant, &no_replacement);
+    }
+    grants_remove(lost, &revoked, false, arena);
+    map_close(&revoked);
+    VEC_CLOSE(&markers.list, s->alloc);
+}
+
 bool revocation_keeps_secret_change(const struct region_state *s, const struct entry *lost,
                                     const struct entry *won)
 {

@@ -99,6 +99,11 @@ void region_set_era_rules(struct region_state *s, bool enabled)
     s->era_rules = enabled;
 }
 
+void region_set_conflict_rules(struct region_state *s, bool enabled)
+{
+    s->conflict_rules = enabled;
+}
+
 void region_set_revocation_rules(struct region_state *s, bool enabled)
 {
     s->revocation_rules = enabled;

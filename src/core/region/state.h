@@ -45,6 +45,9 @@ void region_set_failover_rules(struct region_state *s, bool enabled);
 /* The same for cluster version 20: eras survive every change of a prefix's rule, and a mount's
  * lowered TTLs follow the mount. */
 void region_set_era_rules(struct region_state *s, bool enabled);
+/* The same for cluster version 21: a conflict omits a secret's destroyed versions, and the notes on
+ * resolved conflicts get no conflicts. */
+void region_set_conflict_rules(struct region_state *s, bool enabled);
 
 /* Returns the user whose deletion the last command learned of by a comparison, or an empty span.
  * If the user was created again, the comparison shows no other trace of the deletion. */

@@ -133,6 +133,7 @@ struct region_state {
     bool rewind_rules;     /* see region_set_rewind_rules */
     bool failover_rules;   /* see region_set_failover_rules */
     bool era_rules;        /* see region_set_era_rules */
+    bool conflict_rules;   /* see region_set_conflict_rules */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;
@@ -391,6 +392,9 @@ bool revocation_deletes_child(const struct region_state *s, const struct entry *
 /* True if all that the write `lost` did to a secret is done to `won` by revocation markers. */
 bool revocation_keeps_secret_change(const struct region_state *s, const struct entry *lost,
                                     const struct entry *won);
+/* Erases from a secret that becomes a conflict the versions that another home has destroyed. */
+void revocation_erase_destroyed_versions(const struct region_state *s, struct entry *lost,
+                                         struct arena *arena);
 /* True if the deletion e came with a marker, so that it takes effect even if it loses. */
 bool revocation_deletes(const struct region_state *s, const struct entry *e);
 /* True if the marker's record was discarded, and revocation_enforce_all replicates it again. */

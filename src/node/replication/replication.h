@@ -231,3 +231,8 @@ struct region_inquiry *region_find_unreplicated_writes(struct node *n, struct sp
                                                        void *context);
 void region_cancel_unreplicated_query(struct node *n,
                                       struct region_inquiry *q); /* done is not called */
+
+/* Replicates that this region has resolved the conflict with the store key `name`, so that
+ * restoring a backup does not bring the conflict back. */
+void region_note_resolved_conflict(struct node *n, struct span name,
+                                   const struct region_conflict *c);

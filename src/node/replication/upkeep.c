@@ -1,6 +1,7 @@
 /* Work that runs every second: trimming the outbox and the conflict list, taking over from lost
  * home regions, and updating the seal key's fingerprint. */
 #include "node/replication/replication_int.h"
+#include "base/format.h"
 #include "core/keys/keys.h"
 #include "core/txn/txn.h"
 #include "node/secrets/secrets.h"
@@ -94,24 +95,75 @@ int64_t region_conflict_count(const struct region *r)
     return kv_count(r->n->machine.kv, keys_prefix(KEYS_CONFLICT), keys_prefix_end(KEYS_CONFLICT));
 }
 
-static void trim_conflicts(struct region *r)
+/* Deletes the first keys below the prefix that exceed the limit, and returns their number. */
+static size_t trim_to_conflict_limit(struct node *n, struct span prefix)
 {
-    struct node *n = r->n;
-    struct kv_range range = { .key = keys_prefix(KEYS_CONFLICT),
-                              .range_end = keys_prefix_end(KEYS_CONFLICT) };
-    int64_t excess = region_conflict_count(r) - n->params.region_conflicts_max;
+    struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
+    int64_t excess =
+        kv_count(n->machine.kv, prefix, range.range_end) - n->params.region_conflicts_max;
+    size_t dropped = 0;
     for (int i = 0; i < CONFLICTS_STEPS && excess > 0; i++, excess -= CONFLICTS_STEP) {
         struct kv_range_result oldest;
         struct txn t = { .arena = &n->turn };
         range.limit = (excess < CONFLICTS_STEP ? excess : CONFLICTS_STEP) + 1;
         if (kv_range(n->machine.kv, &range, &n->turn, &oldest) != ERR_OK || oldest.n < 2)
-            return;
+            break;
         txn_delete(&t, range.key, kv_key(oldest.items[oldest.n - 1]));
         if (replica_propose_txn(n, &t) != ERR_OK)
-            return;
-        n->metrics.region_conflicts_dropped += oldest.n - 1;
+            break;
+        dropped += oldest.n - 1;
         range.key = kv_key(oldest.items[oldest.n - 1]);
     }
+    return dropped;
+}
+
+static struct span resolved_prefix(struct node *n)
+{
+    return ARENA_JOIN(&n->turn, keys_prefix(KEYS_RESOLVED), regions_own_name(n->machine.regions),
+                      SPAN("/"));
+}
+
+static struct span resolved_key(struct node *n, struct span conflict)
+{
+    return ARENA_JOIN(&n->turn, resolved_prefix(n),
+                      span_from(conflict, keys_prefix(KEYS_CONFLICT).len));
+}
+
+static bool may_write_resolved(struct node *n)
+{
+    struct region_place place = region_place(n->machine.regions, resolved_prefix(n));
+    return n->machine.level >= MACHINE_LEVEL_CONFLICTS && place.group &&
+           place.may == REGION_WRITABLE;
+}
+
+/* A conflict's ID names only the loser, which can lose again. So the value names the winner. */
+void region_note_resolved_conflict(struct node *n, struct span name,
+                                   const struct region_conflict *c)
+{
+    struct txn t = { .arena = &n->turn };
+    struct buf value;
+    if (!may_write_resolved(n))
+        return;
+    buf_open(&value, &n->alloc);
+    buf_u64(&value, c->won.hlc);
+    txn_put(&t, resolved_key(n, name), &value);
+    (void)!replica_propose_txn(n, &t); /* at worst, a restore lists the conflict again */
+}
+
+/* Deletes a conflict that came back with a backup or an old disk. Returns false for others. */
+static bool drop_if_resolved(struct node *n, const struct kv_version *v)
+{
+    const struct kv_version *note = kv_get(n->machine.kv, resolved_key(n, kv_key(v)), 0);
+    struct span in = note ? kv_value(note) : SPAN_NONE;
+    struct region_conflict c;
+    uint64_t winner;
+    if (!span_u64(&in, &winner) || region_conflict_decode(kv_value(v), &n->turn, &c) != ERR_OK ||
+        c.won.hlc != winner)
+        return false;
+    struct txn t = { .arena = &n->turn };
+    txn_if_revision(&t, kv_key(v), v->mod_revision);
+    txn_delete(&t, kv_key(v), SPAN_NONE);
+    return replica_propose_txn(n, &t) == ERR_OK;
 }
 
 /* Removes from a conflict the versions of a secret that have been destroyed since. */
@@ -124,9 +176,8 @@ static void scrub_conflict(struct node *n, const struct kv_version *v)
     if (!span_starts(bytes, SPAN("{\"key\":\"" SECRET_ROOT)) ||
         region_conflict_decode(bytes, &n->turn, &c) != ERR_OK)
         return;
-    const struct kv_version *now = kv_get(n->machine.kv, c.key, 0);
     struct span value =
-        now ? region_restorable_value(c.key, c.value, kv_value(now), &n->turn) : c.value;
+        region_restorable_value(n->machine.region, &c, kv_create_revision(v), &n->turn);
     if (value.len == c.value.len)
         return;
     buf_open(&b, &n->alloc);
@@ -147,7 +198,8 @@ static void scrub_conflicts(struct region *r)
                          kv_revision(n->machine.kv), SCRUB_STEP, &n->turn, &page);
     CHECK(e == ERR_OK);
     for (size_t i = 0; i < page.n; i++)
-        scrub_conflict(n, page.items[i]);
+        if (!drop_if_resolved(n, page.items[i]))
+            scrub_conflict(n, page.items[i]);
     size_t len = page.over || page.next.len >= sizeof(r->scrub_from) ? 0 : page.next.len;
     if (len)
         memmove(r->scrub_from, page.next.data, len);
@@ -179,7 +231,10 @@ static void leader_upkeep(struct region *r, const struct region_table *t)
         take_over_lost_homes(r, t);
     region_try_upgrade(r);
     home_lease_record_failover(r);
-    trim_conflicts(r);
+    r->n->metrics.region_conflicts_dropped +=
+        trim_to_conflict_limit(r->n, keys_prefix(KEYS_CONFLICT));
+    if (may_write_resolved(r->n))
+        trim_to_conflict_limit(r->n, resolved_prefix(r->n));
     scrub_conflicts(r);
 }
 

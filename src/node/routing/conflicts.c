@@ -210,6 +210,7 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     const struct conflict *c = request->context;
     struct json_answer a;
     call_leave(request);
+    region_note_resolved_conflict(request->call->node, c->name, &c->of);
     struct jsonw *w = json_response_begin(request->call, &a);
     json_add_text(w, "key", c->of.key);
     json_add_number(w, "revision", reply->revision);
@@ -384,9 +385,10 @@ static bool is_restored_with_mount(const struct kv *kv, const struct region_conf
 static void write_loser(struct call *call, const struct region_conflict *c)
 {
     const struct kv *kv = call->node->machine.kv;
-    const struct kv_version *now = kv_get(kv, c->key, 0);
+    const struct kv_version *stored = kv_get(kv, ((struct conflict *)call->work)->name, 0);
     struct span value =
-        now ? region_restorable_value(c->key, c->value, kv_value(now), &call->arena) : c->value;
+        region_restorable_value(call->node->machine.region, c,
+                                stored ? kv_create_revision(stored) : INT64_MAX, &call->arena);
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
     t->arena = &call->arena;
     txn_if_unchanged(t, kv, c->key);
