@@ -14,7 +14,7 @@ enum {
     SYNCS_OF_A_SEGMENT = 8,
     /* A write to the log waits behind the sync of any other file on the disk. So spare segments and
      * checkpoints are synced in steps of at most this size. */
-    SYNC_STEP_BYTES = 2 << 20,
+    SYNC_STEP_BYTES = 512 << 10,
     SMALL_SEGMENT_DIVISOR = 8,
     RECYCLED_MAX = 2, /* old segments kept for reuse; the rest are removed */
 };
