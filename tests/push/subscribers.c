@@ -179,7 +179,8 @@ static void broke(struct client *c, int64_t after_us)
     c->fd = -1;
     c->state = WAITING;
     c->again_us = clock_us() + after_us;
-    c->port = (c->port + 1) % all.n_ports;
+    /* A fleet spreads over the members, as the shuffled endpoints in the welcome message ask. */
+    c->port = (all.fleet_token ? (size_t)rand() : c->port + 1) % all.n_ports;
     buf_reset(&c->in);
 }
 
