@@ -70,7 +70,7 @@ void arena_close(struct arena *a)
     a->used = a->size = 0;
 }
 
-static void grow(struct arena *a, size_t size)
+__attribute__((noinline)) static void grow(struct arena *a, size_t size)
 {
     size_t want = a->size ? a->size * 2 : BLOCK_MIN;
     if (want > BLOCK_MAX)

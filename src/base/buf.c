@@ -34,7 +34,7 @@ void buf_shrink(struct buf *b, size_t keep)
     b->len = 0;
 }
 
-void buf_grow(struct buf *b, size_t more)
+__attribute__((noinline)) void buf_grow(struct buf *b, size_t more)
 {
     CHECK(more <= SIZE_MAX / 4 && b->len <= SIZE_MAX / 4);
     size_t want = b->len + more;
@@ -77,7 +77,7 @@ void buf_u64(struct buf *b, uint64_t v)
     b->len += 8;
 }
 
-void buf_varint(struct buf *b, uint64_t v)
+inline void buf_varint(struct buf *b, uint64_t v)
 {
     uint8_t *p = buf_room(b, 10);
     size_t n = 0;
@@ -162,7 +162,7 @@ bool span_u64(struct span *s, uint64_t *out)
 }
 
 /* Ten bytes at most, and the tenth may carry one bit only: 64 bits in all. */
-bool span_varint(struct span *s, uint64_t *out)
+__attribute__((noinline)) static bool read_long_varint(struct span *s, uint64_t *out)
 {
     uint64_t v = 0;
 #pragma GCC unroll 10
@@ -180,6 +180,16 @@ bool span_varint(struct span *s, uint64_t *out)
         }
     }
     return false;
+}
+
+/* Most varints have one byte. That case is inlined at link time. */
+inline bool span_varint(struct span *s, uint64_t *out)
+{
+    if (!s->len || s->data[0] >= 0x80)
+        return read_long_varint(s, out);
+    *out = s->data[0];
+    *s = span_from(*s, 1);
+    return true;
 }
 
 bool span_whole(struct span *s, int64_t *out)

@@ -18,12 +18,17 @@ static struct {
     uint8_t bytes[32];
 } ends[KEYS_COUNT];
 
+/* For each first letter after "confman/", the index past the last row that has that letter. */
+static int rows_end[UINT8_MAX + 1];
+enum { INITIAL_AT = sizeof("confman/") - 1 };
+
 /* Computes the end of each prefix once, before main. The table is read-only afterwards. */
 __attribute__((constructor)) static void fill_prefix_ends(void)
 {
     for (int i = 0; i < KEYS_COUNT; i++) {
         struct span prefix = keys_rows[i].prefix;
-        CHECK(prefix.len <= sizeof(ends[i].bytes));
+        CHECK(prefix.len > INITIAL_AT && prefix.len <= sizeof(ends[i].bytes));
+        rows_end[prefix.data[INITIAL_AT]] = i + 1;
         memcpy(ends[i].bytes, prefix.data, prefix.len);
         ends[i].bytes[prefix.len - 1]++;
     }
@@ -36,9 +41,10 @@ struct span keys_prefix_end(enum keys_name name)
 
 int keys_find_reserved_prefix(struct span key)
 {
-    if (!keys_is_reserved(key))
+    if (key.len <= INITIAL_AT || !keys_is_reserved(key))
         return -1;
-    for (int i = KEYS_COUNT - 1; i >= 0; i--) { /* backwards, because a longer prefix sorts later */
+    /* Searches backwards, because a longer prefix sorts later. */
+    for (int i = rows_end[key.data[INITIAL_AT]] - 1; i >= 0; i--) {
         struct span prefix = keys_rows[i].prefix;
         size_t at = prefix.len - 2; /* comparing one byte rules out most prefixes without a call */
         if (key.len >= prefix.len && key.data[at] == prefix.data[at] && span_starts(key, prefix))

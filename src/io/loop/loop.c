@@ -41,6 +41,13 @@ struct loop {
     void *wake_context;
 };
 
+int64_t loop_coarse_clock_us(void)
+{
+    struct timespec t;
+    clock_gettime(CLOCK_MONOTONIC_COARSE, &t);
+    return (int64_t)t.tv_sec * 1000000 + t.tv_nsec / 1000;
+}
+
 int64_t loop_clock_us(void)
 {
     struct timespec t;

@@ -72,6 +72,8 @@ int64_t loop_wall_ms(const struct loop *loop); /* since 1970, as of this turn's 
  * base_ms, loop_wall_ms returns the latter. A tolerance of 0 ends that. */
 void loop_anchor_wall(struct loop *loop, int64_t base_ms, int64_t tolerance_ms);
 int64_t loop_clock_us(void); /* monotonic, now: for measuring */
+/* A monotonic clock that is cheaper to read, with a resolution of 1 to 10 ms. */
+int64_t loop_coarse_clock_us(void);
 /* Since the system started, now; time in suspend counts. Who promises others something until a time
  * asks this: a process that was stopped in a turn would go by when the turn began. */
 int64_t loop_lasting_ms(void);

@@ -9,7 +9,15 @@ enum {
     SLOW_LOG_LINES_MAX = 10, /* per second; further slow requests are only counted */
     /* Path segments logged for other products' APIs. Later segments can contain tokens. */
     SAFE_SEGMENTS = 3,
+    COARSE_FROM_US = 100000,
 };
+
+/* Every request reads the clock twice, so the cheaper clock is used if the threshold allows it. */
+static int64_t clock_us(const struct call *call)
+{
+    return call->node->params.slow_request_us >= COARSE_FROM_US ? loop_coarse_clock_us()
+                                                                : loop_clock_us();
+}
 
 static void append_subject(struct slow_trace *t, struct span text)
 {
@@ -21,7 +29,7 @@ static void append_subject(struct slow_trace *t, struct span text)
 
 void slow_log_begin_http(struct call *call, const struct http_request *r)
 {
-    call->slow = (struct slow_trace){ .began_us = loop_clock_us() };
+    call->slow = (struct slow_trace){ .began_us = clock_us(call) };
     append_subject(&call->slow, r->method);
     append_subject(&call->slow, SPAN(" "));
     append_subject(&call->slow, r->path);
@@ -30,7 +38,7 @@ void slow_log_begin_http(struct call *call, const struct http_request *r)
 void slow_log_begin_grpc(struct call *call)
 {
     bool timed = grpc_method_is_unary(call->method) && !call->from->relayed;
-    call->slow = (struct slow_trace){ .began_us = timed ? loop_clock_us() : 0 };
+    call->slow = (struct slow_trace){ .began_us = timed ? clock_us(call) : 0 };
 }
 
 static struct span first_key_of_txn(const struct kv_txn *t)
@@ -107,7 +115,7 @@ void slow_log_end(struct call *call, int status)
     call->slow.began_us = 0;
     if (!began_us || !n->params.slow_request_us || (call->begun && !call->method))
         return;
-    int64_t took_us = loop_clock_us() - began_us;
+    int64_t took_us = clock_us(call) - began_us;
     if (took_us < n->params.slow_request_us)
         return;
     n->metrics.requests_slow++;

@@ -35,6 +35,11 @@ struct loop {
 
 /* ---- time ---- */
 
+int64_t loop_coarse_clock_us(void)
+{
+    return loop_clock_us();
+}
+
 int64_t loop_clock_us(void)
 {
     CHECK(host_here);

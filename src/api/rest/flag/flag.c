@@ -634,7 +634,8 @@ void rest_respond_bulk_flags(const struct rest_call *call, struct span body, str
 
 static bool is_listed(const struct answering *a, struct span name)
 {
-    return filter_allows_name(a->call, a->kv, NULL, KEYS_FLAG, name, a->arena->alloc);
+    return !a->call->filter ||
+           filter_allows_name(a->call, a->kv, NULL, KEYS_FLAG, name, a->arena->alloc);
 }
 
 /* A filtered response names no event stream, which needs permission on all flags. */

@@ -6,7 +6,11 @@ enum { RESULT_BYTES = 128 }; /* size of an encoded result, excluding its strings
 
 void flag_result_write(struct jsonw *w, struct span name, const struct flag_result *r)
 {
-    jsonw_put_text(w, "key", name);
+    if (w->comma)
+        buf_u8(w->out, ',');
+    buf_span(w->out, SPAN("\"key\":"));
+    w->comma = false;
+    jsonw_text(w, name);
     if (r->reason == FLAG_FAILED) {
         jsonw_put_string(w, "errorCode", flag_error_text(r->error));
         jsonw_put_string(w, "errorDetails", r->detail);
