@@ -30,13 +30,14 @@ static bool changes_role(const struct request *r)
     return r->type >= REQUEST_ROLE_ADD && r->type <= REQUEST_ROLE_REVOKE;
 }
 
-/* Rejects a write that is too large for one replication record, but only from cluster version
- * MACHINE_LEVEL_RECORD_BYTES on. Before that, members of the previous release apply such a write,
- * so all members must; other regions then receive it by anti-entropy. */
+/* Rejects a write that is too large for one replication record, from cluster version
+ * MACHINE_LEVEL_RECORD_BYTES on. Below that version the write must be applied, because members of
+ * the previous release apply it. Other regions then receive it by anti-entropy. */
 static enum err check_record_size(const struct machine *m, const struct request *r,
                                   const struct region_verdict *v)
 {
-    if (r->fence && r->fence->puts && v->ops >= REGION_OPS_MAX) /* no room for the fence key */
+    /* The replication record has no room for the extra put of the fence key. */
+    if (r->fence && r->fence->puts && v->ops >= REGION_OPS_MAX)
         return ERR_REGION_MANY;
     return m->level >= MACHINE_LEVEL_RECORD_BYTES && v->bytes > REGION_OPS_BYTES_MAX
                ? ERR_REGION_RECORD_SIZE

@@ -52,9 +52,10 @@ static bool nothing_lost(const struct entry *lost, const struct entry *won)
            span_equal(lost->value, won->value);
 }
 
-/* True if the source of a comparison lacks records that this region has. One of them may hold the
- * value that a discarded deletion removed, and bring it back later. Also true if this region has
- * left the group, and so cannot tell whether the key still exists there. */
+/* True if the key that a discarded deletion removed may exist again. One case is that the
+ * anti-entropy source lacks records that we have, one of which may bring the value back later. The
+ * other is that this region has left the group, and cannot know whether the key still exists
+ * there. */
 static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
                                    const struct entry *lost)
 {
@@ -72,8 +73,9 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
            (s->conflict_rules && span_starts(key, keys_prefix(KEYS_RESOLVED)));
 }
 
-/* True if the lost write has its effect all the same: the winner is equal, or a revocation marker
- * carries the change. Older releases record these conflicts, and members must agree. */
+/* True if the losing write takes effect anyway: the winner is equal to it, or a revocation marker
+ * carries its change. The result depends on the cluster version, because older releases store a
+ * conflict in these cases and all members must agree. */
 static bool takes_effect(const struct region_state *s, uint32_t group, const struct entry *lost,
                          const struct entry *won)
 {
@@ -91,8 +93,9 @@ static bool takes_effect(const struct region_state *s, uint32_t group, const str
            span_equal(lost->value, won->value);
 }
 
-/* The conflict shows the region of the origin `winner` as the one that won. Its id is made from
- * `stored`, which differs from `lost` for a part of a CRDT value. */
+/* Builds a conflict entry. `winner` is the writer id whose region is shown as the winner. The
+ * conflict's id is derived from `stored`, which differs from `lost` only for a part of a CRDT
+ * value. */
 static struct entry make_conflict(const struct region_state *s, uint32_t group,
                                   const struct entry *stored, const struct entry *lost,
                                   const struct entry *won, uint64_t winner, const char *why,
@@ -141,14 +144,16 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
     struct entry write = *lost;
     struct arena arena;
     bool revoked = why && !strcmp(why, "revoked");
-    /* Revoked versions must not decrypt, so only the conflict keeps them. */
+    /* Revoked versions of a transit key must no longer decrypt. So save them only in the conflict,
+     * and not in the key ring. */
     bool revoked_key = s->failover_rules && revoked && keyring_is_transit(lost->key);
     bool may_exist = s->failover_rules && !won->there && deletion_may_be_undone(s, group, lost);
     if (nothing_lost(lost, won) || (!revoked_key && keyring_keep_loser(s, lost, won)) ||
         takes_effect(s, group, lost, won) ||
         (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won, may_exist)))
         return;
-    /* Regions can have different local values for one key, and each needs its own id. */
+    /* Several regions can have had different local values for this key, and each value needs its
+     * own conflict id. */
     if ((!why || !lost->hlc) && reshare_was_local(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);

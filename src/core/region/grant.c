@@ -1,5 +1,6 @@
-/* Finds and removes the grants in an entry's value (grant.h). One function for each kind of value
- * does both: it passes every grant to keeps(), and encodes the value without those refused. */
+/* Lists and removes the grants in an entry's value (grant.h). Each kind of value has one function
+ * for both tasks. It passes every grant to keeps(), and encodes the value without the grants for
+ * which keeps() returned false. */
 #include "core/region/grant.h"
 #include "base/siphash.h"
 #include "core/account/account.h"
@@ -22,15 +23,15 @@ enum grant_kind {
 
 struct grants {
     VEC(uint64_t) ids;
-    VEC(uint64_t) destroyed; /* the ids that a secret's destroyed or deleted versions had */
+    VEC(uint64_t) destroyed; /* grant ids of a secret's destroyed or deleted versions */
     uint64_t password_id;    /* 0 if the entry has no password */
-    struct span password;    /* its hash */
+    struct span password;    /* the password's hash */
 };
 
 struct walk {
     struct arena *arena;
-    const struct map *revoked; /* NULL while listing */
-    struct grants *found;      /* NULL while removing */
+    const struct map *revoked; /* the grants to remove; NULL when listing grants */
+    struct grants *found;      /* receives the grants; NULL when removing grants */
     struct buf out;
     bool changed, deletions;
 };
@@ -54,7 +55,8 @@ static bool keeps(struct walk *w, uint64_t id)
     return !revoked;
 }
 
-/* Returns the password hash that remains after all changes that replaced this one. */
+/* Follows the recorded password changes that start from `hash`, and returns the final password
+ * hash. */
 static struct span walk_password(struct walk *w, struct span hash)
 {
     uint64_t id = grant_id(PASSWORD, hash, SPAN_NONE);
@@ -143,7 +145,7 @@ static void walk_account(struct walk *w, struct span value)
     account_write(&a, &w->out);
 }
 
-/* An AppRole, a secret ID, or a role or user of another Vault auth method. */
+/* Visits the grants of an AppRole, a secret ID, or a role or user of another Vault auth method. */
 static void walk_vault_record(struct walk *w, struct span value)
 {
     char why[JSONR_WHY_MAX];
@@ -166,7 +168,8 @@ static void walk_vault_record(struct walk *w, struct span value)
     json_decref(record);
 }
 
-/* The time distinguishes a version from one with the same number in a recreated secret. */
+/* Returns the grant id of a secret's version. The id includes the version's time, because a
+ * recreated secret reuses version numbers. */
 static uint64_t version_id(enum grant_kind kind, const struct secret_version *v)
 {
     uint8_t time[8];
@@ -176,7 +179,8 @@ static uint64_t version_id(enum grant_kind kind, const struct secret_version *v)
                    SPAN_NONE);
 }
 
-/* The clock that deleted the version may be ahead of the one that gave the entry its time. */
+/* True if the version is deleted at time_ms, or at the secret's last update if that is later. The
+ * clock that timed the deletion may be ahead of the clock that supplied time_ms. */
 static bool is_deleted(const struct secret *s, const struct secret_version *v, int64_t time_ms)
 {
     return secret_deleted(v, time_ms > s->updated_ms ? time_ms : s->updated_ms);
@@ -270,8 +274,9 @@ bool grants_are_of_identity(uint8_t space, struct span key)
                                   span_starts(key, SPAN("confman/vault/secret-id/"))));
 }
 
-/* Returns false if the entry's existence is revoked. That of root never is, as nobody could repair
- * the damage. Nor is a secret's, whose removal must spare the versions that another home added. */
+/* Visits the entry's grants. Returns false if the entry must be deleted because its existence is
+ * revoked. That never applies to root, because nobody could repair the damage. It never applies to
+ * a secret either, because versions that another home region added must survive. */
 static bool walk_entry(struct walk *w, const struct entry *e)
 {
     int row = row_of(e->space, e->key);
@@ -354,7 +359,9 @@ void grants_compare(const struct entry *before, const struct entry *after, bool 
     struct map old, kept, destroyed;
     bool exists = after->there == THERE_VALUE;
     struct entry earlier = *before;
-    earlier.time_ms = after->time_ms; /* a version that has expired since is no revocation */
+    /* Evaluate both entries at the same time, so that a version that merely expired does not count
+     * as revoked. */
+    earlier.time_ms = after->time_ms;
     list(&earlier, deletions && exists, arena, &was);
     list(after, deletions, arena, &is);
     index_ids(&old, was.ids.items, was.ids.n, arena);
@@ -370,7 +377,7 @@ void grants_compare(const struct entry *before, const struct entry *after, bool 
             (!replaced || is.password_id))
             changed(context, id, true, replaced ? is.password : SPAN_NONE);
         if (id == GRANT_EXISTS && !exists)
-            break; /* this implies all the rest */
+            break; /* deleting the entry revokes all its other grants too */
     }
     for (size_t i = 0; i < is.ids.n; i++)
         if (!map_get(&old, is.ids.items[i]))
@@ -434,8 +441,9 @@ struct span region_restorable_value(const struct region_state *s, const struct r
     return e.value;
 }
 
-/* The conflict cannot tell whether a credential was revoked: its tombstone may have been dropped,
- * and the text of a policy does not show whether an edit has narrowed it. */
+/* Assume the worst for credentials and policies, because the conflict does not show whether access
+ * was revoked. The tombstone may have been dropped, and a policy's text does not show whether an
+ * edit reduced access. */
 bool region_restore_may_undo_revocation(const struct region_conflict *c)
 {
     int row = row_of(c->space, c->key);

@@ -94,7 +94,8 @@ enum {
     REGION_OPS_BYTES_MAX = 29 << 20,
 };
 
-struct region_held { /* a prefix whose home is the writer, and the home's generation */
+/* A prefix whose home is the writing region, and how often that home has moved. */
+struct region_held {
     struct span prefix;
     uint64_t turn;
 };
@@ -168,8 +169,8 @@ struct region_state;
  * The vector is empty if the group is unknown or s is NULL (the machine has no region table).
  */
 const struct region_vector *region_applied_vector(const struct region_state *s, uint32_t group);
-/* Returns the records whose writes a client may have read. During anti-entropy, these are more than
- * the applied ones. */
+/* Returns the version vector of the records whose writes a client may have read. During
+ * anti-entropy it can be ahead of the applied vector. */
 struct region_vector region_visible_vector(const struct region_state *s, uint32_t group,
                                            struct arena *arena);
 /* Returns the version vector of the records that every region of the group has. Tombstones from
@@ -181,9 +182,10 @@ uint64_t region_last_chain_hash(const struct region_state *s, uint32_t group, ui
 const struct region_vector *region_vector_seen_by(const struct region_state *s, uint32_t group,
                                                   uint64_t origin);
 uint64_t region_last_hlc(const struct region_state *s);
-/* Returns the cluster id that the last command with one carried, or 0. */
+/* Returns the cluster id most recently carried by a region command, or 0. */
 uint64_t region_cluster_id(const struct region_state *s);
-size_t region_tombstones(const struct region_state *s); /* those that wait for other regions */
+/* Returns the number of tombstones that are kept until other regions have them. */
+size_t region_tombstones(const struct region_state *s);
 
 /* A record that the last command applied, whether written in this region or another. */
 struct region_written {
@@ -234,11 +236,12 @@ int64_t region_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t 
 uint64_t region_vector_reset_count(const struct region_state *s);
 /* True while the group is catching up, so that its keys may not match its version vector. */
 bool region_is_catching_up(const struct region_state *s, uint32_t group);
-/* True if this region was added to the regions of the key's prefix, and has not yet received all
- * the keys that they had. */
+/* True if the key's prefix is newly shared with this region, which has not yet received all of its
+ * existing keys. */
 bool region_awaits_copy(const struct region_state *s, struct span key);
-/* Returns why this region's copy of the configs must not be passed on, or ERR_OK. A removed region
- * deletes its copy (ERR_REGION_ABSENT), and a new one has only a part (ERR_REGION_JOINING). */
+/* Returns ERR_OK if this region has a complete copy of the configs that it can pass on. Returns
+ * ERR_REGION_ABSENT if the region was removed and deletes its copy, or ERR_REGION_JOINING if it is
+ * new and still copying. */
 enum err region_check_config_copy(const struct region_state *s) MUST_CHECK;
 /* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. Entries copied
  * by anti-entropy are discarded if their source region is lost, and their keys then need the
@@ -312,7 +315,8 @@ struct span region_restorable_value(const struct region_state *s, const struct r
  * that was revoked or destroyed. */
 bool region_restore_may_undo_revocation(const struct region_conflict *c);
 
-/* True for the key of a tombstone that only replicates a revocation, and is no write of a user. */
+/* True for the key of a revocation marker: an internal tombstone that replicates a revocation
+ * (revocation.c). Users never write such keys. */
 bool region_is_revocation_marker(struct span key);
 
 /* ---- where a request may write: machine_region_verdict ---- */

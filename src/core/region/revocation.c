@@ -1,15 +1,17 @@
-/* Makes a revocation win against a concurrent write of another home.
+/* Makes a revocation win against a concurrent write by another home region.
  *
- * Entries are merged whole, so a write that loses would take its revocations with it. Therefore
- * each revoked grant (grant.h) is also replicated as a marker: the tombstone of a key that never
- * exists. Markers travel in records and by anti-entropy, and are dropped like other tombstones,
- * when no concurrent write can arrive any more.
+ * A conflict is resolved for the whole entry, so the revocations in a losing write would be lost.
+ * Therefore each revoked grant (grant.h) is also replicated as a marker: the tombstone of a key
+ * that never exists. Markers travel in records and by anti-entropy. Like other tombstones, they are
+ * dropped once no concurrent write can arrive.
  *
- * If an entry has a grant whose marker its writer had not seen, the home writes the entry again
- * without the grant. That is an ordinary write, so regions converge whatever the order of
- * arrival. The marker of a deleted Vault mount or AppRole also applies to the keys below it
- * (parent.h), which the home then deletes. A marker may also hold a restriction of a Vault record
- * (restriction.h), which the home applies. */
+ * If an entry has a revoked grant and its writer had not seen the marker, the home region rewrites
+ * the entry without the grant. That is an ordinary write, so regions converge in any order of
+ * arrival.
+ *
+ * The marker of a deleted Vault mount or AppRole makes the home region delete the keys below it too
+ * (parent.h). A marker may also hold a restriction of a Vault record (restriction.h), which the
+ * home region applies. */
 #include "base/format.h"
 #include "core/mount/mount.h"
 #include "core/policy/policy.h"
@@ -18,13 +20,16 @@
 #include "core/region/parent.h"
 #include "core/region/restriction.h"
 
-enum { MARKER_BYTES_MAX = 256 << 10 }; /* of the markers in one record, beyond the first */
+/* Size limit for the revocation markers in one record. The first marker is always included. */
+enum { MARKER_BYTES_MAX = 256 << 10 };
 
-/* Added to the space of a marker that says the opposite: its grant was deliberately given again. */
+/* Flag in a marker's `space`: the marker records that a revoked grant was deliberately given
+ * again. */
 enum { REGRANTED = 0x80 };
 
-/* A marker's key is the prefix, the entry's space and sized key, the grant's id, the revoking
- * region's origin, and the new password hash or the restriction, if any. */
+/* A decoded revocation marker. Its key consists of the marker prefix, the entry's space, the
+ * entry's length-prefixed key, the grant id and the revoking region's writer id. A new password
+ * hash or a restriction may follow. */
 struct marker {
     uint8_t space;
     struct span key; /* empty for the deletion of a role, which applies to all users */
@@ -83,7 +88,8 @@ static void collect_item(void *context, struct alloc *alloc, struct non_kv_item 
     VEC_PUSH(&items->list, alloc, x);
 }
 
-/* Appends the markers of one entry; with `grant`, only those of that grant. */
+/* Appends the revocation markers of one entry. If `grant` is not NULL, appends only the markers for
+ * that grant. */
 static void find_markers(const struct region_state *s, uint8_t space, struct span key,
                          const uint64_t *grant, struct items *out)
 {
@@ -154,9 +160,11 @@ struct change {
     const struct entry *entry;
 };
 
-/* A grant that is given again no longer needs its markers, and they must not be replicated again if
- * this region is expelled. The markers of a deleted role stay for the other users. The marker of a
- * deletion stays too: a recreated entry is a different one, without the old password or keys. */
+/* Handles a grant that is given again after a revocation. Its revocation markers are obsolete, and
+ * must not be replicated again if this region is expelled.
+ *
+ * Two kinds of marker are kept. That of a deleted role still applies to other users. That of a
+ * deleted entry still applies, because a recreated entry must not get the old password or keys. */
 static void note_grant(struct region_state *s, const struct entry *e, uint64_t id)
 {
     struct items found = { 0 };
@@ -183,9 +191,10 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
                    &(struct marker){ .space = REGION_USER, .grant = grant_of_role(c->entry->key) });
 }
 
-/* A restriction's id is the write's timestamp with its high byte first, so that an entry's
- * restrictions are applied, and replicated again, in the order of their writes. A write that
- * lifts one keeps its marker, because the rest of the restriction must survive an expulsion. */
+/* Prepares the revocation markers for a write that reduces a Vault record's access (a restriction).
+ * The id is the write's timestamp in big-endian order, so that restrictions are applied and
+ * replicated again in write order. A later write that lifts part of a restriction does not remove
+ * the marker, because the rest must survive if this region is expelled. */
 static void note_restrictions(struct region_state *s, const struct entry *before,
                               const struct entry *after, struct arena *arena)
 {
@@ -210,7 +219,8 @@ static void note_restrictions(struct region_state *s, const struct entry *before
         add_marker(s, &m);
 }
 
-/* This marker goes first, so that it is in the same record as the deletions that it covers. */
+/* Adds the revocation marker of a deleted parent (parent.h) before all other markers, so that it is
+ * in the same record as the deletions that it covers. */
 static void add_parent_marker(struct region_state *s, struct parent p)
 {
     add_marker(s, &(struct marker){ REGION_KEY, p.key, p.grant, SPAN_NONE });
@@ -240,8 +250,8 @@ void revocation_note_change(struct region_state *s, const struct entry *before,
     arena_close(&arena);
 }
 
-/* The markers come first, so that a receiver has them when it compares the entries. Those that do
- * not fit follow in further records. */
+/* Revocation markers precede the other operations, so that a receiver has them when it resolves
+ * conflicts. Markers that do not fit follow in further records. */
 void revocation_write_record(struct region_state *s, uint64_t hlc, const struct region_op *ops,
                              size_t n, const struct region_write_info *about)
 {
@@ -299,11 +309,12 @@ static bool was_unseen(const struct region_state *s, const struct entry *e,
            !entry_is_in_vector(marker, region_vector_seen_by(s, AUTH_GROUP, e->origin));
 }
 
-/* True if the marker applies to e, because e's writer had not seen it.
+/* True if the revocation marker applies to e, because e's writer had not seen it.
  *
- * A writer's vector can overstate what it had seen: it may be that of a later record, or include
- * records that were still being copied. So it counts only for a marker that is stable, which the
- * writer may have dropped. A writer that still had the marker has left one of its own. */
+ * The writer's version vector can overstate what it had seen: the vector may come from a later
+ * record, or include records that were still being copied. So the vector is trusted only for a
+ * marker that all regions have, which the writer may have dropped. For any other marker, a writer
+ * that had seen it would have left a REGRANTED marker. */
 static bool applies(const struct region_state *s, const struct entry *e, const struct entry *marker,
                     uint64_t grant, const struct region_vector *before)
 {
@@ -326,11 +337,12 @@ static void find_parent_markers(const struct region_state *s, const struct entry
     arena_close(&arena);
 }
 
-/* True if e was written without knowledge of its parent's deletion, whose marker is then `cause`.
+/* True if e was written without knowledge that its Vault mount or AppRole was deleted. Sets `cause`
+ * to that deletion's marker.
  *
- * In doubt, e stays. Regions of older releases leave no marker when they write below a parent that
- * was created again, and a wrong guess would delete their secrets. An entry that was copied ahead
- * of its record is judged when that record arrives, since its writer's vector is unknown before. */
+ * Returns false when in doubt. Older releases leave no marker when they write below a recreated
+ * parent, and a wrong guess would delete their secrets. An entry that anti-entropy copied early is
+ * checked when its record arrives, because its writer's version vector is unknown until then. */
 static bool is_orphan(const struct region_state *s, const struct entry *e,
                       const struct region_vector *before, struct entry *cause)
 {
@@ -361,10 +373,10 @@ bool revocation_deletes_child(const struct region_state *s, const struct entry *
     return deletes;
 }
 
-/* The name of a deleted Vault policy must stay reserved, or its tokens would get the permissions of
- * a role with that name. The reserving key holds the policy's last text, which keeps restricting
- * them (node/vault/policy.c). The deleting region's own write of that key may have been discarded
- * in an expulsion, or have an older text. */
+/* Writes the key that reserves a deleted Vault policy's name. Without it, the policy's tokens would
+ * get the permissions of a role with that name. The key holds the policy's last text, which keeps
+ * restricting those tokens (node/vault/policy.c). The deleting region wrote the key too, but that
+ * write may have an older text, or may have been discarded when the region was expelled. */
 static void reserve_policy_name(struct region_state *s, const struct entry *deletion,
                                 struct span last_text)
 {
@@ -413,7 +425,8 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
     revocation_write_record(s, next->hlc, &op, 1, &about);
 }
 
-/* True if nothing is left of a secret that was removed, except for the settings it had then. */
+/* True if e is a removed secret that has no versions left, and whose settings have not changed
+ * since the removal. */
 static bool is_removed_secret(const struct region_state *s, const struct entry *e,
                               const struct map *revoked, struct arena *arena)
 {
@@ -421,9 +434,9 @@ static bool is_removed_secret(const struct region_state *s, const struct entry *
            map_get(revoked, grant_of_secret_settings(e, arena));
 }
 
-/* Removes from e the grants that its own markers revoke, and returns true if there were any.
- * `cause` is then the newest of those markers. If `foresee` is set, the markers that an expelled
- * region has yet to replicate again count too. */
+/* Removes from e the grants that e's revocation markers revoke. If there were any, returns true and
+ * sets `cause` to the newest such marker. With `foresee`, it also uses markers that an expelled
+ * region has yet to replicate again. */
 static bool remove_revoked(const struct region_state *s, struct entry *e,
                            const struct region_vector *before, bool foresee, struct arena *arena,
                            struct entry *cause)
@@ -528,12 +541,12 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
         return;
     arena_open_small(&arena, s->alloc);
     bool changed = remove_revoked(s, &next, before, false, &arena, &cause);
-    /* The conflict of a secret must not keep the very versions that were destroyed. */
+    /* For a secret, store the conflict without the destroyed versions. */
     struct entry lost = e;
     if (is_secret(&e))
         lost.value = next.value;
     bool orphan = is_orphan(s, &e, before, &cause);
-    /* A mount that is deleted here also loses the keys that its own writer gave it. */
+    /* If this deletes a mount, the keys that the mount's writer stored below it are deleted too. */
     struct parent deleted = { key, parent_is_store(key) ? GRANT_CONTENTS : GRANT_EXISTS };
     if (orphan) {
         next.there = THERE_DELETED;
@@ -574,7 +587,8 @@ static void create_key(struct region_state *s, struct span key, const char *valu
         overwrite(s, &(struct entry){ .key = key }, &e, cause);
 }
 
-/* Repeats the first tuning of a built-in auth method, whose keys were discarded in an expulsion. */
+/* Reapplies a restriction to a built-in auth method that has no mount record. The record from its
+ * first tuning was discarded when the writing region was expelled. */
 static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
 {
     struct entry e = mount_marker_built_in_record(s, key, arena), next = e, cause = { 0 };
@@ -601,7 +615,8 @@ static void enforce_on_mount(struct region_state *s, struct span key,
     arena_close(&arena);
 }
 
-/* Removed items stay readable until the next command, so the lists remain valid. */
+/* Enforces one revocation marker on all entries that it covers. The collected items stay valid
+ * meanwhile, because removed items are not freed until the next command. */
 static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
                            const struct region_vector *before)
 {
@@ -624,7 +639,8 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
     VEC_CLOSE(&users.list, s->alloc);
 }
 
-/* A drained home enforces revocations too, since nobody else can. */
+/* True if this is the home region, which enforces revocations. That holds even if an operator has
+ * stopped its writes, because no other region can enforce them. */
 static bool is_home(const struct region_state *s)
 {
     uint8_t may = region_place(s->table, REGION_OWN_RULE).may;
@@ -638,8 +654,10 @@ static bool has_grant(const struct region_state *s, struct restriction_check *c,
                                 : grants_include(c->entry, m->grant, s->cascade_rules, s->alloc);
 }
 
-/* The writer of e may have dropped a marker that is not stable here yet, and then granted again
- * without leaving one of its own. Adds that marker, while the writer's vector is that of e. */
+/* Adds the REGRANTED markers that a received entry e lacks. Its writer may have dropped a
+ * revocation marker that we still have, and so gave the grant again without marking it. Call it
+ * before the writer's next record is applied, because it uses the writer's version vector as of
+ * e. */
 static void note_received_grants(struct region_state *s, const struct entry *e)
 {
     const struct region_vector *seen = region_vector_seen_by(s, AUTH_GROUP, e->origin);
@@ -660,8 +678,9 @@ static void note_received_grants(struct region_state *s, const struct entry *e)
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-/* Whatever was applied before the record was written without knowledge of the record's markers,
- * unless anti-entropy had copied them earlier. */
+/* Enforces the revocation markers in a newly applied record. All entries applied before the record
+ * count as written without knowledge of those markers, unless anti-entropy had copied the markers
+ * earlier. */
 static void enforce_new_markers(struct region_state *s, uint64_t origin,
                                 const struct region_record *r)
 {
@@ -700,9 +719,10 @@ void revocation_on_record(struct region_state *s, uint64_t origin, const struct 
         enforce_new_markers(s, origin, r);
 }
 
-/* A region whose disk was rolled back also discards records that the others have applied. They may
- * have enabled such a record's mount again, and a new marker would delete all that it holds.
- * They may also have lifted its restriction. */
+/* The marker of a disabled mount or of a restriction is replicated again only if the other regions
+ * never accepted its record. After a disk rollback, accepted records are discarded too. The other
+ * regions may since have lifted the restriction or enabled the mount again, and a new marker would
+ * delete the mount's data. */
 bool revocation_outlives_record(const struct region_state *s, struct span marker)
 {
     struct entry e = entry_find(s, REGION_KEY, marker);

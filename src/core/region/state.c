@@ -156,8 +156,8 @@ static void drop_hashes(struct region_state *s, struct hash_run *run, uint64_t l
     memmove(run->hashes.items, run->hashes.items + n, run->hashes.n * sizeof(uint64_t));
 }
 
-/* A region that has been cut off for long is near the stable vector, and needs the oldest hashes.
- * It holds that vector back, so the other regions need the newest ones. */
+/* Keeps both the oldest and the newest hashes of unconfirmed records. A region that has long been
+ * cut off is still near the oldest such record, while the other regions are near the newest. */
 void state_keep_own_hash(struct region_state *s, struct row *row, uint64_t number)
 {
     bool full = row->newest.hashes.n || row->oldest.hashes.n >= OWN_HASHES_MAX;
@@ -292,14 +292,16 @@ int64_t region_find_request_revision(const struct region_state *s, const uint8_t
     return m ? m->revision : 0;
 }
 
-/* A conflict does not name its request, so it is recognized by the time of the write. If the
- * store still has the request's revision, it distinguishes requests in the same millisecond. */
+/* True if the stored conflict may come from the request m. Conflicts have no request id, so they
+ * are matched by the time of the write. Requests in the same millisecond are distinguished by
+ * revision, unless that revision was compacted. */
 static bool may_be_conflict_of(const struct region_state *s, const struct request_memo *m,
                                const struct kv_version *stored, struct arena *arena)
 {
     struct region_conflict c;
     const struct kv_version *v;
-    /* A write that lost to a concurrent one took effect first, and was then overwritten. */
+    /* Ignore conflicts with the reason "concurrent": such a write did take effect, and was then
+     * overwritten. */
     if (region_conflict_decode(kv_value(stored), arena, &c) != ERR_OK ||
         c.lost.time_ms != m->at_ms || span_is(c.why, "concurrent"))
         return false;
@@ -311,8 +313,9 @@ static bool may_be_conflict_of(const struct region_state *s, const struct reques
 static bool has_conflict_at(const struct region_state *s, const struct request_memo *m,
                             int64_t revision, struct arena *arena)
 {
-    /* Conflicts are sorted by the loser's timestamp. That comes from the leader's clock, and the
-     * time of a write from the clock of the member that proposed it. */
+    /* Search with a margin for clock skew. Conflicts are sorted by the losing write's timestamp,
+     * which comes from the leader's clock. The request's time comes from the member that proposed
+     * it. */
     enum { SKEW_MS = 60000, PAGE = 1000 };
     uint64_t first = m->at_ms > SKEW_MS ? region_hlc(m->at_ms - SKEW_MS) : 0;
     struct span time = arena_format_span(arena, "%lld", (long long)m->at_ms);
@@ -336,7 +339,8 @@ bool region_request_may_have_lost(const struct region_state *s, const uint8_t *i
                                   struct arena *arena)
 {
     const struct request_memo *m = find_request(s, id);
-    /* The request's own revision may still have a conflict that was discarded since. */
+    /* Also search at the request's own revision, because the conflict may have been deleted
+     * since. */
     return m && (has_conflict_at(s, m, kv_revision(s->kv), arena) ||
                  has_conflict_at(s, m, m->revision, arena));
 }
@@ -380,7 +384,8 @@ bool region_awaits_copy(const struct region_state *s, struct span key)
     const struct region_rule *rule = s ? table_find_rule(s->table, key) : NULL;
     if (!rule || !state_in_group(s, rule->group))
         return false;
-    /* A region that catches up after an outage or a restore has a copy, although an old one. */
+    /* Only a region without any applied records lacks a copy. One that is catching up after an
+     * outage or a restore has an old copy. */
     if (regions_is_joining(s->table, rule->group) && !s->groups[rule->group].applied.n)
         return true;
     return rule->previous_group && !state_in_group(s, rule->previous_group) &&

@@ -5,7 +5,7 @@
 #include "core/region/command.h"
 #include "core/region/region.h"
 
-/* confman's own prefix; users and roles replicate like it. */
+/* The prefix of confman's own keys. Users and roles are replicated under the same rule. */
 #define REGION_OWN_RULE SPAN("confman/")
 
 struct region_state *region_state_open(struct alloc *alloc, struct kv *kv, struct auth *auth,
@@ -14,43 +14,56 @@ void region_state_close(struct region_state *s); /* also closes its table; s may
 /* Releases the output of the previous command. */
 void region_command_begin(struct region_state *s);
 
-/* Enables the rules that members below MACHINE_LEVEL_RECOVERY lack. The entries that a comparison
- * overwrites are kept, and so are conflicts when the region leaves. A lost transfer of a bounded
- * counter's share is a conflict. A repair also compares types and versions. REGION_DO_GOSSIP and
- * REGION_DO_ENTRY use `number`, and REGION_DO_ORIGIN uses `chain` and lists the records that may
- * be in both histories. A restored region trusts its own records. Call before each
- * region_execute_command. */
+/* Enables the behavior added in cluster version MACHINE_LEVEL_RECOVERY. Call before each
+ * region_execute_command.
+ *
+ * Entries that anti-entropy overwrites are saved. Conflicts are kept when the region leaves the
+ * federation. A lost transfer of a bounded counter's share becomes a conflict. A repair also
+ * compares types and versions. A restored region trusts its own records.
+ *
+ * REGION_DO_GOSSIP and REGION_DO_ENTRY use `number`. REGION_DO_ORIGIN uses `chain`, and lists the
+ * records that may exist on both sides of a fork. */
 void region_set_recovery_rules(struct region_state *s, bool enabled);
-/* Enables the rules that members below MACHINE_LEVEL_REVOCATIONS lack. A conflict with the reason
- * "revoked" names the region that revoked, instead of the home that enforced it. A region that
- * leaves keeps its service accounts and logouts. Call before each region_execute_command. */
+/* Enables the behavior added in cluster version MACHINE_LEVEL_REVOCATIONS. Call before each
+ * region_execute_command.
+ *
+ * A conflict with the reason "revoked" names the revoking region, not the home region that enforced
+ * the revocation. A region that leaves the federation keeps its service accounts and logouts. */
 void region_set_revocation_rules(struct region_state *s, bool enabled);
-/* Enables the rules that members below MACHINE_LEVEL_CASCADE lack. The deletion of a Vault mount or
- * AppRole revokes what another home wrote below it. The deletion of a secret's version is a
- * revocation too. Call before each command that may write shared keys. */
+/* Enables the behavior added in cluster version MACHINE_LEVEL_CASCADE. Call before each command
+ * that may write shared keys.
+ *
+ * Deleting a Vault mount or AppRole also deletes the keys that another home region concurrently
+ * wrote below it. Deleting a secret's version counts as a revocation. */
 void region_set_cascade_rules(struct region_state *s, bool enabled);
-/* Enables the rules that members below MACHINE_LEVEL_VAULT_MERGE lack. Narrowing a Vault role is a
- * revocation (restriction.h), a revoked Vault policy leaves its last text, and the bookkeeping keys
- * of the mount table get no conflicts. Call before each command that may write shared keys. */
+/* Enables the behavior added in cluster version MACHINE_LEVEL_VAULT_MERGE. Call before each command
+ * that may write shared keys.
+ *
+ * Reducing a Vault role's access counts as a revocation (restriction.h). The last text of a revoked
+ * Vault policy is kept. No conflicts are stored for the mount table's bookkeeping keys. */
 void region_set_vault_rules(struct region_state *s, bool enabled);
-/* Enables the rules that members below MACHINE_LEVEL_REWINDS lack. A home that wrote after its disk
- * was rolled back renumbers those writes, and one that may have lost writes starts an era (era.h).
- * A discarded deletion is a conflict if the value may come back. Tombstones are held while a region
- * is removed (extra.c). The chain hashes of unconfirmed own records are kept, and a missing one
- * counts as a fork (beat.c). Call before each command that may write shared keys. */
+/* Enables the behavior added in cluster version MACHINE_LEVEL_REWINDS. Call before each command
+ * that may write shared keys.
+ *
+ * A home region that wrote after a disk rollback gives those writes new version numbers. A home
+ * region that may have lost writes starts a new range of version numbers (era.h). A discarded
+ * deletion becomes a conflict if the deleted value may reappear. Tombstones are kept longer while a
+ * region is removed (extra.c). This region keeps the chain hashes of its unconfirmed records, and
+ * treats a missing hash as a fork (beat.c). */
 void region_set_rewind_rules(struct region_state *s, bool enabled);
 /* Enables the rules of cluster version 18, which docs/internals/invariants.md lists. Call before
  * each command that may write shared keys. */
 void region_set_failover_rules(struct region_state *s, bool enabled);
-/* The same for cluster version 20: eras survive every change of a prefix's rule, and a mount's
- * lowered TTLs follow the mount. */
+/* Enables the behavior added in cluster version 20. Version number ranges (era.h) survive every
+ * change of a prefix's sharing rule, and a mount's lowered TTLs apply even if the mount has moved.
+ * Call before each command that may write shared keys. */
 void region_set_era_rules(struct region_state *s, bool enabled);
 /* The same for cluster version 21: a conflict omits a secret's destroyed versions, and the notes on
  * resolved conflicts get no conflicts. */
 void region_set_conflict_rules(struct region_state *s, bool enabled);
 
-/* Returns the user whose deletion the last command learned of by a comparison, or an empty span.
- * If the user was created again, the comparison shows no other trace of the deletion. */
+/* Returns the user whose deletion the last command received through anti-entropy, or an empty span.
+ * If the user has been recreated, this is the only sign of the deletion. */
 struct span region_deleted_user(const struct region_state *s);
 
 struct region_done {
@@ -60,7 +73,8 @@ struct region_done {
 };
 struct region_done region_execute_command(struct region_state *s, const struct region_command *c,
                                           int64_t now_ms, struct arena *arena);
-/* Returns the error that executing a RULE or UNSHARE change would, and changes nothing. */
+/* Validates a REGION_CHANGE_RULE or REGION_CHANGE_UNSHARE without applying it, and returns its
+ * error. */
 struct region_change;
 enum err region_check_rule_change(struct region_state *s, const struct region_change *c,
                                   struct arena *arena) MUST_CHECK;

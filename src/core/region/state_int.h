@@ -13,12 +13,12 @@ enum {
     ROW_BITS = 16,
     ROWS_MAX = 1 << ROW_BITS,
     OWN_HASHES_MAX = 1 << 16,
-    HASH_RUN_MAX = OWN_HASHES_MAX + 8192, /* the extra room lets old hashes go in batches */
+    HASH_RUN_MAX = OWN_HASHES_MAX + 8192, /* the slack lets old hashes be dropped in batches */
     AUTH_GROUP = 1,                       /* the replication group that carries users and roles */
     AUTH_LIST = 0, /* index in `groups` of the list of users and roles; no real group has id 0 */
 };
 
-/* Added to the space of an item that holds an overwritten entry (hidden.c). */
+/* Flag in an item's `space`: the item saves an entry that anti-entropy overwrote (hidden.c). */
 enum { SPACE_HIDDEN = 0x80 };
 
 /* What happens to the entries (keys, users, roles) of an abandoned branch, that is, of records that
@@ -47,15 +47,18 @@ struct hash_run {
  * records with equal numbers stay distinct. */
 struct row {
     uint64_t origin, chain;
-    /* The records that the writer had seen. If `fate` is FATE_REISSUE: the discarded records that
-     * the surviving history may contain too, which get FATE_REVIEW instead. */
+    /* The records that the writer had seen.
+     *
+     * If `fate` is FATE_REISSUE, this instead names the discarded records that may also be in the
+     * surviving history. Those records are treated as FATE_REVIEW. */
     struct region_vector seen;
     struct tail ahead; /* the furthest record whose writes were copied here by anti-entropy */
     uint64_t cut;      /* records after this number were discarded, if `fate` is nonzero */
     /* The newest record whose tombstones this region has dropped, if `fate` is zero. */
     uint64_t forgotten;
-    /* The chain hashes of this region's own records that are not stable yet. They reveal a
-     * rolled-back disk even if the outbox is lost. `newest` is used once `oldest` is full. */
+    /* The chain hashes of this region's own records that some region has not confirmed yet. They
+     * reveal a disk rollback even if the on-disk replication log is lost. `newest` is used once
+     * `oldest` is full. */
     struct hash_run oldest, newest;
     uint32_t group;
     uint8_t fate;
@@ -82,7 +85,7 @@ struct non_kv_item {
 
 struct group {
     struct region_vector applied, stable;
-    VEC(uint32_t) rows; /* indexes of the rows that are not abandoned */
+    VEC(uint32_t) rows; /* indexes in region_state.rows of the streams that were not discarded */
     struct non_kv_item *first, *last;
     bool unswept; /* some tombstones may have reached all regions, and can be dropped */
     /* Some entries may come from discarded records, so this region must not serve as an
@@ -161,7 +164,8 @@ uint64_t state_find_own_hash(const struct row *row, uint64_t number);
 void state_drop_own_hashes(struct region_state *s, struct row *row, uint64_t last);
 /* True if this region is a member of the replication group. */
 bool state_in_group(const struct region_state *s, uint32_t group);
-/* True if all records that v names are applied here, except those that are permanently lost. */
+/* True if this region has applied all records in the version vector v, except those that are
+ * permanently lost. */
 bool state_has_applied_vector(const struct region_state *s, uint32_t group,
                               const struct region_vector *v);
 /* True if records from other regions have to wait, because this region is catching up or switching
@@ -258,21 +262,22 @@ bool non_kv_item_update(struct region_state *s, struct non_kv_item *x, const str
                         struct kv_stamp stamp);
 void non_kv_item_remove(struct region_state *s, struct non_kv_item *x); /* x may be NULL */
 void non_kv_items_free_removed(struct region_state *s); /* does nothing while a snapshot is open */
-/* Drops a batch of the tombstones that every region of the group has, and of the hidden entries.
- * The group must not be catching up. */
+/* Drops a batch of the tombstones that every region of the group has, and of the overwritten
+ * entries that hidden.c saved. The group must not be catching up. */
 void state_drop_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms);
 /* Restores region_state.held for an item that was loaded from a checkpoint. */
 void non_kv_item_count_if_held(struct region_state *s, struct non_kv_item *x);
 
 /* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
 
-/* Call before a comparison replaces the local entry `here` with `theirs`. */
+/* Saves the local entry `here`, so that it can be restored if anti-entropy is aborted. Call before
+ * anti-entropy replaces it with `theirs`. */
 void hidden_keep(struct region_state *s, uint32_t group, const struct entry *here,
                  const struct entry *theirs);
 /* Call when an applied record's entry loses to the local entry `here`. */
 void hidden_keep_loser(struct region_state *s, uint32_t group, const struct entry *here,
                        const struct entry *loser);
-/* Finds the entry that a comparison replaced with `here`. */
+/* Finds the saved entry that anti-entropy overwrote with `here`. */
 bool hidden_find(const struct region_state *s, const struct entry *here, struct entry *out);
 
 /* ---- pin.c: a snapshot of one group, unaffected by later writes ---- */
@@ -314,7 +319,7 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
  * or if the conflict cannot be stored in that way. */
 bool conflict_encode_entry(const struct region_state *s, uint32_t group, const struct entry *lost,
                            const struct entry *won, struct buf *out);
-/* Stores the conflict of an entry that the home has overwritten to enforce a revocation. */
+/* Stores `lost` as a conflict, after the home region has overwritten it to enforce a revocation. */
 void conflict_add_revoked(struct region_state *s, const struct entry *lost, const struct entry *won,
                           uint64_t revoker);
 /* Stores a conflict that was received from another region. */
@@ -322,11 +327,12 @@ void conflict_store_encoded(struct region_state *s, const struct entry *e);
 
 /* ---- keyring.c ---- */
 
-/* Keeps the encryption keys of a write that lost. Returns true if nothing else is lost, so that no
- * conflict needs to be stored. */
+/* Saves the encryption keys in a write that lost a conflict. Returns true if nothing else in the
+ * write is lost, so that no conflict needs to be stored. */
 bool keyring_keep_loser(struct region_state *s, const struct entry *lost, const struct entry *won);
-/* Call when another region's write replaces an entry that its writer had seen. If it destroys
- * versions of a transit key that another home may have used, the key is kept as a conflict. */
+/* Call when another region's write `next` replaces an entry `here` that its writer had seen. If the
+ * write destroys transit key versions that a second home region may have used, `here` is saved as a
+ * conflict. */
 void keyring_keep_destroyed(struct region_state *s, const struct entry *here,
                             const struct entry *next);
 
@@ -354,56 +360,67 @@ void write_reissued_entry(struct region_state *s, uint8_t space, struct span key
 /* Returns the operation that records a forced move of the prefix to this region. */
 struct region_op era_mark_forced_move(const struct regions *r, struct span prefix,
                                       struct arena *arena);
-/* Starts an era if this region is the rule's home, and it or `earlier_home` (which may be empty)
- * may have lost writes. Call in the command that lets this region write as the home. */
+/* Starts a new range of version numbers (era.h) if writes to the rule's prefix may have been lost,
+ * by this region or by `earlier_home` (which may be empty). Does nothing unless this region is the
+ * prefix's home. Call it in the command that lets this region write as the home. */
 void era_start_after_loss(struct region_state *s, const struct region_rule *rule,
                           struct span earlier_home, int64_t now_ms);
-/* Moves an entry that is replicated again after a fork into a new era, if this is its home. */
+/* Gives an entry that is replicated again after a fork a version number from a new range (era.h).
+ * Does nothing unless this region is the key's home. */
 void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms);
-/* True if a write to e's key that arrives now may be from a time with two homes. */
+/* True if a write to e's key that arrives now may have been made while two regions both acted as
+ * its home. */
 bool era_had_two_homes(const struct region_state *s, const struct entry *e);
 
-/* What a prefix needs to keep its eras rising when its rule is replaced (reshare.c). */
+/* The state that is carried over when a prefix's sharing rule is replaced (reshare.c), so that its
+ * version numbers keep rising (era.h). */
 struct era_carry {
     struct span prefix; /* empty if there is nothing to carry over */
     uint64_t takeovers;
 };
 struct era_carry era_before_new_rule(const struct region_state *s, struct arena *arena);
 void era_after_new_rule(struct region_state *s, struct era_carry carry, int64_t now_ms);
-/* Raises the era of this home above the versions that its keys got under earlier rules. */
+/* Raises this home region's range of version numbers (era.h) above the versions that the prefix's
+ * keys got under earlier sharing rules. */
 void era_exceed_stored_versions(struct region_state *s, const struct region_rule *rule,
                                 int64_t now_ms);
-/* Does that for the prefixes that this region is about to share as their home. */
+/* Calls era_exceed_stored_versions for each prefix that this region is about to share as its
+ * home. */
 void era_resume_in_new_rules(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
 
-/* Returns the user whose deletion the stored marker e records, or an empty span. */
+/* If e is the revocation marker of a deleted user, returns the user's name. Otherwise returns an
+ * empty span. */
 struct span revocation_deleted_user(const struct region_state *s, const struct entry *e);
-/* Prepares markers for the grants that a write of this region has revoked. */
+/* Prepares a revocation marker (revocation.c) for each grant that a local write has revoked. */
 void revocation_note_change(struct region_state *s, const struct entry *before,
                             const struct entry *after);
-/* Like write_record for AUTH_GROUP, but adds the prepared markers. */
+/* Like write_record for AUTH_GROUP, but adds the markers that revocation_note_change prepared. */
 void revocation_write_record(struct region_state *s, uint64_t hlc, const struct region_op *ops,
                              size_t n, const struct region_write_info *about);
-/* True if a marker of the writer of the deletion `lost` makes the home delete `won` as well. */
+/* True if the deletion `lost` takes effect although it lost to `won`. Its writer also deleted the
+ * enclosing Vault mount or AppRole, so the home region will delete `won`. */
 bool revocation_deletes_child(const struct region_state *s, const struct entry *lost,
                               const struct entry *won);
-/* True if all that the write `lost` did to a secret is done to `won` by revocation markers. */
+/* True if revocation markers will apply every change of the losing write `lost` to the winning
+ * secret `won`. */
 bool revocation_keeps_secret_change(const struct region_state *s, const struct entry *lost,
                                     const struct entry *won);
 /* Erases from a secret that becomes a conflict the versions that another home has destroyed. */
 void revocation_erase_destroyed_versions(const struct region_state *s, struct entry *lost,
                                          struct arena *arena);
-/* True if the deletion e came with a marker, so that it takes effect even if it loses. */
+/* True if the deletion e has a revocation marker, so that it takes effect even if it loses to a
+ * concurrent write. */
 bool revocation_deletes(const struct region_state *s, const struct entry *e);
-/* True if the marker's record was discarded, and revocation_enforce_all replicates it again. */
+/* True if the revocation marker's record was discarded, but revocation_enforce_all will replicate
+ * the marker again. */
 bool revocation_outlives_record(const struct region_state *s, struct span marker);
-/* Call after applying another region's record. In the home region, removes revoked grants from the
- * entries that it concerns. */
+/* Call after applying another region's record. If this is the home region, removes revoked grants
+ * from the entries that the record affects. */
 void revocation_on_record(struct region_state *s, uint64_t origin, const struct region_record *r);
-/* Does the same for all entries. `before` is the version vector from before the anti-entropy
- * comparison that has just ended, or NULL. */
+/* In the home region, removes revoked grants from all entries. `before` is the version vector from
+ * before the anti-entropy run that has just ended, or NULL. */
 void revocation_enforce_all(struct region_state *s, const struct region_vector *before);
 
 /* ---- receive.c: applying the records of other regions ---- */
@@ -438,8 +455,8 @@ enum err merge_end_comparison(struct region_state *s, const struct region_comman
                               struct arena *arena);
 void merge_abort_comparison(struct region_state *s, uint32_t group);
 bool merge_entry_needs_repair(const struct region_state *s, const struct entry *theirs);
-/* If `here` is another region's entry that was discarded, finds the valid value that it overwrote.
- * Such entries remain when anti-entropy is aborted because its source region was lost. */
+/* If `here` is a discarded entry from another region, finds the valid value that `here` overwrote.
+ * Discarded entries remain when anti-entropy is aborted because its source region was lost. */
 bool merge_find_overwritten_value(const struct region_state *s, const struct entry *here,
                                   struct entry *out);
 bool merge_must_discard_entry(const struct region_state *s, uint32_t group,
@@ -450,9 +467,9 @@ enum err merge_apply_repair_command(struct region_state *s, const struct region_
 
 /* What this region knew before a new version of the region table took effect. */
 struct before_table {
-    uint64_t origin;     /* its own writer id */
+    uint64_t origin;     /* this region's writer id */
     uint64_t unverified; /* the result of region_sync_unverified_groups for the new table */
-    bool restored;       /* it was restored from a backup, and has written nothing since */
+    bool restored;       /* this region was restored from a backup, and has written nothing since */
 };
 /* Call when a new version of the region table takes effect. */
 void origin_on_table_changed(struct region_state *s, struct before_table before);
@@ -468,15 +485,19 @@ bool origin_has_replicated_data(const struct region_state *s);
 
 /* ---- reshare.c ---- */
 
-/* Returns the rule of a key or a CRDT part, or NULL. */
+/* Returns the sharing rule of the prefix that contains a key or a CRDT part, or NULL. */
 const struct region_rule *entry_rule(const struct region_state *s, const struct entry *e);
-/* True if e, from a record of this group, was written under an earlier rule of its prefix. */
+/* True if e, received in a record of this group, was written before its prefix's sharing rule was
+ * last replaced. */
 bool reshare_is_stale(const struct region_state *s, uint32_t group, const struct entry *e);
-/* True if every region of the prefix's earlier rule had this entry when the rule changed. */
+/* True if, when the prefix's sharing rule was replaced, all regions that shared the prefix had this
+ * entry. */
 bool reshare_was_handed_over(const struct region_state *s, const struct entry *e);
-/* Stores a stale write that has only now arrived as a conflict. */
+/* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
+ * rule was replaced. */
 void reshare_keep_late_write(struct region_state *s, const struct entry *late);
-/* After rules were replaced: moves CRDT parts to their new group, and drops what has no use. */
+/* Call after sharing rules were replaced. Moves CRDT parts to their new replication group, and
+ * drops the items that are no longer needed. */
 void reshare_regroup_items(struct region_state *s);
 void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span key, bool outdated,
                              int64_t now_ms);

@@ -1,4 +1,5 @@
-/* Names the entries that keep encryption keys, and finds the keys that a losing ring alone has. */
+/* Builds the store entries that preserve encryption keys, and finds the keys that exist only in the
+ * losing version of a key ring. */
 #include "core/secret/keyring.h"
 #include <inttypes.h>
 #include "base/check.h"
@@ -7,7 +8,8 @@
 
 #define RESERVED SPAN("confman/")
 
-/* Vault's auth methods store credentials in the form of transit keys. They encrypt nothing. */
+/* Excludes the credentials of Vault's auth methods. They are stored as transit keys, but encrypt
+ * nothing. */
 bool keyring_is_transit(struct span key)
 {
     return span_starts(key, SPAN(SECRET_TRANSIT)) &&
@@ -20,7 +22,8 @@ bool keyring_is_ring(struct span key)
            span_starts(key, SPAN(SECRET_MESH)) || keyring_is_transit(key);
 }
 
-/* No ring's name has an empty part, so two slashes end it unambiguously. */
+/* The prefix ends with two slashes. That is unambiguous, because no key ring's name has an empty
+ * path segment. */
 struct span keyring_prefix(const char *root, struct span at, struct arena *arena)
 {
     CHECK(span_starts(at, RESERVED));
@@ -61,8 +64,8 @@ bool keyring_drops_versions(struct span before, struct span after, struct arena 
     return found < was.n;
 }
 
-/* A key that was encrypted again with another root key may not be recognized. It is then kept
- * twice, which does no harm. */
+/* True if a and b are the same encryption key. It may return false for a key that was re-encrypted
+ * with another root key. That key is then saved twice, which is harmless. */
 static bool is_same_key(const struct secret_key *a, const struct secret_key *b)
 {
     return a->number == b->number && (span_equal(a->box, b->box) ||

@@ -19,8 +19,10 @@
 
 /* True if the store key holds a key ring. */
 bool keyring_is_ring(struct span key);
-bool keyring_is_transit(struct span key); /* the same, for a key of the transit engine */
-/* Returns the prefix of the entries of the ring `at`. `root` is KEYRING_KEPT or KEYRING_NEW. */
+/* Like keyring_is_ring, but true only for a key of the transit engine. */
+bool keyring_is_transit(struct span key);
+/* Returns the key prefix for the saved encryption keys of the key ring stored at `at`. `root` is
+ * KEYRING_KEPT or KEYRING_NEW. */
 struct span keyring_prefix(const char *root, struct span at, struct arena *arena);
 
 struct keyring_entry {
@@ -37,12 +39,13 @@ uint64_t keyring_fingerprint(const struct secret_key *k);
 /* True if the transit key `before` has a version that `after`, which may be empty, lacks. */
 bool keyring_drops_versions(struct span before, struct span after, struct arena *arena);
 
-/* What is lost when one value of a ring gives way to another. */
+/* What is lost when a conflict replaces one version of a key ring with another. */
 struct keyring_loss {
     struct keyring_entry keep; /* the keys that only the loser has, below KEYRING_NEW */
     bool only_keys;            /* nothing else is lost, so there is no conflict to report */
 };
-/* `won` is empty if the ring has no value afterwards, and `deleted` tells whether a deletion is the
- * reason. The deletion of a transit key destroys it on purpose, so nothing is kept then. */
+/* Computes what is lost when `won` replaces `lost` as the value of the key ring at `at`. `won` is
+ * empty if the ring has no value afterwards, and `deleted` is true if a deletion caused that.
+ * Nothing is kept of a deleted transit key, because it was destroyed on purpose. */
 struct keyring_loss keyring_loss(struct span at, struct span lost, struct span won, bool deleted,
                                  struct arena *arena);
