@@ -45,12 +45,12 @@ def read_library(part: str) -> bytes:
 
 
 def read_manual(folder):
-    """Returns the user pages, the images that they show, and contents.json with their titles."""
+    """Returns the user and details pages, their images, and contents.json with their titles."""
     root = pathlib.Path(folder).resolve()
     files, contents = {}, []
     for page in sorted(root.rglob("*.md")):
         name = page.relative_to(root).as_posix()
-        if name.startswith("internals/"):
+        if name.startswith("internals/") and not name.startswith("internals/details/"):
             continue
         text = page.read_text(encoding="utf-8")
         title = re.search(r"^# (.+)", text, re.M)

@@ -58,6 +58,8 @@ class Files(ServerTest):
     def test_the_manual(self):
         paths = [x["path"] for x in json.loads(self.ask("/ui/docs/contents.json")[2])]
         self.assertIn("reference/cli.md", paths)
+        self.assertEqual({os.path.dirname(x) for x in paths if x.startswith("internals/")},
+                         {"internals/details"})
         for path in paths:
             status, headers, body = self.ask("/ui/docs/" + path)
             self.assertEqual((status, headers["content-type"]), (200, "text/plain; charset=utf-8"))
