@@ -220,28 +220,49 @@ void help_command(const struct cli_command *c, const char *const *words, int n)
 
 /* ---- reference pages ---- */
 
+/* Prints help text as Markdown, with backticks around each --option. */
+static void page_text(const char *text)
+{
+    bool in_code = false;
+    while (*text) {
+        size_t n = strspn(text, "abcdefghijklmnopqrstuvwxyz0123456789-");
+        bool is_option = n > 2 && strncmp(text, "--", 2) == 0;
+        const char *quote = is_option && !in_code ? "`" : "";
+        if (*text == '`')
+            in_code = !in_code;
+        n = n ? n : 1;
+        printf("%s%.*s%s", quote, (int)n, text, quote);
+        text += n;
+    }
+}
+
 static void page_option(const struct cli_option *option, const char *text)
 {
     printf("- `--%s%s%s`", option->name, option->value ? " " : "",
            option->value ? option->value : "");
     if (option_letter(option->name))
         printf(", `-%c`", option_letter(option->name));
-    printf(": %s\n", text);
+    printf(": ");
+    page_text(text);
+    putchar('\n');
 }
 
 static void page_command(const struct cli_command *c)
 {
     struct selection s = select_verbs(c, NULL, 0);
     const char *usage = command_has_verbs(c) ? "" : c->verbs[0].usage;
-    printf("\n## confman %s%s%s\n\n%s.\n\n    %s\n\n", c->name, *usage ? " " : "", usage, c->text,
-           c->example);
+    printf("\n## confman %s%s%s\n\n", c->name, *usage ? " " : "", usage);
+    page_text(c->text);
+    printf(".\n\n    %s\n\n", c->example);
     if (command_has_verbs(c)) {
         puts("| verb | description |\n|---|---|");
         for (const struct cli_verb *v = c->verbs; v->usage; v++) {
             printf("| `%s ", c->name);
             for (const char *at = v->usage; *at; at++)
                 printf(*at == '|' ? "\\|" : "%c", *at);
-            printf("` | %s |\n", v->text);
+            printf("` | ");
+            page_text(v->text);
+            puts(" |");
         }
         putchar('\n');
     }
@@ -254,17 +275,17 @@ void help_markdown(const struct cli_command *const *all)
          "Generated from the tables in `src/cli/cmd` by `make docs`.\n\n"
          "These commands work with any etcd v3 server: `put`, `get`, `del`, `watch`, `txn`, "
          "`lease`, `member`, `auth`, `user`, `role` (except `grant` and `revoke`), `mirror`, "
-         "`lock`, `elect`, `alarm`, `defrag`, `hash`, `status` and `compact`. The other "
-         "commands need a confman server.\n\n"
+         "`lock`, `elect`, `alarm`, `defrag`, `hash`, `status` and `compact`. The other commands "
+         "need a confman server.\n\n"
          "Exit status: 0 done, 1 refused or not found, 2 wrong usage, 3 the server cannot be "
          "reached or did not answer in time. In JSON, keys and values are strings when they are "
          "UTF-8, else `{\"base64\": ...}`.\n\n"
-         "A verb refuses options that are not listed for it. If the option is harmless, the "
-         "verb only prints a warning. Only options that are lists accept several values.\n\n"
-         "Put `--` before an argument that starts with a dash and a letter. For a VALUE "
-         "argument, `--` is required only if the value is `-h`, `-o` or `-e`. Other values that "
-         "look like options, such as `-dry-run`, cause a warning without `--`. To pass the text "
-         "`--dry-run` as the value of an option, use an equals sign: "
+         "A verb refuses options that are not listed for it. The exception is a harmless option, "
+         "which only causes a warning. Only options that are lists accept several values.\n\n"
+         "Put `--` before an argument that starts with a dash and a letter. For a VALUE argument, "
+         "`--` is required only if the value is `-h`, `-o` or `-e`. Without `--`, any other value "
+         "that looks like an option, such as `-dry-run`, is accepted with a warning. To pass the "
+         "text `--dry-run` as the value of an option, use an equals sign: "
          "`--change-log=--dry-run`.\n\n" VALUE_SYNTAX
          " A number without a unit means seconds or bytes, unless the option says otherwise.\n\n"
          "## Options of every command\n\n"

@@ -249,7 +249,8 @@ static const struct cli_verb service_account_verbs[] = {
     { "key add NAME", VERB_WRITES, run_account, .text = "create a key, and print it once",
       .options = { &opt_key_ttl }, .would = "add a key to service account $2" },
     { "key rotate NAME", VERB_DESTROYS, run_account,
-      .text = "create a key, and revoke the previous ones", .options = { &opt_key_ttl, &opt_grace },
+      .text = "create a key, and revoke the account's previous keys",
+      .options = { &opt_key_ttl, &opt_grace },
       .would = "replace all keys of service account $2 with a new one" },
     { "key revoke NAME ID", VERB_DESTROYS, run_account, .text = "revoke a key",
       .would = "revoke key $3 of service account $2" },
@@ -260,9 +261,9 @@ const struct cli_command service_account_command = {
     .name = "service-account",
     .group = GROUP_ACCESS,
     .summary = "manage service accounts and their keys",
-    .text = "service accounts let applications authenticate with a key. key add and key rotate "
-            "print the key only once. set creates the account (the user service:NAME), or updates "
-            "only the settings that you give",
+    .text = "service accounts let applications authenticate with a key. A new key is printed only "
+            "once. The verb set creates an account, whose user is named service:NAME. For an "
+            "existing account, set changes only the settings that you give",
     .example = "confman service-account set ci --roles dev && confman service-account key add ci "
                "--key-ttl 7776000",
     .verbs = service_account_verbs,

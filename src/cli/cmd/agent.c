@@ -4,7 +4,7 @@
 
 static const struct cli_option options[] = {
     { "servers", OPTION_TEXT, "ADDRESS,...",
-      .text = "the members' --listen-consul addresses; https:// in front means TLS" },
+      .text = "the members' --listen-consul addresses; an https:// address uses TLS" },
     { "config-dir", OPTION_LIST, "DIR",
       .text = "a folder of Consul's service and check definitions (*.json, *.hcl)" },
     { "enable-local-script-checks", OPTION_FLAG,
@@ -15,7 +15,7 @@ static const struct cli_option options[] = {
       .text = "the name of this node (default: the host name). The suffix -agent is added if a "
               "member has the same name, or if the name looks like ip-10-0-0-5" },
     { "advertise", OPTION_TEXT, "IP",
-      .text = "the address of this node (default: this machine's, as a member sees it)" },
+      .text = "the address of this node (default: this machine's address, as a member sees it)" },
     { "node-meta", OPTION_LIST, "NAME=VALUE", .text = "metadata of this node" },
     { "listen", OPTION_TEXT, "ADDRESS",
       .text = "the loopback address or unix socket for Consul's HTTP API (default: "
@@ -40,10 +40,11 @@ static const struct cli_option options[] = {
       .text = "how often the cluster's catalog is compared with this host's registrations "
               "(default: 30s)" },
     { "cache-size", OPTION_SIZE, "SIZE",
-      .text = "size of the response cache for when no member is reachable; 0 for none (default: "
-              "2MiB)" },
+      .text = "size of the cache that answers requests while no member is reachable; 0 disables "
+              "the cache (default: 2MiB)" },
     { "host-whitelist", OPTION_TEXT, "NAME,...",
-      .text = "host names with a dot that clients may use for the HTTP API; * for any" },
+      .text = "host names that clients may use for the HTTP API; * allows any. Names without a dot "
+              "need not be listed" },
 };
 
 static const struct cli_verb agent_verbs[] = {

@@ -187,8 +187,9 @@ const struct cli_command validate_command = {
     .name = "validate",
     .group = GROUP_CONFIGS,
     .summary = "check a directory without a server",
-    .text = "check the files of a directory (docs/configs/directory.md): their syntax, each "
-            "definition, references, and configs against the directory's schemas",
+    .text =
+        "check the files of a directory (docs/configs/directory.md). The command checks syntax, "
+        "definitions and references, and validates configs against the directory's schemas",
     .example = "confman validate config/",
     .verbs = validate_verbs,
     .local = true,

@@ -63,7 +63,8 @@ const struct cli_command auth_command = {
     .name = "auth",
     .group = GROUP_ACCESS,
     .summary = "turn authentication on or off, and explain permissions",
-    .text = "turn authentication on or off; enable requires a user root that has the role root",
+    .text = "turn authentication on or off. Before you enable it, create the user root and grant "
+            "it the role root",
     .example = "confman auth can-i ann put app/limit --environment prod",
     .verbs = auth_verbs,
 };

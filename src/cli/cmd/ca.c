@@ -15,9 +15,10 @@ const struct cli_option opt_ca_cert = {
     "ca-cert", OPTION_TEXT, "FILE",
     .text = "the certificate (PEM) of your own CA, instead of a generated one"
 };
-const struct cli_option opt_ca_key = { "ca-key", OPTION_TEXT, "FILE",
-                                       .text = "the private key (PEM) of --ca-cert, which the "
-                                               "cluster stores" };
+const struct cli_option opt_ca_key = {
+    "ca-key", OPTION_TEXT, "FILE",
+    .text = "the private key (PEM) of --ca-cert. The cluster stores this key"
+};
 const struct cli_option opt_token_uses = { "uses", OPTION_NUMBER, "N",
                                            .text = "how many machines can join with the token "
                                                    "(default: 1)" };
@@ -199,8 +200,8 @@ const struct cli_command ca_command = {
     .name = "ca",
     .group = GROUP_OPERATIONS,
     .summary = "show and rotate the CA of the members",
-    .text = "the certificate authority that confman init created, which signs the certificates of "
-            "the members",
+    .text = "manage the cluster's certificate authority (CA), which confman init creates. The CA "
+            "signs the members' certificates",
     .example = "confman ca export ca.pem",
     .verbs = ca_verbs,
 };
@@ -302,7 +303,8 @@ static const struct cli_verb token_verbs[] = {
       .options = { &opt_token_uses, &opt_token_ttl, &opt_token_region, &opt_this_region },
       .would = "create a join token" },
     { "list", VERB_READS, token_list,
-      .text = "list the tokens, and the machines that have joined and not started" },
+      .text =
+          "list the tokens, and the machines that have joined but have not started a server yet" },
     { "revoke ID", VERB_WRITES, token_revoke,
       .text = "revoke a token, and cancel the joins of machines that used it but have not started",
       .would = "revoke join token $1" },
@@ -313,8 +315,9 @@ const struct cli_command join_token_command = {
     .name = "join-token",
     .group = GROUP_OPERATIONS,
     .summary = "create, list and revoke tokens for confman join",
-    .text = "tokens with which machines join the cluster, or start a new region. Anyone who has a "
-            "token can get the seal key and all data, so treat it like root's password",
+    .text =
+        "manage the tokens that let machines join the cluster or start a new region. Anyone who "
+        "has a token can get the seal key and all data, so protect a token like root's password",
     .example = "confman join-token create --uses 2 --ttl 1h",
     .verbs = token_verbs,
 };

@@ -221,7 +221,7 @@ static const struct cli_option opt_base_port = { "base-port", OPTION_NUMBER, "PO
 
 static const struct cli_verb cluster_verbs[] = {
     { "up", VERB_WRITES, run_cluster,
-      .text = "start servers on this machine until interrupted, for trying out",
+      .text = "run a test cluster on this machine until interrupted",
       .options = { &opt_nodes, &opt_regions, &opt_data_dir, &opt_base_port } },
     { 0 },
 };

@@ -368,8 +368,9 @@ static int document(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_type = {
     "type", OPTION_TEXT, "string|number|boolean|json|bytes",
-    .text = "the type of the value (default: the config's present type if the value fits it, else "
-            "string). Write number, boolean and json values as JSON"
+    .text =
+        "the type of the value. By default, the config keeps its type if the value is valid for "
+        "that type, and otherwise becomes a string. Write number, boolean and json values as JSON"
 };
 static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",
                                                         .text = "list the versions at or before "
@@ -380,10 +381,11 @@ static const struct cli_option opt_format = { "format", OPTION_TEXT, "json|yaml|
 static const struct cli_verb config_verbs[] = {
     { "get KEY", VERB_READS, get, .text = "print a value",
       .options = { &opt_environment, &opt_own, &opt_revision } },
-    { "set KEY VALUE", VERB_WRITES, set, .text = "write a value; - reads it from standard input",
+    { "set KEY VALUE", VERB_WRITES, set,
+      .text = "write a value; if VALUE is -, read the value from standard input",
       .options = { &opt_environment, &opt_type, &opt_change_log, &opt_now },
       .would = "set config $1" },
-    { "list [PREFIX]", VERB_READS, pages, .text = "list configs, inherited ones too",
+    { "list [PREFIX]", VERB_READS, pages, .text = "list configs, including inherited configs",
       .options = { &opt_environment, &opt_own, &opt_revision } },
     { "delete KEY", VERB_WRITES, delete, .text = "delete a config",
       .options = { &opt_environment, &opt_change_log, &opt_force, &opt_now },
@@ -400,8 +402,8 @@ const struct cli_command config_command = {
     .name = "config",
     .group = GROUP_CONFIGS,
     .summary = "read, write and list configs",
-    .text = "read and write the configs of an environment, including inherited ones; history lists "
-            "the versions that are still kept, newest first",
+    .text = "read and write the configs of an environment, including inherited configs. The verb "
+            "history lists the versions that are still kept, newest first",
     .example =
         "confman config set app/timeout 30 --environment prod --change-log 'the gateway is slow'",
     .verbs = config_verbs,

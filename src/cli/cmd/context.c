@@ -332,8 +332,9 @@ static int run_show(const struct options *o, struct arena *arena)
 
 /* ---- confman context ---- */
 
-static const struct cli_option opt_replace = { "overwrite", OPTION_FLAG,
-                                               .text = "replace a context of that name" };
+static const struct cli_option opt_replace = {
+    "overwrite", OPTION_FLAG, .text = "replace an existing context with the same name"
+};
 
 static const struct cli_verb context_verbs[] = {
     { "add NAME", VERB_WRITES, run_add, .would = "store context $1",
@@ -354,9 +355,9 @@ const struct cli_command context_command = {
     .name = "context",
     .group = GROUP_ACCESS,
     .summary = "store how to reach each cluster",
-    .text = "a context has the endpoints, TLS files and login of one cluster. Commands use the "
-            "current context unless you give --context. Options and environment variables "
-            "override the context's settings",
+    .text = "a context stores the endpoints, TLS files and login of one cluster. Commands use the "
+            "current context unless you give --context. Options and environment variables override "
+            "the context's settings",
     .example = "confman context add prod --endpoint 10.0.0.1:2379,10.0.0.2:2379 --cacert ca.pem",
     .verbs = context_verbs,
     .local = true,

@@ -143,8 +143,8 @@ const struct cli_command deliveries_command = {
     .name = "deliveries",
     .group = GROUP_CONFIGS,
     .summary = "see which clients run which revision",
-    .text = "show which revision each subscribed client (/v1/subscribe) runs, on all members, and "
-            "which changes it rejected",
+    .text = "show which revision each subscribed client (/v1/subscribe) runs, and which changes "
+            "the client rejected. The list includes the clients of all members",
     .example = "confman deliveries --prefix billing/ --environment prod --state failed",
     .verbs = deliveries_verbs,
 };

@@ -79,8 +79,8 @@ const struct cli_command diff_command = {
     .name = "diff",
     .group = GROUP_CONFIGS,
     .summary = "compare revisions or environments",
-    .text = "show the differences between two revisions or two environments, for one config or all "
-            "below a prefix",
+    .text = "show the differences between two revisions or two environments, for one config or for "
+            "all configs below a prefix",
     .example = "confman diff app/ --prefix --environment staging --to-environment prod",
     .verbs = diff_verbs,
 };

@@ -115,8 +115,8 @@ const struct cli_command doctor_command = {
     .name = "doctor",
     .group = GROUP_OPERATIONS,
     .summary = "find problems and say what to do",
-    .text = "checks all members of the cluster, also without a quorum. Exits with 0 if it is "
-            "healthy, 1 for errors or warnings, and 4 if some checks could not be made",
+    .text = "check all members of the cluster, even without a quorum. Exits with 0 if the cluster "
+            "is healthy, 1 for errors or warnings, and 4 if some checks could not be made",
     .example = "confman doctor --json",
     .verbs = doctor_verbs,
 };

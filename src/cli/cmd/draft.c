@@ -238,7 +238,8 @@ static const struct cli_option opt_state = {
 };
 static const struct cli_option opt_show_revision = {
     "revision", OPTION_NUMBER, "N",
-    .text = "only if the draft is unchanged since this revision, which draft show prints"
+    .text =
+        "fail if the draft has changed since this revision; confman draft show prints the revision"
 };
 
 static const struct cli_verb draft_verbs[] = {
@@ -252,7 +253,8 @@ static const struct cli_verb draft_verbs[] = {
               "change",
       .options = { &opt_show_revision }, .ignores = "environment" },
     { "edit ID FILE", VERB_WRITES, run_draft,
-      .text = "replace the contents of a draft; without --environment, it keeps its environment",
+      .text =
+          "replace the contents of a draft; without --environment, the draft keeps its environment",
       .options = { &opt_environment, &opt_show_revision, &opt_confirm, &opt_force, &opt_now },
       .would = "replace the changes of draft $1" },
     { "comment ID TEXT", VERB_WRITES, run_draft, .text = "add a comment",

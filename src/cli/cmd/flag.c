@@ -618,7 +618,7 @@ static const struct cli_verb flag_verbs[] = {
     { "history NAME", VERB_READS, run_history, .text = "list the versions, newest first",
       .options = { &opt_environment, &opt_history_revision } },
     { "diff [NAME]", VERB_READS, run_diff,
-      .text = "compare revisions or environments; without NAME, all flags",
+      .text = "compare revisions or environments; without NAME, compare all flags",
       .options = { &opt_name_prefix, &opt_diff_from, &opt_diff_to, &opt_environment,
                    &opt_to_environment, &opt_inherited } },
     { "rollback REVISION|TIME|vVERSION [NAME...]", VERB_WRITES, flag_rollback,
@@ -638,10 +638,10 @@ const struct cli_command flag_command = {
     .name = "flag",
     .group = GROUP_FEATURES,
     .summary = "turn features on, for everybody or for some",
-    .text = "manage the feature flags of an environment. eval and explain evaluate a flag for a "
-            "context, given as fields such as targetingKey=ann (a value that is valid JSON is "
-            "parsed as JSON). import reads a flagd file or another system's export, and keeps "
-            "every user in the same variant",
+    .text = "manage the feature flags of an environment. The verbs eval and explain evaluate a "
+            "flag for a context, given as fields such as targetingKey=ann. A field value that is "
+            "valid JSON is parsed as JSON. The verb import reads a flagd file or another system's "
+            "export, and keeps every user in the same variant",
     .example = "confman flag explain new-checkout targetingKey=user-7 email=a@example.com",
     .verbs = flag_verbs,
     .ignores = "own force now",

@@ -102,7 +102,7 @@ static int import_file(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_import_format = {
     "format", OPTION_TEXT, "json|yaml|env|properties|toml|ini|xml|configmap",
-    .text = "the format of the file (default: from its name)"
+    .text = "the format of the file (default: derived from the file name)"
 };
 static const struct cli_option opt_numbers_as_text = {
     "numbers-as-text", OPTION_FLAG,
@@ -141,9 +141,9 @@ static const struct cli_option opt_source_profiles = {
     "source-profiles", OPTION_TEXT, "NAME,...",
     .text = "the Spring profiles that occur in file names (default: guessed)"
 };
-static const struct cli_option opt_consul_to = {
-    "to", OPTION_TEXT, "ADDRESS", .text = "where a member serves Consul's API (its --listen-consul)"
-};
+static const struct cli_option opt_consul_to = { "to", OPTION_TEXT, "ADDRESS",
+                                                 .text =
+                                                     "the --listen-consul address of a member" };
 static const struct cli_option opt_consul_only = {
     "only", OPTION_TEXT, "PART,...",
     .text = "what to copy with --to: acls, keys, services, "
@@ -180,8 +180,8 @@ static const struct cli_verb import_verbs[] = {
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_redis_format,
                    &opt_source_cacert, &opt_source_password_file } },
     { "consul URL", VERB_WRITES, import_system,
-      .text = "read Consul's keys as configs; with --to, copy its ACLs, keys, services and "
-              "prepared queries for Consul's clients",
+      .text = "import Consul's keys as configs. With --to, copy ACLs, keys, services and prepared "
+              "queries to confman's Consul API instead",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
@@ -193,7 +193,7 @@ static const struct cli_verb import_verbs[] = {
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
                    &opt_source_token, &opt_source_password_file } },
-    { "nacos URL", VERB_WRITES, import_system, .text = "read the configs of a namespace of Nacos",
+    { "nacos URL", VERB_WRITES, import_system, .text = "read the configs of a Nacos namespace",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,

@@ -568,7 +568,8 @@ static int run_init(const struct options *o, struct arena *arena)
 }
 
 static const struct cli_option opt_restore = {
-    "restore", OPTION_TEXT, "FILE", .text = "start from this backup of a cluster that init created",
+    "restore", OPTION_TEXT, "FILE",
+    .text = "restore this backup. The original cluster must have been created with confman init",
     .excludes = "root-password-file uses ttl ca-cert ca-key"
 };
 static const struct cli_option opt_copy = {

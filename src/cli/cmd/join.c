@@ -324,8 +324,7 @@ static int run_join(const struct options *o, struct arena *arena)
 }
 
 static const struct cli_option opt_token_file = {
-    "token-file", OPTION_TEXT, "FILE",
-    .text = "read the token from this file, or - for standard input"
+    "token-file", OPTION_TEXT, "FILE", .text = "read the token from this file; - is standard input"
 };
 static const struct cli_option opt_replace = {
     "replace", OPTION_TEXT, "MEMBER",
@@ -333,7 +332,7 @@ static const struct cli_option opt_replace = {
 };
 static const struct cli_option opt_server = {
     "server", OPTION_TEXT, "HOST:PORT,...",
-    .text = "client addresses of members, instead of those in the token"
+    .text = "client addresses of members, instead of the addresses in the token"
 };
 static const struct cli_option opt_cert = {
     "cert", OPTION_TEXT, "FILE", .text = "a client certificate (PEM), if the members require one"

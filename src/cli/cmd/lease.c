@@ -247,8 +247,8 @@ const struct cli_command lease_command = {
     .name = "lease",
     .group = GROUP_KEYS,
     .summary = "let keys expire",
-    .text = "keys that are attached to a lease are deleted when it expires; a TTL is in seconds, "
-            "an ID in hexadecimal",
+    .text = "keys that are attached to a lease are deleted when the lease expires. A TTL is in "
+            "seconds, and a lease ID is hexadecimal",
     .example = "confman lease grant 60",
     .verbs = lease_verbs,
     .ignores = "once keys",

@@ -302,9 +302,9 @@ const struct cli_command lock_command = {
     .name = "lock",
     .group = GROUP_KEYS,
     .summary = "hold a lock while a command runs",
-    .text = "acquire the lock and hold it while COMMAND runs, or until interrupted; prints its "
-            "key, and exits with COMMAND's status. If the holder disappears, the lock is released "
-            "after --ttl",
+    .text = "acquire the lock and hold it while COMMAND runs, or until interrupted. Prints the "
+            "lock's key, and exits with COMMAND's status. If the holder disappears, the lock is "
+            "released after --ttl",
     .example = "confman lock nightly -- ./backup.sh",
     .verbs = lock_verbs,
 };

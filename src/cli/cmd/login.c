@@ -167,7 +167,7 @@ const struct cli_command login_command = {
     .name = "login",
     .group = GROUP_ACCESS,
     .summary = "log in",
-    .text = "log in and store the session for later commands. By default, this uses single "
+    .text = "log in and store the session for later commands. By default, the command uses single "
             "sign-on (OIDC) in a browser. With --user, it uses a password",
     .example = "confman login --user ann",
     .verbs = login_verbs,

@@ -142,8 +142,8 @@ const struct cli_command alarm_command = {
     .name = "alarm",
     .group = GROUP_OPERATIONS,
     .summary = "list and clear alarms",
-    .text = "list the active alarms (NOSPACE, CORRUPT) and the members that raised them; disarm "
-            "clears them all",
+    .text = "list the active alarms (NOSPACE, CORRUPT) and the members that raised them, or clear "
+            "all alarms",
     .example = "confman alarm list",
     .verbs = alarm_verbs,
 };

@@ -430,7 +430,7 @@ static const struct cli_verb member_verbs[] = {
     { "lead MEMBER", VERB_WRITES, lead, .text = "transfer leadership to a member",
       .would = "transfer leadership to member $1" },
     { "cancel", VERB_WRITES, cancel,
-      .text = "cancel a change that cannot complete because too few members are up",
+      .text = "cancel a membership change that cannot complete because too few members are up",
       .would = "cancel the pending membership change" },
     { 0 },
 };
@@ -439,9 +439,7 @@ const struct cli_command member_command = {
     .name = "member",
     .group = GROUP_OPERATIONS,
     .summary = "add, remove and list members",
-    .text = "manage the cluster's members. MEMBER is a name or an ID from list. lead transfers "
-            "leadership; cancel withdraws a membership change that cannot complete because too few "
-            "members are up",
+    .text = "manage the cluster's members. MEMBER is a name or an ID from confman member list",
     .example = "confman member add n4 --peer 10.0.0.4:2380 --learner",
     .verbs = member_verbs,
 };

@@ -301,15 +301,16 @@ static const struct cli_option opt_domain = {
     .text = "the trust domain (default: derived from the cluster's "
             "ID)"
 };
-static const struct cli_option opt_ttl = { "ttl", OPTION_SECONDS, "DURATION",
-                                           .text = "how long certificates last (default: 24h)" };
+static const struct cli_option opt_ttl = {
+    "ttl", OPTION_SECONDS, "DURATION", .text = "the lifetime of service certificates (default: 24h)"
+};
 static const struct cli_option opt_root_key_out = {
     "root-key-out", OPTION_TEXT, "FILE",
     .text = "store the root CA's private key in this new file instead of the cluster"
 };
-static const struct cli_option opt_admit_ttl = { "ttl", OPTION_SECONDS, "DURATION",
-                                                 .text = "how long the join token lasts "
-                                                         "(default: 10m)" };
+static const struct cli_option opt_admit_ttl = {
+    "ttl", OPTION_SECONDS, "DURATION", .text = "the lifetime of the join token (default: 10m)"
+};
 static const struct cli_option opt_uses = { "uses", OPTION_NUMBER, "N",
                                             .text = "how many instances can use the token "
                                                     "(default: 1)" };
@@ -327,10 +328,11 @@ static const struct cli_option opt_secrets = {
 static const struct cli_option opt_local = { "local", OPTION_FLAG,
                                              .text = "act in this region, without contacting "
                                                      "the home region" };
-static const struct cli_option opt_rotate_force = { "force", OPTION_FLAG,
-                                                    .text = "take the next step without waiting" };
+static const struct cli_option opt_rotate_force = {
+    "force", OPTION_FLAG, .text = "start the next step of the rotation without waiting"
+};
 static const struct cli_option opt_renew_ttl = { "ttl", OPTION_SECONDS, "DURATION",
-                                                 .text = "how long certificates last" };
+                                                 .text = "the lifetime of service certificates" };
 static const struct cli_option opt_root_key = {
     "root-key", OPTION_TEXT, "FILE",
     .text = "the root CA's private key, if the cluster does not store it"
@@ -353,7 +355,8 @@ static const struct cli_verb mesh_verbs[] = {
     { "explain FROM TO [METHOD [PATH]]", VERB_READS, run_mesh,
       .text = "show whether a call is allowed, and by which rule", .options = { &opt_ns } },
     { "callers SERVICE", VERB_READS, run_mesh,
-      .text = "list a service's callers, and the calls that its rules refuse or would refuse",
+      .text =
+          "list a service's callers, and the calls that the service's rules refuse or would refuse",
       .options = { &opt_ns } },
     { "revoke SERIAL", VERB_DESTROYS, run_mesh, .text = "revoke one certificate",
       .options = { &opt_local }, .would = "revoke certificate $1" },
@@ -369,8 +372,8 @@ const struct cli_command mesh_command = {
     .name = "mesh",
     .group = GROUP_FEATURES,
     .summary = "mutual TLS between services, and who may call whom",
-    .text = "manage the service mesh: its certificate authority, which services belong to it, and "
-            "who may call whom. To run a program in the mesh, use confman service sidecar",
+    .text = "manage the service mesh: its certificate authority, its services, and the rules for "
+            "calls between services. To run a program in the mesh, use confman service sidecar",
     .example = "confman mesh admit web --environment prod",
     .verbs = mesh_verbs,
 };

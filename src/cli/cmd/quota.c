@@ -190,7 +190,7 @@ static const struct cli_verb quota_verbs[] = {
     { "set user NAME", VERB_WRITES, set_limits, .text = "limit a user's request rate",
       .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst },
       .would = "set the quota of user $2" },
-    { "list", VERB_READS, list_quotas, .text = "list quotas, and how full they are" },
+    { "list", VERB_READS, list_quotas, .text = "list quotas and their current usage" },
     { "delete prefix PREFIX", VERB_WRITES, delete_quota, .text = "remove the quota of a prefix",
       .would = "delete the quota of prefix $2" },
     { "delete user NAME", VERB_WRITES, delete_quota, .text = "remove the quota of a user",
@@ -202,8 +202,8 @@ const struct cli_command quota_command = {
     .name = "quota",
     .group = GROUP_ACCESS,
     .summary = "limit what a prefix or a user may use",
-    .text = "limit what a key prefix or a user may use. A quota applies on all nodes at once; set "
-            "replaces all previous limits",
+    .text = "limit what a key prefix or a user may use. A quota applies on all members "
+            "immediately. Setting a quota replaces all previous limits of that quota",
     .example = "confman quota set prefix team-a/ --max-keys 10000 --max-bytes 100000000 --rate 500",
     .verbs = quota_verbs,
 };

@@ -388,19 +388,23 @@ static const struct cli_option opt_remove_force = {
     .text = "expel the region, even if it is down or has the last copy of a "
             "prefix"
 };
-static const struct cli_option opt_webhook = { "webhook", OPTION_TEXT, "URL",
-                                               .text = "the program that merges siblings" };
+static const struct cli_option opt_webhook = {
+    "webhook", OPTION_TEXT, "URL", .text = "the URL of a webhook that merges sibling values"
+};
 static const struct cli_option opt_home_force = {
-    "force", OPTION_FLAG, .text = "move the home even if the current home region cannot be reached"
+    "force", OPTION_FLAG, .text = "change the home region even if the current one cannot be reached"
 };
 static const struct cli_option opt_preview = { "preview", OPTION_TEXT,
                                                "first-writer|siblings|home:REGION",
-                                               .text = "show what that policy would have kept" };
+                                               .text =
+                                                   "show which value this policy would have kept" };
 static const struct cli_option opt_restore_force = {
     "force", OPTION_FLAG, .text = "overwrite a newer value, or undo a revocation"
 };
-static const struct cli_option opt_from = { "from", OPTION_TEXT, "NAME",
-                                            .text = "the same as NAME" };
+static const struct cli_option opt_from = {
+    "from", OPTION_TEXT, "NAME",
+    .text = "the region to compare with, as an alternative to the NAME argument"
+};
 static const struct cli_option opt_rejoin_from = { "from", OPTION_TEXT, "NAME",
                                                    .text = "the region whose state wins" };
 static const struct cli_option opt_rejoin_force = {
@@ -431,7 +435,8 @@ static const struct cli_verb region_verbs[] = {
       .text = "name this cluster as the first region, or add the cluster at --peer as a region",
       .options = { &opt_peer, &opt_dry_run } },
     { "remove NAME", VERB_DESTROYS, run_region,
-      .text = "let a region hand over its writes and leave; --force expels it",
+      .text = "remove a region after its writes are replicated; with --force, expel the region "
+              "without waiting",
       .options = { &opt_remove_force },
       .would = "remove region $1; if it is expelled, the other regions lose the writes that "
                "only it has" },
@@ -443,19 +448,20 @@ static const struct cli_verb region_verbs[] = {
       .text = "disconnect a region temporarily, and report the effect on clients",
       .would = "cut region $1 off for a drill" },
     { "share PREFIX POLICY [REGION...]", VERB_WRITES, run_share,
-      .text = "share a prefix with all regions or the listed regions; run it again to change the "
-              "list",
+      .text = "share a prefix with all regions or the listed regions; repeat the command to change "
+              "the list",
       .options = { &opt_webhook, &opt_share_force }, .would = "share prefix $1 with the policy $2",
       .destroys_if = deletes_copies },
     { "unshare PREFIX", VERB_WRITES, run_region,
-      .text = "end the sharing; each region keeps its copy as local keys",
+      .text = "stop sharing a prefix; each region keeps its copy as local keys",
       .would = "stop sharing prefix $1" },
     { "home PREFIX REGION", VERB_WRITES, run_region,
       .text = "change the home region of a prefix; the prefix confman/ contains configs and "
               "secrets",
       .options = { &opt_home_force }, .would = "move the home of prefix $1 to region $2" },
     { "what-if-lost NAME", VERB_READS, run_region,
-      .text = "list acknowledged writes that only that region has", .options = { &opt_limit } },
+      .text = "list acknowledged writes that would be lost if region NAME failed permanently",
+      .options = { &opt_limit } },
     { "conflicts [PREFIX]", VERB_READS, run_region,
       .text = "list the writes that lost a conflict, from all regions",
       .options = { &opt_limit, &opt_preview } },
@@ -480,13 +486,15 @@ static const struct cli_verb region_verbs[] = {
       .options = { &opt_from }, .would = "compare regions and repair differences" },
     { "explain IP [SERVICE]", VERB_READS, run_region,
       .text = "show which region GeoDNS sends an address to, and why" },
-    { "withdraw", VERB_WRITES, run_region, .text = "cancel a change that waits for other regions",
+    { "withdraw", VERB_WRITES, run_region,
+      .text = "cancel a change of the region table that other regions have not confirmed yet",
       .would = "withdraw the pending change of the region table" },
     { "accept-clock", VERB_WRITES, run_region,
       .text = "let all regions apply writes that have future timestamps",
       .would = "accept writes with timestamps in the future" },
     { "restamp", VERB_WRITES, run_region,
-      .text = "give this region's held writes new timestamps, once its clock is correct",
+      .text = "give new timestamps to this region's writes that are blocked by a future timestamp; "
+              "correct the clock first",
       .would = "give the held writes of this region new timestamps" },
     { "rejoin", VERB_WRITES, run_rejoin, .confirms = true,
       .text = "bring this region back after a drain, removal or standby",
@@ -498,10 +506,10 @@ const struct cli_command region_command = {
     .name = "region",
     .group = GROUP_OPERATIONS,
     .summary = "join clusters as regions, and see their lag and conflicts",
-    .text = "join clusters as regions that share keys asynchronously. With the POLICY home, keys "
-            "are written in one region. With replicated, they are written in any region. POLICY "
-            "can also be a type that merges concurrent writes: counter, bounded-counter, set, "
-            "siblings, first-writer, max, min",
+    .text = "join clusters as regions that share keys asynchronously. If POLICY is home, only the "
+            "home region writes the keys. If POLICY is replicated, any region can write them. "
+            "POLICY can also be a type that merges concurrent writes: counter, bounded-counter, "
+            "set, siblings, first-writer, max, min",
     .example = "confman region add us --peer 10.1.0.1:2380,10.1.0.2:2380",
     .verbs = region_verbs,
 };

@@ -131,24 +131,25 @@ static int role_revoke(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_grant_environment = {
     "environment", OPTION_TEXT, "NAME",
-    .text = "for the configs and flags of this environment; required unless --namespace or "
+    .text = "select the configs and flags of this environment; required unless --namespace or "
             "--services is given"
 };
 static const struct cli_option opt_grant_namespace = { "namespace", OPTION_TEXT, "NAME",
                                                        .text =
-                                                           "for the secrets of this namespace" };
+                                                           "select the secrets of this namespace" };
 static const struct cli_option opt_grant_services = {
-    "services", OPTION_TEXT, "NAME", .text = "for the services of this namespace, such as default"
+    "services", OPTION_TEXT, "NAME",
+    .text = "select the services of this namespace, such as default"
 };
 static const struct cli_option opt_verbs = {
     "verbs", OPTION_TEXT, "VERB,...",
     .text = "the actions. For configs and flags: read, propose, approve, put, delete, publish, "
-            "write, admin, override. Here admin includes schemas, which apply to all environments. "
-            "For secrets: reveal, write, admin. For services: read, write"
+            "write, admin, override. For configs, admin also allows changing schemas, which apply "
+            "to all environments. For secrets: reveal, write, admin. For services: read, write"
 };
 
 static const struct cli_verb role_verbs[] = {
-    { "add NAME", VERB_WRITES, role_add, .text = "make a role", .would = "add role $1" },
+    { "add NAME", VERB_WRITES, role_add, .text = "create a role", .would = "add role $1" },
     { "delete NAME", VERB_DESTROYS, role_delete, .text = "delete a role",
       .would = "delete role $1 with its permissions, and revoke it from all users" },
     { "get NAME", VERB_READS, role_get, .text = "show a role's permissions" },
@@ -157,7 +158,8 @@ static const struct cli_verb role_verbs[] = {
       .text = "allow the actions in --verbs on configs and flags, on secrets, or on services",
       .options = { &opt_grant_environment, &opt_grant_namespace, &opt_grant_services, &opt_verbs },
       .ignores = "prefix", .would = "grant permissions to role $1" },
-    { "revoke NAME [PREFIX]", VERB_WRITES, cli_grant, .text = "revoke verbs that grant has given",
+    { "revoke NAME [PREFIX]", VERB_WRITES, cli_grant,
+      .text = "revoke actions that were allowed with confman role grant",
       .options = { &opt_grant_environment, &opt_grant_namespace, &opt_grant_services, &opt_verbs },
       .ignores = "prefix", .would = "revoke permissions from role $1" },
     { "grant-permission NAME RIGHT KEY", VERB_WRITES, role_grant,
@@ -174,9 +176,10 @@ const struct cli_command role_command = {
     .name = "role",
     .group = GROUP_ACCESS,
     .summary = "manage roles, and what they permit",
-    .text = "manage roles (RBAC). grant-permission allows read, write or readwrite on keys. grant "
-            "allows the actions in --verbs on names that begin with PREFIX. Use --environment for "
-            "configs and flags, --namespace for secrets, or --services for services",
+    .text =
+        "manage roles (RBAC). Use grant-permission to give read, write or readwrite access to "
+        "keys. Use grant to allow the actions in --verbs on names that begin with PREFIX. Use "
+        "--environment for configs and flags, --namespace for secrets, or --services for services",
     .example = "confman role grant dev app/ --environment prod --verbs read,write",
     .verbs = role_verbs,
 };

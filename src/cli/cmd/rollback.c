@@ -202,9 +202,9 @@ const struct cli_command rollback_command = {
     .group = GROUP_CONFIGS,
     .summary = "restore configs as they were",
     .text = "restore configs to their values at a revision or a time, as a new change. You can "
-            "restore the given keys, all keys below a prefix, or everything. v3 restores version "
-            "3 of one key. TIME can be a duration: 1h means one hour ago. For flags, see confman "
-            "flag rollback",
+            "restore the given keys, all keys below a prefix, or everything. The argument v3 "
+            "restores version 3 of one key. TIME can be a duration: 1h means one hour ago. For "
+            "flags, see confman flag rollback",
     .example = "confman rollback 120 app/ --prefix --environment prod --dry-run",
     .verbs = rollback_verbs,
 };

@@ -372,7 +372,8 @@ static int run_rollout(const struct options *o, struct arena *arena)
 static const struct cli_option opt_type = { "type", OPTION_TEXT, "string|number|boolean|json|bytes",
                                             .text = "the type of the value (default: unchanged)" };
 static const struct cli_option opt_flag = { "flag", OPTION_FLAG,
-                                            .text = "KEY is a flag, and VALUE its new definition" };
+                                            .text =
+                                                "KEY is a flag, and VALUE is its new definition" };
 static const struct cli_option opt_draft = { "draft", OPTION_NUMBER, "ID",
                                              .text = "roll out this draft" };
 static const struct cli_option opt_waves = {
@@ -393,21 +394,25 @@ static const struct cli_option opt_min = { "min", OPTION_TEXT, "NUMBER",
 static const struct cli_option opt_max = { "max", OPTION_TEXT, "NUMBER",
                                            .text = "roll back when the result of --query is "
                                                    "above this number" };
-static const struct cli_option opt_hook = { "hook", OPTION_LIST, "NAME",
-                                            .text = "a webhook to use as a gate, from the "
-                                                    "server's --rollout-hooks" };
+static const struct cli_option opt_hook = {
+    "hook", OPTION_LIST, "NAME",
+    .text = "a webhook to use as a gate; NAME must be in the server's --rollout-hooks"
+};
 static const struct cli_option opt_approvals = {
     "approvals", OPTION_NUMBER, "N", .text = "the number of approvals that each wave needs"
 };
 static const struct cli_option opt_start_by = {
     "by", OPTION_TEXT, "LABEL,...",
-    .text = "clients with equal values for these labels change together (default: client,host)"
+    .text = "clients with equal values for these labels form a unit, and get the change together "
+            "(default: client,host)"
 };
 static const struct cli_option opt_hours = {
-    "hours", OPTION_TEXT, "TEXT", .text = "when waves may begin, in UTC, as 'mon-fri 08:00-15:00'"
+    "hours", OPTION_TEXT, "TEXT",
+    .text = "when waves may begin, in UTC, such as 'mon-fri 08:00-15:00'"
 };
-static const struct cli_option opt_beside = { "beside", OPTION_FLAG,
-                                              .text = "do not wait for rollouts of related keys" };
+static const struct cli_option opt_beside = {
+    "beside", OPTION_FLAG, .text = "do not wait for older rollouts below the same top-level prefix"
+};
 static const struct cli_option opt_errors_max = { "errors-max", OPTION_NUMBER, "N",
                                                   .text =
                                                       "how many units (groups of clients; see "
@@ -419,11 +424,12 @@ static const struct cli_option opt_reporters = {
 };
 static const struct cli_option opt_restarts_percent = {
     "restarts-percent", OPTION_NUMBER, "N",
-    .text = "percentage of an application's units that may restart at the same time (default: 25)"
+    .text = "percentage of an application's units (see --by) that may restart at the same time "
+            "(default: 25)"
 };
 static const struct cli_option opt_away = {
     "away", OPTION_SECONDS, "DURATION",
-    .text = "roll back when units stay disconnected for this long (default: 60s)"
+    .text = "roll back when units (see --by) stay disconnected for this long (default: 60s)"
 };
 static const struct cli_option opt_unhealthy = {
     "unhealthy", OPTION_SECONDS, "DURATION",
@@ -439,7 +445,7 @@ static const struct cli_option opt_state = {
 
 static const struct cli_verb rollout_verbs[] = {
     { "start [KEY VALUE]", VERB_WRITES, run_start,
-      .text = "roll out a value, or with --draft all changes of a draft",
+      .text = "roll out a value; with --draft, roll out all changes of a draft",
       .options = { &opt_environment,
                    &opt_type,
                    &opt_flag,
@@ -472,14 +478,14 @@ static const struct cli_verb rollout_verbs[] = {
     { "clients ID", VERB_READS, run_rollout, .text = "list which client has which value",
       .options = { &opt_limit }, .ignores = "environment dry-run" },
     { "pause ID [WHY]", VERB_WRITES, run_rollout,
-      .text = "begin no further wave; a failed gate can still roll the change back",
+      .text = "do not start further waves; a failed gate can still roll the change back",
       .ignores = "environment", .would = "pause rollout $1" },
     { "resume ID [WHY]", VERB_WRITES, run_rollout, .text = "continue after a pause",
       .ignores = "environment", .would = "resume rollout $1" },
     { "approve ID [WHY]", VERB_WRITES, run_rollout, .text = "approve the next wave of a rollout",
       .ignores = "environment", .would = "approve the next wave of rollout $1" },
     { "next ID [WHY]", VERB_WRITES, run_rollout,
-      .text = "skip the bake time and any gates that hold the rollout", .ignores = "environment",
+      .text = "skip the bake time and any gates that block the rollout", .ignores = "environment",
       .would = "advance rollout $1 to its next wave" },
     { "abort ID [WHY]", VERB_WRITES, run_rollout,
       .text = "roll the change back for all clients "

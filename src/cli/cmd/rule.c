@@ -236,9 +236,9 @@ const struct cli_command schema_command = {
     .name = "schema",
     .group = GROUP_CONFIGS,
     .summary = "validate configs with JSON Schemas",
-    .text = "JSON Schemas that configs must match in every environment. NAME is a config's key, or "
-            "a prefix that ends with a slash. set and check report how many existing values "
-            "violate the schema; check writes nothing. FILE is JSON or YAML",
+    .text = "manage the JSON Schemas that configs must match in every environment. NAME is a "
+            "config's key, or a prefix that ends with a slash. The verbs set and check report how "
+            "many existing values violate the schema; check writes nothing. FILE is JSON or YAML",
     .example = "confman schema set app/ app.schema.json",
     .verbs = schema_verbs,
 };

@@ -17,7 +17,8 @@ static const struct cli_option opt_file = {
 };
 static const struct cli_option opt_secret = {
     "secret", OPTION_LIST, "PATH#NAME=VARIABLE|/FILE",
-    .text = "pass a field of a secret; a file must be on an in-memory file system"
+    .text = "pass a field of a secret in a variable or a file. The file must be on an in-memory "
+            "file system"
 };
 static const struct cli_option opt_on_change = {
     "on-change", OPTION_TEXT, "restart|signal:NAME|exec:COMMAND|none",
@@ -25,8 +26,8 @@ static const struct cli_option opt_on_change = {
 };
 static const struct cli_option opt_reload_timeout = {
     "reload-timeout", OPTION_SECONDS, "DURATION",
-    .text = "timeout of the --on-change exec command. A slower command counts as failed, and is "
-            "killed when newer values arrive (default: 1m)"
+    .text = "timeout of the --on-change exec command. A command that exceeds the timeout counts as "
+            "failed, and is killed when newer values arrive (default: 1m)"
 };
 static const struct cli_option opt_cache_file = {
     "cache-file", OPTION_TEXT, "FILE",
@@ -43,8 +44,8 @@ static const struct cli_option opt_follow_secrets = {
 };
 static const struct cli_option opt_spread = {
     "spread", OPTION_SECONDS, "DURATION",
-    .text = "with --follow-secrets: the time over which the instances apply a new version "
-            "(default: 1m)"
+    .text = "with --follow-secrets: stagger the instances over this period when a secret has a new "
+            "version (default: 1m)"
 };
 static const struct cli_option opt_client = {
     "client", OPTION_TEXT, "NAME",
@@ -52,7 +53,7 @@ static const struct cli_option opt_client = {
 };
 static const struct cli_option opt_label = {
     "label", OPTION_LIST, "NAME=VALUE",
-    .text = "labels that select the waves of rollouts (CONFMAN_LABELS)"
+    .text = "labels that determine this client's wave in a rollout (CONFMAN_LABELS)"
 };
 static const struct cli_option opt_service = {
     "service", OPTION_TEXT, "NAME",
@@ -95,8 +96,8 @@ const struct cli_command run_command = {
     .summary = "start a program with its configs",
     .text = "start a program with the configs of an environment as variables or files. For "
             "example, with --prefix app/, the key app/db-host becomes DB_HOST. When the configs "
-            "change, the program is restarted or notified. Signals are forwarded, and the exit "
-            "status is the program's",
+            "change, the program is restarted or notified. confman run forwards signals to the "
+            "program, and exits with the program's status",
     .example =
         "confman run --environment prod --prefix app/ --cache-file /var/cache/app -- ./server",
     .verbs = run_verbs,

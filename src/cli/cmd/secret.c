@@ -540,14 +540,15 @@ static int run_list(const struct options *o, struct arena *arena)
 /* ---- confman secret ---- */
 
 static const struct cli_option opt_field = {
-    "field", OPTION_TEXT, "NAME", .text = "print only this field's value, with no newline in a pipe"
+    "field", OPTION_TEXT, "NAME",
+    .text = "print only this field's value; piped output has no trailing newline"
 };
 static const struct cli_option opt_recursive = {
     "recursive", OPTION_FLAG, .text = "list the whole path of every secret below PATH"
 };
 static const struct cli_option opt_search = {
     "search", OPTION_TEXT, "TEXT",
-    .text = "list recursively the paths that contain TEXT, in any letter case"
+    .text = "search recursively for paths that contain TEXT, ignoring case"
 };
 static const struct cli_option opt_version = { "version", OPTION_TEXT, "N",
                                                .text = "read this version (default: the newest)" };
@@ -570,13 +571,14 @@ static const struct cli_option opt_undelete_versions = { "versions", OPTION_TEXT
                                                          .text = "the version numbers; required" };
 static const struct cli_option opt_from_vault = {
     "from-vault", OPTION_TEXT, "URL",
-    .text = "the Vault to copy from (with VAULT_TOKEN, VAULT_CACERT, VAULT_NAMESPACE)"
+    .text = "the Vault to copy from. The command reads the variables VAULT_TOKEN, VAULT_CACERT and "
+            "VAULT_NAMESPACE"
 };
 static const struct cli_option opt_import_dry_run = { "dry-run", OPTION_FLAG,
                                                       .text =
                                                           "only report what would be imported" };
 static const struct cli_option opt_import_overwrite = {
-    "overwrite", OPTION_FLAG, .text = "also replace what was written in confman"
+    "overwrite", OPTION_FLAG, .text = "also replace data that was written directly in confman"
 };
 
 static const struct cli_verb secret_verbs[] = {
@@ -589,7 +591,7 @@ static const struct cli_verb secret_verbs[] = {
       .would = "write a new version of secret $1" },
     { "patch PATH NAME=VALUE...", VERB_WRITES, run_secret,
       .would = "write a new version of secret $1",
-      .text = "like put, but the other fields keep their values",
+      .text = "write a new version that changes only the given fields",
       .options = { &opt_namespace, &opt_put_version } },
     { "list [PATH]", VERB_READS, run_list, .text = "list the secrets and folders in a folder",
       .options = { &opt_namespace, &opt_recursive, &opt_search }, .ignores = "dry-run" },
@@ -600,7 +602,7 @@ static const struct cli_verb secret_verbs[] = {
               "in --versions",
       .options = { &opt_namespace, &opt_versions, &opt_delete_force },
       .would = "mark versions of secret $1 as deleted" },
-    { "undelete PATH", VERB_WRITES, run_secret, .text = "bring deleted versions back",
+    { "undelete PATH", VERB_WRITES, run_secret, .text = "restore deleted versions",
       .options = { &opt_namespace, &opt_undelete_versions },
       .would = "restore deleted versions of secret $1" },
     { "destroy PATH", VERB_DESTROYS, run_secret,
@@ -613,10 +615,10 @@ static const struct cli_verb secret_verbs[] = {
       .would = "remove secret $1 with all its versions" },
     { "configure [PATH] [NAME=VALUE...]", VERB_WRITES, run_configure,
       .destroys_if = removes_versions,
-      .text =
-          "set max_versions, delete_after_s, check_required; for a namespace also reason_required",
+      .text = "set max_versions, delete_after_s or check_required. Without PATH, configure the "
+              "namespace, which also has the setting reason_required",
       .options = { &opt_namespace }, .would = "change the settings of the secret or namespace" },
-    { "rotate", VERB_WRITES, run_rotate, .text = "make a new key for the namespace",
+    { "rotate", VERB_WRITES, run_rotate, .text = "create a new encryption key for the namespace",
       .options = { &opt_namespace, &opt_rotate_force },
       .would = "make a new key for the namespace" },
     { "import", VERB_WRITES, secret_import,
@@ -631,12 +633,11 @@ const struct cli_command secret_command = {
     .name = "secret",
     .group = GROUP_FEATURES,
     .summary = "store passwords and keys",
-    .text = "manage secrets, which are stored encrypted. put accepts NAME=VALUE, NAME=- (the "
-            "value on standard input) or - (a JSON object on standard input). patch accepts the "
-            "same arguments and keeps the other fields; a JSON null removes a field. delete can "
-            "be undone; destroy and remove (all versions) cannot. rotate creates a new key for "
-            "the namespace and re-encrypts its secrets. configure sets max_versions, "
-            "delete_after_s and check_required. For a namespace, it also sets reason_required",
+    .text = "manage secrets, which are stored encrypted. The verb put accepts NAME=VALUE, NAME=- "
+            "(the value on standard input) or - (a JSON object on standard input). The verb patch "
+            "accepts the same arguments and keeps the other fields; a JSON null removes a field. "
+            "You can undo delete, but not destroy or remove. The verb rotate creates a new key for "
+            "the namespace and re-encrypts the namespace's secrets",
     .example = "confman secret put db/password value=hunter2",
     .verbs = secret_verbs,
     .ignores = "force overwrite reason",

@@ -293,8 +293,7 @@ static const struct cli_option opt_service = { "service", OPTION_TEXT, "NAME",
                                                .text = "the name of the program's service" };
 static const struct cli_option opt_port = {
     "port", OPTION_NUMBER, "N",
-    .text = "where the program listens on 127.0.0.1 (default: none, for a program that only calls "
-            "others)"
+    .text = "the program's port on 127.0.0.1 (default: none, for a program that only calls others)"
 };
 static const struct cli_option opt_host = {
     "host", OPTION_TEXT, "IP",
@@ -307,15 +306,17 @@ static const struct cli_option opt_upstream = {
 static const struct cli_option opt_mesh_port = { "mesh-port", OPTION_NUMBER, "N",
                                                  .text = "the port for mutual TLS (default: a "
                                                          "free one)" };
-static const struct cli_option opt_only_mesh = { "only-mesh", OPTION_FLAG,
-                                                 .text = "do not register the plain port" };
+static const struct cli_option opt_only_mesh = {
+    "only-mesh", OPTION_FLAG,
+    .text = "register only the mutual TLS port, not the program's own port"
+};
 static const struct cli_option opt_health = {
     "health", OPTION_TEXT, "/PATH",
     .text = "a health check path that must return 2xx (default: a "
             "TCP check)"
 };
 static const struct cli_option opt_status = { "status", OPTION_TEXT, "HOST:PORT",
-                                              .text = "serve /ready and /metrics here" };
+                                              .text = "serve /ready and /metrics at this address" };
 static const struct cli_option opt_envoy = { "envoy", OPTION_TEXT, "PATH",
                                              .text = "the Envoy binary (default: envoy)" };
 static const struct cli_option opt_otlp = { "otlp", OPTION_TEXT, "HOST:PORT",
@@ -332,7 +333,8 @@ static const struct cli_option opt_join_file = {
     .text = "read the join token from this file (CONFMAN_MESH_JOIN)"
 };
 static const struct cli_option opt_exec = {
-    "exec", OPTION_TEXT, "COMMAND", .text = "a shell command to run whenever the files change"
+    "exec", OPTION_TEXT, "COMMAND",
+    .text = "a shell command to run whenever the certificate files change"
 };
 static const struct cli_option opt_once = { "once", OPTION_FLAG,
                                             .text = "get or renew the certificate, and exit" };
@@ -363,7 +365,8 @@ static const struct cli_verb service_verbs[] = {
                    &opt_status, &opt_envoy, &opt_otlp, &opt_access_log, &opt_dir,
                    &opt_join_file } },
     { "certificate", VERB_WRITES, run_certificate,
-      .text = "keep a service's certificate and a gRPC bootstrap in --dir",
+      .text = "write a service's certificate and a gRPC bootstrap file to --dir, and keep the "
+              "certificate renewed",
       .options = { &opt_service, &opt_ns, &opt_zone, &opt_dir, &opt_join_file, &opt_exec,
                    &opt_once },
       .ignores = "id tags metadata host only-mesh health envoy otlp access-log" },
@@ -374,9 +377,9 @@ const struct cli_command service_command = {
     .name = "service",
     .group = GROUP_FEATURES,
     .summary = "register and find instances of services",
-    .text = "register and discover the instances of services. list NAME shows the available "
-            "instances. An instance in maintenance is excluded from discovery until maintenance is "
-            "turned off",
+    .text = "register and discover the instances of services. confman service list NAME shows the "
+            "available instances. An instance in maintenance is excluded from discovery until "
+            "maintenance is turned off",
     .example = "confman service register web 10.0.0.5:8080 --tags v2",
     .verbs = service_verbs,
     .ignores = "any reason",

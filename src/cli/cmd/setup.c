@@ -35,11 +35,11 @@ const struct cli_option opt_advertise = {
 };
 const struct cli_option opt_member_dir = {
     "dir", OPTION_TEXT, "DIR",
-    .text = "the member's directory, for settings, keys and data (" SETUP_DEFAULT_DIR ")"
+    .text = "the member's directory, for settings, keys and data (default: " SETUP_DEFAULT_DIR ")"
 };
-const struct cli_option opt_member_name = { "name", OPTION_TEXT, "NAME",
-                                            .text = "the member's name (default: from "
-                                                    "--advertise)" };
+const struct cli_option opt_member_name = {
+    "name", OPTION_TEXT, "NAME", .text = "the member's name (default: derived from --advertise)"
+};
 const struct cli_option opt_bind = {
     "bind", OPTION_TEXT, "ADDRESS",
     .text = "listen only on this IP address; needed if --advertise is not an address of this "
@@ -53,16 +53,15 @@ const struct cli_option opt_peer_port = { "peer-port", OPTION_NUMBER, "PORT",
 const struct cli_option opt_metrics_port = { "metrics-port", OPTION_NUMBER, "PORT",
                                              .text = "the port for probes and metrics (default: "
                                                      "--port + 2)" };
-const struct cli_option opt_set = {
-    "set", OPTION_LIST, "NAME=VALUE",
-    .text =
-        "a server parameter for the settings file; if it configures a seal, no seal key is stored"
-};
+const struct cli_option opt_set = { "set", OPTION_LIST, "NAME=VALUE",
+                                    .text = "a server parameter for the settings file. If the "
+                                            "parameter configures a seal, no seal key is stored" };
 const struct cli_option opt_setup_json = { "json", OPTION_FLAG,
                                            .text = "print the result as JSON" };
 const struct cli_option opt_root_password_file = {
     "root-password-file", OPTION_TEXT, "FILE",
-    .text = "take root's password from this file, or - for standard input, instead of generating it"
+    .text =
+        "read root's password from this file instead of generating a password; - is standard input"
 };
 
 const char *setup_path(const struct setup *s, const char *file)

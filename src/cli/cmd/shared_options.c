@@ -16,7 +16,7 @@ const struct cli_option opt_from_key = { "from-key", OPTION_FLAG,
                                          .text = "KEY and all keys that sort after it",
                                          .excludes = "range-end" };
 const struct cli_option opt_range_end = {
-    "range-end", OPTION_TEXT, "KEY", .text = "all keys from KEY up to, but not including, this one"
+    "range-end", OPTION_TEXT, "KEY", .text = "select a range of keys that ends just before this key"
 };
 const struct cli_option opt_limit = { "limit", OPTION_NUMBER, "N",
                                       .text = "show at most this many results" };
@@ -38,16 +38,16 @@ const struct cli_option opt_own = { "own", OPTION_FLAG,
                                     .text = "exclude values inherited from parent environments" };
 const struct cli_option opt_change_log = { "change-log", OPTION_TEXT, "TEXT",
                                            .text = "the reason, which is stored with the change" };
-const struct cli_option opt_now = {
-    "now", OPTION_FLAG, .text = "write for all clients at once, bypassing a rollout or its guard"
-};
+const struct cli_option opt_now = { "now", OPTION_FLAG,
+                                    .text = "apply the change to all clients at once, even if a "
+                                            "rollout is running or a guard requires one" };
 const struct cli_option opt_force = { "force", OPTION_FLAG,
                                       .text = "change or delete a config even if other configs "
                                               "refer to it" };
 const struct cli_option opt_dry_run = { "dry-run", OPTION_FLAG,
                                         .text = "show what would change, and change nothing" };
 const struct cli_option opt_confirm = { "confirm", OPTION_FLAG,
-                                        .text = "go ahead when a guard asks for confirmation" };
+                                        .text = "proceed even if a guard requires confirmation" };
 const struct cli_option opt_namespace = {
     "namespace", OPTION_TEXT, "NAME", .text = "the namespace of the secrets (default: \"secret\")"
 };
@@ -61,8 +61,9 @@ const struct cli_option opt_until_caught_up = {
     "until-caught-up", OPTION_FLAG,
     .text = "catch up, compare every key, and exit; use this for a cut-over"
 };
-const struct cli_option opt_overwrite = { "overwrite", OPTION_FLAG,
-                                          .text = "replace or delete what the target already has" };
+const struct cli_option opt_overwrite = {
+    "overwrite", OPTION_FLAG, .text = "allow replacing or deleting existing data at the target"
+};
 const struct cli_option opt_source_prefix = { "source-prefix", OPTION_TEXT, "PREFIX",
                                               .text = "only keys with this prefix" };
 const struct cli_option opt_source_password_file = { "source-password-file", OPTION_TEXT, "FILE",
@@ -84,10 +85,12 @@ const struct cli_option opt_source_insecure_skip_tls_verify = {
     "source-insecure-skip-tls-verify", OPTION_FLAG,
     .text = "use TLS at the source, but do not verify its certificate"
 };
-const struct cli_option opt_by = { "by", OPTION_TEXT, "USER", .text = "only what this user did" };
+const struct cli_option opt_by = { "by", OPTION_TEXT, "USER", .text = "only actions by this user" };
 const struct cli_option opt_since = {
     "since", OPTION_TEXT, "TIME",
-    .text = "from this time on: 1h (ago), 03:12 or 2026-11-21T09:00:00Z"
+    .text = "only entries from this time on, such as 1h (ago), 03:12 or 2026-11-21T09:00:00Z"
 };
-const struct cli_option opt_until = { "until", OPTION_TEXT, "TIME",
-                                      .text = "before this time, written like --since" };
+const struct cli_option opt_until = {
+    "until", OPTION_TEXT, "TIME",
+    .text = "only entries before this time, in the same format as --since"
+};

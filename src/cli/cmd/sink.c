@@ -130,14 +130,13 @@ static const struct cli_option opt_run_overwrite = {
     "overwrite", OPTION_FLAG, .text = "replace data that somebody else wrote to the target"
 };
 static const struct cli_option opt_resync = { "resync", OPTION_FLAG,
-                                              .text = "begin by writing everything again" };
+                                              .text = "rewrite all data at the target first" };
 static const struct cli_option opt_run_until_caught_up = {
     "until-caught-up", OPTION_FLAG, .text = "exit when the target has caught up"
 };
 static const struct cli_option opt_runner = {
     "runner", OPTION_TEXT, "NAME",
-    .text = "the runner's name in sink list (default: host and "
-            "process)"
+    .text = "the name of this process in confman sink list (default: host and process)"
 };
 
 static const struct cli_verb sink_verbs[] = {

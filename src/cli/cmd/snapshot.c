@@ -299,8 +299,9 @@ static const struct cli_option opt_share_file = {
 };
 
 static const struct cli_verb snapshot_verbs[] = {
-    { "save FILE", VERB_READS, save_to_file, .text = "write the whole store at one revision",
-      .options = { &opt_etcd }, .confirms = true },
+    { "save FILE", VERB_READS, save_to_file,
+      .text = "save a backup of the whole store at one revision", .options = { &opt_etcd },
+      .confirms = true },
     { "status FILE", VERB_READS, run_offline,
       .text = "describe a backup, and verify its checksums" },
     { "verify FILE", VERB_READS, run_offline,
@@ -309,8 +310,9 @@ static const struct cli_verb snapshot_verbs[] = {
               "backup is damaged, 4 if the seal key is missing, 5 if the key is wrong",
       .options = { &opt_seal_key, &opt_share_file } },
     { "restore FILE", VERB_WRITES, run_offline,
-      .text = "create the data directory of a new cluster, once for each member; accepts the "
-              "server's --data-dir, --name, --initial-cluster, --initial-cluster-token",
+      .text = "create a member's data directory for a new cluster. Run the command once for each "
+              "member. Accepts the server's --data-dir, --name, --initial-cluster, "
+              "--initial-cluster-token",
       .options = { &opt_bump_revision, &opt_mark_compacted, &opt_skip_hash_check,
                    &opt_initial_advertise_peer_urls, &opt_copy, &opt_dry_run } },
     { 0 },

@@ -175,7 +175,8 @@ static const struct cli_option opt_around = {
 };
 static const struct cli_option opt_minutes = {
     "minutes", OPTION_MINUTES, "DURATION",
-    .text = "how long before and after --around; a bare number counts minutes (default: 30)"
+    .text = "the period to include before and after --around; a number without a unit means "
+            "minutes (default: 30)"
 };
 static const struct cli_option opt_timeline_prefix = { "prefix", OPTION_FLAG,
                                                        .text = "has no effect, because PREFIX is "
@@ -197,7 +198,7 @@ const struct cli_command timeline_command = {
     .summary = "see what was changed around a moment, and undo it",
     .text = "list all changes, newest first, with the author, the reason, and the command that "
             "undoes each change. The list includes configs, flags, versions of secrets, schemas "
-            "and guards. Without PREFIX, it also includes users, roles, members, alarms and "
+            "and guards. Without PREFIX, the list also includes users, roles, members, alarms and "
             "quotas. For retention, see docs/configs/history.md",
     .example = "confman timeline --around 03:12 --prefix payments/",
     .verbs = timeline_verbs,

@@ -273,7 +273,7 @@ const struct cli_command user_command = {
     .name = "user",
     .group = GROUP_ACCESS,
     .summary = "manage users",
-    .text = "manage users; add and passwd read the password from NAME:PASSWORD, "
+    .text = "manage users. The verbs add and passwd read the password from NAME:PASSWORD, "
             "--new-password-file, or a prompt",
     .example = "confman user add ann --user root",
     .verbs = user_verbs,

@@ -132,14 +132,15 @@ static const struct cli_verb value_verbs[] = {
     { "increase KEY [N]", VERB_WRITES, run_value, .text = "add N (default: 1) to a counter",
       .would = "increase counter $1" },
     { "decrease KEY [N]", VERB_WRITES, run_value,
-      .text = "subtract N (default: 1) from a counter; a bounded counter uses this region's share",
+      .text = "subtract N (default: 1) from a counter; for a bounded counter, N is deducted from "
+              "this region's share",
       .would = "decrease counter $1" },
     { "give KEY N REGION", VERB_WRITES, run_value,
-      .text = "move N of this region's share to another region",
+      .text = "move N units of this region's share of a bounded counter to another region",
       .would = "give $2 of counter $1 to region $3" },
     { "reclaim KEY N REGION", VERB_WRITES, run_value,
-      .text = "take over N of a removed region's share; if that region had already spent it, up "
-              "to N is spent twice",
+      .text = "take over N units of a removed region's share. Any of these units that the removed "
+              "region had already spent can be spent a second time",
       .would = "reclaim $2 of counter $1 from region $3" },
     { "add KEY ELEMENT...", VERB_WRITES, run_value, .text = "add elements to a set",
       .would = "add elements to set $1" },

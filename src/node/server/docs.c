@@ -75,7 +75,7 @@ static const char *const error_meanings[ERR_COUNT] = {
                        "Enable authentication in that region."),
     [ERR_REGION_DISTRUST] =
         ("This region accepts only root, because its users and roles may be out of date. Either "
-         "its copy is older than `--region-trust`, or the region was removed."),
+         "they are older than `--region-trust`, or the region was removed."),
     [ERR_REGION_SELF] = ("This region cannot leave yet. Drain it, and wait until the other regions "
                          "have received all its writes."),
     [ERR_REGION_KEYS] = ("The region has local keys below a prefix that would become shared. "
@@ -93,6 +93,32 @@ static const char *const error_meanings[ERR_COUNT] = {
                            "switch existing flags off, with `confman flag disable`."),
     [ERR_JOIN_CONFLICT] = ("The new member or region does not fit the cluster, for example because "
                            "its name or address is in use. The response gives the reason."),
+    [ERR_AUTH_TOKEN] = ("The token is wrong, expired or revoked, or its service account is "
+                        "disabled. Log in again, or use another service account key."),
+    [ERR_AUTH_LIMIT] = ("There are too many users, roles or permissions, or their names are too "
+                        "long. Delete unused entries, or use shorter names."),
+    [ERR_MEMBER_NOT_ENOUGH] = ("After this membership change, the running members would not form a "
+                               "quorum. Start the missing members first."),
+    [ERR_QUOTA_EXCEEDED] = ("The write would exceed the quota of a prefix. Delete keys below the "
+                            "prefix, or raise the quota."),
+    [ERR_SEAL_KIND] = ("This member lacks the server parameters for the requested kind of seal. "
+                       "Add the parameters, and restart the member."),
+    [ERR_QUORUM_UNKNOWN] = ("The write may have been applied, but a majority of regions has not "
+                            "confirmed it. Repeat the write with the same idempotency key."),
+    [ERR_REGION_MOVING] = "The key's home region is being changed. Try again.",
+    [ERR_REGION_HOME] = ("The region is still the home region of a prefix. Choose another home "
+                         "region first, with `confman region home PREFIX REGION`."),
+    [ERR_REGION_SEAL] =
+        ("All regions must use the same seal key. Start the new region with the same "
+         "`--seal-key-file`. Alternatively, copy the seal with `confman seal export` and `confman "
+         "seal import`, and then unseal the new region's members."),
+    [ERR_PROVIDER] = ("A reference to a secret in an external Vault could not be resolved. Check "
+                      "the reference and the Vault server."),
+    [ERR_ROUTE_NOWHERE] =
+        ("A mesh route has a destination without registered instances. The `errors` field has the "
+         "details. Register an instance, or add `force=true`."),
+    [ERR_NO_PASSWORD_USER] = ("A user that was created with `--no-password` cannot be given a "
+                              "password. Delete the user, and create it again with a password."),
 };
 
 static void print_errors(void)
