@@ -167,6 +167,15 @@ class Doors(ThreeRegions):
             self.refused(again, 409, "region_repeated", "revision")
         self.assertEqual(self.eu.do("GET", "keys/orders/once").headers["etag"], '"1"')
 
+    def test_a_repeated_request_does_not_restore_a_deleted_user_or_role(self):
+        for path, body in (("roles/once", {}), ("users/once", dict(roles=[]))):
+            self.us.do("PUT", path, body, idempotency_key="a")
+            self.eu.do("DELETE", path)
+            for region in (self.us, self.eu):
+                again = region.ask("PUT", path, body, idempotency_key="a")
+                self.assertEqual(again.status, 409, again)
+            self.assertEqual(self.eu.ask("GET", path).status, 404)
+
     def test_revisions_are_translated_or_refused(self):
         for i in range(20):
             self.us.do("PUT", "keys/ahead", str(i))

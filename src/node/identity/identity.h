@@ -242,6 +242,17 @@ enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */
 
+/* Most auth commands proposed to reconcile one user or role; reached only if concurrent changes
+ * interfere. */
+enum { RECONCILE_STEPS_MAX = 1000 };
+struct auth_goal;
+
+enum reconcile_mode {
+    RECONCILE_LAST_WRITE,  /* The caller makes the change, which completes its request. */
+    RECONCILE_FIRST_WRITE, /* The caller makes the change, and its request then writes more. */
+    RECONCILE_BY_NODE,     /* The node makes the change with its own permissions. */
+};
+
 /* auth_start_reconciling brings a user or role to its desired state (the goal) with one atomic
  * command, and then resumes the call. Below cluster version MACHINE_LEVEL_AUTH_UPDATE it proposes
  * one change at a time, revocations first, and other requests can see the intermediate states.
@@ -250,17 +261,15 @@ enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
  * of the first step. If it returns false, `done` is called later with the result, which is
  * ERR_TOO_MANY_REQUESTS after RECONCILE_STEPS_MAX steps.
  *
- * The goal and its data must live as long as the call. With by_node, the commands run with the
- * server's permissions instead of the caller's. */
-/* Most auth commands proposed to reconcile one user or role; reached only if concurrent changes
- * interfere. */
-enum { RECONCILE_STEPS_MAX = 1000 };
-struct auth_goal;
-bool auth_start_reconciling(struct call *call, const struct auth_goal *goal, bool by_node,
-                            void (*done)(struct call *call, enum err e), enum err *e);
+ * The goal and its data must live as long as the call. */
+bool auth_start_reconciling(struct call *call, const struct auth_goal *goal,
+                            enum reconcile_mode mode, void (*done)(struct call *call, enum err e),
+                            enum err *e);
 /* Handles the reply to one auth command that auth_start_reconciling proposed, and proposes the
  * next. */
 void auth_reconcile_on_reply(struct call *call, const struct reply *reply);
+/* True if the call is proposing a change to a user or role, and has more to write afterwards. */
+bool auth_reconcile_is_partial(const struct call *call);
 
 /* Returns a signed URL ticket (ticket.c) that lets a browser's EventSource receive an environment's
  * flag events with the caller's permissions. Returns an empty span if a ticket is unavailable or

@@ -144,7 +144,8 @@ static enum err accept_user(struct call *call, const struct oidc_claims *c, stru
     n->metrics.oidc_tokens++;
     if (may_wait && !caller->said.len)
         caller->said = arena_copy(&call->arena, token);
-    if (may_wait && !auth_start_reconciling(call, &p->goal, true, on_user_reconciled, &e)) {
+    if (may_wait &&
+        !auth_start_reconciling(call, &p->goal, RECONCILE_BY_NODE, on_user_reconciled, &e)) {
         caller->waits = true;
         return ERR_OK;
     }

@@ -8,7 +8,8 @@ enum { TURN_POLL_MS = 5 };
 
 struct reach {
     const struct auth_goal *goal;
-    bool by_node;
+    enum reconcile_mode mode;
+    bool partial;     /* more writes of the same request follow the pending proposal */
     bool atomic;      /* the pending proposal is the whole change */
     bool home_is_old; /* the home region has refused the atomic command */
     unsigned steps;
@@ -17,20 +18,29 @@ struct reach {
     struct loop_timer pause;
 };
 
+/* The node's own change is no write of the request: a login makes it before the request is routed.
+ * It therefore skips the pipeline, which would forward or end the request. */
 static enum err propose(struct call *call, struct request r)
 {
     struct node *n = call->node;
+    bool by_node = call->reach->mode == RECONCILE_BY_NODE;
     enum err e = ERR_OK;
-    if (call->reach->by_node)
+    if (by_node)
         r.author = SPAN("login"), r.auth_revision = REQUEST_BY_NODE;
     else
         e = login_set_request_author(call, &r);
-    if (e == ERR_OK && call->waiter.dry_run && !login_is_pending(call))
+    if (e != ERR_OK)
+        return e;
+    if (!by_node || (call->waiter.dry_run && !login_is_pending(call)))
         call->caller.ops->propose(call, &r);
-    else if (e == ERR_OK &&
-             !(n->machine.regions && n->subsystems.hooks->regions->delegate(call, &r)))
+    else if (!(n->machine.regions && n->subsystems.hooks->regions->delegate(call, &r)))
         e = replica_propose(n, &r, &call->waiter, 0);
     return e;
+}
+
+bool auth_reconcile_is_partial(const struct call *call)
+{
+    return call->reach && call->reach->partial;
 }
 
 static bool waits_for_turn(const struct reach *r)
@@ -52,6 +62,7 @@ static bool step(struct call *call, enum err *e)
     if (!changes.n)
         return true;
     r->atomic = n->machine.level >= MACHINE_LEVEL_AUTH_UPDATE && !r->home_is_old;
+    r->partial = r->mode != RECONCILE_LAST_WRITE || (!r->atomic && changes.n > 1);
     if (waits_for_turn(r))
         loop_timer_set(n->loop, &r->pause, loop_now_ms(n->loop) + TURN_POLL_MS);
     else if (++r->steps > RECONCILE_STEPS_MAX)
@@ -91,16 +102,18 @@ static void on_pause_over(void *call)
         finish(call, e);
 }
 
-bool auth_start_reconciling(struct call *call, const struct auth_goal *goal, bool by_node,
-                            void (*done)(struct call *call, enum err e), enum err *e)
+bool auth_start_reconciling(struct call *call, const struct auth_goal *goal,
+                            enum reconcile_mode mode, void (*done)(struct call *call, enum err e),
+                            enum err *e)
 {
     struct node *n = call->node;
     CHECK(!call->reach);
     call->reach = ARENA_NEW(&call->arena, struct reach);
-    *call->reach = (struct reach){ .goal = goal, .by_node = by_node, .done = done };
+    *call->reach = (struct reach){ .goal = goal, .mode = mode, .done = done };
     call->reach->pause = (struct loop_timer){ .callback = on_pause_over, .context = call };
     /* Logins take no turns: many arrive at once for one user, nearly always with the same roles. */
-    if (n->machine.level < MACHINE_LEVEL_AUTH_UPDATE && !by_node && !call->waiter.dry_run) {
+    if (n->machine.level < MACHINE_LEVEL_AUTH_UPDATE && mode != RECONCILE_BY_NODE &&
+        !call->waiter.dry_run) {
         call->reach->older = n->state.identity->reconciling;
         n->state.identity->reconciling = call->reach;
     }

@@ -51,8 +51,9 @@ static enum err make_user(struct mesh_call *c)
     goal->user = a->role.role;
     goal->roles = &a->role.role;
     goal->n_roles = 1;
-    c->waits = !auth_start_reconciling(c->call, goal, !replica_in_home_region(c->node),
-                                       mesh_resume_request, &e);
+    enum reconcile_mode mode =
+        replica_in_home_region(c->node) ? RECONCILE_FIRST_WRITE : RECONCILE_BY_NODE;
+    c->waits = !auth_start_reconciling(c->call, goal, mode, mesh_resume_request, &e);
     return e;
 }
 

@@ -251,7 +251,7 @@ static bool start_change(struct call *call, enum err *e)
     struct access_request *a = call->rest->access;
     if (a->verb == ACCESS_ROLE_REVOKE)
         access_plan_revocation(a, call->node->machine.auth, &call->arena);
-    return auth_start_reconciling(call, &a->goal, false, on_goal_reached, e);
+    return auth_start_reconciling(call, &a->goal, RECONCILE_LAST_WRITE, on_goal_reached, e);
 }
 
 void access_on_rest_reply(struct call *call, const struct reply *reply)

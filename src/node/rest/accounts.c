@@ -212,7 +212,7 @@ bool accounts_on_reply(struct call *call, const struct reply *reply)
     /* Below MACHINE_LEVEL_AUTH_UPDATE, the user is changed after the account's record. */
     bool user_is_due = reply->type == REQUEST_TXN && !call->rest->access->user_done;
     const struct auth_goal *goal = user_is_due ? user_goal(call) : NULL;
-    if (goal && !auth_start_reconciling(call, goal, false, on_goal_reached, &e))
+    if (goal && !auth_start_reconciling(call, goal, RECONCILE_LAST_WRITE, on_goal_reached, &e))
         return false;
     if (e != ERR_OK)
         call_end(call, e);

@@ -504,7 +504,9 @@ static bool on_propose_shared(struct call *call, struct request *r)
     }
     if (routing_reject_on_standby(call, ERR_REGION_JOINING))
         return true;
-    attach_request_id(x, m, r);
+    /* A partial write gets no request ID, so that a retry can complete the request. */
+    if (!auth_reconcile_is_partial(call))
+        attach_request_id(x, m, r);
     return false;
 }
 
