@@ -176,6 +176,22 @@ class QuotaTest(unittest.TestCase):
                 wait_until(lambda: '"result":"nospace"' in log.read_text(), 20,
                            "the refusal of %s is audited" % path)
 
+    def test_a_stored_batch_stops_at_the_backend_quota(self):
+        many = {"k%d" % i: "x" * 1000 for i in range(3 * MANY)}
+        with Node(args=["--quota-backend-bytes", "4500000"]) as node:
+            def call(method, path, body=None):
+                return Exchange(node.port, method, path, body, {}, 60).read().json
+            answer = call("POST", "/v1/import?format=json", many)
+            self.assertEqual(answer.get("code"), "batch_stopped")
+            self.assertIn("space", answer["detail"])
+            path = "/v1/batches/" + re.search(r"batch (\d+)", answer["detail"])[1]
+            self.assertGreater(call("GET", path)["left"], MANY)
+            node.stop()
+            node.args[node.args.index("4500000")] = "9000000"
+            node.start()
+            call("POST", path + ":resume")
+            wait_until(lambda: call("GET", path)["state"] == "done", 60, "the batch ends")
+
 
 @confman_only
 class KilledTest(unittest.TestCase):

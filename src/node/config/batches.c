@@ -142,7 +142,8 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     r->txn.n_success += 2;
     r->author = asker.author;
     r->auth_revision = REQUEST_BY_NODE;
-    e = request_check(r, &n->turn);
+    /* Do not raise the NOSPACE alarm, because it would block the write that stops the batch. */
+    e = replica_is_over_quota(n, r) ? ERR_NOSPACE : request_check(r, &n->turn);
     return e == ERR_OK ? NULL : err_native_text(e);
 }
 
@@ -286,6 +287,9 @@ static bool step(struct node *n)
     bool any = false;
     if (!replica_is_home_region_leader(n) || !cluster_can_serve_reads(n) ||
         loop_now_ms(n->loop) < b->again_ms)
+        return false;
+    /* Wait while the alarm is raised, because no step and no final state could be written. */
+    if (alarm_any(&n->machine.alarms, ALARM_NOSPACE))
         return false;
     if (!b->looked)
         refresh_running(n, b);
