@@ -22,7 +22,7 @@ import pytest
 
 from lib import dns_client, routes
 from lib.cluster import Cluster
-from lib.node import ROOT, confman_only, free_port, wait_until
+from lib.node import ROOT, Node, confman_only, free_port, wait_until
 from lib.protocols import add_listeners, b64
 from lib.route_client import (DENIED, LIMITED, SECONDS, SERVED, UNAVAILABLE, UNKNOWN, Client,
                               substitute)
@@ -117,7 +117,8 @@ class Routes(unittest.TestCase):
     def setUpClass(cls):
         folder = cls.enterClassContext(tempfile.TemporaryDirectory())
         cls.cluster = Cluster(3, args=["--seal-key-file", make_key(folder), "--dns-user", "dns",
-                                       "--bcrypt-cost", "4"])
+                                       "--bcrypt-cost", "4", "--rate-limit-streams",
+                                       "--rate-limit-dns"])
         for member in cls.cluster.members.values():
             add_listeners(member)
             member.args += ["--audit-log", os.path.join(member.folder, "audit")]
@@ -339,6 +340,26 @@ class Routes(unittest.TestCase):
                         "is limited" if exempt else "is not limited")
         self.report("rate limit")
 
+    def test_rate_limit_of_dns(self):
+        self.client.root("PUT", "/v1/quotas/user/dns", dict(rate=1, burst=1))
+        self.addCleanup(self.client.root, "DELETE", "/v1/quotas/user/dns")
+        for (name, kind), tcp in itertools.product(routes.DNS, (False, True)):
+            wait_until(lambda: dns_client.ask(self.member.ports["dns"], name.format(**DNS_OWN),
+                                              kind, tcp=tcp).rcode() == dns.rcode.REFUSED,
+                       SECONDS, "%s is refused" % name)
+
+    def test_a_watch_counts_against_its_prefix(self):
+        self.client.root("PUT", "/v1/quotas/prefix/busy", dict(rate=1, burst=1))
+        self.addCleanup(self.client.root, "DELETE", "/v1/quotas/prefix/busy")
+
+        def watch(key):
+            body = dict(create_request=dict(key=b64(key)))
+            with contextlib.closing(self.client.http("root", "POST", "/v3/watch", body,
+                                                     stream=True)) as call:
+                return call.read().verdict
+        wait_until(lambda: watch("busy/k") == LIMITED, SECONDS, "the watch is refused")
+        self.assertEqual(watch("idle/k"), SERVED)
+
     def begin_wait(self, one):
         """Returns a call that waits for a change, or None if the route never waits."""
         if one in routes.NEVER_BLOCKS:
@@ -431,6 +452,21 @@ class Routes(unittest.TestCase):
             self.expect(one, (answer.verdict == UNAVAILABLE) != routes.is_available(one),
                         str(answer))
         self.report("no quorum")
+
+
+@confman_only
+class Defaults(unittest.TestCase):
+    def test_streams_and_dns_are_not_rate_limited(self):
+        node = Node()
+        add_listeners(node)
+        with node, contextlib.closing(Client(node, {})) as client:
+            client.root("PUT", "/v1/quotas/user/", dict(rate=1, burst=1))
+            wait_until(lambda: client.http("", "GET", "/v1/keys/k").read().verdict == LIMITED,
+                       SECONDS, "a read is refused")
+            for one in (one for one in ROWS if one in routes.STREAMS and not one.first):
+                self.assertEqual(client.request(one, "", Routes.words(OWN, 1)).verdict, SERVED, one)
+                self.assertEqual(dns_client.ask(node.ports["dns"], "a.service.consul", "A").rcode(),
+                                 dns.rcode.NXDOMAIN)
 
 
 @confman_only

@@ -24,7 +24,7 @@ VERDICT_OF_TEXT = (
     (UNKNOWN, re.compile("user name is empty|invalid auth token")),
     (DENIED, re.compile(r"permission[ _]denied|event: denied|nknown (service|check) ID|"
                         r"associated TTL|^ServiceID .* does not exist")),
-    (LIMITED, re.compile(r'"code\W+rate_limited')),
+    (LIMITED, re.compile(r'"code\W+rate_limited|desc = etcdserver: too many requests')),
     (UNAVAILABLE, re.compile(r'No cluster leader|"code\W+(unhealthy|no_leader|timeout)')))
 # Consul reports the health of a service as 429 or 503, and there is no OIDC issuer to reach.
 NOT_A_REFUSAL = re.compile('"isError":false|"AggregatedStatus"|"oidc_away"')

@@ -724,19 +724,17 @@ NEVER_BLOCKS = Selection(consul="QUERY_(EXECUTE|EXPLAIN)")
 LOCKS = Selection(etcd="/lock/lock /election/campaign")
 
 # Rate limits leave out what keeps clients and the cluster alive, and what an operator needs to end
-# an overload: watches, renewals, status, health, logins, members, regions, users and quotas.
+# an overload: renewals, status, health, logins, members, regions, users and quotas.
 NOT_RATE_LIMITED = Selection(
-    rest="WATCH SUBSCRIBE OFREP_EVENTS SAY HEARTBEAT STATUS CLUSTER.* QUOTA.* LOG(IN|OUT).* "
+    rest="SAY HEARTBEAT STATUS CLUSTER.* QUOTA.* LOG(IN|OUT).* "
          "JOIN_TOKENS? DOCTOR SEAL:GET USERS? ROLES? ME ACCOUNT:(PUT|POST|DELETE) SNAPSHOT "
          "MESH_(TRUST|CERTIFICATE) REGIONS? REGIONS_ACTION:POST ROLLOUT:POST OPENAPI",
-    etcd="/watch .*/lease/(revoke|keepalive) /cluster/.* /auth/.* /lock/unlock "
-         "/election/(observe|resign) "
+    etcd=".*/lease/(revoke|keepalive) /cluster/.* /auth/.* /lock/unlock /election/resign "
          "/maintenance/(alarm|status|defragment|snapshot|transfer-leadership|downgrade)",
     vault="HEALTH SEAL_STATUS LEADER UNSEAL TOKEN_(RENEW|REVOKE)_SELF",
     consul="CHECK_(PASS|WARN|FAIL|UPDATE) SESSION_(RENEW|DESTROY) STATUS_.* "
            "AGENT_(SELF|MEMBERS|VERSION)",
-    eureka="RENEW",
-    grpc="Configs/Watch", flagd=".*/(EventStream|SyncFlags)", xds=".*", health=".*")
+    eureka="RENEW", health=".*")
 
 # These are counted only if they change the status of a check.
 HEARTBEATS = Selection(consul="CHECK_(PASS|WARN|FAIL|UPDATE)")

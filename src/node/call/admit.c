@@ -36,10 +36,12 @@ static size_t keys_of(const struct request *r, struct span *keys)
     } else if (r->type == REQUEST_DELETE) {
         keys[n++] = r->del.key;
     } else if (r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN ||
-               r->type == REQUEST_LEADER) {
+               r->type == REQUEST_LEADER || r->type == REQUEST_OBSERVE) {
         keys[n++] = r->election.name;
     } else if (r->type == REQUEST_PROCLAIM) {
         keys[n++] = r->election.key;
+    } else if (r->type == REQUEST_WATCH_ADD) {
+        keys[n++] = r->watch.key;
     }
     return n;
 }
@@ -168,9 +170,26 @@ enum err admit_key_access(struct call *call, struct span user, const struct span
     return ERR_TOO_MANY_REQUESTS;
 }
 
+enum err call_admit_stream(struct call *call, const struct request *r)
+{
+    struct span keys[2 * KV_OPS_MAX];
+    if (!call->node->params.rate_limit_streams)
+        return ERR_OK;
+    return admit_check_rate_limit(call, r->author, keys, keys_of(r, keys));
+}
+
+bool call_admit_user(struct node *n, struct span user)
+{
+    bool limited = limit_take(n->machine.limit, user, NULL, 0, loop_now_ms(n->loop)) > 0;
+    n->metrics.requests_limited += limited;
+    return !limited;
+}
+
 enum err admit_request(struct call *call, const struct request *r)
 {
     struct span keys[2 * KV_OPS_MAX];
+    if (r->type == REQUEST_OBSERVE)
+        return call_admit_stream(call, r);
     if (!is_rate_limited(r))
         return ERR_OK;
     enum err e = r->type == REQUEST_TXN ? check_txn_cost(call, r) : ERR_OK;

@@ -18,6 +18,8 @@ static void open_stream(struct call *call)
                                                      : ERR_UNHEALTHY;
     if (e == ERR_OK && replica_is_stalled(call->node))
         e = ERR_UNHEALTHY;
+    if (e == ERR_OK)
+        e = call_admit_stream(call, &f->request);
     if (e == ERR_OK && f->ask == FLAGD_SYNC)
         e = flagset_document(flagset_of_call(call), f->hash, &document);
     if (e != ERR_OK) {

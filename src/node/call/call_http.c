@@ -271,6 +271,8 @@ bool call_authorize_rest(struct call *call)
     struct request *r = &call->rest->request;
     enum err e = cluster_can_serve_reads(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
     if (e == ERR_OK && rest_streams_events(call->rest))
+        e = call_admit_stream(call, r);
+    if (e == ERR_OK && rest_streams_events(call->rest))
         e = replica_is_stalled(n) ? ERR_UNHEALTHY : n->subsystems.hooks->stream_admit(call);
     if (e != ERR_OK)
         refuse_rest(call, e, NULL);

@@ -198,6 +198,12 @@ void call_identify(struct call_request *request);
 /* Counts a call that is forwarded to another region against its user's rate limit. Fails with
  * ERR_RATE_LIMITED. */
 enum err call_admit_forwarded(struct call *call) MUST_CHECK;
+/* With --rate-limit-streams, counts the request that opens a stream against the rate limits of its
+ * author and its key. Fails with ERR_RATE_LIMITED. */
+enum err call_admit_stream(struct call *call, const struct request *r) MUST_CHECK;
+/* Counts a request that has no call, such as a DNS query, against a user's rate limit. Returns
+ * false if the request exceeds the limit. */
+bool call_admit_user(struct node *n, struct span user) MUST_CHECK;
 /* Reserves memory from the --answer-bytes-max budget for a response that has grown to `bytes` in
  * total. Fails with ERR_ANSWER_TOO_LARGE or ERR_ANSWERS_FULL. */
 enum err call_charge(struct call *call, size_t bytes) MUST_CHECK;

@@ -32,6 +32,11 @@ static bool has_user(const struct node *n)
     return n->params.dns_user[0] && auth_who(n->machine.auth, span_text(n->params.dns_user));
 }
 
+static bool exceeds_rate_limit(struct node *n)
+{
+    return n->params.rate_limit_dns && !call_admit_user(n, span_text(n->params.dns_user));
+}
+
 void dns_server_count_response(struct dns_server *d, const struct zone_outcome *outcome)
 {
     struct metrics *m = &d->node->metrics;
@@ -65,7 +70,7 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
         .may = asks ? may_show : NULL,
         .is_other_region = is_other_region,
         .context = n,
-        .closed = asks && !has_user(n),
+        .closed = (asks && !has_user(n)) || (has_state && exceeds_rate_limit(n)),
         .recursion = d->n_recursors && networks_contain(&d->recursion_allowed, client->from)
     };
     size_t len = zone_answer_query(d->zone, &view, message, udp, room, most, &asked);

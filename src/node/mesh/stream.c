@@ -180,7 +180,7 @@ static void submit(struct call *call)
                                         .resources = &any_user,
                                         .n_resources = 1,
                                         .consistency = CALL_LOCAL,
-                                        .unmetered = true };
+                                        .unmetered = !call->node->params.rate_limit_streams };
     call_submit(call, &s->request);
 }
 

@@ -453,6 +453,9 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
                             r->range_end);
     if (e == ERR_OK && s->etcd && stream_key_is_absent(s->node, r->key))
         return err_native_text(ERR_REGION_ABSENT);
+    /* An etcd stream carries many watches, so only the new watch is refused. */
+    if (e == ERR_OK && s->etcd && call_admit_stream(s->call, request) != ERR_OK)
+        return "rpc error: code = ResourceExhausted desc = etcdserver: too many requests";
     if (e == ERR_OK || r->start_revision < 0)
         return etcd_watch_refusal(r, taken);
     s->node->metrics.watch_denied++;
