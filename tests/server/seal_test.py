@@ -207,6 +207,7 @@ class KindTest(unittest.TestCase):
         node.kill()
         node.start()
         node.waits_for("1 of 1 shares")
+        self.assertEqual(node.ask("POST", "seal/unseal", {"share": share[:-2] + "1x"}).status, 400)
         self.assertEqual(node.ask("POST", "seal/unseal", {"share": share}).status, 200)
         self.assertEqual(node.get("a"), {"x": "1"})
         node.cli("seal", "migrate", "static")

@@ -332,23 +332,13 @@ static bool read_share(struct node *n, struct span text, uint8_t out[SECRET_SHAR
 {
     struct buf b;
     buf_open(&b, &n->alloc);
-    if (text.len == (size_t)2 * SECRET_SHARE_BYTES) {
-        for (size_t i = 0; i < text.len; i++) {
-            uint8_t c = http_lower(text.data[i]);
-            uint8_t digit = (uint8_t)(c >= '0' && c <= '9'   ? c - '0'
-                                      : c >= 'a' && c <= 'f' ? c - 'a' + 10
-                                                             : 16);
-            if (digit == 16)
-                break;
-            if (i % 2)
-                b.data[b.len - 1] |= digit;
-            else
-                buf_u8(&b, (uint8_t)(digit << 4));
-        }
-    } else if (!base64_decode_any(text, &b)) {
-        buf_reset(&b);
+    bool is_hex = text.len == (size_t)2 * SECRET_SHARE_BYTES;
+    if (is_hex) {
+        buf_room(&b, SECRET_SHARE_BYTES);
+        b.len = SECRET_SHARE_BYTES;
     }
-    bool good = b.len == SECRET_SHARE_BYTES && b.data[SECRET_KEY_BYTES] != 0;
+    bool good = is_hex ? hex_decode(text, b.data) : base64_decode_any(text, &b);
+    good = good && b.len == SECRET_SHARE_BYTES && b.data[SECRET_KEY_BYTES] != 0;
     if (good)
         memcpy(out, b.data, SECRET_SHARE_BYTES);
     cipher_wipe(b.data, b.len);
@@ -437,13 +427,9 @@ static void make_shares(struct node *n, const struct secret_ask *a, const uint8_
     cipher_random(random, sizeof(random));
     secret_split(key, (size_t)a->shares, (size_t)a->threshold, random, out);
     for (size_t i = 0; i < (size_t)a->shares; i++) {
-        struct buf b;
-        buf_open(&b, &n->alloc);
-        for (size_t k = 0; k < SECRET_SHARE_BYTES; k++)
-            buf_format(&b, "%02x", out[i][k]);
-        texts[i] = arena_copy(&n->turn, buf_all(&b));
-        cipher_wipe(b.data, b.len);
-        buf_close(&b);
+        uint8_t *hex = arena_alloc(&n->turn, 2 * sizeof(out[i]));
+        hex_encode(span_of(out[i], sizeof(out[i])), hex);
+        texts[i] = span_of(hex, 2 * sizeof(out[i]));
     }
     cipher_wipe(random, sizeof(random));
     cipher_wipe(out, sizeof(out));
