@@ -64,8 +64,7 @@ static int read_answer(const struct options *o, const char *method, struct buf *
     if (status == EXIT_DONE && flags & PRINT_ANSWER)
         printf("%.*s\n", SPAN_ARG(answer));
     else if (status == EXIT_DONE && answer.len && jsonr_read_exact(answer, out, why) != ERR_OK)
-        status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check "
-                                                "that --endpoint names a confman server");
+        status = cli_bad_response();
     else if (status == EXIT_REFUSED && o->quiet && jsonr_read_exact(answer, out, why) != ERR_OK)
         *out = NULL;
     if (c && flags & REPORT_UNCERTAIN && client_write_is_uncertain(c, status))

@@ -76,3 +76,9 @@ int cli_complain(int status, const char *format, ...)
     free(line);
     return status;
 }
+
+int cli_bad_response(void)
+{
+    return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
+                                          "--endpoint names a confman server");
+}

@@ -78,8 +78,7 @@ static int delete_once(struct client *c, const struct pb_delete_range_request *m
     buf_close(&request);
     if (status == EXIT_DONE &&
         pb_delete_range_response_decode(arena_copy(arena, answer), arena, out) != ERR_OK)
-        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
-                                              "--endpoint names a confman server");
+        return cli_bad_response();
     return status;
 }
 

@@ -9,6 +9,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -147,7 +148,7 @@ static const char *variable_of(struct sidecar *s, struct mesh_name name)
 
 static int add_upstream(struct sidecar *s, struct ports *held, const char *option, json_t *all)
 {
-    struct span at = span_text(option), service = mesh_split_off_token(&at, '=');
+    struct span at = span_text(option), service = span_cut(&at, '=');
     struct tcp_address a = { .host = "127.0.0.1" };
     struct mesh_name name;
     if (!mesh_name_read(service, s->keeper.name.ns, s->arena, &name) ||

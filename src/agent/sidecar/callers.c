@@ -4,6 +4,7 @@
 #include <unistd.h>
 #include "agent/sidecar/sidecar.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "cli/output.h"
 
 enum { REPORT_NEW_MS = 1000, REPORT_COUNTS_MS = 10000, READ_BYTES = 65536 };
@@ -35,9 +36,8 @@ static void count_call(struct relay *r, const char *result, const char *what)
 static void parse_log_line(struct relay *r, struct span line)
 {
     char what[sizeof(r->callers->what)];
-    struct span uri = mesh_split_off_token(&line, ' '), trial = mesh_split_off_token(&line, ' ');
-    struct span method = mesh_split_off_token(&line, ' '), path = mesh_split_off_token(&line, ' '),
-                domain;
+    struct span uri = span_cut(&line, ' '), trial = span_cut(&line, ' ');
+    struct span method = span_cut(&line, ' '), path = span_cut(&line, ' '), domain;
     struct mesh_name from;
     const char *result = span_is(trial, "denied") ? would_refuse : allowed;
     if (span_starts(line, SPAN("rbac_access_denied")))
@@ -61,7 +61,7 @@ void relay_read_access_log(void *relay, int fd, int events)
     r->log.len += n > 0 ? (size_t)n : 0;
     struct span rest = buf_all(&r->log);
     while (memchr(rest.data, '\n', rest.len) || rest.len > READ_BYTES)
-        parse_log_line(r, mesh_split_off_token(&rest, '\n'));
+        parse_log_line(r, span_cut(&rest, '\n'));
     buf_consume(&r->log, r->log.len - rest.len);
 }
 

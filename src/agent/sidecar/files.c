@@ -6,6 +6,7 @@
 #include "agent/sidecar/sidecar.h"
 #include "base/format.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
@@ -80,9 +81,9 @@ bool credentials_load(const char *dir, struct arena *arena, struct credentials *
     struct span *texts[] = { &out->chain, &out->key, &out->roots, &out->crl };
     struct x509_cert_info facts;
     *out = (struct credentials){ 0 };
-    bool good = number_read(mesh_split_off_token(&state, ' '), &out->generation) &&
-                number_read(mesh_split_off_token(&state, ' '), &out->version) &&
-                number_read(mesh_split_off_token(&state, '\n'), &out->epoch);
+    bool good = number_read(span_cut(&state, ' '), &out->generation) &&
+                number_read(span_cut(&state, ' '), &out->version) &&
+                number_read(span_cut(&state, '\n'), &out->epoch);
     for (size_t i = 0; good && i < FILES - 1; i++) {
         *texts[i] = sidecar_read_file(folder_of(dir, out->generation, arena), names[i], arena);
         good = texts[i]->len > 0;

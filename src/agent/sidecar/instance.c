@@ -2,6 +2,7 @@
  * heartbeats. */
 #include <stdlib.h>
 #include "agent/sidecar/sidecar.h"
+#include "base/text.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -67,15 +68,14 @@ static json_t *registration(struct sidecar *s, int64_t epoch)
     json_t *metadata = json_object(), *tags = json_array();
     for (int i = 0; i < option_list(o, "metadata")->n; i++) {
         struct span value = span_text(option_list(o, "metadata")->items[i]),
-                    name = mesh_split_off_token(&value, '=');
+                    name = span_cut(&value, '=');
         json_object_set_new(metadata, arena_text(arena, name),
                             json_string((const char *)value.data));
     }
     json_object_set_new(metadata, MESH_PORT_META, json_sprintf("%d", s->mesh_port));
     json_object_set_new(metadata, MESH_TRUST_META, json_sprintf("%lld", (long long)epoch));
     for (struct span rest = span_text(option_text_or(o, "tags", "")); rest.len;)
-        json_array_append_new(tags,
-                              json_string(arena_text(arena, mesh_split_off_token(&rest, ','))));
+        json_array_append_new(tags, json_string(arena_text(arena, span_cut(&rest, ','))));
     return json_pack("{s:s,s:s,s:s,s:s*,s:s*,s:i,s:i,s:o,s:o}", "ns",
                      arena_text(arena, s->keeper.name.ns), "service",
                      arena_text(arena, s->keeper.name.service), "id", s->id, "host",

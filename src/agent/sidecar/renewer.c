@@ -6,6 +6,7 @@
 #include <unistd.h>
 #include "agent/sidecar/sidecar.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "cli/client.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -327,7 +328,7 @@ int renewer_open(struct keeper *k, const struct options *o, struct arena *arena)
     struct span rest = span_text(o->endpoint);
     do {
         struct tcp_address a;
-        const char *one = arena_text(arena, mesh_split_off_token(&rest, ','));
+        const char *one = arena_text(arena, span_cut(&rest, ','));
         if (k->n_members == RENEWER_MEMBERS_MAX || tcp_parse(one, &a, NULL) != ERR_OK)
             return cli_complain(EXIT_USAGE, "--endpoint takes up to %d of HOST:PORT or unix:PATH",
                                 RENEWER_MEMBERS_MAX);

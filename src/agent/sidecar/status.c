@@ -1,6 +1,7 @@
 /* Serves /ready and /metrics on the --status address. Envoy's admin interface is not exposed; it
  * stays on its unix socket. */
 #include "agent/sidecar/sidecar.h"
+#include "base/text.h"
 #include "cli/output.h"
 #include "io/tcp/tcp.h"
 
@@ -26,9 +27,8 @@ static const char *write_page(struct relay *r, struct span request, struct buf *
 {
     const struct sidecar_shared *shared = r->sidecar->shared;
     int64_t now_s = loop_wall_ms(r->loop) / 1000;
-    bool get = span_is(mesh_split_off_token(&request, ' '), "GET"), ready = shared->ready;
-    struct span target = mesh_split_off_token(&request, ' '),
-                path = mesh_split_off_token(&target, '?');
+    bool get = span_is(span_cut(&request, ' '), "GET"), ready = shared->ready;
+    struct span target = span_cut(&request, ' '), path = span_cut(&target, '?');
     if (get && span_is(path, "/ready")) {
         buf_text(out, ready ? "ready\n" : "not ready\n");
         return ready ? "200 OK" : "503 Service Unavailable";

@@ -6,6 +6,7 @@
 #include "api/consul/check.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/text.h"
 
 enum { UUID_TEXT = 36 };
 
@@ -64,7 +65,7 @@ void element_write_node_id(struct telling *t, const char *name, const struct cat
                            struct span address)
 {
     uint8_t hash[EVP_MAX_MD_SIZE];
-    char id[UUID_TEXT + 1], *at = id;
+    char id[UUID_TEXT];
     const struct catalog_record *r = a ? node_record(t, a) : NULL;
     for (size_t i = 0; r && i < r->n_more; i++) {
         if (span_is(r->more[i].name, CONSUL_NODE_ID) && r->more[i].value.len) {
@@ -73,8 +74,7 @@ void element_write_node_id(struct telling *t, const char *name, const struct cat
         }
     }
     CHECK(EVP_Digest(address.data, address.len, hash, NULL, EVP_sha256(), NULL) == 1);
-    for (int i = 0; i < 16; i++)
-        at += snprintf(at, 4, i == 4 || i == 6 || i == 8 || i == 10 ? "-%02x" : "%02x", hash[i]);
+    hex_encode_uuid(hash, id);
     jsonw_put_text(&t->w, name, span_of(id, UUID_TEXT));
 }
 

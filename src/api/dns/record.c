@@ -278,10 +278,10 @@ static bool read_reverse(const struct dns_name *name, struct catalog_address *ou
     out->host = CATALOG_IPV6;
     for (size_t i = 0; good && i < 32 && name->n == 34; i++) {
         struct span label = dns_name_label_at(name, i);
-        const char *digits = "0123456789abcdef", *at = memchr(digits, label.data[0], 16);
-        good = label.len == 1 && at;
+        int digit = hex_digit_value(label.data[0]);
+        good = label.len == 1 && digit >= 0;
         if (good)
-            out->bytes[15 - i / 2] |= (uint8_t)((at - digits) << (i % 2 * 4));
+            out->bytes[15 - i / 2] |= (uint8_t)(digit << (i % 2 * 4));
     }
     return good && name->n == 34 && span_is(kind, "ip6");
 }

@@ -1,5 +1,6 @@
 /* Reads and formats request IDs. */
 #include "api/http/request_id.h"
+#include "base/text.h"
 
 /* True if the ID has only characters that are safe in headers and logs. They cover UUIDs, base64
  * and the IDs of common load balancers. */
@@ -41,10 +42,7 @@ struct span request_id_of_caller(const struct http_request *r)
 
 struct span request_id_format(uint64_t high, uint64_t low, uint8_t out[REQUEST_ID_DIGITS])
 {
-    static const uint8_t digits[] = "0123456789abcdef";
-    for (size_t i = 0; i < REQUEST_ID_DIGITS / 2; i++, high <<= 4, low <<= 4) {
-        out[i] = digits[high >> 60];
-        out[i + REQUEST_ID_DIGITS / 2] = digits[low >> 60];
-    }
+    hex_encode_u64(high, out);
+    hex_encode_u64(low, out + REQUEST_ID_DIGITS / 2);
     return span_of(out, REQUEST_ID_DIGITS);
 }

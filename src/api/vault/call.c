@@ -1,6 +1,7 @@
 /* From an HTTP request to its route. */
 #include "api/http/dry_run.h"
 #include "api/vault/vault.h"
+#include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/policy/policy.h"
 
@@ -33,7 +34,7 @@ static const char *const methods[] = { "GET", "LIST", "HEAD", "POST", "PATCH", "
 static bool is_one_of(struct span words, struct span word)
 {
     while (words.len)
-        if (span_equal(bearer_next(&words, '|'), word))
+        if (span_equal(span_cut(&words, '|'), word))
             return true;
     return false;
 }
@@ -52,9 +53,9 @@ static struct span take_many(struct span *path, bool leaves_one)
 static bool fits(struct span pattern, struct span path, struct span found[3])
 {
     for (size_t n = 0; pattern.len;) {
-        struct span want = bearer_next(&pattern, '/');
+        struct span want = span_cut(&pattern, '/');
         bool many = span_is(want, "{*}") || span_is(want, "{+}");
-        struct span part = many ? take_many(&path, pattern.len > 0) : bearer_next(&path, '/');
+        struct span part = many ? take_many(&path, pattern.len > 0) : span_cut(&path, '/');
         if (want.data[0] == '{') {
             found[n++] = part;
             if (!part.len && !span_is(want, "{*}") && !span_is(want, "{?}"))

@@ -2,6 +2,7 @@
  * values. */
 #include "api/vault/vault.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/policy/policy.h"
 
@@ -19,10 +20,10 @@ struct field_parser {
 
 static struct field next_field(struct span *fields)
 {
-    struct field f = { .values = bearer_next(fields, ' ') };
-    f.alias_of = bearer_next(&f.values, ':');
-    f.name = bearer_next(&f.alias_of, '>');
-    f.type = f.values.len ? bearer_next(&f.values, '=').data[0] : 0;
+    struct field f = { .values = span_cut(fields, ' ') };
+    f.alias_of = span_cut(&f.values, ':');
+    f.name = span_cut(&f.alias_of, '>');
+    f.type = f.values.len ? span_cut(&f.values, '=').data[0] : 0;
     return f;
 }
 
@@ -118,7 +119,7 @@ static json_t *read_scalar(struct field_parser *r, const struct field *f, const 
     if (!s.len && choices.data[0] != '|')
         return json_null();
     while (choices.len)
-        if (span_equal(bearer_next(&choices, '|'), s))
+        if (span_equal(span_cut(&choices, '|'), s))
             return vault_json(s);
     return fail(r, NULL,
                 arena_format(r->arena, "offered here only as %s",
@@ -147,7 +148,7 @@ static json_t *read_list(struct field_parser *r, uint8_t type, json_t *value)
     json_t *list = json_array();
     const char *text = json_is_array(value) ? "" : scalar_text(r, value);
     for (struct span rest = span_text(text ? text : ""); rest.len && !r->why;)
-        add_item(r, type, list, bearer_next(&rest, ','));
+        add_item(r, type, list, span_cut(&rest, ','));
     for (size_t i = 0; text && !r->why && i < json_array_size(value); i++)
         if ((text = scalar_text(r, json_array_get(value, i))))
             add_item(r, type, list, span_text(text));
@@ -187,7 +188,7 @@ static json_t *read_map(struct field_parser *r, json_t *value)
         add_pair(r, map, key, json_is_null(one) ? "" : scalar_text(r, one));
     }
     for (size_t i = 0; i < json_array_size(from); i++) {
-        struct span pair = span_text(vault_item(from, i)), name = bearer_next(&pair, '=');
+        struct span pair = span_text(vault_item(from, i)), name = span_cut(&pair, '=');
         add_pair(r, map, arena_text(r->arena, name), pair.len ? (const char *)pair.data : NULL);
     }
     json_decref(from);
@@ -263,7 +264,7 @@ static json_t *default_of(struct field f)
 {
     if (span_is(f.values, "null") || f.type == 'o' || f.type == 'a')
         return json_null();
-    return f.type == 's'            ? vault_json(bearer_next(&f.values, '|'))
+    return f.type == 's'            ? vault_json(span_cut(&f.values, '|'))
            : f.type == 'b'          ? json_boolean(f.values.len)
            : f.type == 'm'          ? json_object()
            : strchr("idtw", f.type) ? json_integer(0)

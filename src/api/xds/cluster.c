@@ -2,6 +2,7 @@
  * ejection for a service. */
 #include "api/xds/xds_int.h"
 #include "base/format.h"
+#include "base/text.h"
 
 enum { TYPE_EDS = 3 };
 enum { ROUND_ROBIN = 0, LEAST_REQUEST = 1, RING_HASH = 2, CLUSTER_PROVIDED = 6 };
@@ -14,9 +15,9 @@ enum { APP_IDLE_MS = 1000 };
 
 bool xds_parse_cluster_name(struct span text, struct xds_target *out)
 {
-    out->subset = mesh_split_off_token(&text, '@');
-    out->name.service = mesh_split_off_token(&out->subset, '#');
-    out->name.ns = mesh_split_off_token(&out->name.service, '/');
+    out->subset = span_cut(&text, '@');
+    out->name.service = span_cut(&out->subset, '#');
+    out->name.ns = span_cut(&out->name.service, '/');
     out->tls = span_is(text, "tls");
     return mesh_is_valid_name(out->name.ns) && mesh_is_valid_name(out->name.service) &&
            (out->tls || !text.len) && (!out->subset.len || mesh_is_valid_name(out->subset));

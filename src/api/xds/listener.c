@@ -1,6 +1,7 @@
 /* Builds Listener resources: Envoy's inbound and outbound ports, and their gRPC counterparts. */
 #include "api/xds/xds_int.h"
 #include "base/format.h"
+#include "base/text.h"
 
 enum { INBOUND = 1, OUTBOUND = 2 };
 enum { SANITIZE_SET = 3, UNESCAPE_AND_REDIRECT = 3, PASS_THROUGH = 2 };
@@ -242,7 +243,7 @@ static struct span listener(struct arena *a, struct span name, struct span at, u
 static struct span grpc_listener(struct xds_builder *m, struct span name)
 {
     struct arena *a = m->arena;
-    struct span port = name, host = mesh_split_off_token(&port, ':');
+    struct span port = name, host = span_cut(&port, ':');
     struct mesh_name to;
     if (span_starts(name, SPAN(XDS_SERVER_LISTENER)) && m->client->identity)
         return listener(a, name, span_from(name, strlen(XDS_SERVER_LISTENER)), INBOUND,

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/number.h"
+#include "base/text.h"
 
 static int compare_name(const void *key, const struct tree_node *node)
 {
@@ -92,7 +93,7 @@ struct xds_service *xds_acquire_service(struct xds *x, struct span name)
     if (!v) {
         v = xds_tree_add_named(&x->services, name, sizeof(*v), x->alloc);
         v->name.service = v->named.name;
-        v->name.ns = mesh_split_off_token(&v->name.service, '/');
+        v->name.ns = span_cut(&v->name.service, '/');
         v->stale = v->config_stale = true;
         arena_open_small(&v->config_memory, x->alloc);
         arena_open_small(&v->memory, x->alloc);

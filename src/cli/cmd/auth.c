@@ -25,7 +25,7 @@ static int auth_status(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_status_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return auth_call_bad_answer();
+        return cli_bad_response();
     printf(c->o->json ? "{\"enabled\":%s,\"revision\":%llu}\n" : "enabled:  %s\nrevision: %llu\n",
            r.enabled ? "true" : "false", (unsigned long long)r.auth_revision);
     return EXIT_DONE;

@@ -28,13 +28,6 @@ int auth_call_send(struct auth_call *c, const char *path)
     return status;
 }
 
-int auth_call_bad_answer(void)
-{
-    return cli_complain(
-        EXIT_UNREACHABLE,
-        "the server's response cannot be decoded; check that --endpoint names a confman server");
-}
-
 /* Reports success: {"done":true} with --output json, otherwise the text. */
 static int told(const struct auth_call *c, const char *text)
 {

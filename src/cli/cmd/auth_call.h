@@ -16,7 +16,6 @@ struct auth_call *auth_call_begin(const struct options *o, struct arena *arena);
 int auth_call_send(struct auth_call *c, const char *path);
 /* Like auth_call_send, and prints `text` on success. */
 int auth_call_change(struct auth_call *c, const char *path, const char *text);
-int auth_call_bad_answer(void); /* prints an error and returns its exit status */
 /* `title` is "users" or "roles". */
 void auth_call_print_names(const struct auth_call *c, const char *title, const struct span *names,
                            size_t n);

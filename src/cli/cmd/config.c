@@ -33,8 +33,7 @@ static int ask(const struct options *o, const char *method, struct buf *path, st
     struct span text;
     int status = door_text(o, method, path, body, arena, &text);
     if (status == EXIT_DONE && jdoc_read(text, arena, out, &fault) != ERR_OK)
-        status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check "
-                                                "that --endpoint names a confman server");
+        status = cli_bad_response();
     return status;
 }
 

@@ -19,12 +19,6 @@
     jsonw_object_end(&w);                                                                          \
     print_json(&b)
 
-static int bad_answer(void)
-{
-    return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
-                                          "--endpoint names a confman or etcd v3 server");
-}
-
 static struct span read_input(struct arena *arena)
 {
     struct buf b;
@@ -61,7 +55,7 @@ static int run_put(const struct options *o, struct arena *arena)
     struct pb_put_response r;
     struct jsonw w;
     if (pb_put_response_decode(answer, arena, &r) != ERR_OK)
-        return bad_answer();
+        return cli_bad_response();
     if (!o->json) {
         puts("OK");
         if (r.prev_kv)
@@ -179,7 +173,7 @@ static int get_stream(const struct options *o, const struct buf *request)
         if (status != EXIT_DONE || !message.data)
             break;
         if (pb_range_stream_response_decode(message, &arena, &m) != ERR_OK || !m.range_response) {
-            status = bad_answer();
+            status = cli_bad_response();
         } else {
             if (!option_flag(o, "count-only") ||
                 m.range_response->header) /* the last piece has the count */
@@ -224,7 +218,7 @@ static int run_get(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_range_response_decode(answer, arena, &r) != ERR_OK)
-        return bad_answer();
+        return cli_bad_response();
     if (option_flag(o, "stream")) {
         print_piece(o, &r);
     } else if (o->json) {

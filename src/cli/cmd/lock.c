@@ -20,12 +20,6 @@ struct turn {
     int keeper;
 };
 
-static int bad_answer(void)
-{
-    return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
-                                          "--endpoint names a confman or etcd v3 server");
-}
-
 static int grant(struct client *c, struct turn *t)
 {
     struct pb_lease_grant_request m = { .ttl = option_nonzero_or(t->o, "ttl", TTL_S) };
@@ -40,7 +34,7 @@ static int grant(struct client *c, struct turn *t)
     if (status != EXIT_DONE)
         return status;
     if (pb_lease_grant_response_decode(answer, t->arena, &r) != ERR_OK)
-        return bad_answer();
+        return cli_bad_response();
     t->lease = r.id;
     t->ttl_s = r.ttl;
     return EXIT_DONE;
@@ -133,7 +127,7 @@ static int take_turn(struct turn *t, const char *path, struct buf *request, stru
     if (status == EXIT_DONE)
         status = client_next(c, true, answer);
     if (status == EXIT_DONE && !answer->data)
-        status = bad_answer();
+        status = cli_bad_response();
     if (status == EXIT_DONE)
         *answer = arena_copy(t->arena, *answer);
     client_close(c);
@@ -212,7 +206,7 @@ static int run_lock(const struct options *o, struct arena *arena)
     int status = take_turn(&t, "/v3lockpb.Lock/Lock", &request, &answer, fill_lock);
     buf_close(&request);
     if (status == EXIT_DONE && pb_lock_response_decode(answer, arena, &r) != ERR_OK)
-        status = bad_answer();
+        status = cli_bad_response();
     if (status == EXIT_DONE) {
         if (!o->command)
             print_turn(o, r.key, NULL);
@@ -242,7 +236,7 @@ static int stand(const struct options *o, struct arena *arena)
     buf_close(&request);
     if (status == EXIT_DONE &&
         (pb_campaign_response_decode(answer, arena, &r) != ERR_OK || !r.leader))
-        status = bad_answer();
+        status = cli_bad_response();
     if (status == EXIT_DONE) {
         struct span value = span_text(o->args[1]);
         print_turn(o, r.leader->key, &value);
@@ -270,7 +264,7 @@ static int observe(const struct options *o)
         if (status != EXIT_DONE || !message.data)
             break;
         if (pb_leader_response_decode(message, &arena, &r) != ERR_OK || !r.kv)
-            status = bad_answer();
+            status = cli_bad_response();
         else
             print_turn(o, r.kv->key, &r.kv->value);
         arena_reset(&arena);

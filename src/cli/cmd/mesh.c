@@ -4,6 +4,7 @@
 #include <fcntl.h>
 #include <unistd.h>
 #include "agent/sidecar/sidecar.h"
+#include "base/text.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/message.h"
@@ -16,8 +17,8 @@
 static void show(const char *template, const json_t *object)
 {
     for (struct span rest = span_text(template); rest.len;) {
-        write_bytes(mesh_split_off_token(&rest, '{'));
-        struct span name = mesh_split_off_token(&rest, '}');
+        write_bytes(span_cut(&rest, '{'));
+        struct span name = span_cut(&rest, '}');
         const json_t *v = json_object_getn(object, (const char *)name.data, name.len);
         if (json_is_integer(v))
             printf("%lld", json_integer_value(v));

@@ -98,13 +98,6 @@ static void on_interrupt(int signal_number)
     _exit(EXIT_DONE);
 }
 
-static int senseless(void)
-{
-    return cli_complain(
-        EXIT_UNREACHABLE,
-        "the server's response cannot be decoded; check that --endpoint names a confman server");
-}
-
 /* ---- names ---- */
 
 static struct span joined(struct arena *arena, struct span a, struct span b)
@@ -161,8 +154,9 @@ static int range(struct client *c, const struct pb_range_request *q, struct aren
     if (status != EXIT_DONE)
         return status;
     answer = arena_copy(arena, answer);
-    return pb_range_response_decode(answer, arena, out) == ERR_OK && out->header ? EXIT_DONE
-                                                                                 : senseless();
+    return pb_range_response_decode(answer, arena, out) == ERR_OK && out->header
+               ? EXIT_DONE
+               : cli_bad_response();
 }
 
 /* ---- what is to be changed there ---- */
@@ -434,7 +428,7 @@ static int take_event(struct mirror *m, const struct pb_event *e, int64_t *open)
 {
     int status = EXIT_DONE;
     if (!e->kv)
-        return senseless();
+        return cli_bad_response();
     if (*open && e->kv->mod_revision != *open)
         status = flush(m, *open);
     if (status != EXIT_DONE)
@@ -453,7 +447,7 @@ static int take_message(struct mirror *m, struct span message, int64_t *open)
     int status = EXIT_DONE;
     arena_reset(&m->arena);
     if (!message.data || pb_watch_response_decode(message, &m->arena, &r) != ERR_OK || !r.header)
-        return senseless();
+        return cli_bad_response();
     if (r.canceled && r.compact_revision)
         return NOT_THERE;
     if (r.canceled)

@@ -65,8 +65,7 @@ static int print_list(struct span answer)
     };
     json_t *json;
     if (jsonr_read(answer, &json, why) != ERR_OK)
-        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
-                                              "--endpoint names a confman server");
+        return cli_bad_response();
     table_print(columns, TABLE_HEADINGS, json_object_get(json, "quotas"), quota_cells);
     json_decref(json);
     return EXIT_DONE;

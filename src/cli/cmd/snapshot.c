@@ -62,9 +62,7 @@ static int take_etcd(struct client *c, struct saving *s)
         struct pb_snapshot_response r;
         arena_reset(&arena);
         if (pb_snapshot_response_decode(message, &arena, &r) != ERR_OK)
-            status =
-                cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check "
-                                               "that --endpoint names a confman or etcd v3 server");
+            status = cli_bad_response();
         else
             status = take(s, r.blob);
         if (s->size_bytes - told >= PROGRESS_BYTES) {
@@ -226,9 +224,7 @@ int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64
     pb_hash_kv_request_encode(&(struct pb_hash_kv_request){ .revision = revision }, &request);
     status = grpc_once(&o, "/etcdserverpb.Maintenance/HashKV", &request, &arena, &message);
     if (status == EXIT_DONE && pb_hash_kv_response_decode(message, &arena, &r) != ERR_OK)
-        status =
-            cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
-                                           "--endpoint names a confman or etcd v3 server");
+        status = cli_bad_response();
     *hash = r.hash;
     *compacted = r.compact_revision;
     buf_close(&request);

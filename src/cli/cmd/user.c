@@ -150,7 +150,7 @@ static int user_get(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_user_get_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return auth_call_bad_answer();
+        return cli_bad_response();
     auth_call_print_names(c, "roles", r.roles, r.n_roles);
     return EXIT_DONE;
 }
@@ -163,7 +163,7 @@ static int user_list(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_user_list_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return auth_call_bad_answer();
+        return cli_bad_response();
     auth_call_print_names(c, "users", r.users, r.n_users);
     return EXIT_DONE;
 }

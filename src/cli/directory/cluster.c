@@ -55,8 +55,7 @@ int directory_request(struct run *r, const char *method, const char *path, struc
     r->error_code =
         status == EXIT_DONE ? SPAN_NONE : arena_copy(r->arena, jdoc_get_text(*out, "code"));
     if (status == EXIT_DONE && !*out && r->http_status != 204)
-        status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check "
-                                                "that --endpoint names a confman server");
+        status = cli_bad_response();
     r->uncertain = r->client && client_write_is_uncertain(r->client, status);
     if (status == EXIT_UNREACHABLE)
         directory_disconnect(r);

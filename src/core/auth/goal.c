@@ -1,5 +1,6 @@
 /* Turns the desired state of a user or role into a list of changes, and applies such a list. */
 #include "base/check.h"
+#include "base/text.h"
 #include "core/auth/auth_int.h"
 
 struct plan {
@@ -10,14 +11,6 @@ struct plan {
     size_t n;
     size_t size_bytes; /* of all users and roles after the changes */
 };
-
-static bool lists(const struct span *names, size_t n, struct span name)
-{
-    for (size_t i = 0; i < n; i++)
-        if (span_equal(names[i], name))
-            return true;
-    return false;
-}
 
 static const struct auth_permission *find(const struct auth_permission *items, size_t n,
                                           const struct auth_permission *p)
@@ -116,8 +109,8 @@ static enum err plan_user_revocations(struct plan *p, const struct user *u)
     const struct auth_goal *g = p->goal;
     for (size_t i = u->roles.n; i-- > 0;) {
         struct span role = u->roles.items[i];
-        if (lists(g->roles, g->n_roles, role) ||
-            (!g->exact && !lists(g->roles_taken, g->n_roles_taken, role)))
+        if (span_list_contains(g->roles, g->n_roles, role) ||
+            (!g->exact && !span_list_contains(g->roles_taken, g->n_roles_taken, role)))
             continue;
         if (p->auth->enabled && span_equal(g->user, AUTH_ROOT) && span_equal(role, AUTH_ROOT))
             return ERR_AUTH_MGMT;
@@ -143,7 +136,7 @@ static enum err plan_user(struct plan *p, const struct user *u)
                       (role.len && span_equal(role, g->role));
         if (!exists)
             return ERR_ROLE_NOT_FOUND;
-        if (lists(g->roles, i, role) || auth_has_role(p->auth, g->user, role))
+        if (span_list_contains(g->roles, i, role) || auth_has_role(p->auth, g->user, role))
             continue;
         p->size_bytes += AUTH_COST_BYTES + role.len;
         add_user_change(p, AUTH_CHANGE_USER_GRANT, role);

@@ -216,14 +216,6 @@ struct span bearer_cubbyhole(struct span token_key, struct arena *arena)
 
 /* ---- networks ---- */
 
-struct span bearer_next(struct span *list, char separator)
-{
-    const uint8_t *at = list->len ? memchr(list->data, separator, list->len) : NULL;
-    struct span item = at ? span_of(list->data, (size_t)(at - list->data)) : *list;
-    *list = span_from(*list, item.len + (at != NULL));
-    return item;
-}
-
 struct block {
     uint8_t bytes[16];
     int64_t bits, width;
@@ -232,7 +224,7 @@ struct block {
 static bool read_block(struct span text, struct block *out)
 {
     char address[INET6_ADDRSTRLEN] = "";
-    struct span bits = text, host = bearer_next(&bits, '/');
+    struct span bits = text, host = span_cut(&bits, '/');
     if (!host.len || host.len >= sizeof(address))
         return false;
     memcpy(address, host.data, host.len);
@@ -247,7 +239,7 @@ bool bearer_networks_have(struct span networks, struct span inner)
     if (!read_block(inner, &in))
         return false;
     while (networks.len) {
-        if (!read_block(bearer_next(&networks, ','), &out) || out.width != in.width ||
+        if (!read_block(span_cut(&networks, ','), &out) || out.width != in.width ||
             out.bits > in.bits)
             continue;
         size_t whole = (size_t)out.bits / 8, rest = (size_t)out.bits % 8;

@@ -144,7 +144,5 @@ int64_t bearer_renewed(const struct bearer_token *t, int64_t ttl_ms, int64_t now
 /* The prefix of the keys that a token keeps for itself. */
 struct span bearer_cubbyhole(struct span token_key, struct arena *arena);
 
-/* Takes the first item off a list; the separator goes too. */
-struct span bearer_next(struct span *list, char separator);
 /* Whether inner, an IP address or a CIDR block, lies in one of the comma-separated blocks. */
 bool bearer_networks_have(struct span networks, struct span inner);

@@ -274,3 +274,6 @@ void catalog_list_close(struct catalog_list *l, struct alloc *alloc);
 struct catalog_tags *catalog_intern_tags(struct catalog *c, const struct span *tags, size_t n);
 void catalog_tags_release(struct catalog *c, const struct catalog_tags *tags);
 void catalog_tags_close(struct catalog *c);
+
+/* Returns the check with this ID, or NULL. */
+struct catalog_check *catalog_record_find_check(const struct catalog_record *r, struct span id);

@@ -34,18 +34,10 @@ void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_rec
         a->address = (struct catalog_address){ .host = CATALOG_HOST_NAME };
 }
 
-static struct catalog_check *find_check(struct catalog_record *r, struct span id)
-{
-    for (size_t i = 0; i < r->n_checks; i++)
-        if (span_equal(r->checks[i].id, id))
-            return &r->checks[i];
-    return NULL;
-}
-
 static void put_check(const struct catalog_scope *x, struct catalog_record *r,
                       const struct catalog_check *check)
 {
-    struct catalog_check *old = find_check(r, check->id), c = *check;
+    struct catalog_check *old = catalog_record_find_check(r, check->id), c = *check;
     c.output = catalog_truncate_output(x, c.output);
     bool same = old && old->status == c.status && span_equal(old->output, c.output);
     c.since_ms = same ? old->since_ms : x->now_ms;

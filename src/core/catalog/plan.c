@@ -127,7 +127,7 @@ static enum err save(const struct catalog_scope *x, const struct draft *d, struc
 
 /* ---- check IDs are unique per agent ---- */
 
-static struct catalog_check *check_of(struct catalog_record *r, struct span id)
+struct catalog_check *catalog_record_find_check(const struct catalog_record *r, struct span id)
 {
     for (size_t i = 0; i < r->n_checks; i++)
         if (span_equal(r->checks[i].id, id))
@@ -199,7 +199,7 @@ static void adopt_check(const struct catalog_scope *x, struct span id, struct ca
     if (!i || others->n > CATALOG_CHECKS_MAX)
         return;
     catalog_read_instance(i, x->arena, &r);
-    copy_results(c, check_of(&r, c->id));
+    copy_results(c, catalog_record_find_check(&r, c->id));
     for (size_t k = 0; k < others->n; k++)
         if (others->items[k] == i)
             return;
@@ -217,7 +217,7 @@ static enum err remove_adopted_checks(const struct catalog_scope *x,
             return ERR_CHANGES;
         open_instance(x, others->items[i], &d);
         for (size_t k = d.r.n_checks; k-- > 0;)
-            if (check_of(r, d.r.checks[k].id))
+            if (catalog_record_find_check(r, d.r.checks[k].id))
                 remove_check(&d.r, &d.r.checks[k]);
         e = save_instance(x, others->items[i], &d, p);
     }
@@ -255,7 +255,8 @@ static enum err merge(const struct catalog_scope *x, struct span id, const struc
     d->r = *r;
     d->r.checks = ARENA_ARRAY(x->arena, struct catalog_check, n + 1);
     for (size_t i = 0; i < r->n_checks; i++) {
-        struct catalog_check *c = &d->r.checks[i], *before = check_of(&old, r->checks[i].id);
+        struct catalog_check *c = &d->r.checks[i],
+                             *before = catalog_record_find_check(&old, r->checks[i].id);
         *c = r->checks[i];
         c->status = c->initial;
         c->output = SPAN_NONE;
@@ -270,7 +271,7 @@ static enum err merge(const struct catalog_scope *x, struct span id, const struc
             c->since_ms = x->now_ms;
     }
     for (size_t i = 0; i < old.n_checks && !replace; i++)
-        if (!check_of(&d->r, old.checks[i].id))
+        if (!catalog_record_find_check(&d->r, old.checks[i].id))
             d->r.checks[d->r.n_checks++] = old.checks[i];
     return remove_adopted_checks(x, &others, &d->r, p);
 }
@@ -333,7 +334,8 @@ static void apply_statuses(const struct catalog_scope *x, struct catalog_record 
 {
     struct catalog_check *checks = ARENA_ARRAY(x->arena, struct catalog_check, d->r.n_checks + 1);
     for (size_t i = 0; i < d->r.n_checks; i++) {
-        const struct catalog_check *told = &d->r.checks[i], *before = check_of(old, told->id);
+        const struct catalog_check *told = &d->r.checks[i],
+                                   *before = catalog_record_find_check(old, told->id);
         checks[i] = *told;
         if (before)
             copy_results(&checks[i], before);
@@ -490,7 +492,7 @@ enum err catalog_add_check(const struct catalog_scope *x, struct span id,
     enum err e = open_target(x, id, &d);
     if (e != ERR_OK)
         return e;
-    struct catalog_check *before = check_of(&d.r, check->id), c = *check;
+    struct catalog_check *before = catalog_record_find_check(&d.r, check->id), c = *check;
     c.status = c.initial;
     c.output = SPAN_NONE;
     c.since_ms = 0;
@@ -513,7 +515,7 @@ static bool open_check(const struct catalog_scope *x, struct span check, struct 
     if (!*of)
         return false;
     open_instance(x, *of, d);
-    *out = check_of(&d->r, check);
+    *out = catalog_record_find_check(&d->r, check);
     CHECK(*out);
     return true;
 }

@@ -35,14 +35,6 @@ const struct kv_version *provisional_last_registration(struct provisional *p,
     return v;
 }
 
-const struct catalog_check *provisional_find_check(const struct catalog_record *r, struct span id)
-{
-    for (size_t k = 0; k < r->n_checks; k++)
-        if (span_equal(r->checks[k].id, id))
-            return &r->checks[k];
-    return NULL;
-}
-
 bool provisional_was_edited(const struct provisional_history *h, struct span check)
 {
     for (const struct provisional_edit *x = h->edits; x; x = x->next)
@@ -77,7 +69,7 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
                        const struct catalog_record *b, struct provisional_history *h)
 {
     for (size_t k = 0; k < a->n_checks; k++) {
-        const struct catalog_check *c = &a->checks[k], *other = provisional_find_check(b, c->id);
+        const struct catalog_check *c = &a->checks[k], *other = catalog_record_find_check(b, c->id);
         if (provisional_was_edited(h, c->id) || (other && is_same_definition(p, *c, *other)))
             continue;
         struct provisional_edit *edit = ARENA_NEW(&p->scratch, struct provisional_edit);

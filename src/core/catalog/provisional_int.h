@@ -131,7 +131,6 @@ struct provisional_history provisional_read_history(struct provisional *p,
 struct catalog_key_parts provisional_committed_place(struct provisional *p,
                                                      struct catalog_key_parts at);
 bool provisional_was_edited(const struct provisional_history *h, struct span check);
-const struct catalog_check *provisional_find_check(const struct catalog_record *r, struct span id);
 /* Returns the newest version of an instance's record, at or before v, that changed more than its
  * checks. */
 const struct kv_version *provisional_last_registration(struct provisional *p,

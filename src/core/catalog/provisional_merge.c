@@ -126,7 +126,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_group *g
     if ((h.deregistered && !registered) ||
         (provisional_was_edited(&h, id) && follows_lost_definition(g, e)))
         return true;
-    const struct catalog_check *c = provisional_find_check(&h.record, id);
+    const struct catalog_check *c = catalog_record_find_check(&h.record, id);
     return h.health_changed && c && c->since_ms > provisional_entry_wall_ms(p, e);
 }
 
@@ -136,7 +136,7 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_group 
                           const struct provisional_entry *e, const struct provisional_body *b)
 {
     struct provisional_history h = provisional_read_history(p, e, &b->place);
-    const struct catalog_check *c = provisional_find_check(&h.record, b->write.check_id);
+    const struct catalog_check *c = catalog_record_find_check(&h.record, b->write.check_id);
     for (size_t i = 0; g->entries.items[i] != e; i++) {
         if (g->entries.items[i]->op != CATALOG_CHECK_ADD)
             continue;
@@ -352,7 +352,7 @@ static void merge_registration(struct provisional *p, struct provisional_group *
     struct provisional_entry step = { .accepted_ms = e->accepted_ms };
     for (const struct provisional_edit *x = h.edits; x; x = x->next) {
         later.write.check_id = x->check;
-        later.write.check = provisional_find_check(&h.record, x->check);
+        later.write.check = catalog_record_find_check(&h.record, x->check);
         later.write.op = step.op = later.write.check ? CATALOG_CHECK_ADD : CATALOG_CHECK_REMOVE;
         apply(p, g, &step, &later, true);
     }

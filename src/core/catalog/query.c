@@ -1,5 +1,6 @@
 /* Read-only queries on the catalog index: lookups by name, iterators, and revisions. */
 #include <stdio.h>
+#include "base/text.h"
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 
@@ -30,16 +31,11 @@ enum catalog_status catalog_instance_status(const struct catalog_instance *i)
     return itself && itself->own > i->own ? itself->own : i->own;
 }
 
-static uint8_t lower(uint8_t c)
-{
-    return c >= 'A' && c <= 'Z' ? (uint8_t)(c + 'a' - 'A') : c;
-}
-
 int catalog_compare_ignoring_case(struct span a, struct span b)
 {
     for (size_t i = 0; i < a.len && i < b.len; i++)
-        if (lower(a.data[i]) != lower(b.data[i]))
-            return lower(a.data[i]) - lower(b.data[i]);
+        if (ascii_lower(a.data[i]) != ascii_lower(b.data[i]))
+            return ascii_lower(a.data[i]) - ascii_lower(b.data[i]);
     return (a.len > b.len) - (a.len < b.len);
 }
 
@@ -109,16 +105,11 @@ static bool escape_name(struct span name, uint8_t out[KEY_BYTES], struct span *k
     return key->len > 0;
 }
 
-static const struct catalog_ns *named_ns(const struct catalog *c, struct span name)
+const struct catalog_ns *catalog_find_namespace(const struct catalog *c, struct span name)
 {
     uint8_t bytes[KEY_BYTES];
     struct span key;
     return escape_name(name, bytes, &key) ? ns_of(c, key) : NULL;
-}
-
-const struct catalog_ns *catalog_find_namespace(const struct catalog *c, struct span name)
-{
-    return named_ns(c, name);
 }
 
 const struct catalog_service *catalog_service(const struct catalog *c, struct span ns,
@@ -126,7 +117,7 @@ const struct catalog_service *catalog_service(const struct catalog *c, struct sp
 {
     uint8_t bytes[KEY_BYTES];
     struct span key;
-    const struct catalog_ns *in = named_ns(c, ns);
+    const struct catalog_ns *in = catalog_find_namespace(c, ns);
     if (!in || !escape_name(name, bytes, &key))
         return NULL;
     const struct catalog_service *s =
@@ -157,7 +148,7 @@ struct span catalog_agent_namespace(const struct catalog_agent *a)
 const struct catalog_agent *catalog_agent(const struct catalog *c, struct span ns,
                                           struct span address)
 {
-    const struct catalog_ns *in = named_ns(c, ns);
+    const struct catalog_ns *in = catalog_find_namespace(c, ns);
     return in ? (const struct catalog_agent *)tree_find(&in->agents, &address) : NULL;
 }
 
@@ -213,7 +204,7 @@ const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns
 const struct catalog_agent *catalog_node_ignoring_case(const struct catalog *c, struct span ns,
                                                        struct span name)
 {
-    const struct catalog_ns *in = named_ns(c, ns);
+    const struct catalog_ns *in = catalog_find_namespace(c, ns);
     const struct tree_node *node = in ? in->spellings.root : NULL;
     while (node) {
         struct span text = catalog_agent_of_spelling(node)->text;
@@ -285,7 +276,7 @@ static void open_walk(const struct tree *t, struct catalog_walk *out)
 
 void catalog_iterate_services(const struct catalog *c, struct span ns, struct catalog_walk *out)
 {
-    const struct catalog_ns *in = named_ns(c, ns);
+    const struct catalog_ns *in = catalog_find_namespace(c, ns);
     open_walk(in ? &in->services : NULL, out);
 }
 
@@ -300,7 +291,7 @@ const struct catalog_service *catalog_next_service(struct catalog_walk *w)
 
 void catalog_iterate_agents(const struct catalog *c, struct span ns, struct catalog_walk *out)
 {
-    const struct catalog_ns *in = named_ns(c, ns);
+    const struct catalog_ns *in = catalog_find_namespace(c, ns);
     open_walk(in ? &in->agents : NULL, out);
 }
 
@@ -329,18 +320,18 @@ int64_t catalog_service_key_revision(const struct catalog_ns *ns, struct span ke
 
 int64_t catalog_service_revision(const struct catalog *c, struct span ns, struct span service)
 {
-    const struct catalog_ns *in = named_ns(c, ns);
+    const struct catalog_ns *in = catalog_find_namespace(c, ns);
     return in ? service_revision(in, catalog_service(c, ns, service)) : 1;
 }
 
 int64_t catalog_service_list_revision(const struct catalog *c, struct span ns)
 {
-    const struct catalog_ns *in = named_ns(c, ns);
+    const struct catalog_ns *in = catalog_find_namespace(c, ns);
     return at_least_one(in ? in->list : 0);
 }
 
 int64_t catalog_node_list_revision(const struct catalog *c, struct span ns)
 {
-    const struct catalog_ns *in = named_ns(c, ns);
+    const struct catalog_ns *in = catalog_find_namespace(c, ns);
     return at_least_one(in ? in->newest : 0);
 }

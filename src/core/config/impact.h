@@ -366,6 +366,9 @@ struct span impact_to_json(struct impact *m, struct arena *arena);
 
 /* ---- fence.c ---- */
 
+/* Returns a compare that fails if a key in the range is put after the current revision. */
+struct kv_compare fence_range_unchanged(const struct kv *kv, struct span key, struct span end);
+
 enum { FENCE_COMPARES_MIN = 2 };
 
 /*

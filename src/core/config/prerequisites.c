@@ -447,15 +447,6 @@ bool prerequisite_check_needs_fence(const struct prerequisite_check *c)
     return c && c->links_unreadable && c->world->guards_11;
 }
 
-static struct kv_compare unchanged(const struct kv *kv, struct span key, struct span end)
-{
-    return (struct kv_compare){ .key = key,
-                                .range_end = end,
-                                .target = KV_IF_MOD,
-                                .result = KV_IF_LESS,
-                                .number = kv_revision(kv) + 1 };
-}
-
 size_t prerequisite_compares(const struct prerequisite_check *c, struct kv_compare *out,
                              size_t used, struct arena *arena)
 {
@@ -464,17 +455,17 @@ size_t prerequisite_compares(const struct prerequisite_check *c, struct kv_compa
     if (!c || !c->levels || !c->world->guards_11 || may_read(c, flags, keys_prefix_end(KEYS_FLAG)))
         return 0;
     if (!c->links_unreadable) {
-        out[0] = unchanged(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
+        out[0] = fence_range_unchanged(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
         return 1;
     }
-    out[0] = unchanged(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
+    out[0] = fence_range_unchanged(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
     for (const struct level *l = c->levels; l; l = l->next) {
         if (!l->linked)
             continue;
         if (n == PARENT_COMPARES_MAX || used + n + FENCE_COMPARES_MIN >= KV_OPS_MAX)
             return 1; /* all flags and shared rules */
         struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
-        out[n++] = unchanged(c->kv, prefix, kv_prefix_end(prefix, arena));
+        out[n++] = fence_range_unchanged(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
     /* The flags now have their own compares, so narrow the first compare to the shared rules. Its
      * range must start within the flag prefix, or it would need read permission (see

@@ -40,11 +40,6 @@ void why_put(char *why, const char *text, int64_t place)
         snprintf(why, FLAG_WHY_MAX, "%s, at byte %lld", text, (long long)place);
 }
 
-struct span flag_name(const struct flag *flag)
-{
-    return flag->name;
-}
-
 const char *flag_reason_text(enum flag_reason r)
 {
     static const char *const texts[] = { "STATIC", "DEFAULT",  "TARGETING_MATCH",

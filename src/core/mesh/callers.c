@@ -1,6 +1,7 @@
 /* Reads and evaluates the config mesh/callers/NS/SERVICE, which lists the allowed callers of a
  * service. Rules can only allow, so their order does not matter. */
 #include "core/mesh/mesh_int.h"
+#include "base/text.h"
 
 static struct mesh_name read_caller(struct mesh_reader *r, const struct jdoc *v, struct span ns)
 {
@@ -83,7 +84,7 @@ static bool any_matches(const struct span *patterns, size_t n, struct span text)
 bool mesh_allows_call(const struct mesh_rules *rules, struct mesh_name from, struct span method,
                       struct span path, int *rule)
 {
-    path = mesh_split_off_token(&path, '?');
+    path = span_cut(&path, '?');
     if (!mesh_path_is_normal(path))
         path = SPAN_NONE;
     *rule = -1;

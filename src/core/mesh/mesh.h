@@ -33,9 +33,6 @@ enum {
 };
 
 /* Older aliases of SPAN_ARG and arena_format_span. */
-/* Returns the text before the first separator and advances *text past it. Returns all the text if
- * there is no separator. */
-struct span mesh_split_off_token(struct span *text, char separator);
 
 /* ---- names ---- */
 

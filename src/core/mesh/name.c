@@ -1,15 +1,8 @@
 /* Parses and formats service names, SPIFFE IDs, path patterns and config keys. */
 #include "base/buf.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "core/mesh/mesh_int.h"
-
-struct span mesh_split_off_token(struct span *text, char separator)
-{
-    const uint8_t *at = text->len ? memchr(text->data, separator, text->len) : NULL;
-    struct span first = span_of(text->data, at ? (size_t)(at - text->data) : text->len);
-    *text = span_from(*text, first.len + (at != NULL));
-    return first;
-}
 
 struct span mesh_to_lower_case(struct span text, struct arena *arena)
 {
@@ -41,7 +34,7 @@ bool mesh_name_read(struct span text, struct span ns, struct arena *arena, struc
     out->service = mesh_to_lower_case(text, arena);
     out->ns = ns.len ? mesh_to_lower_case(ns, arena) : SPAN("default");
     if (memchr(out->service.data, '/', text.len))
-        out->ns = mesh_split_off_token(&out->service, '/');
+        out->ns = span_cut(&out->service, '/');
     return mesh_is_valid_name(out->ns) && mesh_is_valid_name(out->service);
 }
 
@@ -67,10 +60,10 @@ bool mesh_parse_spiffe_id(struct span uri, struct span *domain, struct mesh_name
     if (!span_starts(uri, SPAN("spiffe://")))
         return false;
     uri = span_from(uri, strlen("spiffe://"));
-    *domain = mesh_split_off_token(&uri, '/');
-    bool good = span_is(mesh_split_off_token(&uri, '/'), "ns");
-    out->ns = mesh_split_off_token(&uri, '/');
-    good = span_is(mesh_split_off_token(&uri, '/'), "svc") && good;
+    *domain = span_cut(&uri, '/');
+    bool good = span_is(span_cut(&uri, '/'), "ns");
+    out->ns = span_cut(&uri, '/');
+    good = span_is(span_cut(&uri, '/'), "svc") && good;
     out->service = uri;
     return good && mesh_is_valid_name(*domain) && mesh_is_valid_name(out->ns) &&
            mesh_is_valid_name(uri);
@@ -96,8 +89,8 @@ bool mesh_path_is_normal(struct span path)
         if (memmem(path.data, path.len, tricks[i], strlen(tricks[i])))
             return false;
     while (path.len) {
-        struct span segment = mesh_split_off_token(&path, '/');
-        segment = mesh_split_off_token(&segment, ';'); /* servlet containers read "..;x" as ".." */
+        struct span segment = span_cut(&path, '/');
+        segment = span_cut(&segment, ';'); /* servlet containers read "..;x" as ".." */
         if (span_is(segment, ".") || span_is(segment, ".."))
             return false;
     }
@@ -112,7 +105,7 @@ enum mesh_kind mesh_parse_config_key(struct span key, struct mesh_name *out)
     out->ns = out->service = span_from(key, strlen(traffic ? MESH_TRAFFIC : MESH_CALLERS));
     if (!traffic && span_is(out->ns, "*"))
         return MESH_IS_CALLERS;
-    out->ns = mesh_split_off_token(&out->service, '/');
+    out->ns = span_cut(&out->service, '/');
     if (!mesh_is_valid_name(out->ns) ||
         !(mesh_is_valid_name(out->service) || (!traffic && span_is(out->service, "*"))))
         return MESH_IS_MISNAMED;

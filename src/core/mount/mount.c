@@ -3,6 +3,7 @@
 #include <string.h>
 #include "base/format.h"
 #include "base/hash.h"
+#include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/secret/secret.h"
 #include "wire/json/json.h"
@@ -272,7 +273,7 @@ static bool add_accessor(void *context, struct span key, const struct kv_version
     if (!span_starts(key, SPAN(BEARER_MOUNTS "auth_")))
         return false;
     struct span uuid = span_from(key, strlen(BEARER_MOUNTS "auth_"));
-    struct span type = bearer_next(&uuid, '_');
+    struct span type = span_cut(&uuid, '_');
     if (v && uuid.len && kv_value(v).len)
         add_unrecorded(r, arena_text(r->arena, type), arena_text(r->arena, kv_value(v)), NULL,
                        arena_text(r->arena, uuid));
@@ -306,7 +307,7 @@ static void add_engines(struct reader *r, const char *type, const char *prefix)
         kv_scan(r->kv, from, 0, find_first, r);
         if (!r->found.len)
             return;
-        struct span rest = span_from(r->found, r->prefix.len), name = bearer_next(&rest, '/');
+        struct span rest = span_from(r->found, r->prefix.len), name = span_cut(&rest, '/');
         const char *store = arena_text(r->arena, name);
         if (name.len && !is_auth_store(&r->table, store))
             add_unrecorded(r, type, store, strcmp(type, "kv") ? NULL : store, "");

@@ -1,5 +1,6 @@
 /* Finds the policy rules that apply to a path, and evaluates their constraints. */
 #include <strings.h>
+#include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/policy/policy.h"
 
@@ -281,7 +282,7 @@ static struct parameter_rules find_parameter(const struct policy_match *m, bool 
 static bool has_item(const char *items, const char *item)
 {
     for (struct span rest = span_text(items); rest.len;)
-        if (span_is(bearer_next(&rest, ','), item))
+        if (span_is(span_cut(&rest, ','), item))
             return true;
     return false;
 }

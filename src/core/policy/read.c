@@ -1,6 +1,7 @@
 /* Parses ACL policies. The result is a list of rules, each [pattern, body, capabilities]. */
 #include <stdio.h>
 #include "base/number.h"
+#include "base/text.h"
 #include "base/time.h"
 #include "core/bearer/bearer.h"
 #include "core/policy/policy_int.h"
@@ -52,7 +53,7 @@ bool policy_check_keys(json_t *object, const char *keys, char *why)
     {
         bool known = false;
         for (struct span rest = span_text(keys); rest.len && !known;)
-            known = span_is(bearer_next(&rest, ' '), name);
+            known = span_is(span_cut(&rest, ' '), name);
         if (!known)
             return policy_set_error(why, "invalid key \"%.100s\"", name);
     }

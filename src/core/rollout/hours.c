@@ -2,6 +2,7 @@
  * are optional, and days can be a list such as "mon,wed-fri". If the end time is before the start
  * time, the window ends on the next day. */
 #include "base/number.h"
+#include "base/text.h"
 #include "core/rollout/rollout_int.h"
 #include "wire/http/http.h"
 
@@ -25,8 +26,7 @@ static bool read_days(struct span text, unsigned *out)
 {
     *out = 0;
     while (text.len) {
-        struct span last = rollout_split_at_byte(&text, ','),
-                    first = rollout_split_at_byte(&last, '-');
+        struct span last = span_cut(&text, ','), first = span_cut(&last, '-');
         int day = day_of(first), end = last.len ? day_of(last) : day;
         if (day < 0 || end < 0)
             return false;
@@ -40,8 +40,8 @@ static bool read_days(struct span text, unsigned *out)
 static bool read_time(struct span text, int64_t *out)
 {
     int64_t hour, minute;
-    if (!number_read(rollout_split_at_byte(&text, ':'), &hour) || text.len != 2 ||
-        !number_read(text, &minute) || hour > 24 || minute > 59)
+    if (!number_read(span_cut(&text, ':'), &hour) || text.len != 2 || !number_read(text, &minute) ||
+        hour > 24 || minute > 59)
         return false;
     *out = hour * 60 + minute;
     return *out <= DAY_MINUTES;
@@ -51,12 +51,11 @@ static bool read_hours(struct span text, struct hours *h)
 {
     *h = (struct hours){ (1U << DAYS) - 1, 0, DAY_MINUTES };
     text = http_trim(text);
-    if (text.len && text.data[0] > '9' && !read_days(rollout_split_at_byte(&text, ' '), &h->days))
+    if (text.len && text.data[0] > '9' && !read_days(span_cut(&text, ' '), &h->days))
         return false;
     text = http_trim(text);
-    return !text.len ||
-           (read_time(rollout_split_at_byte(&text, '-'), &h->from) && read_time(text, &h->until) &&
-            h->from != h->until && h->from < DAY_MINUTES);
+    return !text.len || (read_time(span_cut(&text, '-'), &h->from) && read_time(text, &h->until) &&
+                         h->from != h->until && h->from < DAY_MINUTES);
 }
 
 bool rollout_hours_valid(struct span hours)

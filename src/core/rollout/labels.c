@@ -78,14 +78,14 @@ const char *rollout_parse_labels_header(struct span header, struct arena *arena,
     struct buf b;
     if (header.len > ROLLOUT_HEADER_MAX)
         return "X-Confman-Client has at most 2048 bytes";
-    struct span client = http_trim(rollout_split_at_byte(&header, ';'));
+    struct span client = http_trim(span_cut(&header, ';'));
     if (!client.len || memchr(client.data, '=', client.len))
         return "X-Confman-Client begins with the name of the program: billing; host=n3; zone=a";
     buf_open(&b, arena->alloc);
     const char *why = read_pair(SPAN("client"), client, arena, &b);
     for (size_t n = 1; header.len && !why; n++) {
-        struct span pair = http_trim(rollout_split_at_byte(&header, ';')), value = pair;
-        struct span name = rollout_split_at_byte(&value, '=');
+        struct span pair = http_trim(span_cut(&header, ';')), value = pair;
+        struct span name = span_cut(&value, '=');
         if (n == ROLLOUT_LABELS_MAX)
             why = "X-Confman-Client has at most 32 labels";
         else if (pair.len)

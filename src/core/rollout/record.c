@@ -3,14 +3,6 @@
 #include <stdlib.h>
 #include "core/rollout/rollout_int.h"
 
-struct span rollout_split_at_byte(struct span *rest, uint8_t separator)
-{
-    const uint8_t *at = rest->len ? memchr(rest->data, separator, rest->len) : NULL;
-    struct span out = span_of(rest->data, at ? (size_t)(at - rest->data) : rest->len);
-    *rest = span_from(*rest, out.len + (at != NULL));
-    return out;
-}
-
 double rollout_parse_double(struct span number)
 {
     char text[400], *end;

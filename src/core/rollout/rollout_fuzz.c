@@ -2,6 +2,7 @@
  * Accepted input must survive encoding and parsing again, and the engine must be able to run on
  * it. */
 #include "core/flagset/flagset.h"
+#include "base/text.h"
 #include "core/rollout/rollout_int.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -24,9 +25,8 @@ static void step(struct rollout *r, struct span clients, struct arena *arena)
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct span rest = span_of(data, size), labels = SPAN_NONE;
-    struct span first = rollout_split_at_byte(&rest, '\n'),
-                second = rollout_split_at_byte(&rest, '\n');
-    struct span header = rollout_split_at_byte(&rest, '\n');
+    struct span first = span_cut(&rest, '\n'), second = span_cut(&rest, '\n');
+    struct span header = span_cut(&rest, '\n');
     struct rollout r = { .id = 1 };
     struct alloc heap;
     struct arena arena;

@@ -15,8 +15,6 @@ int64_t rollout_get_number(const struct jdoc *o, const char *name);
 const struct jdoc *rollout_get_list(const struct jdoc *o, const char *name);
 /* Writes the JSON field only if the value is true. */
 void rollout_write_field_if_true(struct jsonw *w, const char *name, bool truth);
-/* Removes and returns the text before the next separator, or all of it if there is none. */
-struct span rollout_split_at_byte(struct span *rest, uint8_t separator);
 double rollout_parse_double(struct span number); /* Returns NaN if the text is not a number. */
 
 /* ---- labels.c, hours.c, plan.c, view.c ---- */

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include "base/format.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "core/rollout/rollout_int.h"
 
 /* ---- keys ---- */
@@ -159,7 +160,7 @@ static struct span key_scope(const struct rollout_change *c)
 {
     struct span environment, name;
     rollout_split_key(c->key, &environment, &name);
-    struct span first = rollout_split_at_byte(&name, '/');
+    struct span first = span_cut(&name, '/');
     return span_of(environment.data, (size_t)(first.data - environment.data) + first.len);
 }
 

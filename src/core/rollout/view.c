@@ -1,5 +1,6 @@
 /* Decides which values a caller gets. The hash function and its input must never change. */
 #include "base/number.h"
+#include "base/text.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout_int.h"
 
@@ -131,8 +132,8 @@ static struct span path_of(struct span key, int64_t *id)
     if (!span_starts(key, keys_prefix(KEYS_ROLLOUT)))
         return span_from(key, SPAN(ROLLOUT_ROOT).len);
     struct span rest = span_from(key, keys_prefix(KEYS_ROLLOUT).len);
-    CHECK(number_read(rollout_split_at_byte(&rest, '/'), id));
-    rollout_split_at_byte(&rest, '/');
+    CHECK(number_read(span_cut(&rest, '/'), id));
+    span_cut(&rest, '/');
     return rest;
 }
 
@@ -215,8 +216,8 @@ void rollout_split_key(struct span key, struct span *environment, struct span *n
 {
     int64_t id;
     *name = path_of(key, &id);
-    rollout_split_at_byte(name, '/');
-    *environment = rollout_split_at_byte(name, '/');
+    span_cut(name, '/');
+    *environment = span_cut(name, '/');
 }
 
 /* ---- flags: one definition for all users, with a rule that picks old or new ---- */

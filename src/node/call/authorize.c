@@ -13,7 +13,7 @@ struct call_resource call_prefix(enum call_verb verb, struct span prefix, struct
 }
 
 /* Returns a key-value request that needs exactly the permission that the resource names. */
-static struct request equivalent(struct call_resource item)
+struct request call_resource_to_request(struct call_resource item)
 {
     switch (item.verb) {
     case CALL_ANYONE:
@@ -40,7 +40,7 @@ enum err call_authorize_item(const struct call_request *request, struct call_res
     const struct machine *m = &request->call->node->machine;
     if (!auth_enabled(m->auth))
         return ERR_OK;
-    struct request r = equivalent(item);
+    struct request r = call_resource_to_request(item);
     r.author = request->user;
     r.auth_revision = request->auth_revision;
     enum err e = machine_permits(m, &r);
@@ -65,13 +65,8 @@ enum err call_reauthorize_store(const struct call *call, const struct request *r
 
 enum err call_authorize(struct call *call, struct call_resource resource)
 {
-    struct request r = equivalent(resource);
+    struct request r = call_resource_to_request(resource);
     return cluster_can_serve_reads(call->node) ? call_authorize_store(call, &r) : ERR_UNHEALTHY;
-}
-
-struct request call_resource_to_request(struct call_resource resource)
-{
-    return equivalent(resource);
 }
 
 enum err call_authorize_store_on(const struct machine *m, struct span user, struct request *r)
@@ -88,6 +83,6 @@ enum err call_authorize_store_user(const struct node *n, struct span user, struc
 
 enum err call_authorize_user(const struct node *n, struct span user, struct call_resource resource)
 {
-    struct request r = equivalent(resource);
+    struct request r = call_resource_to_request(resource);
     return call_authorize_store_user(n, user, &r);
 }

@@ -86,17 +86,17 @@ static enum err prune(struct backup_folder *f, const char *suffix, int64_t until
         e = file_remove(path);
     }
     VEC_CLOSE(&l.times, &l.alloc);
-    return e == ERR_OK ? e : restore_dir_format_system_error(e, f->why);
+    return e == ERR_OK ? e : storage_format_system_error(e, f->why);
 }
 
 enum err backup_folder_find_newest(struct backup_folder *f, int64_t now_s, int64_t *out)
 {
     if (strlen(f->dir) + NAME_BYTES >= STORAGE_PATH_MAX)
-        return restore_dir_format_path_error(ERR_BAD_REQUEST, f->why, "backup-dir",
-                                             "is too long a path");
+        return storage_format_path_error(ERR_BAD_REQUEST, f->why, "backup-dir",
+                                         "is too long a path");
     enum err e = file_make_dir(f->dir);
     return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, SIZE_MAX, out)
-                       : restore_dir_format_system_error(e, f->why);
+                       : storage_format_system_error(e, f->why);
 }
 
 /* ---- leaving space for the member ---- */
@@ -134,7 +134,7 @@ enum err backup_folder_make_room(struct backup_folder *f, int64_t now_s, uint64_
     }
     VEC_CLOSE(&l.times, &l.alloc);
     if (e != ERR_OK)
-        return restore_dir_format_system_error(e, f->why);
+        return storage_format_system_error(e, f->why);
     if (free_bytes >= wanted_bytes)
         return ERR_OK;
     snprintf(f->why, sizeof(f->why),
@@ -152,7 +152,7 @@ static enum err copy(struct backup_folder *f, const struct storage_source *sourc
     struct file *to;
     enum err e = file_open(path, FILE_CREATE, &to);
     if (e != ERR_OK)
-        return restore_dir_format_system_error(e, f->why);
+        return storage_format_system_error(e, f->why);
     for (uint64_t at = 0; at < source->offer.size && e == ERR_OK; at += COPY_BYTES) {
         size_t len = source->offer.size - at < COPY_BYTES ? source->offer.size - at : COPY_BYTES;
         e = f->cancelled ? ERR_STOPPED : storage_read_outgoing_checkpoint(source, at, piece, len);
@@ -162,7 +162,7 @@ static enum err copy(struct backup_folder *f, const struct storage_source *sourc
     if (e == ERR_OK)
         e = file_sync(to);
     file_close(to);
-    return e == ERR_OK ? e : restore_dir_format_system_error(e, f->why);
+    return e == ERR_OK ? e : storage_format_system_error(e, f->why);
 }
 
 /* Reads the file back from the disk, bypassing the page cache; see FILE_READ. */
@@ -199,5 +199,5 @@ enum err backup_folder_add(struct backup_folder *f, const struct storage_source 
     if (e == ERR_OK)
         e = file_sync_dir(f->dir);
     return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, f->keep, NULL)
-                       : restore_dir_format_system_error(e, f->why);
+                       : storage_format_system_error(e, f->why);
 }

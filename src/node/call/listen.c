@@ -9,12 +9,6 @@
 
 enum { REFUSALS_LOGGED_MAX = 10 };
 
-static bool log_failure(const char *message, const char *why)
-{
-    slog(SLOG_ERROR, message, "error=%s", slog_quote(why));
-    return false;
-}
-
 /* ---- certificates ---- */
 
 /* Parses --client-cert-user, which selects the certificate field that names the user. */
@@ -34,22 +28,22 @@ bool listen_open_tls(struct node *n)
     enum tls_name named_by;
     struct params *p = &n->params;
     if (!parse_user_field(p->client_cert_user, &named_by))
-        return log_failure("client-cert-user", "it is cn, uri, dns or email");
+        return slog_failure("client-cert-user", "it is cn, uri, dns or email");
     if (p->auto_tls && !p->cert_file[0] && !p->key_file[0] &&
         !certificate_ensure_self_signed(p, "client", p->listen, p->cert_file, p->key_file))
         return false;
     if (!p->cert_file[0] != !p->key_file[0])
-        return log_failure("TLS", "cert-file and key-file go together: give both or neither");
+        return slog_failure("TLS", "cert-file and key-file go together: give both or neither");
     bool asks = p->trusted_ca_file[0] || p->client_cert_auth;
     if (!p->cert_file[0])
-        return asks ? log_failure("TLS", "trusted-ca-file and client-cert-auth need cert-file and "
-                                         "key-file")
+        return asks ? slog_failure("TLS", "trusted-ca-file and client-cert-auth need cert-file and "
+                                          "key-file")
                     : true;
     if (!asks && (p->client_crl_file[0] || p->client_cert_allowed_cn[0] ||
                   p->client_cert_allowed_hostname[0] || named_by != TLS_NAME_CN))
-        return log_failure("TLS",
-                           "client-crl-file, client-cert-allowed-... and client-cert-user need "
-                           "trusted-ca-file: clients are not asked for certificates");
+        return slog_failure("TLS",
+                            "client-crl-file, client-cert-allowed-... and client-cert-user need "
+                            "trusted-ca-file: clients are not asked for certificates");
     struct tls_options o = { .cert_file = p->cert_file,
                              .key_file = p->key_file,
                              .ca_file = p->trusted_ca_file,
@@ -62,7 +56,7 @@ bool listen_open_tls(struct node *n)
                              .ask = p->client_cert_auth,
                              .named_by = named_by };
     return tls_context_open(&o, &n->state.serve->tls, why) == ERR_OK ? true
-                                                                     : log_failure("TLS", why);
+                                                                     : slog_failure("TLS", why);
 }
 
 void listen_log_tls_failure(struct node *n, int fd, const char *why)
@@ -145,7 +139,7 @@ static bool check_public_listener(const struct node *n, const char *text, bool t
                      ? ""
                      : "authentication (give initial-root-password-file or trusted-ca-file, or "
                        "first run `confman auth enable` on a loopback address)");
-        return log_failure(message, text);
+        return slog_failure(message, text);
     }
     slog(SLOG_WARN, "serving client traffic insecurely; this is strongly discouraged!",
          "address=%s", slog_quote(text));
@@ -174,7 +168,7 @@ static struct listener *listen_on(struct node *n, const struct listener *l)
     int fd;
     char why[TCP_WHY_MAX];
     if (tcp_listen(&l->address, &fd, why) != ERR_OK) {
-        log_failure("cannot listen", why);
+        slog_failure("cannot listen", why);
         return NULL;
     }
     struct listener *kept = mem_zero(&n->alloc, sizeof(*kept));
@@ -204,10 +198,10 @@ static bool open_listener(struct node *n, const char *text, unsigned serves,
                           .own = own };
     const struct tcp_address *a = &l.address;
     if (tcp_parse(text, &l.address, NULL) != ERR_OK)
-        return log_failure("listen: not host:port", text);
+        return slog_failure("listen: not host:port", text);
     l.local = !a->port[0];
     if (l.tls && !n->state.serve->tls)
-        return log_failure("listen: https needs cert-file and key-file, or auto-tls", text);
+        return slog_failure("listen: https needs cert-file and key-file, or auto-tls", text);
     /* Metrics and probes are open to anonymous callers on every listener, and neither a kubelet nor
      * most load balancers can present a certificate. Such a listener must not relax the checks of
      * the others. */
@@ -248,8 +242,8 @@ bool listen_open(struct node *n)
     const struct params *p = &n->params;
     unsigned all = SERVES_GRPC | SERVES_HTTP | SERVES_STATUS;
     if (strlen(p->advertise_client) > PEER_URL_MAX)
-        return log_failure("advertise-client: too long",
-                           redact_url_if_sensitive(span_text(p->advertise_client), &n->turn));
+        return slog_failure("advertise-client: too long",
+                            redact_url_if_sensitive(span_text(p->advertise_client), &n->turn));
     replica_set_client_url(n, p->advertise_client);
     if (!open_list(n, p->listen, p->listen_http[0] ? SERVES_GRPC : all, NULL) ||
         !open_list(n, p->listen_http, SERVES_HTTP | SERVES_STATUS, NULL) ||

@@ -42,12 +42,6 @@ static const char *name_of(const struct request *r)
     return request_writes(r) ? request_name(r->type) : NULL;
 }
 
-static void write_text(struct jsonw *w, const char *name, const char *text)
-{
-    jsonw_name(w, name);
-    jsonw_text(w, span_text(text));
-}
-
 /* Writes bytes that are not UTF-8 as {"base64": ...}, as the rest of the API does. */
 static void write_bytes(struct jsonw *w, struct span s)
 {
@@ -77,7 +71,7 @@ static void write_id(struct jsonw *w, const char *name, int64_t id)
 {
     char text[20];
     snprintf(text, sizeof(text), "%llx", (unsigned long long)id);
-    write_text(w, name, text);
+    jsonw_put_string(w, name, text);
 }
 
 static void write_auth(struct jsonw *w, const struct auth_request *q)
@@ -128,8 +122,8 @@ static struct audit_note *note_open(struct node *n, const char *protocol, const 
     buf_open(&note->text, &n->alloc);
     buf_open(&note->asked, &n->alloc);
     jsonw_open(&w, &note->text);
-    write_text(&w, "door", protocol);
-    write_text(&w, "from", from);
+    jsonw_put_string(&w, "door", protocol);
+    jsonw_put_string(&w, "from", from);
     jsonw_name(&w, "user");
     jsonw_text(&w, user);
     note->caller_bytes = note->text.len;
@@ -172,7 +166,7 @@ void audit_log_internal_write_with_fields(struct node *n, const struct request *
     if (!note)
         return;
     struct jsonw w = { &note->text, true };
-    write_text(&w, "request", request_name(r->type));
+    jsonw_put_string(&w, "request", request_name(r->type));
     write_subject(&w, r);
     for (size_t i = 0; i < count; i++)
         write_named(&w, names[i], values[i]);
@@ -209,7 +203,7 @@ static struct audit_note *begin_record(struct call *call, const struct request *
         return NULL;
     struct jsonw w = { &note->text, true };
     call->audited = true;
-    write_text(&w, "request", name_of(r));
+    jsonw_put_string(&w, "request", name_of(r));
     write_subject(&w, r);
     if (r->type == REQUEST_TXN) {
         w = (struct jsonw){ &note->asked, true };
@@ -226,7 +220,7 @@ static void write_time(struct jsonw *w, int64_t ms)
     gmtime_r(&seconds, &t);
     size_t len = strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%S", &t);
     snprintf(text + len, sizeof(text) - len, ".%03dZ", (int)(ms % 1000));
-    write_text(w, "time", text);
+    jsonw_put_string(w, "time", text);
 }
 
 /* Lists the keys of the puts or of the deletions in changes. count is the number of changes of that
@@ -304,7 +298,7 @@ static void audit_end(struct node *n, struct audit_note *note, enum err e,
         buf_span(&a->lines, buf_all(&note->text));
         if (e != ERR_OK)
             buf_span(&a->lines, buf_all(&note->asked));
-        write_text(&w, "result", reply || e != ERR_OK ? err_code(e) : "asked");
+        jsonw_put_string(&w, "result", reply || e != ERR_OK ? err_code(e) : "asked");
         if (reply) {
             jsonw_name(&w, "revision");
             jsonw_number(&w, reply->revision);
@@ -331,7 +325,7 @@ void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_
     if (!note)
         return;
     w = (struct jsonw){ &note->text, true };
-    write_text(&w, "request", "secret_read");
+    jsonw_put_string(&w, "request", "secret_read");
     jsonw_name(&w, "namespace");
     write_bytes(&w, a->name_space);
     jsonw_name(&w, "path");
@@ -354,7 +348,7 @@ void audit_log_sensitive_read(struct call *call, const char *request, const char
         return;
     struct jsonw w = { &note->text, true };
     call->audited |= e != ERR_OK;
-    write_text(&w, "request", request);
+    jsonw_put_string(&w, "request", request);
     for (size_t i = 0; i < n; i++)
         write_named(&w, names[i], values[i]);
     struct reply reply = { .err = e, .revision = kv_revision(call->node->machine.kv) };
@@ -384,7 +378,7 @@ void audit_log_failed_login(struct call *call, struct span user, enum err e)
         return;
     struct jsonw w = { &note->text, true };
     call->audited = true;
-    write_text(&w, "request", request_name(REQUEST_AUTHENTICATE));
+    jsonw_put_string(&w, "request", request_name(REQUEST_AUTHENTICATE));
     write_named(&w, "about_user", user);
     audit_end(call->node, note, e, NULL, NULL);
 }
@@ -406,7 +400,7 @@ static void log_auth_change(struct node *n, const struct audit_note *update,
     buf_open(&note->text, &n->alloc);
     buf_open(&note->asked, &n->alloc);
     buf_put(&note->text, update->text.data, update->caller_bytes);
-    write_text(&w, "request", request_name(r.type));
+    jsonw_put_string(&w, "request", request_name(r.type));
     write_subject(&w, &r);
     audit_end(n, note, ERR_OK, reply, NULL);
 }
@@ -457,7 +451,7 @@ void audit_log_rejected_write(struct call *call, const struct call_resource *res
     struct audit_note *note = note_begin(call, &r);
     struct jsonw w = { &note->text, true };
     call->audited = true;
-    write_text(&w, "request", "write");
+    jsonw_put_string(&w, "request", "write");
     if (call->http.path.len && !call_vault(call)) { /* Some of Vault's paths end with a token. */
         write_named(&w, "method", call->http.method);
         write_named(&w, "path", call->http.path);

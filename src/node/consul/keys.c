@@ -1,6 +1,7 @@
 /* Consul's keys, locks, transactions and sessions (core/coordinate). */
 #include <stdio.h>
 #include "base/check.h"
+#include "base/text.h"
 #include "node/consul/consul_int.h"
 
 enum {
@@ -285,12 +286,11 @@ struct span consul_generate_uuid(struct arena *arena)
 {
     uint64_t words[2] = { loop_random(), loop_random() };
     uint8_t b[RANDOM_BYTES];
-    char text[COORDINATE_UUID + 1], *at = text;
+    char text[COORDINATE_UUID];
     memcpy(b, words, sizeof(b));
     b[6] = (uint8_t)((b[6] & 15) | 64);
     b[8] = (uint8_t)((b[8] & 63) | 128);
-    for (int i = 0; i < RANDOM_BYTES; i++)
-        at += snprintf(at, 4, i == 4 || i == 6 || i == 8 || i == 10 ? "-%02x" : "%02x", b[i]);
+    hex_encode_uuid(b, text);
     return arena_copy(arena, span_of(text, COORDINATE_UUID));
 }
 

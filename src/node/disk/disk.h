@@ -262,5 +262,5 @@ enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *
 
 /* These two functions write an error message to `why` (STORAGE_WHY_MAX bytes) and return e. The
  * first describes a problem with a path, the second the last system error. */
-enum err restore_dir_format_path_error(enum err e, char *why, const char *path, const char *what);
-enum err restore_dir_format_system_error(enum err e, char *why);
+enum err storage_format_path_error(enum err e, char *why, const char *path, const char *what);
+enum err storage_format_system_error(enum err e, char *why);

@@ -7,18 +7,6 @@
 
 enum { PATH_BYTES = STORAGE_PATH_MAX, NAME_BYTES = 64 };
 
-enum err restore_dir_format_path_error(enum err e, char *why, const char *path, const char *what)
-{
-    snprintf(why, STORAGE_WHY_MAX, "%.400s: %.500s", path, what);
-    return e;
-}
-
-enum err restore_dir_format_system_error(enum err e, char *why)
-{
-    snprintf(why, STORAGE_WHY_MAX, "%.900s", file_why());
-    return e;
-}
-
 /* ---- inspecting the target ---- */
 
 struct found {
@@ -60,14 +48,14 @@ enum err restore_dir_check(struct place *p, const char *dir, char *why)
     while (len > 1 && dir[len - 1] == '/')
         len--;
     if (len >= PATH_BYTES - NAME_BYTES)
-        return restore_dir_format_path_error(ERR_BAD_REQUEST, why, dir, "the path is too long");
+        return storage_format_path_error(ERR_BAD_REQUEST, why, dir, "the path is too long");
     snprintf(p->dir, sizeof(p->dir), "%.*s", (int)len, dir);
     enum err e = file_list(dir, classify_file, &f);
     if (e != ERR_OK && e != ERR_NOT_FOUND)
-        return restore_dir_format_system_error(e, why);
+        return storage_format_system_error(e, why);
     p->inside = e == ERR_OK;
     if (f.identity || f.others || (f.data && !f.unfinished))
-        return restore_dir_format_path_error(
+        return storage_format_path_error(
             ERR_BAD_REQUEST, why, dir,
             "is not empty; give another --data-dir, or remove what is in it");
     snprintf(p->part, sizeof(p->part), "%.440s%s%s", p->dir, p->inside ? "/" : ".",
@@ -119,7 +107,7 @@ enum err restore_dir_remove_leftovers(const struct place *p, char *why)
     snprintf(path, sizeof(path), "%.480s/LOCK", p->part);
     enum err e = file_open(path, FILE_LOCK, &lock);
     if (e == ERR_LOCKED)
-        return restore_dir_format_path_error(e, why, p->part, "another restore is at work there");
+        return storage_format_path_error(e, why, p->part, "another restore is at work there");
     if (e == ERR_OK) {
         e = move_all(p->part, NULL);
         file_close(lock);
@@ -129,7 +117,7 @@ enum err restore_dir_remove_leftovers(const struct place *p, char *why)
     /* Also remove the files that an interrupted restore had already moved into the target. */
     if (e == ERR_OK && p->inside)
         e = move_all(p->dir, NULL);
-    return e == ERR_OK ? e : restore_dir_format_system_error(e, why);
+    return e == ERR_OK ? e : storage_format_system_error(e, why);
 }
 
 static enum err move_up(const struct place *p)
@@ -159,7 +147,7 @@ enum err restore_dir_commit(const struct place *p, char *why)
         if (e == ERR_OK)
             e = file_sync_dir(parent);
     }
-    return e == ERR_OK ? e : restore_dir_format_system_error(e, why);
+    return e == ERR_OK ? e : storage_format_system_error(e, why);
 }
 
 /* ---- replacing the contents of a data directory ---- */
@@ -219,7 +207,7 @@ enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *
     snprintf(path, sizeof(path), "%.480s/LOCK", dir);
     enum err e = file_open(path, FILE_LOCK, &lock);
     if (e != ERR_OK)
-        return restore_dir_format_system_error(e, why);
+        return storage_format_system_error(e, why);
     if (waiting && (e = set_aside(dir, now_ms, kept)) == ERR_OK)
         e = file_rename(next, p.part);
     if (e == ERR_OK)
@@ -230,7 +218,7 @@ enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *
         e = restore_dir_remove(p.part);
     if (e != ERR_OK) {
         kept[0] = 0;
-        restore_dir_format_system_error(e, why);
+        storage_format_system_error(e, why);
     }
     file_close(lock);
     return e;

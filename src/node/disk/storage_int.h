@@ -67,9 +67,6 @@ struct storage {
 
 void storage_build_path(const struct storage *s, char out[PATH_BYTES], const char *name,
                         uint64_t number);
-enum err storage_format_path_error(enum err e, char *why, const char *path, const char *what);
-/* Copies the message of the last file system error to `why`, and returns e. */
-enum err storage_format_system_error(enum err e, char *why);
 #define STORAGE_NEWER "was written by a newer version of confman; run that one"
 
 /* Updates the last index and the hard state from a record that is on disk. */

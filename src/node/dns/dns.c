@@ -5,12 +5,6 @@
 #include <stdio.h>
 #include "base/check.h"
 
-static bool log_failure(const char *parameter, const char *why)
-{
-    slog(SLOG_ERROR, parameter, "error=%s", slog_quote(why));
-    return false;
-}
-
 /* ---- answering a query ---- */
 
 /* True if --dns-user has read permission on the keys of all instances of the service. */
@@ -134,18 +128,18 @@ static bool open(struct node *n)
     d->node = n;
     arena_open(&d->arena, &n->alloc);
     if (!networks_parse_list(p->dns_allow, &d->allowed, why))
-        return log_failure("dns-allow", why);
+        return slog_failure("dns-allow", why);
     if (!networks_parse_list(p->dns_recursion_allow, &d->recursion_allowed, why))
-        return log_failure("dns-recursion-allow", why);
+        return slog_failure("dns-recursion-allow", why);
     if (!dns_forward_parse_recursors(d, p->dns_recursors))
-        return log_failure("dns-recursors", "give at most 8 IP addresses, such as "
-                                            "10.0.0.2,10.0.0.3:5353,[fd00::2]:53");
+        return slog_failure("dns-recursors", "give at most 8 IP addresses, such as "
+                                             "10.0.0.2,10.0.0.3:5353,[fd00::2]:53");
     d->settings = (struct zone_settings){ .answer_limit = (uint32_t)p->dns_answer_limit,
                                           .service_ttl_s = (uint32_t)p->dns_service_ttl,
                                           .node_ttl_s = (uint32_t)p->dns_node_ttl,
                                           .only_passing = p->dns_only_passing };
     d->zone = zone_open(&n->alloc, p->dns_domains, p->datacenter, loop_random(), &reason);
-    return d->zone ? true : log_failure("dns-domains", reason);
+    return d->zone ? true : slog_failure("dns-domains", reason);
 }
 
 static bool listen_at(struct dns_server *d, const char *text)
@@ -154,14 +148,14 @@ static bool listen_at(struct dns_server *d, const char *text)
     char why[TCP_WHY_MAX];
     size_t i = d->n;
     if (i == DNS_SOCKETS_MAX || tcp_parse(text, &a, NULL) != ERR_OK || !a.port[0])
-        return log_failure("listen-dns: not host:port, or more than 16", text);
+        return slog_failure("listen-dns: not host:port, or more than 16", text);
     if (udp_open(&d->node->alloc, &a, &d->udp[i], why) != ERR_OK)
-        return log_failure("cannot listen", why);
+        return slog_failure("cannot listen", why);
     /* Use the UDP socket's actual port, which the system chooses if port 0 was configured. */
     snprintf(a.port, sizeof(a.port), "%u", udp_port(d->udp[i]));
     if (tcp_listen(&a, &d->tcp[i], why) != ERR_OK) {
         udp_close(d->udp[i]);
-        return log_failure("cannot listen", why);
+        return slog_failure("cannot listen", why);
     }
     d->n++;
     loop_watch_patient(d->node->loop, udp_fd(d->udp[i]), LOOP_READ, on_datagrams, d);

@@ -10,12 +10,6 @@
 
 enum { HOSTS_MAX = 32, DAYS_A_YEAR = 365 };
 
-static bool log_failure(const char *message, const char *why)
-{
-    slog(SLOG_ERROR, message, "error=%s", slog_quote(why));
-    return false;
-}
-
 bool certificate_url_uses_tls(const char *url, bool otherwise)
 {
     if (strncmp(url, "https://", 8) == 0 || strncmp(url, "unixs:", 6) == 0)
@@ -30,7 +24,7 @@ static bool make_folder(const struct params *p, const char *kind, char *path)
     for (int i = 0; i < 3; i++) {
         snprintf(path + len, PARAM_TEXT_MAX - len, "%s%s", below[i], i == 2 ? below[3] : "");
         if (file_make_dir(path) != ERR_OK)
-            return log_failure("a directory for certificates cannot be made", file_why());
+            return slog_failure("a directory for certificates cannot be made", file_why());
     }
     return true;
 }
@@ -54,7 +48,7 @@ bool certificate_ensure_self_signed(const struct params *p, const char *kind, co
     snprintf(key_file, PARAM_TEXT_MAX, "%.4000s/key.pem", folder);
     if (tls_self_signed(cert_file, key_file, hosts, n, p->self_signed_cert_validity * DAYS_A_YEAR,
                         why) != ERR_OK)
-        return log_failure("a certificate cannot be made", why);
+        return slog_failure("a certificate cannot be made", why);
     return true;
 }
 

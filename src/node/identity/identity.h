@@ -38,7 +38,6 @@ enum {
     LOGIN_WAIT_MAX = 1000,
     /* How long a call with an unknown service account key waits for this member to catch up. */
     LOGIN_CATCH_UP_MS = 1000,
-    LOGIN_THREADS_MAX = 64,
     /* Maximum attempts of a password check that is repeated because users or roles have changed. */
     LOGIN_TRIES = 5,
     LOGIN_TRUST_MS = 1000, /* lifetime of a connection's cached credential */

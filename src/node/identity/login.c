@@ -356,7 +356,7 @@ static bool cut_scheme(struct span *value, const char *scheme)
 static bool cookie_in(struct span list, struct span name, struct span *said)
 {
     while (list.len) {
-        struct span one = http_trim(bearer_next(&list, ';'));
+        struct span one = http_trim(span_cut(&list, ';'));
         if (!span_starts(one, name))
             continue;
         *said = span_from(one, name.len);

@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/txn/txn.h"
 #include "node/identity/login_int.h"
@@ -36,7 +37,7 @@ static struct span key_of(struct node *n, struct span token)
  * time is absent. */
 static int64_t time_of(const struct kv_version *v, bool from)
 {
-    struct span rest = kv_value(v), first = bearer_next(&rest, ' ');
+    struct span rest = kv_value(v), first = span_cut(&rest, ' ');
     int64_t ms;
     return number_read(from ? rest : first, &ms) ? ms : 0;
 }

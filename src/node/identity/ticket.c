@@ -108,12 +108,12 @@ static struct span verify_ticket(struct call *call, struct span ticket, struct s
     struct span rest = text, shown, user;
     uint8_t mac[MAC];
     int64_t end_s;
-    bool good =
-        last && decode(&call->arena, span_from(ticket, text.len + 1), &shown) && shown.len == MAC &&
-        sign(n, environment, text, mac) && CRYPTO_memcmp(mac, shown.data, MAC) == 0 &&
-        number_read(bearer_next(&rest, '.'), &end_s) && end_s > loop_wall_ms(n->loop) / 1000 &&
-        decode(&call->arena, bearer_next(&rest, '.'), &user) && user.len <= PRINCIPAL_MAX &&
-        (!rest.len || origin_is_valid(n, user, rest, true));
+    bool good = last && decode(&call->arena, span_from(ticket, text.len + 1), &shown) &&
+                shown.len == MAC && sign(n, environment, text, mac) &&
+                CRYPTO_memcmp(mac, shown.data, MAC) == 0 &&
+                number_read(span_cut(&rest, '.'), &end_s) && end_s > loop_wall_ms(n->loop) / 1000 &&
+                decode(&call->arena, span_cut(&rest, '.'), &user) && user.len <= PRINCIPAL_MAX &&
+                (!rest.len || origin_is_valid(n, user, rest, true));
     return good ? user : SPAN_NONE;
 }
 
@@ -124,9 +124,9 @@ bool ticket_is_revoked(struct call *call)
     bool found;
     if (http_query(call->http.query, "access", &n->turn, &ticket, &found) != ERR_OK || !found)
         return true;
-    bearer_next(&ticket, '.');
-    bearer_next(&ticket, '.');
-    struct span origin = bearer_next(&ticket, '.');
+    span_cut(&ticket, '.');
+    span_cut(&ticket, '.');
+    struct span origin = span_cut(&ticket, '.');
     return ticket.len && !origin_is_valid(n, principal_name(call->caller.who), origin, false);
 }
 

@@ -1,6 +1,7 @@
 /* Admits services to the mesh: creates their user and role, manages join tokens, and verifies
  * Kubernetes pod tokens. */
 #include "base/format.h"
+#include "base/text.h"
 #include "io/cipher/cipher.h"
 #include "io/key/key.h"
 #include "node/mesh/mesh_int.h"
@@ -161,8 +162,7 @@ static bool signed_by_kubernetes(struct mesh_call *c, const struct jwt_parts *pa
         char why[KEY_WHY_MAX];
         struct key *key;
         if (key_open(arena_text(&c->arena, parts->alg),
-                     arena_text(&c->arena, mesh_split_off_token(&files, ',')), "", &key,
-                     why) != ERR_OK) {
+                     arena_text(&c->arena, span_cut(&files, ',')), "", &key, why) != ERR_OK) {
             if (!c->node->state.mesh->logged++)
                 slog(SLOG_WARN, "mesh-kubernetes-keys: a key cannot check this token", "error=%s",
                      slog_quote(why));

@@ -4,6 +4,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "node/mesh/mesh_int.h"
 
 enum {
@@ -80,11 +81,11 @@ static void add_fact(void *context, const struct xds_client *client, const struc
     jsonw_open(&w, &s->text);
     jsonw_object(&w);
     if (f->kind == XDS_CALLED) {
-        jsonw_put_text(&w, "result", mesh_split_off_token(&rest, ' '));
-        if (!number_read(mesh_split_off_token(&rest, ' '), &line.count))
+        jsonw_put_text(&w, "result", span_cut(&rest, ' '));
+        if (!number_read(span_cut(&rest, ' '), &line.count))
             return;
-        jsonw_put_text(&w, "from", mesh_split_off_token(&rest, ' '));
-        jsonw_put_text(&w, "method", mesh_split_off_token(&rest, ' '));
+        jsonw_put_text(&w, "from", span_cut(&rest, ' '));
+        jsonw_put_text(&w, "method", span_cut(&rest, ' '));
         jsonw_put_text(&w, "path", rest);
     } else {
         jsonw_put_text(&w, "from", mesh_format_name("", client->name, s->arena));
@@ -153,9 +154,9 @@ void mesh_store_xds_client_summary(struct node *n)
 static void add_stored(struct summary *s, struct span value)
 {
     while (value.len) {
-        struct seen_line line = { .text = mesh_split_off_token(&value, '\n') };
-        if (number_read(mesh_split_off_token(&line.text, ' '), &line.kind) &&
-            number_read(mesh_split_off_token(&line.text, ' '), &line.count))
+        struct seen_line line = { .text = span_cut(&value, '\n') };
+        if (number_read(span_cut(&line.text, ' '), &line.kind) &&
+            number_read(span_cut(&line.text, ' '), &line.count))
             add(s, line);
     }
 }
@@ -164,7 +165,7 @@ static void write_line(const struct call_request *request, const struct seen_lin
                        struct jsonw *w)
 {
     struct node *n = request->call->node;
-    struct span json = l->text, service = mesh_split_off_token(&json, ' ');
+    struct span json = l->text, service = span_cut(&json, ' ');
     struct mesh_name name;
     struct jdoc *object;
     struct jdoc_fault fault;

@@ -40,12 +40,6 @@ bool database_is_etcd(const char *path)
     return is;
 }
 
-static enum err path_error(enum err e, char *why, const char *path, const char *what)
-{
-    snprintf(why, STORAGE_WHY_MAX, "%.400s: %.500s", path, what);
-    return e;
-}
-
 /* etcd's clients append the database's SHA-256 (etcd client/v3/snapshot/v3_snapshot.go). */
 static enum err check_hash(const struct database *d, struct span *file, char *why)
 {
@@ -56,8 +50,8 @@ static enum err check_hash(const struct database *d, struct span *file, char *wh
     CHECK(EVP_Digest(file->data, file->len, hash, NULL, EVP_sha256(), NULL) == 1);
     return d->skip_hash || memcmp(hash, file->data + file->len, HASH_BYTES) == 0
                ? ERR_OK
-               : path_error(ERR_CORRUPT, why, d->path,
-                            "its checksum is wrong; take another snapshot");
+               : storage_format_path_error(ERR_CORRUPT, why, d->path,
+                                           "its checksum is wrong; take another snapshot");
 }
 
 /* Decides whether to accept a file without a checksum. A copy of etcd's member/snap/db never has
@@ -66,9 +60,10 @@ static enum err check_hash(const struct database *d, struct span *file, char *wh
 static enum err check_missing_hash(const struct database *d, const struct machine *m, char *why)
 {
     if (!d->skip_hash && (d->size_bytes % SECTOR || database_lacks_confman_data(m)))
-        return path_error(ERR_CORRUPT, why, d->path,
-                          "has no checksum, so it may be damaged; use another backup, or confman "
-                          "snapshot restore --skip-hash-check");
+        return storage_format_path_error(
+            ERR_CORRUPT, why, d->path,
+            "has no checksum, so it may be damaged; use another backup, or confman "
+            "snapshot restore --skip-hash-check");
     fprintf(stderr, "%s: has no checksum, so it is read without that check\n", d->path);
     return ERR_OK;
 }
@@ -97,12 +92,14 @@ static enum err load(struct database *d, struct span file, struct machine *m, ch
     struct etcdfile f;
     enum err e = etcdfile_open(&f, file, m, m->alloc);
     if (e != ERR_OK)
-        return path_error(e, why, d->path,
-                          e == ERR_FORMAT ? "is a database of a newer kind than this version knows"
-                                          : "is no database of etcd's, or damaged");
+        return storage_format_path_error(
+            e, why, d->path,
+            e == ERR_FORMAT ? "is a database of a newer kind than this version knows"
+                            : "is no database of etcd's, or damaged");
     e = load_all(&f);
     if (e == ERR_CORRUPT)
-        path_error(e, why, d->path, "is damaged: no etcd can have written all of that");
+        storage_format_path_error(e, why, d->path,
+                                  "is damaged: no etcd can have written all of that");
     if (e == ERR_OK && d->check)
         e = d->check(d->context, f.info.index);
     d->info = f.info;
@@ -115,8 +112,8 @@ enum err database_load_etcd_file(struct database *d, struct machine *m, char *wh
     struct span whole, file;
     enum err e = mapped_open(d->path, &whole, why);
     if (e == ERR_LOCKED)
-        return path_error(e, why, d->path,
-                          "is in use: stop that etcd first, or take a snapshot of it");
+        return storage_format_path_error(
+            e, why, d->path, "is in use: stop that etcd first, or take a snapshot of it");
     if (e != ERR_OK)
         return e;
     file = whole;

@@ -21,7 +21,7 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
     struct span piece;
     enum err e = storage_open_checkpoint_file(&l, file, why);
     if (e == ERR_CORRUPT)
-        return restore_dir_format_path_error(
+        return storage_format_path_error(
             e, why, file, "is damaged, or is not a backup; use a file from confman snapshot save");
     if (e != ERR_OK)
         return e;
@@ -38,9 +38,9 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
     *out = (struct snapshot_info){ l.cluster, l.member, l.size, l.pieces };
     storage_close_checkpoint(&l);
     if (e == ERR_FORMAT)
-        return restore_dir_format_path_error(
-            e, why, file, "was written by a newer version of confman; use that one");
-    return e == ERR_CORRUPT ? restore_dir_format_path_error(
+        return storage_format_path_error(e, why, file,
+                                         "was written by a newer version of confman; use that one");
+    return e == ERR_CORRUPT ? storage_format_path_error(
                                   e, why, file, "is damaged or truncated; take another snapshot")
                             : e;
 }
@@ -135,7 +135,7 @@ static enum err with_storage(struct machine *m, const struct snapshot_restore *o
     if (e == ERR_OK) {
         e = work(s, m);
         if (e != ERR_OK)
-            restore_dir_format_system_error(e, why);
+            storage_format_system_error(e, why);
     }
     storage_close(s);
     return e;
@@ -200,7 +200,7 @@ enum err snapshot_rehearse_restore(const char *file, struct machine *m, char *wh
     if (e != ERR_OK)
         return e;
     if (!info.pieces && info.size_bytes % BBOLT_PAGE_BYTES != DATABASE_HASH_BYTES)
-        return restore_dir_format_path_error(
+        return storage_format_path_error(
             ERR_CORRUPT, why, file,
             "has no checksum, so it is truncated or was copied from a data directory; take "
             "another snapshot");
@@ -210,9 +210,9 @@ enum err snapshot_rehearse_restore(const char *file, struct machine *m, char *wh
         snprintf(part, sizeof(part), "%.440s/" RESTORE_PREFIX "part", dir);
         (void)!restore_dir_remove(part); /* exists only after a failure */
         if (restore_dir_remove(dir) != ERR_OK && e == ERR_OK)
-            e = restore_dir_format_system_error(ERR_IO, reason);
+            e = storage_format_system_error(ERR_IO, reason);
     } else {
-        e = restore_dir_format_path_error(ERR_IO, reason, dir, strerror(errno));
+        e = storage_format_path_error(ERR_IO, reason, dir, strerror(errno));
     }
     if (e != ERR_OK)
         snprintf(why, STORAGE_WHY_MAX, "%.300s: the trial restore below TMPDIR failed: %.600s",

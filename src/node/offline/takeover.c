@@ -36,7 +36,7 @@ struct takeover {
 
 static enum err refuse(struct takeover *t, const char *what)
 {
-    return restore_dir_format_path_error(ERR_BAD_REQUEST, t->why, t->params.data_dir, what);
+    return storage_format_path_error(ERR_BAD_REQUEST, t->why, t->params.data_dir, what);
 }
 
 /* Writes a data directory for a cluster of one. The membership includes the directory's random ID
@@ -268,7 +268,7 @@ static enum err record_force(const struct params *p, char *why)
     enum err e = file_open(path, FILE_LOCK, &lock);
     /* Ignore ERR_LOCKED here; the server reports it when it opens the directory. */
     if (e != ERR_OK)
-        return e == ERR_LOCKED ? ERR_OK : restore_dir_format_system_error(e, why);
+        return e == ERR_LOCKED ? ERR_OK : storage_format_system_error(e, why);
     snprintf(path, sizeof(path), "%.480s/" FORCED_FILE, p->data_dir);
     if (!p->force_new_cluster)
         e = file_remove(path);
@@ -277,7 +277,7 @@ static enum err record_force(const struct params *p, char *why)
     if (e == ERR_OK)
         e = file_sync_dir(p->data_dir);
     file_close(lock);
-    return e == ERR_OK ? e : restore_dir_format_system_error(e, why);
+    return e == ERR_OK ? e : storage_format_system_error(e, why);
 }
 
 static enum err build_replacement(struct takeover *t)

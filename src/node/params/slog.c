@@ -252,3 +252,9 @@ void slog(enum slog_level level, const char *message, const char *format, ...)
     }
     emit(line, (json ? json_line : text_line)(line, when, level, message, fields));
 }
+
+bool slog_failure(const char *message, const char *why)
+{
+    slog(SLOG_ERROR, message, "error=%s", slog_quote(why));
+    return false;
+}

@@ -31,3 +31,5 @@ __attribute__((format(printf, 3, 4))) void slog(enum slog_level level, const cha
 /* Quotes text into one of a few rotating static buffers, enough for a handful of uses in one slog
  * call. */
 const char *slog_quote(const char *text);
+/* Logs an error with its reason, and returns false. */
+bool slog_failure(const char *message, const char *why);

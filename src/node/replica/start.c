@@ -6,12 +6,6 @@
 #include "node/host/new_cluster.h"
 #include "node/replica/replica_int.h"
 
-static bool log_failure(const char *message, const char *why)
-{
-    slog(SLOG_ERROR, message, "error=%s", slog_quote(why));
-    return false;
-}
-
 void replica_on_joined(struct node *n, uint64_t cluster, uint64_t member)
 {
     n->header.cluster_id = cluster;
@@ -77,11 +71,11 @@ static bool start_join(struct node *n)
                                .peer_url = n->state.replica->peer_url,
                                .events = &peers_events };
     if (peers_open(n, &o, why) != ERR_OK)
-        return log_failure("cannot listen for other members", why);
+        return slog_failure("cannot listen for other members", why);
     snprintf(list, sizeof(list), "%s", n->params.join);
     for (char *one; (one = strsep(&rest, ",")) != NULL;)
         if (peers_request_join(n, one) != ERR_OK)
-            return log_failure("join: not host:port", one);
+            return slog_failure("join: not host:port", one);
     slog(SLOG_INFO, "asking to join", "join=%s as=%s", slog_quote(n->params.join),
          n->state.replica->peer_url);
     return true;
@@ -123,7 +117,7 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
                                  .segment_bytes = r->segment_bytes,
                                  .starts_small = small };
     if (storage_open(&n->mem.storage, &o, &r->storage, why) != ERR_OK)
-        return log_failure("the data directory cannot be opened", why);
+        return slog_failure("the data directory cannot be opened", why);
     n->header.cluster_id = storage_cluster_id(r->storage);
     n->header.member_id = storage_member_id(r->storage);
     r->incarnation = storage_data_dir_id(r->storage);
@@ -136,11 +130,11 @@ static bool auto_join(struct node *n, const struct raft_member *members, size_t 
 {
     char why[PEERS_WHY_MAX];
     if (strlen(n->params.name) > PEER_NAME_MAX)
-        return log_failure("name: too long", n->params.name);
+        return slog_failure("name: too long", n->params.name);
     find_peer_url(n, members, *count, self);
     if (!exists && *count > 1 && !n->header.member_id && !n->state.replica->all_are_new)
         return auto_join_start(n, members, *count, cluster, self, why) == ERR_OK ||
-               log_failure("auto-join", why);
+               slog_failure("auto-join", why);
     bool added = n->header.member_id != 0;
     if (!open_storage(n, added ? n->header.cluster_id : cluster,
                       added ? n->header.member_id : self))
@@ -162,28 +156,28 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
     if (!n->state.replica->incarnation)
         n->state.replica->incarnation = loop_random() | 1;
     if (n->params.join[0] && n->params.initial_cluster[0])
-        return log_failure("join and initial-cluster",
-                           "a node begins a cluster or joins one: give one");
+        return slog_failure("join and initial-cluster",
+                            "a node begins a cluster or joins one: give one");
     if (n->params.auto_join && !n->params.initial_cluster[0])
-        return log_failure("auto-join", "it needs initial-cluster, the list of members to ask");
+        return slog_failure("auto-join", "it needs initial-cluster, the list of members to ask");
     if (storage_check_dir_initialized(n->params.data_dir, &exists) != ERR_OK)
-        return log_failure("the data directory cannot be opened", file_why());
+        return slog_failure("the data directory cannot be opened", file_why());
     if (n->params.join[0]) {
         find_peer_url(n, NULL, 0, 0);
         if (!n->state.replica->peer_url[0])
-            return log_failure("join",
-                               "listen-peers, or advertise-peer, must say where we are called");
+            return slog_failure("join",
+                                "listen-peers, or advertise-peer, must say where we are called");
         if (!exists && !n->header.member_id)
             return start_join(n);
         return open_storage(n, n->header.cluster_id, n->header.member_id);
     }
     if (!exists && n->params.managed_tls_dir[0] && !n->params.initial_cluster[0])
-        return log_failure("the data directory is empty, but this member belongs to a cluster; "
-                           "restore a backup, or set it up again with confman join --replace",
-                           n->params.data_dir);
+        return slog_failure("the data directory is empty, but this member belongs to a cluster; "
+                            "restore a backup, or set it up again with confman join --replace",
+                            n->params.data_dir);
     if (new_cluster_compute_members(&n->params, members, count, &cluster, &self, infos, why) !=
         ERR_OK)
-        return log_failure("a new cluster", why);
+        return slog_failure("a new cluster", why);
     if (n->params.auto_join)
         return auto_join(n, members, count, cluster, self, exists);
     if (!open_storage(n, cluster, self))
@@ -257,7 +251,7 @@ bool replica_connect_peers(struct node *n)
                                .events = &peers_events,
                                .waits_for_name = n->state.replica->listens_at_peer_url };
     if (peers_open(n, &o, why) != ERR_OK)
-        return log_failure("cannot listen for other members", why);
+        return slog_failure("cannot listen for other members", why);
     peers_set_members(n, members, count, true);
     cluster_version_refuse_older_peers(n);
     return true;

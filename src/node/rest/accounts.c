@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "api/rest/access/access.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "core/account/account.h"
 #include "io/cipher/cipher.h"
 #include "node/rest/rest_int.h"
@@ -90,8 +91,7 @@ static enum err add_key(struct node *n, struct access_request *ask, struct accou
                                .expires_ms = ask->ttl_s ? now + ask->ttl_s * 1000 : 0 };
     cipher_random(id, sizeof(id));
     cipher_random(secret, sizeof(secret));
-    for (size_t i = 0; i < ACCOUNT_ID; i++)
-        k->id[i] = (uint8_t) "0123456789abcdef"[id[i / 2] >> (i % 2 ? 0 : 4) & 15];
+    hex_encode(span_of(id, sizeof(id)), k->id);
     buf_open(&b, n->turn.alloc);
     base64_encode(span_of(secret, sizeof(secret)), true, &b);
     CHECK(b.len == ACCOUNT_SECRET);

@@ -40,13 +40,13 @@ static void on_task_done(void *context, const struct region_result *result)
         return;
     }
     struct jsonw *w = json_response_begin(call, &a);
-    json_add_number(w, "epoch", (int64_t)result->epoch);
-    json_add_text(w, "detail", span_text(result->detail));
+    jsonw_put_number(w, "epoch", (int64_t)result->epoch);
+    jsonw_put_text(w, "detail", span_text(result->detail));
     if (result->notice.len)
-        json_add_text(w, "notice", result->notice);
+        jsonw_put_text(w, "notice", result->notice);
     if (call->rest->regions->verb == REGIONS_REPAIR) {
-        json_add_number(w, "compared", (int64_t)result->compared);
-        json_add_number(w, "mended", (int64_t)result->mended);
+        jsonw_put_number(w, "compared", (int64_t)result->compared);
+        jsonw_put_number(w, "mended", (int64_t)result->mended);
     }
     json_response_send(call, &a);
 }

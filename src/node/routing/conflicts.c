@@ -69,12 +69,11 @@ static bool winner_is_current(const struct machine *m, const struct region_confl
 
 static void write_writer(struct jsonw *w, const char *name, const struct region_writer *x)
 {
-    jsonw_name(w, name);
-    jsonw_object(w);
-    json_add_text(w, "region", x->region);
-    json_add_text(w, "author", x->author.len ? x->author : SPAN("anonymous"));
-    json_add_time(w, "time", x->time_ms ? x->time_ms : region_hlc_ms(x->hlc));
-    json_add_bool(w, "deleted", x->deleted);
+    jsonw_put_object(w, name);
+    jsonw_put_text(w, "region", x->region);
+    jsonw_put_text(w, "author", x->author.len ? x->author : SPAN("anonymous"));
+    jsonw_put_time(w, "time", x->time_ms ? x->time_ms : region_hlc_ms(x->hlc));
+    jsonw_put_bool(w, "deleted", x->deleted);
     jsonw_object_end(w);
 }
 
@@ -96,14 +95,14 @@ static const char *would_keep(const struct region_rest_request *a, const struct 
 static void write_summary(struct call *call, struct jsonw *w, struct span key, struct span value)
 {
     if (span_starts(key, keys_prefix(KEYS_TRANSIT))) {
-        json_add_text(w, "summary", SPAN("an encrypted transit key"));
+        jsonw_put_text(w, "summary", SPAN("an encrypted transit key"));
         return;
     }
     if (span_starts(key, SPAN(SECRET_SEAL "/")))
-        json_add_text(w, "summary", SPAN("the encrypted keys of a namespace"));
+        jsonw_put_text(w, "summary", SPAN("the encrypted keys of a namespace"));
     if (span_starts(key, keys_prefix(KEYS_MESH_CA)) ||
         span_starts(key, keys_prefix(KEYS_CLUSTER_REGION)))
-        json_add_text(w, "summary", SPAN("a region's internal record of its certificates"));
+        jsonw_put_text(w, "summary", SPAN("a region's internal record of its certificates"));
     if (!span_starts(key, keys_prefix(KEYS_SECRET)))
         return;
     struct secret s;
@@ -119,7 +118,7 @@ static void write_summary(struct call *call, struct jsonw *w, struct span key, s
         else if (v->deleted_ms && v->deleted_ms <= loop_wall_ms(call->node->loop))
             buf_text(&text, " (deleted)");
     }
-    json_add_text(w, "summary", buf_all(&text));
+    jsonw_put_text(w, "summary", buf_all(&text));
     buf_close(&text);
 }
 
@@ -128,22 +127,21 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
     static const char *const spaces[REGION_SPACES] = { "key", "user", "role" };
     const struct region_conflict *c = &x->of;
     bool is_key = c->space == REGION_KEY;
-    json_add_text(w, "id", span_from(x->name, keys_prefix(KEYS_CONFLICT).len));
-    json_add_text(w, "kind", span_text(spaces[c->space]));
-    json_add_text(w, "key", c->key);
-    json_add_text(w, "why", c->why);
-    json_add_bool(w, "deleted", c->lost.deleted);
+    jsonw_put_text(w, "id", span_from(x->name, keys_prefix(KEYS_CONFLICT).len));
+    jsonw_put_text(w, "kind", span_text(spaces[c->space]));
+    jsonw_put_text(w, "key", c->key);
+    jsonw_put_text(w, "why", c->why);
+    jsonw_put_bool(w, "deleted", c->lost.deleted);
     if (is_key && !c->lost.deleted) {
         config_write_value_and_type(w, c->value, c->type);
         write_summary(call, w, c->key, c->value);
     }
-    json_add_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
+    jsonw_put_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
     if (region_restore_may_undo_revocation(c))
-        json_add_bool(w, "may_undo_revocation", true);
+        jsonw_put_bool(w, "may_undo_revocation", true);
     const struct kv_version *now = is_key ? kv_get(call->node->machine.kv, c->key, 0) : NULL;
     if (now) {
-        jsonw_name(w, "current");
-        jsonw_object(w);
+        jsonw_put_object(w, "current");
         config_write_value_and_type(w, kv_value(now), now->type);
         write_summary(call, w, c->key, kv_value(now));
         jsonw_object_end(w);
@@ -152,7 +150,7 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
     if (c->won.number)
         write_writer(w, "won", &c->won);
     if (call->rest->regions->preview)
-        json_add_text(w, "would_keep", span_text(would_keep(call->rest->regions, c)));
+        jsonw_put_text(w, "would_keep", span_text(would_keep(call->rest->regions, c)));
 }
 
 static void list(struct call *call)
@@ -166,8 +164,7 @@ static void list(struct call *call)
     size_t i = 0;
     CHECK(kv_page(kv, from, end, kv_revision(kv), SCAN_MAX, &call->arena, &page) == ERR_OK);
     struct jsonw *w = json_response_begin(call, &a);
-    jsonw_name(w, "items");
-    jsonw_array(w);
+    jsonw_put_array(w, "items");
     for (int64_t told = 0; i < page.n && told < ask->limit && a.body.len < CONFLICTS_PAGE_BYTES_MAX;
          i++) {
         struct conflict c = { .name = kv_key(page.items[i]) };
@@ -182,7 +179,7 @@ static void list(struct call *call)
     jsonw_array_end(w);
     struct span next = i < page.n ? kv_key(page.items[i]) : page.over ? SPAN_NONE : page.next;
     if (span_starts(next, prefix))
-        json_add_text(w, "next_page_token", span_from(next, prefix.len));
+        jsonw_put_text(w, "next_page_token", span_from(next, prefix.len));
     respond(call, &a);
 }
 
@@ -212,8 +209,8 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     call_leave(request);
     region_note_resolved_conflict(request->call->node, c->name, &c->of);
     struct jsonw *w = json_response_begin(request->call, &a);
-    json_add_text(w, "key", c->of.key);
-    json_add_number(w, "revision", reply->revision);
+    jsonw_put_text(w, "key", c->of.key);
+    jsonw_put_number(w, "revision", reply->revision);
     respond(request->call, &a);
 }
 

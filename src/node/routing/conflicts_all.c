@@ -143,7 +143,7 @@ static void respond_with_list(struct call *call, struct survey *s)
     }
     jsonw_array_end(w);
     if (next)
-        json_add_text(w, "next_page_token", next->id);
+        jsonw_put_text(w, "next_page_token", next->id);
     write_regions(w, "unreachable", s, s->silent);
     for (size_t i = 0; i < s->n; i++)
         json_decref(cursors[i].page);

@@ -111,26 +111,6 @@ void json_response_send(struct call *call, struct json_answer *a)
     call_answer_http(call, &out);
 }
 
-void json_add_text(struct jsonw *w, const char *name, struct span value)
-{
-    jsonw_put_text(w, name, value);
-}
-
-void json_add_bool(struct jsonw *w, const char *name, bool value)
-{
-    jsonw_put_bool(w, name, value);
-}
-
-void json_add_number(struct jsonw *w, const char *name, int64_t value)
-{
-    jsonw_put_number(w, name, value);
-}
-
-void json_add_time(struct jsonw *w, const char *name, int64_t ms)
-{
-    jsonw_put_time(w, name, ms);
-}
-
 /* ---- lifecycle ---- */
 
 static bool open(struct node *n)

@@ -96,7 +96,7 @@ static void submit(struct merging *m, struct span url)
     buf_open(&b, &m->node->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    json_add_text(&w, "key", m->key);
+    jsonw_put_text(&w, "key", m->key);
     jsonw_name(&w, "siblings");
     jdoc_write(m->siblings, &b);
     jsonw_object_end(&w);

@@ -122,10 +122,6 @@ struct json_answer {
 };
 struct jsonw *json_response_begin(struct call *call, struct json_answer *a);
 void json_response_send(struct call *call, struct json_answer *a);
-void json_add_text(struct jsonw *w, const char *name, struct span value);
-void json_add_number(struct jsonw *w, const char *name, int64_t value);
-void json_add_bool(struct jsonw *w, const char *name, bool value);
-void json_add_time(struct jsonw *w, const char *name, int64_t ms);
 
 /* ---- route.c ---- */
 

@@ -12,22 +12,22 @@ static void write_region(struct jsonw *w, const struct regions *regions,
         t = regions_proposed_table(regions);
     int at = region_find(t, r->name);
     jsonw_object(w);
-    json_add_text(w, "name", r->name);
-    json_add_bool(w, "self", r->self);
-    json_add_text(w, "state", span_text(r->state));
-    json_add_text(w, "health", span_text(region_health_name(r->standing.health)));
-    json_add_text(w, "reason", span_text(r->standing.reason));
-    json_add_bool(w, "connected", r->connected);
-    json_add_text(w, "error", span_text(r->error));
-    json_add_number(w, "silent_ms", r->silent_ms);
-    json_add_number(w, "round_trip_ms", (r->round_trip_us + 500) / 1000);
-    json_add_number(w, "clock_offset_ms", r->clock_offset_ms);
-    json_add_number(w, "epoch", (int64_t)r->epoch);
-    json_add_number(w, "behind", (int64_t)r->behind);
-    json_add_number(w, "unconfirmed", (int64_t)r->unconfirmed);
-    json_add_number(w, "lag_ms", r->lag_ms);
+    jsonw_put_text(w, "name", r->name);
+    jsonw_put_bool(w, "self", r->self);
+    jsonw_put_text(w, "state", span_text(r->state));
+    jsonw_put_text(w, "health", span_text(region_health_name(r->standing.health)));
+    jsonw_put_text(w, "reason", span_text(r->standing.reason));
+    jsonw_put_bool(w, "connected", r->connected);
+    jsonw_put_text(w, "error", span_text(r->error));
+    jsonw_put_number(w, "silent_ms", r->silent_ms);
+    jsonw_put_number(w, "round_trip_ms", (r->round_trip_us + 500) / 1000);
+    jsonw_put_number(w, "clock_offset_ms", r->clock_offset_ms);
+    jsonw_put_number(w, "epoch", (int64_t)r->epoch);
+    jsonw_put_number(w, "behind", (int64_t)r->behind);
+    jsonw_put_number(w, "unconfirmed", (int64_t)r->unconfirmed);
+    jsonw_put_number(w, "lag_ms", r->lag_ms);
     if (r->compared_ms)
-        json_add_time(w, "compared_at", r->compared_ms);
+        jsonw_put_time(w, "compared_at", r->compared_ms);
     jsonw_put_array(w, "peers");
     for (size_t i = 0; at >= 0 && i < t->regions[at].n_urls; i++)
         jsonw_text(w, t->regions[at].urls[i]);
@@ -42,20 +42,20 @@ static void write_prefix(struct jsonw *w, const struct regions *regions,
     struct region_home home = regions_get_home(regions, rule);
     uint8_t may = region_place(regions, rule->prefix).may;
     jsonw_object(w);
-    json_add_text(w, "prefix", rule->prefix);
-    json_add_text(w, "policy",
-                  rule->kind == REGION_HOME ? SPAN("home")
-                                            : span_text(region_type_name(rule->type)));
+    jsonw_put_text(w, "prefix", rule->prefix);
+    jsonw_put_text(w, "policy",
+                   rule->kind == REGION_HOME ? SPAN("home")
+                                             : span_text(region_type_name(rule->type)));
     if (rule->type == REGION_TYPE_SIBLINGS)
-        json_add_bool(w, "webhook", rule->webhook.len > 0);
-    json_add_number(w, "group", rule->group);
-    json_add_bool(w, "writable", may == REGION_WRITABLE);
+        jsonw_put_bool(w, "webhook", rule->webhook.len > 0);
+    jsonw_put_number(w, "group", rule->group);
+    jsonw_put_bool(w, "writable", may == REGION_WRITABLE);
     if (rule->kind == REGION_HOME && may != REGION_ABSENT)
-        json_add_text(w, "home", home.region);
+        jsonw_put_text(w, "home", home.region);
     if (span_equal(t->target.prefix, rule->prefix))
-        json_add_bool(w, "changing", true);
+        jsonw_put_bool(w, "changing", true);
     if (home.handed.len)
-        json_add_text(w, "moving_to", home.handed);
+        jsonw_put_text(w, "moving_to", home.handed);
     jsonw_put_array(w, "regions");
     for (size_t i = 0; i < t->n_regions; i++)
         if (region_in_group(t, t->regions[i].name, rule->group))
@@ -68,11 +68,11 @@ static void write_group(struct jsonw *w, uint32_t id, const struct region_vector
 {
     char origin[20];
     jsonw_object(w);
-    json_add_number(w, "id", id);
+    jsonw_put_number(w, "id", id);
     jsonw_put_object(w, "vector");
     for (size_t i = 0; i < v->n; i++) {
         snprintf(origin, sizeof(origin), "%016llx", (unsigned long long)v->items[i].origin);
-        json_add_number(w, origin, (int64_t)v->items[i].number);
+        jsonw_put_number(w, origin, (int64_t)v->items[i].number);
     }
     jsonw_object_end(w);
     jsonw_object_end(w);
@@ -81,10 +81,10 @@ static void write_group(struct jsonw *w, uint32_t id, const struct region_vector
 static void write_alarm(struct jsonw *w, const struct region_alarm *a)
 {
     jsonw_object(w);
-    json_add_text(w, "kind", span_text(a->kind));
-    json_add_text(w, "region", a->region);
-    json_add_text(w, "text", span_text(a->text));
-    json_add_time(w, "since", a->since_ms);
+    jsonw_put_text(w, "kind", span_text(a->kind));
+    jsonw_put_text(w, "region", a->region);
+    jsonw_put_text(w, "text", span_text(a->text));
+    jsonw_put_time(w, "since", a->since_ms);
     jsonw_object_end(w);
 }
 
@@ -106,14 +106,14 @@ void regions_respond_status(struct call *call)
     if (t->epoch)
         region_status(call->node, &call->arena, &s);
     struct jsonw *w = json_response_begin(call, &a);
-    json_add_text(w, "self", regions_own_name(m->regions));
-    json_add_number(w, "epoch", (int64_t)t->epoch);
-    json_add_bool(w, "pending", regions_proposed_table(m->regions) != NULL);
-    json_add_bool(w, "upgraded", regions_upgraded(m->regions));
-    json_add_number(w, "conflicts",
-                    kv_count(m->kv, conflicts, kv_prefix_end(conflicts, &call->arena)));
-    json_add_number(w, "tombstones", (int64_t)s.tombstones);
-    json_add_number(w, "outbox_bytes", (int64_t)s.outbox_bytes);
+    jsonw_put_text(w, "self", regions_own_name(m->regions));
+    jsonw_put_number(w, "epoch", (int64_t)t->epoch);
+    jsonw_put_bool(w, "pending", regions_proposed_table(m->regions) != NULL);
+    jsonw_put_bool(w, "upgraded", regions_upgraded(m->regions));
+    jsonw_put_number(w, "conflicts",
+                     kv_count(m->kv, conflicts, kv_prefix_end(conflicts, &call->arena)));
+    jsonw_put_number(w, "tombstones", (int64_t)s.tombstones);
+    jsonw_put_number(w, "outbox_bytes", (int64_t)s.outbox_bytes);
     jsonw_put_array(w, "regions");
     for (size_t i = 0; i < s.n_regions; i++)
         write_region(w, m->regions, &s.regions[i]);
@@ -141,16 +141,16 @@ struct inquiry {
 static void write_exposed(struct jsonw *w, const struct region_exposed_write *x)
 {
     jsonw_object(w);
-    json_add_text(w, "kind",
-                  x->kind == REGION_OP_PUT      ? SPAN("put")
-                  : x->kind == REGION_OP_DELETE ? SPAN("delete")
-                  : x->kind == REGION_OP_PART   ? SPAN("update")
-                  : x->kind == REGION_OP_USER   ? SPAN("user")
-                                                : SPAN("role"));
-    json_add_text(w, "key", x->key);
-    json_add_number(w, "version", x->version);
-    json_add_text(w, "author", x->author.len ? x->author : SPAN("anonymous"));
-    json_add_time(w, "time", x->time_ms);
+    jsonw_put_text(w, "kind",
+                   x->kind == REGION_OP_PUT      ? SPAN("put")
+                   : x->kind == REGION_OP_DELETE ? SPAN("delete")
+                   : x->kind == REGION_OP_PART   ? SPAN("update")
+                   : x->kind == REGION_OP_USER   ? SPAN("user")
+                                                 : SPAN("role"));
+    jsonw_put_text(w, "key", x->key);
+    jsonw_put_number(w, "version", x->version);
+    jsonw_put_text(w, "author", x->author.len ? x->author : SPAN("anonymous"));
+    jsonw_put_time(w, "time", x->time_ms);
     jsonw_object_end(w);
 }
 
@@ -177,19 +177,19 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
         return;
     }
     struct jsonw *w = json_response_begin(q->call, &a);
-    json_add_text(w, "region", q->call->rest->regions->name);
-    json_add_number(w, "records", (int64_t)x->records);
+    jsonw_put_text(w, "region", q->call->rest->regions->name);
+    jsonw_put_number(w, "records", (int64_t)x->records);
     /* Conflicts and overrides are local keys, so only the region itself can count them. */
     if (span_equal(q->call->rest->regions->name, regions_own_name(m->regions))) {
-        json_add_number(
+        jsonw_put_number(
             w, "conflicts",
             kv_count(m->kv, keys_prefix(KEYS_CONFLICT), keys_prefix_end(KEYS_CONFLICT)));
         struct span end = kv_prefix_end(ROLLOUT_OVERRIDES, &q->call->arena);
-        json_add_number(w, "flag_overrides", kv_count(m->kv, ROLLOUT_OVERRIDES, end));
+        jsonw_put_number(w, "flag_overrides", kv_count(m->kv, ROLLOUT_OVERRIDES, end));
     }
     write_sole_prefixes(w, regions_current_table(m->regions), q->call->rest->regions->name);
-    json_add_number(w, "age_ms", x->age_ms);
-    json_add_bool(w, "complete", x->complete);
+    jsonw_put_number(w, "age_ms", x->age_ms);
+    jsonw_put_bool(w, "complete", x->complete);
     jsonw_put_array(w, "writes");
     for (size_t i = 0; i < x->n_writes; i++)
         write_exposed(w, &x->writes[i]);

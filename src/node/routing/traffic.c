@@ -44,15 +44,15 @@ void traffic_handle_explain(struct call *call)
     struct geo_answer found = geo_find_regions(map, address);
     struct catalog_choice best = catalog_choose_region(&wish, found.regions, found.n);
     struct jsonw *w = json_response_begin(call, &a);
-    json_add_text(w, "region", best.fit < CATALOG_FIT_EMPTY ? best.region : SPAN_NONE);
-    json_add_number(w, "line", geo_find_source_line(map, address));
-    json_add_number(w, "scope", found.bits - (geo_is_ipv4(address) ? GEO_IPV4_BITS : 0));
+    jsonw_put_text(w, "region", best.fit < CATALOG_FIT_EMPTY ? best.region : SPAN_NONE);
+    jsonw_put_number(w, "line", geo_find_source_line(map, address));
+    jsonw_put_number(w, "scope", found.bits - (geo_is_ipv4(address) ? GEO_IPV4_BITS : 0));
     jsonw_put_array(w, "candidates");
     for (size_t i = 0; i < found.n; i++) {
         jsonw_object(w);
-        json_add_text(w, "region", found.regions[i]);
-        json_add_text(w, "why",
-                      span_text(reasons[catalog_choose_region(&wish, &found.regions[i], 1).fit]));
+        jsonw_put_text(w, "region", found.regions[i]);
+        jsonw_put_text(w, "why",
+                       span_text(reasons[catalog_choose_region(&wish, &found.regions[i], 1).fit]));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -68,6 +68,6 @@ void traffic_handle_health_check(struct call *call)
         call_refuse_http(call, ERR_UNHEALTHY, "this member should get no traffic");
         return;
     }
-    json_add_text(json_response_begin(call, &a), "region", regions->self);
+    jsonw_put_text(json_response_begin(call, &a), "region", regions->self);
     json_response_send(call, &a);
 }

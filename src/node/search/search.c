@@ -55,11 +55,6 @@ struct search {
 
 /* ---- matching ---- */
 
-static uint8_t lower(uint8_t c)
-{
-    return c >= 'A' && c <= 'Z' ? (uint8_t)(c + 'a' - 'A') : c;
-}
-
 static void spend_bytes(struct search *s, size_t bytes)
 {
     s->budget -= (int64_t)(bytes / COST_BYTES);
@@ -71,18 +66,9 @@ static bool contains(struct search *s, struct span text)
         return !s->text.len;
     uint8_t *copy = arena_alloc(s->turn, text.len);
     for (size_t i = 0; i < text.len; i++)
-        copy[i] = lower(text.data[i]);
+        copy[i] = ascii_lower(text.data[i]);
     spend_bytes(s, text.len);
     return memmem(copy, text.len, s->text.data, s->text.len) != NULL;
-}
-
-/* Removes the text up to the first separator, and the separator, from *rest. Returns that text. */
-static struct span split_off(struct span *rest, char separator)
-{
-    const uint8_t *at = rest->len ? memchr(rest->data, separator, rest->len) : NULL;
-    struct span first = span_of(rest->data, at ? (size_t)(at - rest->data) : rest->len);
-    *rest = span_from(*rest, at ? first.len + 1 : first.len);
-    return first;
 }
 
 static void set_position(struct search *s, struct span position)
@@ -119,7 +105,7 @@ static void add_result(struct search *s, const struct search_item *item, struct 
 static void read_flag_tags(struct span list, struct search_item *item)
 {
     while (list.len && !item->more_tags) {
-        struct span tag = split_off(&list, ',');
+        struct span tag = span_cut(&list, ',');
         while (tag.len && tag.data[0] == ' ')
             tag = span_from(tag, 1);
         while (tag.len && tag.data[tag.len - 1] == ' ')
@@ -190,7 +176,7 @@ static void visit_key(struct search *s, const struct kv_version *v, struct span 
                       struct secret *scratch)
 {
     struct search_item item = { .kind = s->kind, .name = position };
-    item.scope = split_off(&item.name, '/');
+    item.scope = span_cut(&item.name, '/');
     bool matches = contains(s, item.name);
     if (!item.name.len || (!matches && s->kind != SEARCH_FLAG) ||
         !call_allows(&s->request, call_key(CALL_READ, kv_key(v))))
@@ -348,7 +334,7 @@ static void scan_services(struct search *s, const struct catalog *c)
 {
     struct span only = catalog_escape_name(s->query->scope, s->turn);
     while (s->budget-- > 0 && !s->full) {
-        struct span key = buf_all(&s->position), from = split_off(&key, '/'), ns;
+        struct span key = buf_all(&s->position), from = span_cut(&key, '/'), ns;
         if (span_compare(from, only) < 0) {
             from = only;
             key = SPAN_NONE;
@@ -423,7 +409,7 @@ void search_handle_rest(struct call *call)
     struct search *s = ARENA_NEW(&call->arena, struct search);
     uint8_t *text = arena_alloc(&call->arena, q->text.len + 1);
     for (size_t i = 0; i < q->text.len; i++)
-        text[i] = lower(q->text.data[i]);
+        text[i] = ascii_lower(q->text.data[i]);
     s->query = q;
     s->text = span_of(text, q->text.len);
     s->turn = &call->node->turn;

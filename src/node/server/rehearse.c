@@ -76,18 +76,12 @@ static bool has_seal_files(const struct params *p)
     return true;
 }
 
-static bool fail(const char *message, const char *why)
-{
-    slog(SLOG_ERROR, message, "error=%s", slog_quote(why));
-    return false;
-}
-
 static bool check_peers(struct node *n)
 {
     static const struct peers_events no_events;
     struct peers_options o = { .peer_url = n->params.advertise_peer, .events = &no_events };
     char why[PEERS_WHY_MAX];
-    return peers_open(n, &o, why) == ERR_OK || fail("cannot listen for other members", why);
+    return peers_open(n, &o, why) == ERR_OK || slog_failure("cannot listen for other members", why);
 }
 
 static bool check_seal(struct node *n)
@@ -95,7 +89,7 @@ static bool check_seal(struct node *n)
     char text[PROCESS_INPUT_MAX];
     size_t len = fread(text, 1, sizeof(text), stdin);
     const char *why = len ? seal_try_description(n, span_of(text, len)) : NULL;
-    return !why || fail("this member could not open the cluster's seal", why);
+    return !why || slog_failure("this member could not open the cluster's seal", why);
 }
 
 /* Checks that --peer-cert-allowed-cn accepts the common name of managed certificates. Otherwise the
@@ -106,7 +100,7 @@ static bool allows_managed_certificates(const struct params *p)
     snprintf(list, sizeof(list), ",%s,", p->peer_cert_allowed_cn);
     return !p->peer_cert_allowed_cn[0] || !strstr(p->peer_cert_file, p->managed_tls_dir) ||
            strstr(list, "," TLS_MEMBER_NAME ",") ||
-           fail("peer-cert-allowed-cn", "it must include " TLS_MEMBER_NAME);
+           slog_failure("peer-cert-allowed-cn", "it must include " TLS_MEMBER_NAME);
 }
 
 bool server_rehearse_start(struct params *p)
@@ -121,7 +115,7 @@ bool server_rehearse_start(struct params *p)
     snprintf(cert, sizeof(cert), "%.4000s/check.pem", p->managed_tls_dir);
     snprintf(key, sizeof(key), "%.4000s/check.key", p->managed_tls_dir);
     if (tls_self_signed(cert, key, &host, 1, 1, why) != ERR_OK)
-        return fail("a temporary certificate cannot be written", why);
+        return slog_failure("a temporary certificate cannot be written", why);
     replace_later_files(p, cert, key);
     struct node *n = server_open_subsystems(p);
     bool good = n && listen_check_settings(n) && check_peers(n) && (!can_unseal || check_seal(n));

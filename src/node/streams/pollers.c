@@ -2,6 +2,7 @@
  * that never subscribe. They have a table of their own, because /v1/deliveries lists only
  * subscribers. */
 #include "base/format.h"
+#include "base/text.h"
 #include "core/rollout/rollout.h"
 #include "node/call/call.h"
 #include "node/streams/subscription_int.h"
@@ -32,13 +33,6 @@ static bool split_range(const struct kv_op *op, struct span *environment, struct
     return true;
 }
 
-static bool contains(const struct span *list, size_t n, struct span s)
-{
-    while (n && !span_equal(list[n - 1], s))
-        n--;
-    return n > 0;
-}
-
 /* A Spring request reads each application's prefix in several environments, in order of precedence.
  * Each prefix becomes one scope, which is named after that list of environments. */
 static void record_ranges(struct poll *p, const struct kv_txn *txn, struct arena *arena)
@@ -48,12 +42,13 @@ static void record_ranges(struct poll *p, const struct kv_txn *txn, struct arena
     for (size_t i = 0; i < txn->n_success; i++) {
         struct span levels[DELIVERY_LEVELS_MAX], name = SPAN_NONE, environment, prefix, other;
         size_t n = 0;
-        if (!split_range(&txn->success[i], &environment, &prefix) || contains(done, n_done, prefix))
+        if (!split_range(&txn->success[i], &environment, &prefix) ||
+            span_list_contains(done, n_done, prefix))
             continue;
         done[n_done++] = prefix;
         for (size_t k = i; k < txn->n_success && n < DELIVERY_LEVELS_MAX; k++)
             if (split_range(&txn->success[k], &environment, &other) && span_equal(other, prefix) &&
-                !contains(levels, n, environment)) {
+                !span_list_contains(levels, n, environment)) {
                 name = n ? ARENA_JOIN(arena, name, SPAN(","), environment) : environment;
                 levels[n++] = environment;
             }

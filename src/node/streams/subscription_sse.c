@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "core/rollout/rollout.h"
 #include "node/streams/subscription_int.h"
 
@@ -50,19 +51,6 @@ void sse_ping_streams(struct node *n)
         if (push_has_queue_space(s))
             call_send_text(s->call, SPAN(": ping\n\n"));
     }
-}
-
-static bool parse_hex64(struct span digits, uint64_t *out)
-{
-    static const char all[] = "0123456789abcdef";
-    *out = 0;
-    for (size_t i = 0; i < digits.len; i++) {
-        const char *at = digits.data[i] ? strchr(all, digits.data[i]) : NULL;
-        if (!at)
-            return false;
-        *out = *out << 4 | (uint64_t)(at - all);
-    }
-    return digits.len == 16;
 }
 
 /* ---- on the stream's member ---- */
@@ -255,8 +243,8 @@ void subscription_handle_sse_post(struct call *call)
     uint64_t member, number;
     if (!call_authorize_rest(call))
         return;
-    bool named = name.len == 2 * 16 && parse_hex64(span_of(name.data, 16), &member) &&
-                 parse_hex64(span_from(name, 16), &number);
+    bool named = name.len == 2 * 16 && hex_parse_u64(span_of(name.data, 16), &member) &&
+                 hex_parse_u64(span_from(name, 16), &number);
     if (named && member == n->header.member_id) {
         handle_locally(call, number);
         return;

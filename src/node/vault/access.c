@@ -9,6 +9,7 @@
  * deleted policy grants nothing, but still restricts the tokens that list it (policy.c). The same
  * holds for the policy of a role that the token's user has lost. */
 #include "node/vault/vault_int.h"
+#include "base/text.h"
 
 static const struct auth *auth_of(const struct vault_work *w)
 {
@@ -31,7 +32,7 @@ json_t *vault_policies_of(struct vault_work *w, const struct bearer_token *t)
         for (size_t i = 0; i < roles.n; i++)
             vault_insert(names, roles.items[i]);
     for (struct span rest = t->policies; rest.len;) {
-        struct span name = bearer_next(&rest, ',');
+        struct span name = span_cut(&rest, ',');
         if (!t->within_user || span_is(name, "default") || auth_has_role(auth_of(w), t->user, name))
             vault_insert(names, name);
     }
@@ -43,7 +44,7 @@ json_t *vault_former_roles(struct vault_work *w, const struct bearer_token *t)
     json_t *names = vault_autorelease(w, json_array());
     struct span rest = !t->chosen ? t->user_roles : t->within_user ? t->policies : SPAN_NONE;
     while (rest.len) {
-        struct span name = bearer_next(&rest, ',');
+        struct span name = span_cut(&rest, ',');
         if (!(t->chosen && span_is(name, "default")) && !auth_has_role(auth_of(w), t->user, name))
             vault_insert(names, name);
     }
@@ -191,7 +192,7 @@ static const char *template_variable(void *context, struct span name)
     if (!span_starts(name, own))
         return NULL;
     name = span_from(name, own.len);
-    if (span_is(bearer_next(&name, '.'), "name"))
+    if (span_is(span_cut(&name, '.'), "name"))
         return arena_text(w->arena, t->alias);
     return jsonr_get_string(vault_parse_json(w, t->alias_meta), arena_text(w->arena, name));
 }
@@ -393,7 +394,7 @@ bool vault_rule_allows(struct vault_work *w, const struct policy_match *rule, js
             (policy_allows_parameters(rule, given) && !policy_denies_parameters(rule, w->in)));
 }
 
-static bool is_allowed(struct vault_work *w, json_t *given)
+bool vault_is_allowed(struct vault_work *w, json_t *given)
 {
     const struct bearer_token *t = &w->caller.token;
     enum vault_method method = w->request.method;
@@ -424,7 +425,7 @@ bool vault_authorize(struct vault_work *w, json_t *given)
     if (!(w->route->access & (VAULT_OPEN | VAULT_TOKEN))) {
         if (vault_is_root(w, &w->caller.token))
             w->by_policy = w->sudo = true;
-        else if (!is_allowed(w, given))
+        else if (!vault_is_allowed(w, given))
             return deny(w, ERR_PERMISSION_DENIED);
         /* Update the pipeline's view of the caller, because a policy may allow a request that the
          * user's roles do not. */
@@ -434,11 +435,6 @@ bool vault_authorize(struct vault_work *w, json_t *given)
     if (w->key && w->request.method == VAULT_LIST && w->names.name[0])
         w->resource.key = span_text(VAULT_TEXT(w, "%s/", w->key)); /* the folder's keys */
     return !is_metered(w->route) || vault_check_err(w, call_admit(&w->pipeline));
-}
-
-bool vault_is_allowed(struct vault_work *w, json_t *given)
-{
-    return is_allowed(w, given);
 }
 
 const struct vault_match *vault_match_request(struct vault_work *w)

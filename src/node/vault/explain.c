@@ -1,6 +1,7 @@
 /* Tells whether a user, a token, an AppRole or a set of policies is allowed to request a path of
  * the Vault API, and which policy or role decides. */
 #include "api/rest/access/can_i.h"
+#include "base/text.h"
 #include "node/vault/vault_int.h"
 
 static bool take_prefix(struct span *text, const char *prefix)
@@ -16,7 +17,7 @@ static bool token_of_policies(struct vault_work *w, struct span list)
     json_t *names = vault_autorelease(w, json_array());
     do {
         const char *name =
-            vault_spell_as_role(w, vault_lower(arena_text(w->arena, bearer_next(&list, ','))));
+            vault_spell_as_role(w, vault_lower(arena_text(w->arena, span_cut(&list, ','))));
         if (!vault_policy(w, name) && !vault_deleted_policy_text(w, name).len &&
             !vault_role_exists(w, name))
             return VAULT_FAIL(w, 404, "policy \"%s\" does not exist", name);

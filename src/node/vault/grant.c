@@ -1,14 +1,9 @@
 /* Issues tokens for logins and for auth/token/create, and manages token roles. */
 #include "node/vault/vault_int.h"
+#include "base/text.h"
 
 /* Maximum lifetime of a token that depends on a credential that older members cannot check. */
 enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
-
-/* Returns the lower of two limits, where 0 means unlimited. */
-static int64_t min_limit(int64_t a, int64_t b)
-{
-    return a && (!b || a < b) ? a : b;
-}
 
 /* Gives the token a fixed expiry while some members cannot yet read its origin (the credential that
  * it was created with). Tokens that depend only on a password or on a parent token get their origin
@@ -18,8 +13,8 @@ static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token
     enum bearer_origin_kind kind = t->origin.kind;
     if (kind != BEARER_ORIGIN_UNKNOWN && kind != BEARER_ORIGIN_NONE &&
         kind != BEARER_ORIGIN_PASSWORD && !vault_is_root(w, &w->caller.token))
-        t->max_ms = min_limit(t->max_ms, t->created_ms + UNRECORDED_ORIGIN_TTL_MS);
-    t->max_ms = min_limit(t->max_ms, credential_expiry_ms(w->node, t));
+        t->max_ms = bearer_sooner(t->max_ms, t->created_ms + UNRECORDED_ORIGIN_TTL_MS);
+    t->max_ms = bearer_sooner(t->max_ms, credential_expiry_ms(w->node, t));
     t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_UNKNOWN };
 }
 
@@ -51,7 +46,7 @@ static void record_unknown_names(struct vault_work *w, struct bearer_token *t,
     json_t *unknown = vault_autorelease(w, json_array()),
            *of_creator = vault_split_commas(w, inherited);
     for (struct span rest = t->policies; rest.len;) {
-        const char *name = arena_text(w->arena, bearer_next(&rest, ','));
+        const char *name = arena_text(w->arena, span_cut(&rest, ','));
         if (vault_lists(of_creator, name) ||
             (!vault_policy_size(w, name) && !vault_role_exists(w, name)))
             vault_insert(unknown, span_text(name));
@@ -66,14 +61,14 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
                         int64_t max_s)
 {
     struct bearer_token *t = &h->token;
-    int64_t max_ms =
-        1000 * min_limit(max_s, t->chosen ? vault_mount_ttl_s(&w->mount, true)
-                                          : jsonr_get_integer(w->mount.record, "max_lease_ttl"));
+    int64_t max_ms = 1000 * bearer_sooner(max_s, t->chosen ? vault_mount_ttl_s(&w->mount, true)
+                                                           : jsonr_get_integer(w->mount.record,
+                                                                               "max_lease_ttl"));
     if (t->batch && !check_batch(w, t))
         return false;
     t->created_ms = vault_now_ms(w);
-    t->period_ms = t->period_ms ? min_limit(t->period_ms, max_ms) : 0;
-    max_ms = min_limit(t->period_ms ? 0 : max_ms, t->explicit_max_ms);
+    t->period_ms = t->period_ms ? bearer_sooner(t->period_ms, max_ms) : 0;
+    max_ms = bearer_sooner(t->period_ms ? 0 : max_ms, t->explicit_max_ms);
     t->max_ms = max_ms ? t->created_ms + max_ms : 0;
     t->ttl_ms = t->period_ms ? t->period_ms : ttl_s * 1000;
     if (!check_origin(w, t))
@@ -81,8 +76,8 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
     /* A child of a root token that requests no TTL lasts as long as its parent. */
     if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) ||
         !vault_has_cluster_version(w)) {
-        t->ttl_ms =
-            t->ttl_ms ? t->ttl_ms : min_limit(vault_mount_ttl_s(&w->mount, false) * 1000, max_ms);
+        t->ttl_ms = t->ttl_ms ? t->ttl_ms
+                              : bearer_sooner(vault_mount_ttl_s(&w->mount, false) * 1000, max_ms);
         vault_token_extend(w, t, 0);
         t->ttl_ms = t->expires_ms - t->created_ms;
     }
@@ -380,12 +375,12 @@ bool vault_on_token_create(struct vault_work *w)
         .batch = is_batch(jsonr_get_string(role ? role : w->mount.record, "token_type"),
                           jsonr_get_string(in, "type")),
         .meta = vault_encode_json(w, json_object_get(in, "meta")),
-        .period_ms = 1000 * min_limit(jsonr_get_integer(in, "period"),
-                                      jsonr_get_integer(role, "token_period")),
-        .explicit_max_ms = 1000 * min_limit(jsonr_get_integer(in, "explicit_max_ttl"),
-                                            jsonr_get_integer(role, "token_explicit_max_ttl")),
-        .uses =
-            min_limit(jsonr_get_integer(in, "num_uses"), jsonr_get_integer(role, "token_num_uses")),
+        .period_ms = 1000 * bearer_sooner(jsonr_get_integer(in, "period"),
+                                          jsonr_get_integer(role, "token_period")),
+        .explicit_max_ms = 1000 * bearer_sooner(jsonr_get_integer(in, "explicit_max_ttl"),
+                                                jsonr_get_integer(role, "token_explicit_max_ttl")),
+        .uses = bearer_sooner(jsonr_get_integer(in, "num_uses"),
+                              jsonr_get_integer(role, "token_num_uses")),
     };
     inherit(w, role, &h.token);
     if (client_token_count_ancestors(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)

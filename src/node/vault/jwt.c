@@ -6,6 +6,7 @@
  * valid. */
 #include "node/vault/jwt.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "io/key/key.h"
 #include "wire/oidc/oidc.h"
 
@@ -284,7 +285,7 @@ static json_t *claim_of(struct vault_work *w, json_t *claims, const char *name)
     if (name[0] != '/')
         return json_object_get(claims, name);
     for (struct span rest = span_text(name + 1); rest.len;) {
-        char *part = arena_text(w->arena, bearer_next(&rest, '/')), *to = part;
+        char *part = arena_text(w->arena, span_cut(&rest, '/')), *to = part;
         int64_t index;
         for (const char *c = part; *c; c++)
             *to++ = *c == '~' && c[1] ? "~/"[*++c == '1'] : *c;

@@ -1,6 +1,7 @@
 /* The Kubernetes auth method. The API server validates the service account token (TokenReview), so
  * the token of a deleted pod is rejected. The reviewer's own token is stored like a transit key. */
 #include <unistd.h>
+#include "base/text.h"
 #include "node/vault/jwt.h"
 #include "node/vault/key.h"
 
@@ -103,7 +104,7 @@ static bool check_account(struct vault_work *w, json_t *config, json_t *claims,
     if (!span_starts(rest, SPAN(ACCOUNT_PREFIX)) || rest.len > 400)
         return reject_login(w, "the token is not that of a service account");
     rest = span_from(rest, strlen(ACCOUNT_PREFIX));
-    const char *space = arena_text(w->arena, bearer_next(&rest, ':')),
+    const char *space = arena_text(w->arena, span_cut(&rest, ':')),
                *name = arena_text(w->arena, rest);
     if (!vault_any_glob_matches(json_object_get(l->role, "bound_service_account_namespaces"),
                                 space))

@@ -7,6 +7,7 @@
  * core/mount decides which records are in effect, and core/region/parent.c lists the keys that
  * belong to a mount. */
 #include "base/version.h"
+#include "base/text.h"
 #include "core/keys/keys.h"
 #include "node/vault/vault_int.h"
 
@@ -450,7 +451,7 @@ static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
 static bool path_is_free(struct vault_work *w, const char *path, enum vault_engine engine)
 {
     struct vault_mount m;
-    struct span rest = span_text(path), first = bearer_next(&rest, '/');
+    struct span rest = span_text(path), first = span_cut(&rest, '/');
     bool same = find_exactly(w, path, &m) && m.engine == engine;
     if (!secret_path_good(span_text(path)) || strlen(path) > MOUNT_PATH_MAX ||
         !vault_autorelease(w, json_string(path)))

@@ -1,5 +1,6 @@
 /* sys/policies: ACL policies and password policies, stored as their source text. */
 #include <strings.h>
+#include "base/text.h"
 #include "core/keys/keys.h"
 #include "node/vault/vault_int.h"
 
@@ -76,7 +77,7 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
 bool vault_name_means_role(struct vault_work *w, const struct bearer_token *t, const char *name)
 {
     for (struct span rest = t->unknown_names; rest.len;)
-        if (span_is(bearer_next(&rest, ','), name))
+        if (span_is(span_cut(&rest, ','), name))
             return false;
     return !text_of(w, name).data && !find_stored(w, KEYS_DELETED_POLICIES, name);
 }

@@ -289,6 +289,6 @@ json_t *vault_split_commas(struct vault_work *w, struct span list)
 {
     json_t *items = vault_autorelease(w, json_array());
     while (list.len)
-        json_array_append_new(items, vault_json(bearer_next(&list, ',')));
+        json_array_append_new(items, vault_json(span_cut(&list, ',')));
     return items;
 }

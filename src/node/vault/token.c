@@ -4,6 +4,7 @@
  * before cluster version 8 and tokens with a custom ID have a random accessor, which takes a scan
  * to find. */
 #include "node/vault/vault_int.h"
+#include "base/text.h"
 #include "core/account/account.h"
 
 enum { OLD_ACCESSOR_BYTES = BEARER_RANDOM / 3 * 4, SCAN_PAGE = 500 };
@@ -340,7 +341,7 @@ static void apply_current_limits(struct vault_work *w, json_t *role, struct bear
 static bool has_removed_policy(struct vault_work *w, json_t *role, const struct bearer_token *t)
 {
     for (struct span rest = t->policies; rest.len;) {
-        const char *name = vault_lower(arena_text(w->arena, bearer_next(&rest, ',')));
+        const char *name = vault_lower(arena_text(w->arena, span_cut(&rest, ',')));
         if (strcmp(name, "default") != 0 &&
             !vault_lists(json_object_get(role, "token_policies"), name))
             return true;

@@ -3,6 +3,7 @@
  * Each item of a request is first prepared with the key material that it needs. The computation
  * uses no other state, so for asymmetric keys it runs on a worker thread. */
 #include "base/number.h"
+#include "base/text.h"
 #include "node/vault/key.h"
 
 /* One version of the key, prepared for one item. */
@@ -276,7 +277,7 @@ static const char *prepare_proof(struct vault_work *w, const struct vault_key *k
     if (!span_starts(text, SPAN("vault:v")))
         return VAULT_TEXT(w, "invalid %s: no prefix", field);
     text = span_from(text, strlen("vault:v"));
-    if (!number_read(bearer_next(&text, ':'), &it->reads.version))
+    if (!number_read(span_cut(&text, ':'), &it->reads.version))
         return VAULT_TEXT(w, "invalid %s: version number could not be decoded", field);
     if (it->reads.version > newest_version(k, b))
         return VAULT_TEXT(w, "invalid %s: version is too new", field);

@@ -1,6 +1,7 @@
 /* Parses DNS queries, including EDNS options, writes responses, and reads recursors' replies. */
 #include "wire/dns/dns.h"
 #include "base/check.h"
+#include "base/text.h"
 
 enum {
     QR = 0x8000,
@@ -181,11 +182,6 @@ bool dns_parse_query(struct span message, struct dns_question *out)
     return true;
 }
 
-static uint8_t lower(uint8_t c)
-{
-    return c >= 'A' && c <= 'Z' ? (uint8_t)(c | 0x20) : c;
-}
-
 /* Length bytes are below 64, so converting the whole name to lower case leaves them unchanged. */
 void dns_split_name(struct span name, struct dns_name *out)
 {
@@ -193,7 +189,7 @@ void dns_split_name(struct span name, struct dns_name *out)
     out->n = 0;
     out->len = name.len;
     for (size_t i = 0; i < name.len; i++)
-        out->bytes[i] = lower(name.data[i]);
+        out->bytes[i] = ascii_lower(name.data[i]);
     for (size_t at = 0; out->bytes[at] != 0; at += 1u + out->bytes[at])
         out->at[out->n++] = (uint8_t)at;
 }
@@ -421,7 +417,7 @@ size_t dns_write_query(const struct dns_question *q, struct span name, uint8_t o
     put16(out + 10, 1);
     uint8_t *p = out + DNS_HEADER_BYTES;
     for (size_t i = 0; i < name.len; i++)
-        *p++ = lower(name.data[i]);
+        *p++ = ascii_lower(name.data[i]);
     put16(p, q->type);
     put16(p + 2, DNS_IN);
     p += 4;
@@ -451,7 +447,7 @@ static size_t expand_name(struct span m, size_t at, uint8_t out[DNS_NAME_MAX])
         if (label > DNS_LABEL_MAX || m.len - at <= label || DNS_NAME_MAX - len <= label)
             return 0;
         for (size_t i = 0; i <= label; i++)
-            out[len++] = lower(m.data[at++]);
+            out[len++] = ascii_lower(m.data[at++]);
         if (label == 0)
             return len;
     }
@@ -528,7 +524,7 @@ enum dns_reply dns_check_reply(struct span query, struct span reply)
     if ((flags & (QR | OPCODE)) != QR || memcmp(reply.data + end - 4, query.data + end - 4, 4) != 0)
         return DNS_REPLY_UNRELATED;
     for (size_t i = DNS_HEADER_BYTES; i < end - 4; i++)
-        if (lower(reply.data[i]) != query.data[i])
+        if (ascii_lower(reply.data[i]) != query.data[i])
             return DNS_REPLY_UNRELATED;
     if (flags & TC)
         return DNS_REPLY_TRUNCATED;

@@ -1,5 +1,6 @@
 /* REST API for the node's status, the cluster's members and snapshots. */
 #include "api/rest/rest_int.h"
+#include "base/text.h"
 
 enum err rest_read_status(const struct http_request *http, struct arena *arena, struct rest_call *c,
                           const char **detail)
@@ -72,10 +73,8 @@ void rest_answer_status(const struct rest_call *call, const struct kv *kv,
 
 void write_id(struct jsonw *w, const char *name, uint64_t id)
 {
-    static const char digits[] = "0123456789abcdef";
     uint8_t hex[16];
-    for (int i = 0; i < 16; i++)
-        hex[i] = (uint8_t)digits[id >> (60 - 4 * i) & 15];
+    hex_encode_u64(id, hex);
     jsonw_name(w, name);
     if (id)
         jsonw_text(w, span_of(hex, sizeof(hex)));

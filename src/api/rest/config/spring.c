@@ -10,6 +10,7 @@
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "base/vec.h"
 #include "wire/jdoc/jdoc.h"
 
@@ -61,14 +62,6 @@ static struct span application_of(const struct spring_ask *a, size_t source)
     return a->applications[a->n_applications - 1 - source % a->n_applications];
 }
 
-static bool contains(const struct span *names, size_t n, struct span name)
-{
-    for (size_t i = 0; i < n; i++)
-        if (span_equal(names[i], name))
-            return true;
-    return false;
-}
-
 /* ---- requests ---- */
 
 /* Removes and returns the text before the separator, or all of it. */
@@ -99,7 +92,7 @@ static bool parse_names(struct span list, struct span *out, size_t *n, size_t ma
 {
     do {
         struct span name = cut(&list, ',');
-        if (contains(out, *n, name))
+        if (span_list_contains(out, *n, name))
             continue;
         if (!name.len || *n == max)
             return false;
@@ -270,7 +263,7 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
             ERR_COMPACTED)
             undeclared = undeclared || !record;
     }
-    if (undeclared && !contains(a->environments, a->n_environments, SPAN(BASE)) &&
+    if (undeclared && !span_list_contains(a->environments, a->n_environments, SPAN(BASE)) &&
         may_read_base(c, arena))
         place_last(a, SPAN(BASE), SPAN(BASE));
     return ERR_OK;
@@ -579,7 +572,7 @@ static struct span source_name(const struct spring_ask *a, size_t source, struct
     if (span_is(environment, BASE))
         return ARENA_JOIN(arena, SPAN("confman:"), application,
                           level_of(a, source) ? SPAN(" (inherited)") : SPAN(""));
-    if (contains(a->profiles, a->n_profiles, environment))
+    if (span_list_contains(a->profiles, a->n_profiles, environment))
         return ARENA_JOIN(arena, SPAN("confman:"), application, SPAN("-"), environment);
     return ARENA_JOIN(arena, SPAN("confman:"), application, SPAN("-"), owner,
                       SPAN(" (inherited from "), environment, SPAN(")"));
@@ -682,7 +675,7 @@ static void add_documents(struct property_writer *x, size_t base)
     for (size_t i = 0; i < end && i < x->found.n_ops && may_continue(x); i++) {
         const struct kv_version *v = source_find(x, i, SPAN(NUMBERS));
         struct span environment = a->environments[level_of(a, i)];
-        if (!v || (i < base && !contains(a->flat, a->n_flat, environment)))
+        if (!v || (i < base && !span_list_contains(a->flat, a->n_flat, environment)))
             continue;
         copies = i >= base;
         if (read_numbers(x, i, kv_value(v)))

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "core/authority/authority.h"
 
 _Static_assert(ROUTE_MESH_RENEW - ROUTE_MESH == MESH_RENEW, "a verb for each route");
@@ -154,7 +155,7 @@ static enum err plan_role(struct request_parser *r)
     struct mesh_rest_request *a = r->ask;
     struct grants *all = ARENA_NEW(r->arena, struct grants);
     struct span own = arena_format_span(r->arena, "%.*s/", SPAN_ARG(a->name.service));
-    struct span secrets = a->secrets, space = mesh_split_off_token(&secrets, '/');
+    struct span secrets = a->secrets, space = span_cut(&secrets, '/');
     bool plain = span_is(a->name.ns, "default");
     if (a->secrets.len && (!space.len || space.len == a->secrets.len))
         return REFUSE(r, "secrets must be NAMESPACE/PREFIX");
