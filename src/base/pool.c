@@ -31,6 +31,7 @@ static inline void *take(struct pool *p, size_t size)
         return mem_alloc(p->below, block_size);
     UNPOISON(b, block_size);
     p->classes[class].first = b->next;
+    __builtin_prefetch(b->next, 1); /* The next allocation of this size reads that block. */
     p->classes[class].kept_bytes -= block_size;
     p->kept_bytes -= block_size;
     return b;

@@ -105,6 +105,7 @@ void call_free_ended(struct node *n)
     while (n->state.serve->calls_gone) {
         struct call *call = n->state.serve->calls_gone;
         n->state.serve->calls_gone = call->next_free;
+        __builtin_prefetch(call->next_free);
         call_free(call);
     }
 }

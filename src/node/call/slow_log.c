@@ -38,7 +38,8 @@ void slow_log_begin_http(struct call *call, const struct http_request *r)
 void slow_log_begin_grpc(struct call *call)
 {
     bool timed = grpc_method_is_unary(call->method) && !call->from->relayed;
-    call->slow = (struct slow_trace){ .began_us = timed ? clock_us(call) : 0 };
+    call->slow.began_us = timed ? clock_us(call) : 0;
+    call->slow.len = 0;
 }
 
 static struct span first_key_of_txn(const struct kv_txn *t)
