@@ -32,18 +32,6 @@ struct validator {
     struct impact impact; /* computed only if schemas or guards exist; allocated in `kept` */
 };
 
-/* ---- validation errors ---- */
-
-void config_error_add(struct config_faults *f, const struct config_fault *fault,
-                      struct arena *arena)
-{
-    if (!f->items)
-        f->items = ARENA_ARRAY(arena, struct config_fault, CONFIG_FAULTS_MAX);
-    f->more = f->more || f->n == CONFIG_FAULTS_MAX;
-    if (f->n < CONFIG_FAULTS_MAX)
-        f->items[f->n++] = *fault;
-}
-
 static void add_error(struct validator *c, enum err e, const struct config_fault *fault)
 {
     c->err = c->err == ERR_OK ? e : c->err;
