@@ -54,8 +54,8 @@ struct span draft_state_name(enum draft_state s)
 static struct jdoc *parse_object(const struct kv_version *v, struct arena *arena)
 {
     struct jdoc *out;
-    struct jdoc_fault add_error;
-    bool good = v && jdoc_read(kv_value(v), arena, &out, &add_error) == ERR_OK;
+    struct jdoc_fault error;
+    bool good = v && jdoc_read(kv_value(v), arena, &out, &error) == ERR_OK;
     return good && out->type == JDOC_OBJECT ? out : NULL;
 }
 

@@ -26,11 +26,10 @@ int64_t kv_kept_revision(const struct kv *kv)
 
 /* Returns the index of the oldest version that a count limit keeps. A tombstone just before that
  * version is kept too. Otherwise a recreated key would look as if it had no earlier history. */
-static size_t first_within_count(const struct kv_cut *add_count_limit, const struct kv_key *key)
+static size_t first_within_count(const struct kv_cut *limit, const struct kv_key *key)
 {
-    size_t n = key_before(key, add_count_limit->revision + 1, 0);
-    size_t first =
-        n > (uint64_t)add_count_limit->versions ? n - (size_t)add_count_limit->versions : 0;
+    size_t n = key_before(key, limit->revision + 1, 0);
+    size_t first = n > (uint64_t)limit->versions ? n - (size_t)limit->versions : 0;
     return first && key_at(key, first - 1)->tombstone ? first - 1 : first;
 }
 
@@ -41,8 +40,8 @@ size_t kv_first_kept(const struct kv_rules *rules, const struct kv_key *key, int
         return plain;
     size_t first = key_kept(key, rules->floor);
     for (size_t i = 0; i < rules->n_cuts; i++) {
-        size_t add_count_limit = first_within_count(&rules->cuts[i], key);
-        first = add_count_limit > first ? add_count_limit : first;
+        size_t kept = first_within_count(&rules->cuts[i], key);
+        first = kept > first ? kept : first;
     }
     return first < plain ? first : plain;
 }

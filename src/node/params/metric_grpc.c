@@ -69,7 +69,7 @@ void metric_count_grpc_finish(struct metrics *metrics, const struct grpc_method 
                               int64_t ms)
 {
     struct metric_method *m = &metrics->methods[method->number];
-    struct histogram *write_request_durations = &m->took[code == 0];
+    struct histogram *durations = &m->took[code == 0];
     int i = 0;
     CHECK(code >= 0 && code < METRIC_CODES && ms >= 0);
     while (i < METRIC_HANDLING && ms > handling_ms[i])
@@ -78,9 +78,9 @@ void metric_count_grpc_finish(struct metrics *metrics, const struct grpc_method 
     m->handling[i]++;
     m->handling_count++;
     m->handling_seconds += (double)ms / 1000;
-    write_request_durations->first_us = DURATION_FIRST_US;
-    write_request_durations->n = DURATION_BUCKETS;
-    histogram_add(write_request_durations, ms * 1000);
+    durations->first_us = DURATION_FIRST_US;
+    durations->n = DURATION_BUCKETS;
+    histogram_add(durations, ms * 1000);
 }
 
 /* ---- output ---- */

@@ -69,7 +69,7 @@ static void writer_run(struct job *job)
 {
     struct writer_job *w = (struct writer_job *)job;
     struct storage *s = w->node->state.replica->storage;
-    int64_t init_timer = loop_clock_us();
+    int64_t start_us = loop_clock_us();
     switch (w->what) {
     case MAKE_SPARE:
         w->err = storage_preallocate_segment(s, w->spare, w->spare_bytes);
@@ -105,7 +105,7 @@ static void writer_run(struct job *job)
     }
     if (w->err != ERR_OK && w->what >= BEGIN && w->what <= COMMIT)
         storage_checkpoint_cancel(s);
-    w->took_us = loop_clock_us() - init_timer;
+    w->took_us = loop_clock_us() - start_us;
 }
 
 static void submit_job(struct node *n, enum writer_task what)
