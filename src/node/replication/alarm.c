@@ -5,8 +5,10 @@
 #include "node/secrets/secrets.h"
 
 enum {
-    PENDING_MS = 10000,              /* a table change may be pending this long without an alarm */
-    ONE_WAY_MS = 2 * REGION_AWAY_MS, /* long enough to give up on one member and dial the next */
+    PENDING_MS = 10000, /* a table change may be pending this long without an alarm */
+    /* Delay before the alarm for a one-way link. It leaves time to give up on one member and dial
+     * the next. */
+    ONE_WAY_MS = 2 * REGION_AWAY_MS,
 };
 
 static const struct {
@@ -107,25 +109,29 @@ static bool recent(const struct region *r, int64_t at_ms)
 static void check_health(struct region *r, struct span name, const struct verdict *v)
 {
     const struct regions *regions = r->n->machine.regions;
-    /* A removal does not end by itself, as this alarm's advice would claim. */
+    /* Raise no health alarm if this region was removed. The alarm's advice says that the problem
+     * ends by itself, which a removal does not. */
     bool removed = regions_removal_reason(regions) && span_equal(name, regions_own_name(regions));
     if (v->served && v->standing.health != REGION_IS_UP && !removed)
         alarms_raise(r, TROUBLE_HEALTH, name, "%.*s is %s: %s", SPAN_ARG(name),
                      region_health_name(v->standing.health), v->standing.reason);
 }
 
-/* Of two regions with different seal keys, the one that cannot decrypt its secrets is at fault. */
+/* Raises the alarm for two regions with different seal keys. The alarm names the region that cannot
+ * decrypt its secrets. */
 static void raise_seal_alarm(struct region *r, const struct remote *x)
 {
     struct span self = regions_own_name(r->n->machine.regions);
     if (seal_is_unsealed(r->n))
         alarms_raise(r, TROUBLE_SEAL, x->name, "%s has another seal key", x->channel.name);
-    else if (replica_is_leader(r->n)) /* a sealed follower cannot tell which region that is */
+    /* A sealed follower cannot tell which region has the wrong key, so it raises no alarm. */
+    else if (replica_is_leader(r->n))
         alarms_raise(r, TROUBLE_SEAL, self,
                      "The leader of %.*s is sealed: it lacks the current seal key", SPAN_ARG(self));
 }
 
-/* Heartbeats arrive on connections in either direction, but records only on the one we dialed. */
+/* Raises an alarm if only the inbound connection from a region works. Heartbeats arrive in both
+ * directions, but records arrive only on the connection that we dialed. */
 static void check_outbound(struct region *r, const struct remote *x)
 {
     const struct channel *c = &x->channel;
@@ -187,9 +193,12 @@ static void check_gossip(struct region *r, const struct channel *c)
                      span_text(c->name), "The region table of %s cannot be read", c->name);
 }
 
-/* Returns the home of users and roles if the copy here is older than --region-trust. Heartbeats do
- * not count: records can be stuck while the home is heard, and can arrive through a third region
- * while it is not. A copy of unknown age, as after a restart, ages from the first dial. */
+/* Returns the home region of users and roles if the local copy of them is older than
+ * --region-trust.
+ *
+ * The age is not derived from heartbeats. Replication can be stuck while heartbeats arrive, and can
+ * continue through a third region while they do not. If the age is unknown, as after a restart, it
+ * is counted from the first connection attempt. */
 static struct span stale_home_of_users(const struct node *n)
 {
     const struct region *r = n->state.region;
@@ -280,7 +289,8 @@ static void check_self(struct region *r)
         alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
     if (regions_removal_reason(n->machine.regions))
         alarms_raise(r, TROUBLE_REMOVED, self, "The other regions have removed this one");
-    /* On standby, this alarm's advice to remove the other regions would split the federation. */
+    /* Skip this alarm on standby. It advises removing the other regions, which would then split the
+     * federation. */
     if (region_home_lease(n) == REGION_LEASE_LOST && !standby_is_active(r))
         alarms_raise(r, TROUBLE_FENCED, self,
                      "This home refuses writes, because it cannot reach a majority of regions and "

@@ -39,8 +39,9 @@ enum err region_propose_with_cluster_id(struct region *r, struct region_command 
         c.number = region_sync_unverified_groups(r->sync, c.bytes);
     c.cluster = r->n->header.cluster_id;
     c.proof = secrets_compute_seal_proof(r->n, federation);
-    /* A proof of 0 means "unknown" and passes every check. A cluster that is asked to join without
-     * a seal key gives one that matches no key, so regions that have a seal refuse it. */
+    /* `proof` is a fingerprint of the seal key; 0 means "unknown" and passes every check. A joining
+     * cluster without a seal key uses 1 instead, which matches no key, so that regions with a seal
+     * key refuse it. */
     if (!c.proof && c.kind == REGION_DO_GOSSIP && !region_active_table(r))
         c.proof = 1;
     return region_propose_command(r, &c, t);
@@ -212,11 +213,14 @@ static bool is_low_on_space(const struct node *n)
            replica_store_is_nearly_full(n);
 }
 
-/* Holds back a compaction while anti-entropy needs the history. A leader proposes a comparison's
- * entries only after applying its start. So once it has applied the entries of earlier terms, it
- * knows every comparison that can precede the compaction in the log. History is not held if that
- * would cause writes to be refused for lack of space; from MACHINE_LEVEL_RECOVERY on, the
- * overwritten values are kept apart from the history too. */
+/* Refuses a compaction while an anti-entropy comparison needs the history.
+ *
+ * A leader proposes a comparison's entries only after it has applied the entry that starts the
+ * comparison. So once it has applied all entries of earlier terms, it knows every comparison that
+ * can precede the compaction in the log.
+ *
+ * The compaction is allowed anyway if writes would otherwise be refused for lack of space. From
+ * MACHINE_LEVEL_RECOVERY on, the overwritten values are also kept outside the history. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&
@@ -387,7 +391,8 @@ static bool begin(struct node *n)
     outbox_recover(&r->outbox, n->machine.region);
     replica_set_region_hooks(n, &hooks);
     region_conn_set_callbacks(n, &channel_events);
-    /* This excludes a backup of a standby, whose local keys the region never had. */
+    /* Count the restore only if the backup is from the cluster that acted as this region. A backup
+     * of a standby cluster has local keys that the region never had. */
     if (n->machine.region &&
         replica_started_from_backup_of(n, region_cluster_id(n->machine.region)))
         region_sync_note_backup(r->sync);

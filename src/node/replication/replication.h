@@ -29,18 +29,20 @@ enum { REGION_NEVER_MS = INT32_MAX };
 /* Returns the time since the region's last heartbeat, or since this member began connecting to it.
  * Returns 0 for this region. */
 int64_t region_silent_ms(const struct node *n, struct span name);
-/* Returns an age such that this member has applied all of the region's older writes to the
- * group. */
+/* Returns how stale this member's copy of a region's writes to a replication group may be. All
+ * writes older than the result have been applied here. */
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group);
 int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
-/* True if --region-trust-strict is set, and this region's copy of the users and roles is older
- * than --region-trust, or this region has been removed. */
+/* True if --region-trust-strict is set and this region's copy of the users and roles cannot be
+ * trusted. That is the case if the copy is older than --region-trust, or this region has been
+ * removed. */
 bool region_auth_is_stale(const struct node *n);
-/* True if this cluster was restored or replaced, and does not count as its region. */
+/* True if this cluster may not act as its region, because it was restored from a backup or another
+ * cluster has replaced it. See standby.c. */
 bool region_is_on_standby(const struct node *n);
 
-/* True if a member has just answered at this peer address. The first call starts to connect, and
- * the attempts go on while the call is repeated every tick. */
+/* True if a server has recently answered at this peer address. The first call starts connecting.
+ * Call it every tick to keep the connection attempts going. */
 bool region_probe_address(struct node *n, struct span url);
 
 /* The health of a region, smoothed so that it does not flap. Only regions that are up or degraded
@@ -60,12 +62,13 @@ struct region_health_status {
 struct region_health_status region_health_status(const struct node *n, struct span name);
 const char *region_health_name(enum region_health health);
 
-/* Whether this region may write as a home. Except just after a start, it always may unless failover
- * is automatic and there are three regions or more; see home_lease.c. */
+/* Whether this region may write the keys of which it is the home region. It needs a lease only with
+ * automatic failover and at least three regions. Otherwise it may always write, except just after
+ * startup. See home_lease.c. */
 enum region_lease {
     REGION_LEASE_HELD,
-    REGION_LEASE_AWAITED, /* not now, but probably within seconds */
-    REGION_LEASE_LOST,    /* the home is fenced */
+    REGION_LEASE_AWAITED, /* the lease is not held, but is expected within seconds */
+    REGION_LEASE_LOST,    /* the region must refuse writes as a home region */
 };
 enum region_lease region_home_lease(const struct node *n);
 
@@ -88,17 +91,19 @@ void region_quorum_request_close(struct node *n, struct region_rounds *q);
  * means that nothing was sent; ERR_TIMEOUT means that the outcome is unknown. */
 typedef void region_forward_callback(void *context, enum err e, const struct feed_answer *a);
 struct region_forwarding;
-/* Sends a request to a member of the named region. This region's name selects our leader, and an
- * empty name selects this member. The request is copied and assigned an id. `done` is called once,
- * never from inside this call.
+/* Sends a request to a member of the named region. The local region's name selects its leader, and
+ * an empty name selects this member. The request is copied and assigned an id. `done` is called
+ * once, never from inside this call.
  *
- * If the direct link is down, the request goes through a third region. That one must belong to all
- * `groups` (a bit mask of table indexes), so that data stays within the regions that share it. */
+ * If the direct link is down, a third region relays the request. The relay must belong to all
+ * replication groups in `groups` (a bit mask of table indexes), so that data stays within the
+ * regions that share it. */
 struct region_forwarding *region_forward_request(struct node *n, struct span region,
                                                  uint32_t groups, const struct feed_request *r,
                                                  int64_t timeout_ms, region_forward_callback *done,
                                                  void *context);
-void region_forward_cancel(struct node *n, struct region_forwarding *f); /* done is not called */
+/* The request's callback will not be called. */
+void region_forward_cancel(struct node *n, struct region_forwarding *f);
 
 /* The destination of a response. It is a plain value, so it may outlive the connection. */
 struct region_caller {
@@ -109,8 +114,8 @@ struct region_hooks {
      * call. */
     void (*request)(struct node *n, struct region_caller caller, struct span from,
                     const struct feed_request *r);
-    /* Optional. Called at the end of a loop iteration in which vectors or the table may have
-     * changed. */
+    /* Optional. Called at the end of a loop iteration in which the version vectors or the region
+     * table may have changed. */
     void (*advanced)(struct node *n);
 };
 /* Call from a subsystem's open function. */
@@ -121,12 +126,14 @@ void region_send_response(struct node *n, struct region_caller caller, const str
 
 enum region_task_kind {
     REGION_TASK_CHANGE, /* applies the task's `change`; done when the new table is in force */
-    REGION_TASK_DRAIN,  /* stops writes here; done when the others have all our records */
-    REGION_TASK_HOME,   /* moves the home of `prefix` to `region`; done when that has taken over */
+    /* Stops writes in this region, and ends when the other regions have all its records. */
+    REGION_TASK_DRAIN,
+    /* Moves the home of `prefix` to `region`, and ends when that region has taken over. */
+    REGION_TASK_HOME,
     REGION_TASK_REPAIR, /* runs anti-entropy against `region`, or all regions if it is empty */
     REGION_TASK_ACCEPT_CLOCK, /* makes all regions accept records held back for clock skew */
-    /* Rewrites, with corrected timestamps and a new writer id, our records that other regions hold
-     * back for clock skew. */
+    /* Rewrites this region's records that other regions are holding back because of clock skew. The
+     * new records have corrected timestamps and a new writer id. */
     REGION_TASK_RESTAMP,
     REGION_TASK_DRILL, /* cuts this region off for drill_ms, and returns a report */
     /* Rejoins after a drain, removal or split brain. `region` optionally names the side to
@@ -142,16 +149,18 @@ struct region_task {
     bool force;
     bool dry_run; /* for adding a region */
     int64_t drill_ms;
-    int64_t timeout_ms; /* after this, ERR_REGION_WAITING is returned, but the work continues */
+    /* after this time the task reports ERR_REGION_WAITING, but the work continues */
+    int64_t timeout_ms;
 };
 
 struct region_result {
     enum err err;
     const char *detail; /* a sentence for the operator, or "" */
     uint64_t epoch;
-    struct span notice; /* for an added region: what is replaced there */
-    uint64_t compared;  /* for a repair: number of anti-entropy comparisons run */
-    uint64_t mended;    /* for a repair: number of entries that differed */
+    /* When adding a region: describes which of that region's data is replaced. */
+    struct span notice;
+    uint64_t compared; /* for a repair: number of anti-entropy comparisons run */
+    uint64_t mended;   /* for a repair: number of entries that differed */
 };
 typedef void region_task_callback(void *context, const struct region_result *result);
 struct region_task_run;
@@ -160,12 +169,13 @@ struct region_task_run;
  * run in the current home region, and a forced move in the new one. */
 struct region_task_run *region_task_start(struct node *n, const struct region_task *task,
                                           region_task_callback *done, void *context);
-void region_task_cancel(struct node *n, struct region_task_run *r); /* done is not called */
-/* Makes the task take no further step. `done` is called once its last command has been applied, and
- * its result does not say whether the change was made. */
+/* The task's callback will not be called. */
+void region_task_cancel(struct node *n, struct region_task_run *r);
+/* Stops the task before its next step. Its callback runs once its last proposed command has been
+ * applied. The result does not show whether the change was made. */
 void region_task_stop(struct node *n, struct region_task_run *r);
-/* Returns the error that the task would end with, as far as any member can tell. `here` says that
- * this region would run it. *detail is a sentence for the operator, or NULL. */
+/* Predicts the task's error, using only checks that any member can make. `here` is true if this
+ * region would run the task. *detail is a sentence for the operator, or NULL. */
 enum err region_task_check(struct node *n, const struct region_task *task, bool here,
                            struct arena *arena, const char **detail) MUST_CHECK;
 
@@ -188,9 +198,9 @@ struct region_overview {
     uint64_t epoch;
     uint64_t behind;      /* the region's records that are not applied here */
     uint64_t unconfirmed; /* our records that the region has not confirmed */
-    uint64_t overdue;     /* those of them that were written at least 10 s ago */
-    int64_t lag_ms;       /* the staleness; 0 if the region is reachable and nothing is behind */
-    int64_t compared_ms;  /* when anti-entropy with the region last finished (wall clock), or 0 */
+    uint64_t overdue;     /* unconfirmed records that were written at least 10 s ago */
+    int64_t lag_ms;      /* staleness of our copy; 0 if the region is reachable and `behind` is 0 */
+    int64_t compared_ms; /* when anti-entropy with the region last finished (wall clock), or 0 */
 };
 
 struct region_status {
@@ -203,7 +213,7 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
 
 /* ---- what-if-lost: the writes that would be lost with a region; works on any member ---- */
 
-struct region_exposed_write { /* one op of a record that only this region has */
+struct region_exposed_write { /* One write that has not been replicated to any other region. */
     uint8_t kind;             /* enum region_op_kind: PUT, DELETE, USER or ROLE */
     struct span key, author;
     int64_t time_ms, version;
@@ -214,7 +224,8 @@ struct region_exposed_write { /* one op of a record that only this region has */
 struct region_exposure {
     enum err err;     /* ERR_REGION_NONE, ERR_REGION_UNKNOWN */
     uint64_t records; /* number of transactions that no other region is known to have */
-    int64_t age_ms;   /* for another region's count: time since its last heartbeat */
+    /* If `records` refers to another region: the time since that region's last heartbeat. */
+    int64_t age_ms;
     /* The writes that no other region has, oldest first. Only a region's own members can list
      * them. */
     const struct region_exposed_write *writes;
@@ -223,14 +234,15 @@ struct region_exposure {
 };
 typedef void region_exposure_callback(void *context, const struct region_exposure *x);
 struct region_inquiry;
-/* Reports the writes that would be lost with a region. `done` is called once, never from inside
- * this call, because the outbox may have to be read from disk. */
+/* Reports the writes that would be lost if the region were destroyed. `done` is called once, never
+ * from inside this call, because the records may have to be read from disk. */
 struct region_inquiry *region_find_unreplicated_writes(struct node *n, struct span region,
                                                        size_t writes_max,
                                                        region_exposure_callback *done,
                                                        void *context);
 void region_cancel_unreplicated_query(struct node *n,
-                                      struct region_inquiry *q); /* done is not called */
+                                      /* The inquiry's callback will not be called. */
+                                      struct region_inquiry *q);
 
 /* Replicates that this region has resolved the conflict with the store key `name`, so that
  * restoring a backup does not bring the conflict back. */

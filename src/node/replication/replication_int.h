@@ -16,7 +16,7 @@ enum {
     BATCH_MS = 10, /* interval between batches of records, unless BATCH_RECORDS are waiting */
     BATCH_RECORDS = 100,
     DETAIL_BYTES = 800,
-    INCIDENT_MS = 3600 * 1000, /* how long a past incident keeps its alarm */
+    INCIDENT_MS = 3600 * 1000, /* how long an alarm stays active after a one-time incident */
 };
 
 enum alarm_kind {
@@ -45,19 +45,20 @@ struct channel {
     bool up;
     uint8_t version; /* the protocol version that both ends agreed on */
     uint8_t offered; /* the newest version that this end offered */
-    /*
-     * True if, at its last heartbeat, the peer's state was fresh and its writer id was not retired.
-     */
+    /* True if the peer's last heartbeat showed up-to-date state and a writer id that is still in
+     * use. */
     bool current;
     bool drills;
-    uint32_t unheard; /* the regions that the peer misses, as a bit mask of table indexes */
+    /* The regions that the peer has no contact with, as a bit mask of region table indexes. */
+    uint32_t unheard;
     uint64_t refused;
     uint8_t fault; /* enum feed_fault */
     uint64_t origin, sent_ms;
     int64_t up_ms, heard_ms, fresh_ms;
     /* While this cluster is on standby: what the peer's heartbeats say about this region. */
     bool misses_us;
-    int64_t hears_us_ms;   /* since when the peer has reported hearing it, or 0 */
+    /* Since when the peer has reported contact with a cluster that acts as this region, or 0. */
+    int64_t hears_us_ms;
     bool recovering;       /* the peer's last heartbeat had the state FEED_RECOVERING */
     int64_t delay_ms;      /* upper bound on the heartbeat's transit time */
     int64_t clock_base_ms; /* the peer's wall clock minus our monotonic clock */
@@ -72,19 +73,20 @@ struct channel {
 };
 
 /* Another region's replication progress in one group. */
-/* The oldest sample is at least 10 s old. */
+/* With these values, the oldest sample in `written` is at least 10 s old. */
 enum { WRITTEN_SAMPLES = 3, WRITTEN_SAMPLE_MS = 5000 };
 
 struct progress {
     uint32_t group;
     struct region_vector has;
-    struct region_dot told; /* the region's last own record as of told_ms */
+    struct region_dot told; /* the last record that the region had written at told_ms */
     int64_t told_ms;
-    /* The region's last own record as of awaited_ms; not yet applied here. */
+    /* The last record that the region had written at awaited_ms. It is not yet applied here. */
     struct region_dot awaited;
     int64_t awaited_ms;
     int64_t complete_ms; /* everything the region wrote before this time is applied here */
-    /* The number of our own last record at intervals of WRITTEN_SAMPLE_MS, oldest first. */
+    /* Samples of this region's newest record number, taken every WRITTEN_SAMPLE_MS, oldest
+     * first. */
     uint64_t written[WRITTEN_SAMPLES], written_origin;
     int64_t sampled_ms;
 };
@@ -106,13 +108,16 @@ struct remote {
     /* The last heartbeat on our outbound connection, or the end of the last silence if later. */
     int64_t reached_ms;
     int64_t listed_ms;  /* when the table last listed the region */
-    int64_t relayed_ms; /* when its table last arrived through a third region, or 0 */
+    int64_t relayed_ms; /* when the region's table was last relayed by a third region, or 0 */
     int64_t compared_ms;
     uint64_t lost, left_behind; /* counts of the region's records that no remaining region has */
     bool ever_heard, takes_homes;
-    bool saw_no_rollback;       /* at some time, it had no record of ours that this member lacked */
-    int64_t confirmed_until_ms; /* how long its confirmation of our homes counts */
-    uint8_t state;              /* enum feed_state */
+    /* True once the region was seen to hold none of our records that this member lacks. Such
+     * records would mean that our disk was rolled back. */
+    bool saw_no_rollback;
+    /* When the region's confirmation of our home lease expires (home_lease.c). */
+    int64_t confirmed_until_ms;
+    uint8_t state; /* enum feed_state */
     uint8_t fault;
     struct verdict verdict;
     unsigned refusal;
@@ -135,31 +140,36 @@ struct intakes {
     VEC(struct stream_receiver *) all;
     size_t logged_bytes; /* proposed, and not yet applied */
     size_t first;        /* index in `all` of the receiver that proposes first, in round robin */
-    size_t reserve_used_bytes; /* proposed since this member ran out of space */
+    size_t reserve_used_bytes; /* bytes proposed since this member ran out of space */
     bool stale; /* resubscribe from the last applied records once no proposal is in flight */
     int64_t not_before_ms;
 };
 
 struct fence {
-    bool known;      /* enough peer clocks are known to form a majority against ours */
+    bool known;      /* enough peer clocks are known that they could outvote the local clock */
     int64_t low_ms;  /* lowest allowed value of our wall clock minus our monotonic clock */
     int64_t high_ms; /* highest allowed value of our wall clock minus our monotonic clock */
     int64_t handed_ms;
 };
 
 struct standby {
-    uint64_t replaced;                 /* our origin, if a newer table gives the region another */
-    char witness[REGION_NAME_MAX + 1]; /* a region that has heard the other cluster, or empty */
+    /* Our writer id, if a newer region table assigns a different one to this region. */
+    uint64_t replaced;
+    /* A region that has had contact with another cluster acting as this region, or empty. */
+    char witness[REGION_NAME_MAX + 1];
     int64_t retry_ms;
 };
 
-/* All times are those of loop_lasting_ms. */
+/* The lease that lets this region write as a home region. All times are from loop_lasting_ms. */
 struct home_lease {
-    uint64_t version;   /* regions_version + 1 when `homes` was computed */
-    uint64_t homes;     /* hash of this region's homes; 0 if it needs no lease */
-    int64_t since_ms;   /* when `homes` last changed */
-    int64_t settled_ms; /* from then on no former home writes; 0 before the first majority */
-    bool was_missing;   /* at the last tick */
+    uint64_t version; /* regions_version + 1 when `homes` was computed */
+    /* Hash of the prefixes that have this region as their home; 0 if it needs no lease. */
+    uint64_t homes;
+    int64_t since_ms; /* when `homes` last changed */
+    /* The time by which any previous home region has stopped writing; 0 until a majority has
+     * confirmed the lease. */
+    int64_t settled_ms;
+    bool was_missing; /* the lease was not held at the last tick */
 };
 
 struct alarms_raised {
@@ -169,7 +179,7 @@ struct alarms_raised {
     bool forked; /* this leader has recorded the fork that the region is recovering from */
 };
 
-/* Stored: append, never renumber. */
+/* These values are persisted. Add new ones at the end, and never renumber them. */
 enum loss {
     LOSS_LOST,
     LOSS_LEFT_BEHIND,
@@ -281,11 +291,13 @@ bool channel_is_trusted(const struct region *r, const struct channel *c);
 
 /* ---- probe.c: connections to clusters that are not regions yet ---- */
 
-struct region_probe *probe_of_line(const struct region *r, const struct line *l); /* or NULL */
+/* Returns the probe that uses this connection, or NULL. */
+struct region_probe *probe_of_line(const struct region *r, const struct line *l);
 struct feed_hello probe_hello(void);
 void probe_on_frame(struct region *r, struct region_probe *p, const struct feed_frame *f);
 void probe_on_disconnect(struct region_probe *p, const char *why);
-void probes_close_unused(struct region *r); /* all of them once the subsystem has ended */
+/* Closes the unused probes, or all probes once the subsystem has ended. */
+void probes_close_unused(struct region *r);
 
 /* ---- remote.c: outbound connections ---- */
 
@@ -299,7 +311,7 @@ struct progress *remote_find_progress(const struct remote *x, uint32_t group);
 uint64_t remote_applied_number(const struct remote *x, uint32_t group, uint64_t origin);
 /* Returns how many of our records the region has not confirmed. */
 uint64_t remote_count_unacked_records(const struct region *r, struct span name);
-/* The same, counting only those that were written at least 10 s ago. */
+/* Like remote_count_unacked_records, but counts only records written at least 10 s ago. */
 uint64_t remote_count_overdue_records(const struct region *r, struct span name);
 
 /* ---- heartbeat.c: sending and receiving heartbeats, vectors and tables ---- */
@@ -322,17 +334,18 @@ void table_relay_on_frame(struct region *r, const struct channel *c,
                           const struct feed_table_relay *f);
 /* True if the region is reachable, directly or through a third region. x may be NULL. */
 bool table_relay_hears(const struct region *r, const struct remote *x);
-/* True if the region can take part in the change, which includes exchanging the records of the
- * change's prefix. */
+/* True if the region is reachable well enough for this change of the region table. It must also be
+ * able to exchange the records of the affected prefix. */
 bool table_relay_reaches(const struct region *r, const struct remote *x,
                          const struct region_change *c);
 
 /* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
 
 void home_lease_tick(struct region *r);
-void home_lease_record_failover(struct region *r);
-/* True if this region would be fenced as a home, because it hears no majority of regions. */
-bool home_lease_is_out_of_reach(const struct region *r); /* on the leader, every second */
+void home_lease_record_failover(struct region *r); /* on the leader, every second */
+/* True if this region could not write as a home region, because it has no contact with a majority
+ * of regions. */
+bool home_lease_is_out_of_reach(const struct region *r);
 void home_lease_request(struct region *r, struct channel *c);
 void home_lease_on_request(struct region *r, struct channel *c, const struct feed_lease *f);
 void home_lease_on_grant(struct region *r, const struct channel *c, const struct feed_grant *g);
@@ -369,11 +382,12 @@ int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c);
 
 bool standby_is_active(const struct region *r);
 enum feed_fault standby_fault(const struct region *r); /* FEED_NO_FAULT unless on standby */
-/* Call before proposing the connection's gossip. */
+/* Call before proposing the region table gossip that was received on this connection. */
 void standby_on_gossip(struct region *r, const struct channel *c);
 void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h);
 void standby_tick(struct region *r);
-/* Returns a region that has not reported this one as silent, or an empty name. */
+/* Returns a region that the takeover from standby must wait for, because it has not yet reported
+ * this region as silent. Returns an empty name if there is none. */
 struct span standby_awaited_region(struct region *r);
 enum err standby_take_over(struct region *r, struct waiter *t);
 void standby_raise_alarms(struct region *r);
@@ -386,7 +400,8 @@ void forwarded_requests_close(struct region *r);
 void forwarded_on_request(struct region *r, struct channel *c, const struct feed_request *q);
 /* Returns false if the frame is malformed. */
 bool forwarded_on_relay(struct region *r, struct channel *c, const struct feed_relay *f);
-/* Returns the nearest region of all `groups` that hears `target`, or NULL. */
+/* Returns the nearest region that has contact with `target` and belongs to all replication groups
+ * in `groups`, or NULL. */
 struct remote *forwarded_find_relay(const struct region *r, struct span target, uint32_t groups);
 void forwarded_on_response(struct region *r, uint64_t channel, const struct feed_answer *a);
 /* On the leader: proposes to set regions_upgraded once all regions have cluster version 12. */
@@ -412,7 +427,8 @@ void region_run_maintenance(struct region *r);
 int64_t region_conflict_count(const struct region *r);
 /* Returns the rule's home region, or the new home during a handover. */
 struct span region_rule_home(const struct region *r, const struct region_rule *rule);
-/* True if authentication is on here and off in the named region, so that it cannot be a home. */
+/* True if authentication is enabled here but disabled in the named region, which therefore cannot
+ * be a home region. */
 bool region_peer_lacks_auth(const struct region *r, struct span name);
 enum err region_propose_home_move(struct region *r, const struct region_move *m, struct waiter *t);
 
@@ -422,13 +438,14 @@ enum err region_propose_home_move(struct region *r, const struct region_move *m,
 void task_explain_rule(struct region *r, struct span prefix, enum err e, char *detail);
 /* True, with an explanation, if the region has the only complete copy of a shared prefix. */
 bool task_explain_last_copy(struct region *r, struct span name, char *detail);
-/* Succeeds only if the repair could compare every requested region. Returns ERR_REGION_WAITING
- * for a region that will be compared once it has the same version of the table. */
+/* Returns ERR_OK only if the repair has compared data with every requested region. Returns
+ * ERR_REGION_WAITING if a region must first get the same version of the region table. */
 enum err task_check_repair(struct region *r, struct span only, const struct region_result *result,
                            char *detail);
 /* Explains that a region is silent, and what to do. The text begins with `lead`. */
 void task_explain_silent_region(struct region *r, const char *lead, struct span name, char *detail);
-/* True if the change needs force because its list omits a removed region that had the prefix. */
+/* True if a change of a prefix's region list needs --force, because the list omits a removed region
+ * that stored the prefix. */
 bool task_explain_omitted_region(struct region *r, const struct region_change *c, char *detail);
 
 /* ---- loss.c ---- */

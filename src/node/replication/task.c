@@ -62,7 +62,7 @@ static void propose(struct region *r, struct region_task_run *t, enum region_com
     set_step(r, t, next);
 }
 
-/* True until the homes of a removed region have a successor that accepts writes. */
+/* True until every prefix whose home region was removed has a new home that accepts writes. */
 static bool awaits_new_home(const struct region *r)
 {
     const struct region_table *table = region_active_table(r);
@@ -105,7 +105,8 @@ static enum err propose_change(struct region *r, const struct region_change *c, 
         r, command, region_active_table(r) ? region_federation_id(r) : c->id, t);
 }
 
-/* True if every other region is heard, on a connection that shows its cluster version to be 12. */
+/* True if every other region is reachable, and its connection shows that it has reached cluster
+ * version 12. */
 static bool others_can_upgrade(const struct region *r, const struct region_table *table)
 {
     for (size_t i = 0; i < table->n_regions; i++) {
@@ -128,7 +129,8 @@ void region_try_upgrade(struct region *r)
     bool ready = others_can_upgrade(r, region_active_table(r));
     if (ready && !next)
         propose_change(r, &(struct region_change){ .kind = REGION_CHANGE_UPGRADE }, NULL);
-    else if (!ready && next && next->upgraded) /* it would block other changes */
+    /* Withdraw the proposed upgrade, because it would block other changes of the region table. */
+    else if (!ready && next && next->upgraded)
         propose_change(r, &(struct region_change){ .kind = REGION_CHANGE_WITHDRAW }, NULL);
 }
 
@@ -213,7 +215,7 @@ static void explain_awaited_region(struct region *r, struct region_task_run *t)
     }
 }
 
-/* Returns a region that has to confirm the task's change and is away, or NULL. */
+/* Returns an unreachable region that has to confirm the task's change, or NULL. */
 static const struct remote *find_absent_confirmer(const struct region *r,
                                                   const struct region_task_run *t, uint32_t awaited,
                                                   const struct region_table *table)
@@ -228,7 +230,7 @@ static const struct remote *find_absent_confirmer(const struct region *r,
     return NULL;
 }
 
-/* Ends the task early if its proposal waits for a region that is away. */
+/* Ends the task early if its proposed change is waiting for an unreachable region. */
 static void report_stuck_proposal(struct region *r, struct region_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
@@ -249,7 +251,8 @@ static bool is_target(const struct region *r, const struct region_change *c)
     return c->prefix.len && span_equal(region_active_table(r)->target.prefix, c->prefix);
 }
 
-/* Waits while the regions of a prefix collect each other's last writes under its old rule. */
+/* Waits until the regions that share a prefix have received each other's last writes made under the
+ * prefix's previous replication rule. */
 static void change_switch(struct region *r, struct region_task_run *t)
 {
     const struct remote *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
@@ -300,7 +303,8 @@ static bool is_a_home(const struct region *r)
     return false;
 }
 
-/* A removal may complete after its command has given up, and the operator then repeats it. */
+/* Tells the operator if the region was already removed. A removal can complete after the command
+ * has timed out, so operators may repeat it. */
 static void explain_repeated_removal(struct region *r, struct region_task_run *t)
 {
     const struct region_table *table = region_active_table(r);
@@ -344,8 +348,8 @@ static bool refuse_last_copy(struct region *r, struct region_task_run *t, struct
     return refused;
 }
 
-/* A forced removal replaces this region's pending proposal. It keeps the removals in that proposal,
- * so that several lost regions can be removed one after the other. */
+/* Copies the removals from this region's pending table proposal into the forced removal that
+ * replaces it. This lets several lost regions be removed one after another. */
 static void keep_pending_removals(struct region *r, struct region_task_run *t)
 {
     const struct region_table *table = region_active_table(r),
@@ -362,7 +366,8 @@ static void keep_pending_removals(struct region *r, struct region_task_run *t)
             names[c->n_names++] = arena_copy(&t->arena, x->name);
 }
 
-/* True if the change decides who gets the keys or the homes of other regions. */
+/* True if the change decides which regions receive other regions' keys, or take over their role as
+ * home region. */
 static bool affects_other_regions(const struct region *r, const struct region_change *c)
 {
     if (c->kind == REGION_CHANGE_REMOVE || c->kind == REGION_CHANGE_URLS)
@@ -388,8 +393,8 @@ static bool refuse_change(struct region *r, struct region_task_run *t)
     return !t->step || (removes && refuse_last_copy(r, t, c->name));
 }
 
-/* True if the change cannot be proposed, because a region that has to confirm it is away. The task
- * ends unless the region is heard within RETRY_MS. */
+/* True if the change cannot be proposed, because a region that has to confirm it is unreachable.
+ * The task ends unless that region responds within RETRY_MS. */
 static bool awaits_absent_region(struct region *r, struct region_task_run *t)
 {
     const struct region_change *c = &t->task.change;
@@ -406,7 +411,7 @@ static bool awaits_absent_region(struct region *r, struct region_task_run *t)
     return true;
 }
 
-/* Says what the region that is being added loses and gains. */
+/* Describes for the operator what a cluster loses and gains by being added as a region. */
 static void describe_add(struct region *r, struct region_task_run *t,
                          const struct region_table *next)
 {
@@ -424,7 +429,7 @@ static void describe_add(struct region *r, struct region_task_run *t,
     t->result.notice = arena_copy(&t->arena, buf_all(&r->scratch));
 }
 
-/* Returns true if that ends the task, as it does in a dry run. */
+/* Describes the effect of adding the region. In a dry run, also ends the task and returns true. */
 static bool preview_add(struct region *r, struct region_task_run *t)
 {
     struct region_table next;
@@ -532,8 +537,8 @@ static const struct channel *find_split_channel(const struct region *r, struct s
     return NULL;
 }
 
-/* True if this region cannot know whether it was removed, because it hears no region whose table is
- * as old as its own. */
+/* True if this region may have been removed without knowing it: every other region is either
+ * unreachable or has a newer region table. */
 static bool may_be_removed(const struct region *r)
 {
     const struct region_table *table = region_active_table(r);
@@ -596,8 +601,9 @@ static void takeover_wait(struct region *r, struct region_task_run *t)
 
 static task_step begin_task;
 
-/* A cluster on standby runs no task before it has taken over. Removing a region by force implies
- * the takeover, because it may be waiting for that region. */
+/* A cluster on standby (standby.c) must take over as its region before it runs any task. A forced
+ * removal of another region triggers the takeover, because the takeover may be waiting for that
+ * very region. */
 static void begin_on_standby(struct region *r, struct region_task_run *t)
 {
     bool rejoins = t->task.kind == REGION_TASK_REJOIN && t->task.force;
@@ -646,7 +652,8 @@ static void restamp_wait(struct region *r, struct region_task_run *t)
     }
 }
 
-/* Returns a region that would also pause at timestamps from our present clock, or NULL. */
+/* Returns a region whose clock is so far behind ours that it would hold back records stamped with
+ * our current time, or NULL. */
 static const struct remote *find_slower_clock(const struct region *r)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
@@ -660,7 +667,7 @@ static const struct remote *find_slower_clock(const struct region *r)
 
 static void restamp_begin(struct region *r, struct region_task_run *t)
 {
-    /* The decision needs to know what the other regions have applied by now. */
+    /* Wait for a fresh heartbeat from each reachable region, to learn what it has applied. */
     for (size_t i = 0; i < r->remotes.n; i++)
         if (remote_is_alive(r, r->remotes.items[i]) && r->remotes.items[i]->heard_ms <= t->step_ms)
             return;
@@ -727,7 +734,8 @@ static void home_begin(struct region *r, struct region_task_run *t)
         EXPLAIN(t, "nothing was changed: with automatic failover a home needs a majority of "
                    "regions. If the others are lost, remove each with: confman region remove NAME "
                    "--force");
-        if (region_now_ms(r) - t->begun_ms >= RETRY_MS) /* they may be reconnecting */
+        /* Fail only after RETRY_MS, because the other regions may be reconnecting. */
+        if (region_now_ms(r) - t->begun_ms >= RETRY_MS)
             end_task(t, ERR_REGION_FENCED);
         return;
     }

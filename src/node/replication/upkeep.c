@@ -166,7 +166,8 @@ static bool drop_if_resolved(struct node *n, const struct kv_version *v)
     return replica_propose_txn(n, &t) == ERR_OK;
 }
 
-/* Removes from a conflict the versions of a secret that have been destroyed since. */
+/* Removes from a conflict record the secret versions that were destroyed after the conflict was
+ * recorded. */
 static void scrub_conflict(struct node *n, const struct kv_version *v)
 {
     struct span bytes = kv_value(v);
@@ -217,7 +218,8 @@ static void store_backup_note(struct region *r)
         !region_sync_unsaved_backup(r->sync, &value))
         return;
     txn_put(&t, SPAN(REGION_BACKUP_KEY), &value);
-    (void)!replica_propose_txn(r->n, &t); /* repeated every second until it is applied */
+    /* Ignore errors: the proposal is repeated every second until it is applied. */
+    (void)!replica_propose_txn(r->n, &t);
 }
 
 static void leader_upkeep(struct region *r, const struct region_table *t)
@@ -244,7 +246,7 @@ void region_run_maintenance(struct region *r)
     struct outbox_limits bounds = { loop_wall_ms(n->loop), n->params.region_log_hours * HOUR_MS,
                                     (uint64_t)n->params.region_log_bytes };
     if (!replica_clock_is_trusted(n))
-        bounds.now_ms = 0; /* nothing is too old */
+        bounds.now_ms = 0; /* Disables trimming by age. */
     outbox_trim(&r->outbox, n->machine.region, &bounds);
     buf_shrink(&r->scratch, KEEP_BYTES);
     for (size_t i = 0; i < r->channels.n; i++)

@@ -27,7 +27,8 @@ static struct span name_of(struct call *call, struct span id)
     return span_of(name, prefix.len + id.len);
 }
 
-/* A conflict shows the raw value, so a hidden key needs the permission to read it raw. */
+/* Checks the caller's permission on a conflict. A conflict exposes the raw stored value, so for a
+ * key that is hidden from raw reads the caller must be allowed to read all reserved keys. */
 static enum err authorize(struct call *call, const struct region_conflict *c, bool writes)
 {
     enum call_verb verb = writes ? CALL_PUT : CALL_READ;
@@ -39,7 +40,7 @@ static enum err authorize(struct call *call, const struct region_conflict *c, bo
     return e == ERR_OK ? call_authorize(call, call_key(verb, c->key)) : e;
 }
 
-/* Sends this region's response, or combines it with those of the others. */
+/* Sends this region's response, or combines it with the responses of the other regions. */
 static void respond(struct call *call, struct json_answer *a)
 {
     if (call->rest->regions->scope == CONFLICTS_HERE) {
@@ -50,9 +51,9 @@ static void respond(struct call *call, struct json_answer *a)
     conflicts_ask_other_regions(call, arena_take(&call->arena, &a->body));
 }
 
-/* True if the key still holds the winning write. A winning tombstone may have been dropped since. A
- * region whose disk was set back replicates its writes again, under new numbers but with the same
- * timestamps. */
+/* True if the key still holds the write that won the conflict. Two special cases count as well. If
+ * a deletion won, its tombstone may have been dropped. If the winning region's disk was rolled
+ * back, it has replicated the write again with a new record number but the same timestamp. */
 static bool winner_is_current(const struct machine *m, const struct region_conflict *c)
 {
     struct region_entry now = region_entry(m->region, c->key);
@@ -77,9 +78,9 @@ static void write_writer(struct jsonw *w, const char *name, const struct region_
     jsonw_object_end(w);
 }
 
-/* Returns which of a conflict's two writes would have been kept under the policy that the caller
- * previews. Under the home policy, the home region keeps its own write and rejects the writes of
- * regions that cannot reach it. */
+/* Returns which of a conflict's two writes would have been kept under the conflict policy given in
+ * the request. Under the "home" policy, the home region keeps its own write and rejects the writes
+ * of regions that cannot reach it. */
 static const char *would_keep(const struct region_rest_request *a, const struct region_conflict *c)
 {
     if (a->preview == POLICY_SIBLINGS)
@@ -214,8 +215,9 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     respond(request->call, &a);
 }
 
-/* The state machine does not authorize the node's writes, so the request is strict: a follower
- * must know of every revoked permission first. */
+/* Deletes a conflict record. The write uses the server's permissions, so the state machine does not
+ * authorize it. The request is therefore strict, which makes a follower apply all revocations
+ * before it authorizes the caller. */
 static void discard(struct call *call, struct conflict *c)
 {
     static const struct call_ops ops = { .describe = authorize_discard,
@@ -257,8 +259,9 @@ static void on_restored_at_home(struct regional *x)
     discard(x->call, (struct conflict *)x->call->work);
 }
 
-/* True if the current secret has a version with data that the loser never had. A restore replaces
- * the whole secret, and unlike a config's old value, that version could not be read again. */
+/* True if the current secret has a version whose data is not in the conflict's losing write.
+ * Restoring that write replaces the whole secret. Unlike a config's old value, the version could
+ * then never be read again. */
 static bool drops_versions(const struct secret *now, struct secret *lost)
 {
     for (const struct secret_version *v = now->versions; v < now->versions + now->n; v++) {
@@ -280,9 +283,9 @@ static bool undeletes_versions(const struct secret *now, struct secret *lost)
     return false;
 }
 
-/* Returns why restoring a secret needs force, or NULL. After a key rotation the server writes every
- * secret again. Such a write may carry a user's lost change, but it must not undo what was done to
- * the secret at the other home. */
+/* Returns why restoring a secret's losing write needs --force, or NULL. The losing write may be the
+ * server's re-encryption of the secret after a key rotation. It can contain a user's lost change,
+ * but restoring it must not undo changes made in the other home region. */
 static const char *secret_restore_objection(struct call *call, const struct region_conflict *c)
 {
     static const char drops[] = "restoring this write would remove versions of the secret that "
@@ -290,7 +293,9 @@ static const char *secret_restore_objection(struct call *call, const struct regi
     if (!span_starts(c->key, keys_prefix(KEYS_SECRET)))
         return NULL;
     const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
-    /* The user's write may have reached the other home without this region learning of it. */
+    /* The author "server for USER" marks a re-encryption of that user's write. The user's write
+     * need not be lost: it may have reached the other home region without this region's
+     * knowledge. */
     bool for_user = !c->lost.deleted && span_starts(c->lost.author, SPAN("server for "));
     bool reencrypted = for_user || (!c->lost.deleted && span_is(c->lost.author, "server"));
     if (!stored && for_user)
@@ -336,8 +341,8 @@ static const char *mount_restore_refusal(struct call *call, const struct region_
                  : NULL;
 }
 
-/* Returns why restoring a mount's record needs force, or NULL. The UUID determines the accessor,
- * and the options the version of the KV API. */
+/* Returns why restoring a Vault mount's record needs --force, or NULL. The mount's UUID determines
+ * its accessor, and its options determine the version of the KV API. */
 static const char *mount_restore_objection(struct call *call, const struct region_conflict *c)
 {
     const struct kv_version *v = kv_get(call->node->machine.kv, c->key, 0);
@@ -355,7 +360,7 @@ static const char *mount_restore_objection(struct call *call, const struct regio
                   "review it, and use force to restore it";
 }
 
-/* Writes the keys that go with every change of a mount's record. */
+/* Adds the bookkeeping writes that must accompany every change to a Vault mount's record. */
 static void add_mount_bookkeeping(struct call *call, const struct region_conflict *c, struct txn *t)
 {
     const struct mount *m = mount_decode(c->key, c->value, &call->arena);
@@ -366,7 +371,7 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
                         .put = { .key = SPAN(MOUNT_TABLE_VERSION), .value = c->key } };
     t->ops[t->n_ops++] =
         (struct kv_op){ .type = KV_OP_PUT, .put = { .key = store, .value = span_text(m->path) } };
-    if (mount_is_auth(m->path)) /* the method's tokens are valid only while this key exists */
+    if (mount_is_auth(m->path)) /* An auth method's tokens are valid only while this key exists. */
         t->ops[t->n_ops++] = (struct kv_op){ .type = KV_OP_PUT,
                                              .put = { .key = mount_accessor_key(m, &call->arena),
                                                       .value = span_text(m->store) } };
@@ -402,8 +407,8 @@ static void write_loser(struct call *call, const struct region_conflict *c)
     call_dispatch(call, &call->rest->request, SPAN_NONE);
 }
 
-/* Returns the other region that must write the key, or an empty span. If this region is not on the
- * prefix's list, that is the listed region that it has heard most recently. */
+/* Returns the other region that must write the key, or an empty span. If this region does not store
+ * the key's prefix, chooses among the regions that do the one with the most recent heartbeat. */
 static struct span remote_writer(const struct node *n, struct span key)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -483,7 +488,9 @@ void conflicts_handle_request(struct call *call)
     } else if (call->waiter.dry_run) {
         call_answer_dry_run(call, "the present value of the key, and the other regions", NULL);
     } else if (ask->verb == REGIONS_RESTORE) {
-        struct span unused; /* The home only writes the value, and may be an older release. */
+        /* Remove ?region before forwarding. The home region only has to write the value, and may
+         * run an older release. */
+        struct span unused;
         while (query_remove_param(&call->http.query, "region", &call->arena, &unused))
             continue;
         routing_get_call_state(call)->conflict = bytes;

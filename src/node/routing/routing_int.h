@@ -1,4 +1,4 @@
-/* routing_int: internals of the federation module. */
+/* routing_int: internals of the routing module. */
 #pragma once
 #include "api/rest/admin/region.h"
 #include "base/check.h"

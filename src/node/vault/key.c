@@ -87,8 +87,9 @@ static void insert_version(struct secret_keys *all, const struct secret_key *v)
     all->items[at] = *v;
 }
 
-/* Returns the setting that forbids the disclosure of another home's versions, or NULL. Creating or
- * restoring an exportable key of the same name must not reveal them. Only the config route can. */
+/* Returns the setting that is needed to reveal `other`, a key that another home region wrote under
+ * k's name, or NULL if none is missing. Creating or restoring an exportable key with that name must
+ * not be enough. Only the key's config endpoint can allow it. */
 static const char *missing_setting(struct vault_work *w, const struct vault_key *k,
                                    const struct vault_key *other, enum vault_disclosure what)
 {
@@ -227,7 +228,7 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
     buf_open(&b, w->arena->alloc);
     secret_keys_write(&k->versions, &b);
     struct span bytes = vault_keep(w->arena, &b);
-    vault_guard_key(w, SECRET_SEAL); /* fails if the root keys have changed */
+    vault_guard_key(w, SECRET_SEAL); /* The write fails if the root keys have changed. */
     vault_guard_mount(w, &w->mount);
     vault_put(w, k->at, bytes);
     return bytes.len <= SECRET_RECORD_MAX ||
@@ -248,7 +249,8 @@ static void generate_pair(void *arguments, struct buf *out)
     buf_close(&key);
 }
 
-/* Returns a number that no other home region uses for this key (core/region/era.h). */
+/* Returns the key's next version number, from a range that no other home region uses
+ * (core/region/era.h). */
 static int64_t next_version(struct vault_work *w, const struct vault_key *k)
 {
     if (w->node->machine.level < MACHINE_LEVEL_ERAS)
@@ -455,7 +457,8 @@ static bool describe(struct vault_work *w, const struct vault_key *k)
     vault_set_number(out, "latest_version", k->latest);
     vault_set_number(out, "min_decryption_version", k->oldest);
     if (jsonr_get_bool(k->settings, "convergent_encryption"))
-        vault_set_number(out, "convergent_encryption_version", -1); /* Vault's "set per version" */
+        /* In Vault, -1 means that each key version has its own setting. */
+        vault_set_number(out, "convergent_encryption_version", -1);
     if (family != CRYPTO_HMAC)
         json_object_set_new(out, "keys", describe_versions(w, k));
     return vault_respond_data(w, out);

@@ -15,7 +15,8 @@
 
 enum { VAULT_HMAC_KEY = 32, VAULT_HMAC_KEY_MAX = 512 };
 
-/* What a response reveals of a key. Each level needs one more setting than the previous one. */
+/* How much of a transit key a response reveals. An export needs the key setting "exportable", and a
+ * backup also needs "allow_plaintext_backup". */
 enum vault_disclosure { VAULT_DISCLOSE_PUBLIC, VAULT_DISCLOSE_EXPORT, VAULT_DISCLOSE_BACKUP };
 
 /* A loaded transit key. It is valid only during the current run of the request's handler. */
@@ -43,9 +44,9 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out)
 /* Returns the keys that other home regions have written under k's name, and that have lost to k.
  * Each has its own settings and some versions. */
 struct vault_kept vault_key_load_kept(struct vault_work *w, const struct vault_key *k);
-/* Adds to k the versions that only other home regions wrote, if they have k's type and unused
- * numbers. k must not be saved afterwards.
- * Versions whose settings forbid the disclosure are left out, with a warning. */
+/* Adds to k the key versions that other home regions wrote, if they have k's type and a version
+ * number that k does not use. k must not be saved afterwards. Versions whose settings do not allow
+ * `what` are left out, with a warning. */
 void vault_key_include_kept(struct vault_work *w, struct vault_key *k, enum vault_disclosure what);
 /* Returns the lowest version that may encrypt and sign. It is above the latest version if another
  * home region rotated the key and then retired the older versions. */
