@@ -23,11 +23,11 @@ static bool wants_help(int argc, char **argv)
 static int docs(const char *what)
 {
     if (strcmp(what, "verbs") == 0)
-        return cli_tables();
+        return cli_print_commands_tsv();
     if (strcmp(what, "cli") == 0)
-        return cli_docs();
+        return cli_print_markdown_docs();
     int status = node_docs(what);
-    return strcmp(what, "man") == 0 ? cli_man() : status;
+    return strcmp(what, "man") == 0 ? cli_print_man_page() : status;
 }
 
 /* Turns `help server` into `server --help`, and the same for etcd. */
@@ -43,13 +43,13 @@ static void redirect_help(int argc, char **argv)
 
 static int run_offline(int argc, char **argv)
 {
-    int status = cli_take_globals(&argc, argv);
+    int status = cli_strip_global_options(&argc, argv);
     if (status != 0)
         return status;
     if (strcmp(argv[0], "snapshot") == 0 && strcmp(argv[1], "verify") == 0)
         return node_verify_snapshot(argc - 2, argv + 2);
     if (strcmp(argv[0], "snapshot") == 0)
-        return node_snapshot(argc - 1, argv + 1);
+        return node_run_snapshot_command(argc - 1, argv + 1);
     return node_import(argc - 2, argv + 2,
                        &(struct import_source){ cli_etcd_snapshot, cli_etcd_hash });
 }

@@ -3,12 +3,12 @@
 #include "base/number.h"
 #include "base/time.h"
 
-bool quantity_duration(struct span text, int64_t unit, int64_t *out)
+bool quantity_parse_duration(struct span text, int64_t unit, int64_t *out)
 {
     if (number_read(text, out))
         return true;
     int64_t ns;
-    if (!duration_read_ns(text, DURATION_GO | DURATION_DAYS, &ns) || ns % unit)
+    if (!duration_parse_ns(text, DURATION_GO | DURATION_DAYS, &ns) || ns % unit)
         return false;
     *out = ns / unit;
     return true;
@@ -35,7 +35,7 @@ static int64_t size_unit(struct span name)
     return bytes;
 }
 
-bool quantity_size(struct span text, int64_t *out)
+bool quantity_parse_size(struct span text, int64_t *out)
 {
     enum { FRACTION_DIGITS_MAX = 12 };
     uint64_t whole, fraction = 0;

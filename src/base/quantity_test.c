@@ -19,7 +19,7 @@ TEST(base_quantity_durations)
     };
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
         int64_t count;
-        bool ok = quantity_duration(span_text(rows[i].text), rows[i].unit, &count);
+        bool ok = quantity_parse_duration(span_text(rows[i].text), rows[i].unit, &count);
         EXPECT((ok ? count : -1) == rows[i].count);
     }
 }
@@ -53,6 +53,7 @@ TEST(base_quantity_sizes)
     };
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
         int64_t bytes;
-        EXPECT((quantity_size(span_text(rows[i].text), &bytes) ? bytes : -1) == rows[i].bytes);
+        EXPECT((quantity_parse_size(span_text(rows[i].text), &bytes) ? bytes : -1) ==
+               rows[i].bytes);
     }
 }

@@ -13,15 +13,17 @@ struct take {
     bool bad;
 };
 
-uint8_t take_byte(struct take *f, uint8_t max);
-uint64_t take_id(struct take *f); /* Reads a fixed-width 64-bit integer, as buf_u64 writes it. */
-uint64_t take_number(struct take *f); /* Reads a varint, which must be in its shortest form. */
+uint8_t decoder_read_byte(struct take *f, uint8_t max);
+/* Reads a fixed-width 64-bit integer, as buf_u64 writes it. */
+uint64_t decoder_read_u64(struct take *f);
+/* Reads a varint, which must be in its shortest form. */
+uint64_t decoder_read_varint(struct take *f);
 /* Reads a length-prefixed byte string of at most max bytes. */
-struct span take_bytes(struct take *f, size_t max);
+struct span decoder_read_bytes(struct take *f, size_t max);
 /* Reads an item count. Fails if it exceeds max, or if the remaining input cannot hold that many
  * items of at least bytes_each bytes. */
-size_t take_count(struct take *f, size_t max, size_t bytes_each);
-bool take_is_complete(const struct take *f); /* True if all input was consumed without error. */
+size_t decoder_read_count(struct take *f, size_t max, size_t bytes_each);
+bool decoder_is_complete(const struct take *f); /* True if all input was consumed without error. */
 
 /* Writes a length-prefixed byte string, and asserts that it has at most max bytes. */
-void put_bytes(struct buf *out, struct span s, size_t max);
+void buf_put_length_prefixed(struct buf *out, struct span s, size_t max);

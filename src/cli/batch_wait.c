@@ -58,19 +58,19 @@ int batch_wait(const struct options *o, json_t **a)
         *a = batch_request(o, "GET", id, "", &status);
     }
     if (status != EXIT_DONE)
-        return cli_complain(status,
-                            "the batch continues on the server; see confman batch show %lld", id);
+        return cli_error(status, "the batch continues on the server; see confman batch show %lld",
+                         id);
     if (strcmp(jsonr_get_string(*a, "state"), "stopped") != 0)
         return EXIT_DONE;
-    return cli_complain(EXIT_REFUSED,
-                        "%s. %lld of %lld changes are written: confman batch resume %lld "
-                        "continues, batch undo %lld reverts them",
-                        jsonr_get_string(*a, "why"), jsonr_get_integer(*a, "changed"),
-                        jsonr_get_integer(*a, "changed") + jsonr_get_integer(*a, "left"), id, id);
+    return cli_error(EXIT_REFUSED,
+                     "%s. %lld of %lld changes are written: confman batch resume %lld "
+                     "continues, batch undo %lld reverts them",
+                     jsonr_get_string(*a, "why"), jsonr_get_integer(*a, "changed"),
+                     jsonr_get_integer(*a, "changed") + jsonr_get_integer(*a, "left"), id, id);
 }
 
-int change_request(const struct options *o, struct buf *path, struct span body, bool waits,
-                   json_t **out)
+int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body, bool waits,
+                        json_t **out)
 {
     struct options patient = *o;
     patient.patient = true;
@@ -91,14 +91,14 @@ void batch_print_result(const struct options *o, const json_t *a)
     print_summary(a);
 }
 
-int change_many(const struct options *o, struct buf *path, struct span body)
+int cli_run_bulk_write(const struct options *o, struct buf *path, struct span body)
 {
     json_t *a;
-    int status = change_request(o, path, body,
-                                option_flag_if_declared(o, "prefix") ||
-                                    option_flag_if_declared(o, "everything") ||
-                                    strcmp(o->of->name, "batch") == 0,
-                                &a);
+    int status = cli_send_bulk_write(o, path, body,
+                                     option_flag_if_declared(o, "prefix") ||
+                                         option_flag_if_declared(o, "everything") ||
+                                         strcmp(o->of->name, "batch") == 0,
+                                     &a);
     if (status == EXIT_DONE && a)
         batch_print_result(o, a);
     json_decref(a);

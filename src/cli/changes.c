@@ -96,7 +96,7 @@ static void print_source(FILE *to, const json_t *side, char sign)
         return;
     }
     buf_open(&b, &cli_heap);
-    jsonr_write_exact(json_object_get(side, "value"), &b);
+    jsonr_write_lossless(json_object_get(side, "value"), &b);
     fprintf(to, "    %c %.*s (from %s)\n", sign, SPAN_ARG(buf_all(&b)),
             terminal_escape(jsonr_get_string(side, "environment")));
     buf_close(&b);
@@ -126,7 +126,7 @@ static void print_inherited(FILE *to, const json_t *reached)
               to);
 }
 
-void print_whole_reach(FILE *to, const json_t *answer)
+void cli_print_change_impact(FILE *to, const json_t *answer)
 {
     const json_t *all = json_object_get(answer, "reaches"), *one, *x;
     size_t i, k;
@@ -153,13 +153,13 @@ void print_whole_reach(FILE *to, const json_t *answer)
     }
 }
 
-void print_reach(FILE *to, const json_t *answer)
+void cli_print_indirect_impact(FILE *to, const json_t *answer)
 {
     const json_t *all = json_object_get(answer, "reaches"), *first = json_array_get(all, 0);
     if (json_array_size(all) > 1 || json_array_size(json_object_get(first, "guards")) ||
         json_object_get(first, "waived_guards") ||
         json_array_size(json_object_get(first, "dependents")))
-        print_whole_reach(to, answer);
+        cli_print_change_impact(to, answer);
 }
 
 void print_changes(const json_t *answer)
@@ -177,7 +177,7 @@ void print_changes(const json_t *answer)
         printf("(and %lld more)\n", all - (long long)n);
     else if (jsonr_get_bool(answer, "truncated"))
         puts("(more changes are not shown)");
-    print_reach(stdout, answer);
+    cli_print_indirect_impact(stdout, answer);
 }
 
 /* ---- mistyped environment names ---- */
@@ -210,7 +210,7 @@ static bool confirmed(const char *name, const char *near)
     return fgets(answer, sizeof(answer), stdin) && (answer[0] == 'y' || answer[0] == 'Y');
 }
 
-int environment_check(const struct options *o)
+int cli_check_environment_typo(const struct options *o)
 {
     struct buf path;
     int status = EXIT_DONE;
@@ -226,10 +226,9 @@ int environment_check(const struct options *o)
     if (near && !dry_run_is_active() && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
         status = confirmed(option_text(o, "environment"), near) ? EXIT_DONE : EXIT_USAGE;
     else if (near)
-        cli_complain(
-            EXIT_DONE,
-            "this creates the environment \"%s\", but there is a \"%s\"; check the spelling",
-            option_text(o, "environment"), near);
+        cli_error(EXIT_DONE,
+                  "this creates the environment \"%s\", but there is a \"%s\"; check the spelling",
+                  option_text(o, "environment"), near);
     json_decref(list);
     buf_close(&path);
     return status;

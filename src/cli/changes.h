@@ -6,16 +6,16 @@
 void print_changes(const json_t *answer); /* prints the response's items as text */
 /* Prints the environments that a dry run or a refused change would affect, and the guards that
  * apply. */
-void print_whole_reach(FILE *to, const json_t *answer);
-/* Like print_whole_reach, but prints nothing if the change affects only one environment, with no
- * guards or dependent configs. */
-void print_reach(FILE *to, const json_t *answer);
+void cli_print_change_impact(FILE *to, const json_t *answer);
+/* Like cli_print_change_impact, but prints nothing if the change affects only one environment, with
+ * no guards or dependent configs. */
+void cli_print_indirect_impact(FILE *to, const json_t *answer);
 /* Sends a write that may take more than one transaction, and prints its progress and result. */
-int change_many(const struct options *o, struct buf *path, struct span body);
-/* Like change_many, but does not print the result. Set `waits` if the request may take long
+int cli_run_bulk_write(const struct options *o, struct buf *path, struct span body);
+/* Like cli_run_bulk_write, but does not print the result. Set `waits` if the request may take long
  * although its body is short. *out is the result or NULL; the caller must json_decref it. */
-int change_request(const struct options *o, struct buf *path, struct span body, bool waits,
-                   json_t **out);
+int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body, bool waits,
+                        json_t **out);
 /* Requests /v1/batches/ID followed by `verb`. The caller must json_decref the result. */
 json_t *batch_request(const struct options *o, const char *method, long long id, const char *verb,
                       int *status);
@@ -27,4 +27,4 @@ void batch_print_result(const struct options *o, const json_t *a);
 /* Catches a mistyped --environment before a write creates it. If the name is new but resembles an
  * existing one, asks for confirmation on a terminal, and otherwise prints a warning. Returns
  * EXIT_USAGE if the user declines. */
-int environment_check(const struct options *o);
+int cli_check_environment_typo(const struct options *o);

@@ -72,7 +72,7 @@ static void on_response(void *context, struct h2_stream *s, int status,
         if (span_is(headers[i].name, "x-request-id"))
             snprintf(c->request_id, sizeof(c->request_id), "%.*s", SPAN_ARG(headers[i].value));
     }
-    region_session_hear(c->options, headers, n);
+    cli_update_session_token(c->options, headers, n);
     c->code = grpc_status(headers, n, &c->text);
     if (status != 200 && c->code < 0) {
         c->code = 14;
@@ -96,7 +96,7 @@ static void on_trailers(void *context, struct h2_stream *s, const struct http_he
 {
     struct client *c = context;
     (void)s;
-    region_session_hear(c->options, headers, n);
+    cli_update_session_token(c->options, headers, n);
     c->code = grpc_status(headers, n, &c->text);
 }
 
@@ -163,9 +163,9 @@ static long receive(struct client *c, struct buf *plain)
 static void print_hint(const struct client *c, const char *why)
 {
     if (!c->options->of || !c->options->of->offline)
-        cli_hint(why);
+        cli_print_error_hint(why);
     else if (strcmp(c->options->of->name, "join") == 0)
-        cli_hint_for_join(why);
+        cli_print_join_error_hint(why);
 }
 
 static int broke(const struct client *c)
@@ -175,8 +175,8 @@ static int broke(const struct client *c)
         why = "the server speaks TLS here";
     else if (!c->heard && !c->tls)
         why = "what answers there is no confman, or wants TLS";
-    int status = cli_complain(EXIT_UNREACHABLE, "%s: the connection broke%s%s", c->endpoint,
-                              why[0] ? ": " : "", why);
+    int status = cli_error(EXIT_UNREACHABLE, "%s: the connection broke%s%s", c->endpoint,
+                           why[0] ? ": " : "", why);
     print_hint(c, why);
     return status;
 }
@@ -196,7 +196,7 @@ static int turn(struct client *c, bool for_ever)
     if (n == TCP_AGAIN && !for_ever && (c->came = (c->expected == ERR_TIMEOUT)))
         return EXIT_UNREACHABLE;
     if (n == TCP_AGAIN)
-        return for_ever ? EXIT_DONE : timeout_explain(c->options, c->endpoint, c->logging_in);
+        return for_ever ? EXIT_DONE : cli_report_timeout(c->options, c->endpoint, c->logging_in);
     return n <= 0 || e != ERR_OK ? broke(c) : EXIT_DONE;
 }
 
@@ -261,7 +261,7 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
                              .skip_verify = o->insecure_skip_verify };
     if (tls_context_open(&t, &c->tls_context, why) == ERR_OK) {
         c->tls = tls_open(c->tls_context, a.port[0] ? a.host : "localhost");
-        if (shake_hands(c, why) && readiness_confirms_cluster(o, endpoint, why))
+        if (shake_hands(c, why) && endpoint_is_in_expected_cluster(o, endpoint, why))
             return true;
         tls_close(c->tls);
         tls_context_close(c->tls_context);
@@ -296,31 +296,31 @@ struct client *client_open(const struct options *o)
     buf_open(&c->sent.messages, &cli_heap);
     c->options = o;
     grpc_reader_open(&c->reader, &cli_heap);
-    if (endpoints_have_user_information(rest)) {
-        cli_complain(EXIT_USAGE, "an endpoint must not contain a user or a password: use --user "
-                                 "or `confman login`");
+    if (endpoints_have_url_credentials(rest)) {
+        cli_error(EXIT_USAGE, "an endpoint must not contain a user or a password: use --user "
+                              "or `confman login`");
         rest = "";
     }
     while (!connected && endpoints_next(&rest, one)) {
-        if (!connection_is_per_member(o))
-            leader_skip_silent_endpoint(o, &rest, one);
+        if (!connection_is_to_one_member(o))
+            endpoints_skip_unresponsive(o, &rest, one);
         connected = open_one(c, o, one, why);
-        if (!connected && (!*rest || (!cli_is_hushed() && endpoint_is_first_failure(one)))) {
-            cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s%s", one,
-                         endpoint_skip_in_error(why, one),
-                         *rest ? "; trying the next endpoint" : "");
+        if (!connected && (!*rest || (!cli_errors_are_muted() && endpoint_is_first_failure(one)))) {
+            cli_error(EXIT_UNREACHABLE, "%s: cannot connect: %s%s", one,
+                      endpoint_strip_from_error(why, one),
+                      *rest ? "; trying the next endpoint" : "");
             reported = true;
         }
     }
-    if (connected && reported && connection_is_per_member(o))
-        cli_complain(EXIT_DONE, "warning: this command applies to the member at %s instead", one);
+    if (connected && reported && connection_is_to_one_member(o))
+        cli_error(EXIT_DONE, "warning: this command applies to the member at %s instead", one);
     if (!connected && !connection_print_other_members(o, why))
         print_hint(c, why);
     if (connected) {
         c->untried = rest;
         start_http2(c);
-        if (*rest && !connection_is_per_member(o))
-            client_try_healthy_member(c, leader_check_member(o, one));
+        if (*rest && !connection_is_to_one_member(o))
+            client_try_healthy_member(c, endpoint_check_readiness(o, one));
         return c;
     }
     c->fd = -1;
@@ -401,15 +401,16 @@ static bool login_is_for(const struct client *c, const char *endpoint)
 {
     struct buf token;
     buf_open(&token, &cli_heap);
-    bool same =
-        login_find(c->options, endpoint, &token) && span_equal(buf_all(&token), buf_all(&c->token));
+    bool same = login_find_token(c->options, endpoint, &token) &&
+                span_equal(buf_all(&token), buf_all(&c->token));
     buf_close(&token);
     return same;
 }
 
 static bool trusts(const struct client *c, const char *endpoint)
 {
-    return c->uses_login ? login_is_for(c, endpoint) : connection_trusts(c->options, endpoint);
+    return c->uses_login ? login_is_for(c, endpoint)
+                         : connection_trusts_endpoint(c->options, endpoint);
 }
 
 /* For a pending request that is safe to repeat. Waits briefly for input. If none arrives and the
@@ -420,11 +421,11 @@ static bool leave_silent_member(struct client *c)
     struct pollfd input = { .fd = c->fd, .events = POLLIN };
     const char *rest = c->untried;
     char one[TCP_ADDRESS_MAX];
-    if (!*rest || connection_is_per_member(o) || !send_all(c) || c->over ||
+    if (!*rest || connection_is_to_one_member(o) || !send_all(c) || c->over ||
         poll(&input, 1, readiness_timeout_ms(o)) != 0)
         return false;
     memcpy(one, c->endpoint, sizeof(one));
-    if (!leader_skip_silent_endpoint(o, &rest, one) || !trusts(c, one))
+    if (!endpoints_skip_unresponsive(o, &rest, one) || !trusts(c, one))
         return false;
     struct client *next = open_at(o, one);
     if (!next)
@@ -439,17 +440,17 @@ bool client_try_healthy_member(struct client *c, enum err reason)
     const struct options *o = c->options;
     char one[TCP_ADDRESS_MAX];
     struct client *next = NULL;
-    const char *rest = reason == ERR_OK || connection_is_per_member(o) ? "" : c->untried;
-    bool hushed = cli_hush(true);
-    while (!next && leader_find_endpoint(o, reason, &rest, one))
+    const char *rest = reason == ERR_OK || connection_is_to_one_member(o) ? "" : c->untried;
+    bool hushed = cli_mute_errors(true);
+    while (!next && endpoints_find_one_with_leader(o, reason, &rest, one))
         if (trusts(c, one))
             next = open_at(o, one);
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     if (!next)
         return false;
     if (!hushed && endpoint_is_first_failure(c->endpoint))
-        cli_complain(EXIT_DONE, "%s: this member %s; using %s", c->endpoint,
-                     reason == ERR_NO_LEADER ? "reaches no leader" : "is not ready", one);
+        cli_error(EXIT_DONE, "%s: this member %s; using %s", c->endpoint,
+                  reason == ERR_NO_LEADER ? "reaches no leader" : "is not ready", one);
     c->untried = rest;
     take_connection(c, next);
     return true;
@@ -494,11 +495,11 @@ bool client_try_next_member(struct client *c)
 {
     if (!c->uses_login)
         return false;
-    bool hushed = cli_hush(true);
-    struct client *next = connection_is_per_member(c->options) ? NULL : open_next_with_login(c);
+    bool hushed = cli_mute_errors(true);
+    struct client *next = connection_is_to_one_member(c->options) ? NULL : open_next_with_login(c);
     if (!next && can_renew_login(c) && renew_login(c))
         next = open_at(c->options, c->endpoint);
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     if (!next)
         return false;
     take_connection(c, next);
@@ -523,12 +524,12 @@ static int ended(struct client *c, struct span *message)
     if (c->code == 0)
         return EXIT_DONE;
     if (c->code < 0)
-        return cli_complain(EXIT_UNREACHABLE,
-                            "%s: the call was cut off; a write may still have been applied",
-                            c->endpoint);
+        return cli_error(EXIT_UNREACHABLE,
+                         "%s: the call was cut off; a write may still have been applied",
+                         c->endpoint);
     int status = c->code == 14 || c->code == 4 ? EXIT_UNREACHABLE : EXIT_REFUSED;
     c->came = c->expected && span_starts(buf_all(&c->text), span_text(err_text(c->expected)));
-    return c->came ? status : refusal_report(c->options, status, buf_all(&c->text));
+    return c->came ? status : cli_print_grpc_error(c->options, status, buf_all(&c->text));
 }
 
 /* A login's answer is a token; with authentication off none is needed, as for etcd's clients. */
@@ -550,7 +551,7 @@ static int take_token(struct client *c)
         buf_span(&c->token, r.token);
     arena_close(&arena);
     return ok ? EXIT_DONE
-              : cli_complain(
+              : cli_error(
                     EXIT_UNREACHABLE,
                     "%s: the response cannot be decoded; is this a confman or etcd v3 server?",
                     c->endpoint);
@@ -587,18 +588,18 @@ static int log_in(struct client *c, const struct pb_authenticate_request *r)
     static bool login_failed; /* A command that connects several times waits only once. */
     struct buf request;
     if (c->options->basic_fallback &&
-        (login_failed || leader_is_missing_at(c->options, c->endpoint)))
+        (login_failed || endpoint_reports_no_leader(c->options, c->endpoint)))
         return use_basic(c, r);
     buf_open(&request, &cli_heap);
     pb_authenticate_request_encode(r, &request);
     int status = client_ask(c, "/etcdserverpb.Auth/Authenticate", &request);
     buf_close_wiped(&request);
-    bool hushed = cli_hush(cli_is_hushed() || c->options->basic_fallback);
+    bool hushed = cli_mute_errors(cli_errors_are_muted() || c->options->basic_fallback);
     c->logging_in = true;
     while (status == EXIT_DONE && (!c->over || repeat_at_next_member(c)))
         status = turn(c, false);
     c->logging_in = false;
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     login_failed =
         c->options->basic_fallback && (status != EXIT_DONE || c->code == 14 || c->code == 4);
     if (login_failed)
@@ -618,10 +619,10 @@ static int prove(struct client *c)
         buf_text(&c->token, c->options->token);
         return EXIT_DONE;
     }
-    c->uses_login = !o->user && login_find(o, c->endpoint, &c->token);
+    c->uses_login = !o->user && login_find_token(o, c->endpoint, &c->token);
     if (c->uses_login)
         return EXIT_DONE;
-    if (o->context && o->user == o->context->user && !connection_trusts(o, c->endpoint))
+    if (o->context && o->user == o->context->user && !connection_trusts_endpoint(o, c->endpoint))
         return EXIT_DONE;
     int status = credentials_read(c->options, &r.name, &r.password);
     return status == EXIT_DONE && r.name.len ? log_in(c, &r) : status;
@@ -665,7 +666,7 @@ static struct h2_stream *begin_grpc(struct client *c, const char *path)
     if (o->confirm_deletions)
         snprintf(deletions, sizeof(deletions), "%lld", (long long)o->confirm_deletions);
     size_t n = add_header(more, 0, "token", buf_all(&c->token));
-    n = add_header(more, n, "x-confman-session", span_text(region_session(o)));
+    n = add_header(more, n, "x-confman-session", span_text(cli_get_session_token(o)));
     n = add_header(more, n, "consistency", span_text(level));
     n = add_header(more, n, "confirm_deletions", span_text(deletions));
     return grpc_request_with(c->h2, span_text(c->authority), span_text(path), c->tls != NULL, more,
@@ -684,8 +685,8 @@ static int begin_unchecked(struct client *c, const char *path)
     c->stream = begin_grpc(c, path);
     return c->stream
                ? EXIT_DONE
-               : cli_complain(EXIT_UNREACHABLE,
-                              "%s: the server is closing the connection; try again", c->endpoint);
+               : cli_error(EXIT_UNREACHABLE, "%s: the server is closing the connection; try again",
+                           c->endpoint);
 }
 
 static void write_message(struct client *c, const struct buf *message, bool last)
@@ -715,7 +716,7 @@ static bool repeat_at_next_member(struct client *c)
     if (!c->sent.kept)
         return false;
     bool moved =
-        client_try_healthy_member(c, leader_refused_grpc(c->sent.path, buf_all(&c->text))) ||
+        client_try_healthy_member(c, grpc_retryable_error(c->sent.path, buf_all(&c->text))) ||
         (c->code == GRPC_UNAUTHENTICATED && client_try_next_member(c));
     if (moved)
         resend_grpc(c);
@@ -724,13 +725,13 @@ static bool repeat_at_next_member(struct client *c)
 
 static int refuse_in_dry_run(const char *path)
 {
-    return cli_complain(EXIT_USAGE, "%s has no dry run; it was not sent", path);
+    return cli_error(EXIT_USAGE, "%s has no dry run; it was not sent", path);
 }
 
 int client_begin(struct client *c, const char *path)
 {
-    return dry_run_grpc_action(path, NULL) == DRY_RUN_SEND ? begin_unchecked(c, path)
-                                                           : refuse_in_dry_run(path);
+    return dry_run_classify_grpc(path, NULL) == DRY_RUN_SEND ? begin_unchecked(c, path)
+                                                             : refuse_in_dry_run(path);
 }
 
 int client_send(struct client *c, const struct buf *message)
@@ -749,7 +750,7 @@ int client_next(struct client *c, bool for_ever, struct span *message)
         c->rest = buf_all(&c->in);
         enum err e = grpc_reader_next(&c->reader, &c->rest, MESSAGE_MAX, message, &got);
         if (e != ERR_OK)
-            return cli_complain(
+            return cli_error(
                 EXIT_UNREACHABLE,
                 "%s: the response cannot be decoded; is this a confman or etcd v3 server?",
                 c->endpoint);
@@ -781,8 +782,8 @@ static int ask_unchecked(struct client *c, const char *path, const struct buf *r
 int client_ask(struct client *c, const char *path, const struct buf *request)
 {
     struct span message = buf_all(request);
-    return dry_run_grpc_action(path, &message) == DRY_RUN_SEND ? ask_unchecked(c, path, request)
-                                                               : refuse_in_dry_run(path);
+    return dry_run_classify_grpc(path, &message) == DRY_RUN_SEND ? ask_unchecked(c, path, request)
+                                                                 : refuse_in_dry_run(path);
 }
 
 static int report_old_server(void)
@@ -809,7 +810,7 @@ int client_call(struct client *c, const char *path, const struct buf *request,
     enum { GRPC_UNIMPLEMENTED = 12 };
     char marked[PATH_BYTES];
     struct span message = buf_all(request);
-    bool dry_run = dry_run_grpc_action(path, &message) != DRY_RUN_SEND;
+    bool dry_run = dry_run_classify_grpc(path, &message) != DRY_RUN_SEND;
     snprintf(marked, sizeof(marked), "%s%s", dry_run ? DRY_RUN_PATH_PREFIX : "", path);
     int status = ask_unchecked(c, marked, request);
     if (status == EXIT_DONE)
@@ -827,7 +828,7 @@ int client_call(struct client *c, const char *path, const struct buf *request,
         return dry_run_report_response(*response);
     return e == ERR_OK && got
                ? EXIT_DONE
-               : cli_complain(
+               : cli_error(
                      EXIT_UNREACHABLE,
                      "%s: the response cannot be decoded; is this a confman or etcd v3 server?",
                      c->endpoint);
@@ -844,8 +845,7 @@ static int download(struct client *c, time_t quiet_s, int (*take)(void *, struct
         if (c->in.len)
             heard = time(NULL);
         if (status == EXIT_DONE && time(NULL) - heard > quiet_s)
-            return cli_complain(EXIT_UNREACHABLE, "%s: the download stalled; try again",
-                                c->endpoint);
+            return cli_error(EXIT_UNREACHABLE, "%s: the download stalled; try again", c->endpoint);
         if (c->http != 200) /* why not */
             continue;
         if (status == EXIT_DONE && c->in.len)
@@ -875,15 +875,15 @@ static int begin_http(struct client *c, const char *method, const char *path, bo
         { SPAN(":path"), buf_all(&target) },
     };
     size_t n = add_header(headers, 4, "authorization", c->token.len ? buf_all(&bearer) : SPAN_NONE);
-    n = add_header(headers, n, "x-confman-session", span_text(region_session(c->options)));
+    n = add_header(headers, n, "x-confman-session", span_text(cli_get_session_token(c->options)));
     clear(c);
     c->stream = h2_request(c->h2, headers, n, over);
     buf_close(&target);
     buf_close_wiped(&bearer);
     return c->stream
                ? EXIT_DONE
-               : cli_complain(EXIT_UNREACHABLE,
-                              "%s: the server is closing the connection; try again", c->endpoint);
+               : cli_error(EXIT_UNREACHABLE, "%s: the server is closing the connection; try again",
+                           c->endpoint);
 }
 
 static int exchange(struct client *c, const char *method, const char *path, struct span body,
@@ -904,9 +904,9 @@ static int exchange(struct client *c, const char *method, const char *path, stru
     if (status != EXIT_DONE)
         return status;
     if (!c->whole)
-        return cli_complain(EXIT_UNREACHABLE,
-                            "%s: the answer was cut off; a write may still have been applied",
-                            c->endpoint);
+        return cli_error(EXIT_UNREACHABLE,
+                         "%s: the answer was cut off; a write may still have been applied",
+                         c->endpoint);
     *answer = buf_all(&c->in);
     return EXIT_DONE;
 }
@@ -922,14 +922,14 @@ static bool refuses_token(const struct client *c)
 /* Moves to another member if the REST request that has ended may be repeated there. */
 static bool move_after_refusal(struct client *c, const char *method)
 {
-    return client_try_healthy_member(c, leader_refused_http(method, c->http, buf_all(&c->in))) ||
+    return client_try_healthy_member(c, http_retryable_error(method, c->http, buf_all(&c->in))) ||
            (refuses_token(c) && client_try_next_member(c));
 }
 
 int client_http(struct client *c, const char *method, const char *path, struct span body,
                 struct span *answer)
 {
-    enum dry_run_action action = dry_run_http_action(method, path, body);
+    enum dry_run_action action = dry_run_classify_http(method, path, body);
     struct buf target;
     buf_open(&target, &cli_heap);
     buf_format(&target, "%s%s", action == DRY_RUN_PREFIX ? DRY_RUN_PATH_PREFIX : "", path);
@@ -946,7 +946,7 @@ int client_http(struct client *c, const char *method, const char *path, struct s
         return report_old_server();
     if (c->http >= 300)
         return c->options->quiet ? EXIT_REFUSED
-                                 : problem_report(c->options, c->http, c->request_id, answer);
+                                 : cli_print_http_error(c->options, c->http, c->request_id, answer);
     return action == DRY_RUN_SEND ? EXIT_DONE : dry_run_report_response(*answer);
 }
 
@@ -954,13 +954,13 @@ bool client_write_is_uncertain(const struct client *c, int status)
 {
     if (!c->sent_write || status == EXIT_DONE)
         return false;
-    return status == EXIT_UNREACHABLE || leader_may_commit_http(c->http, buf_all(&c->in));
+    return status == EXIT_UNREACHABLE || cli_write_may_have_committed(c->http, buf_all(&c->in));
 }
 
 int client_report_refusal(const struct client *c)
 {
     struct span answer = buf_all(&c->in);
-    return problem_report(c->options, c->http, c->request_id, &answer);
+    return cli_print_http_error(c->options, c->http, c->request_id, &answer);
 }
 
 static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(void *, struct span),
@@ -976,12 +976,11 @@ static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(v
         return status;
     struct span answer = buf_all(&c->in);
     if (c->http != 200 && c->http != 0)
-        return problem_report(c->options, c->http, c->request_id, &answer);
-    return c->whole
-               ? EXIT_DONE
-               : cli_complain(EXIT_UNREACHABLE,
-                              "%s: the answer was cut off; a write may still have been applied",
-                              c->endpoint);
+        return cli_print_http_error(c->options, c->http, c->request_id, &answer);
+    return c->whole ? EXIT_DONE
+                    : cli_error(EXIT_UNREACHABLE,
+                                "%s: the answer was cut off; a write may still have been applied",
+                                c->endpoint);
 }
 
 int client_download(struct client *c, const char *path, int (*take)(void *, struct span),

@@ -81,13 +81,14 @@ int grpc_once(const struct options *o, const char *path, const struct buf *reque
 
 /* Reports that the server did not answer in time, with the cause if the server knows it. Returns
  * EXIT_UNREACHABLE. */
-int timeout_explain(const struct options *o, const char *endpoint, bool logging_in);
+int cli_report_timeout(const struct options *o, const char *endpoint, bool logging_in);
 
 /* ---- problem.c ---- */
 
 /* Prints an error response and returns EXIT_REFUSED. Vault's API answers an empty list with 404 and
  * no errors; for that, sets *answer to {} and returns EXIT_DONE. */
-int problem_report(const struct options *o, int http, const char *request_id, struct span *answer);
+int cli_print_http_error(const struct options *o, int http, const char *request_id,
+                         struct span *answer);
 
 /* ---- own_keys.c: the server's own keys ---- */
 
@@ -96,27 +97,27 @@ int problem_report(const struct options *o, int http, const char *request_id, st
 
 /* Prints an error and returns EXIT_REFUSED if the deletion would include secrets, encryption keys
  * or CAs. A range that lies entirely within their prefix counts as deliberate, and is allowed. */
-int own_keys_check(const struct options *o, const struct pb_delete_range_request *m,
-                   struct arena *arena);
+int reserved_keys_check_delete(const struct options *o, const struct pb_delete_range_request *m,
+                               struct arena *arena);
 
 /* Counts the keys in a range. The count is -1 if the caller lacks read permission. */
 int count_keys(const struct options *o, struct span key, struct span end, struct arena *arena,
                int64_t *count);
 /* Adds the number of keys in the range to the report of a dry run, if the user may read them. */
-int report_key_count(const struct options *o, const struct pb_delete_range_request *m,
-                     struct arena *arena);
+int dry_run_add_key_count(const struct options *o, const struct pb_delete_range_request *m,
+                          struct arena *arena);
 
 /* ---- region_keys.c: keys that regions share ---- */
 
 struct http_header;
 /* Returns the session token for reads across regions, or "". */
-const char *region_session(const struct options *o);
-void region_session_hear(const struct options *o, const struct http_header *headers, size_t n);
+const char *cli_get_session_token(const struct options *o);
+void cli_update_session_token(const struct options *o, const struct http_header *headers, size_t n);
 /* Forgets the session token, unless the user has given --session. Call this between a read and a
  * write that is forwarded to the home region. The token makes that region wait for all of this
  * region's writes. If it has paused replication, for example on a full disk, it would refuse even
  * an emergency write. */
-void region_session_drop_implicit(const struct options *o);
+void cli_drop_unsaved_session_token(const struct options *o);
 /* Deletes a range. Uses several requests if the range has more keys replicated between regions than
  * one transaction can delete. */
 int delete_range(const struct options *o, const struct pb_delete_range_request *m,

@@ -46,9 +46,9 @@ static int read_credential_variables(struct options *o)
     default_to(&o->cert, variable("CONFMAN_CERT"));
     default_to(&o->key, variable("CONFMAN_KEY"));
     if (insecure && !word_is_listed("true false 1 0", insecure))
-        return cli_complain(EXIT_USAGE,
-                            "CONFMAN_INSECURE_SKIP_TLS_VERIFY must be true or false, not \"%s\"",
-                            insecure);
+        return cli_error(EXIT_USAGE,
+                         "CONFMAN_INSECURE_SKIP_TLS_VERIFY must be true or false, not \"%s\"",
+                         insecure);
     if (insecure && !o->insecure_given && !o->cacert) {
         o->insecure_skip_verify = word_is_listed("true 1", insecure);
         o->insecure_given = true;
@@ -65,8 +65,8 @@ static int read_timeout_variable(struct options *o)
     o->timeout_given = true;
     if (option_parse(OPTION_MS, text, &o->timeout_ms))
         return EXIT_DONE;
-    return cli_complain(
-        EXIT_USAGE, "CONFMAN_TIMEOUT must be a duration such as 500ms or 30s, not \"%s\"", text);
+    return cli_error(EXIT_USAGE,
+                     "CONFMAN_TIMEOUT must be a duration such as 500ms or 30s, not \"%s\"", text);
 }
 
 /* ---- the context ---- */
@@ -124,10 +124,10 @@ static int confirm_member(const struct options *o, struct context *c, struct are
     c->members = connection_list_members(&known, arena).addresses;
     if (covers(c, o->endpoint, arena))
         return EXIT_DONE;
-    return cli_complain(EXIT_USAGE,
-                        "%s is not a known member of context \"%s\" (%s); leave out --context or "
-                        "--endpoint",
-                        o->endpoint, c->name, c->endpoint);
+    return cli_error(EXIT_USAGE,
+                     "%s is not a known member of context \"%s\" (%s); leave out --context or "
+                     "--endpoint",
+                     o->endpoint, c->name, c->endpoint);
 }
 
 /* True if credentials in environment variables may be used with this context. They may not if
@@ -169,7 +169,7 @@ static const char *list_failover(const struct options *o, struct arena *arena)
     const struct context *c = o->context;
     char one[TCP_ADDRESS_MAX];
     if (!c || !c->members || o->endpoint != c->endpoint || !c->cacert || o->cacert != c->cacert ||
-        o->insecure_skip_verify || connection_is_per_member(o))
+        o->insecure_skip_verify || connection_is_to_one_member(o))
         return NULL;
     const char *list = c->endpoint;
     for (const char *rest = c->members; endpoints_next(&rest, one);)
@@ -186,10 +186,9 @@ static void warn_of_http_with_tls(const struct options *o)
     for (const char *rest = o->endpoint; connection_forces_tls(o) && endpoints_next(&rest, one);) {
         if (strncmp(one, "http://", strlen("http://")) != 0)
             continue;
-        cli_complain(EXIT_DONE, "warning: %s is contacted with TLS, because %s; write https://",
-                     one,
-                     o->insecure_skip_verify ? "TLS verification is set to be skipped"
-                                             : "a CA certificate is set");
+        cli_error(EXIT_DONE, "warning: %s is contacted with TLS, because %s; write https://", one,
+                  o->insecure_skip_verify ? "TLS verification is set to be skipped"
+                                          : "a CA certificate is set");
         return;
     }
 }
@@ -219,8 +218,8 @@ static bool uses_stored_login(const struct options *o)
     if (o->user)
         return o->context && o->user == o->context->user;
     buf_open(&token, &cli_heap);
-    bool hushed = cli_hush(true), found = login_find(o, o->endpoint, &token);
-    cli_hush(hushed);
+    bool hushed = cli_mute_errors(true), found = login_find_token(o, o->endpoint, &token);
+    cli_mute_errors(hushed);
     buf_close(&token);
     return found;
 }
@@ -232,12 +231,12 @@ static void warn_of_unused_password(const struct options *o, struct typed_creden
     const char *dashes = o->is_source ? "--source-" : "--";
     if (o->token && o->token[0] && !is_command(o, "login passwd")) {
         if (typed.user || typed.password_file)
-            cli_complain(EXIT_DONE, "warning: %s%s has no effect with %s%s", dashes,
-                         typed.user ? "user" : "password-file", typed.token ? dashes : "",
-                         typed.token ? "token" : "CONFMAN_TOKEN");
+            cli_error(EXIT_DONE, "warning: %s%s has no effect with %s%s", dashes,
+                      typed.user ? "user" : "password-file", typed.token ? dashes : "",
+                      typed.token ? "token" : "CONFMAN_TOKEN");
     } else if (typed.password_file && (is_command(o, "logout") ? !typed.user : !o->user)) {
-        cli_complain(EXIT_DONE, "warning: %spassword-file has no effect without %suser", dashes,
-                     dashes);
+        cli_error(EXIT_DONE, "warning: %spassword-file has no effect without %suser", dashes,
+                  dashes);
     }
 }
 
@@ -249,18 +248,18 @@ static void warn_of_unused_certificate(const struct options *o, struct typed_cre
     if (!o->cert || !o->cert[0])
         return;
     if (!o->key)
-        cli_complain(EXIT_DONE, "warning: %scert has no effect without %skey", dashes, dashes);
+        cli_error(EXIT_DONE, "warning: %scert has no effect without %skey", dashes, dashes);
     else if (!connection_forces_tls(o) && !endpoints_use_tls(o->endpoint))
-        cli_complain(EXIT_DONE,
-                     "warning: %scert has no effect without TLS; give %scacert, or an https:// "
-                     "endpoint",
-                     dashes, dashes);
+        cli_error(EXIT_DONE,
+                  "warning: %scert has no effect without TLS; give %scacert, or an https:// "
+                  "endpoint",
+                  dashes, dashes);
     else if (typed.cert && !typed.password_file && !is_command(o, "login logout") &&
              uses_stored_login(o))
-        cli_complain(EXIT_DONE,
-                     "warning: the stored login identifies you, not %scert; to act as the "
-                     "certificate's user, add %stoken ''",
-                     dashes, dashes);
+        cli_error(EXIT_DONE,
+                  "warning: the stored login identifies you, not %scert; to act as the "
+                  "certificate's user, add %stoken ''",
+                  dashes, dashes);
 }
 
 /* ---- resolving ---- */
@@ -280,7 +279,7 @@ static void finish_resolving(struct options *o, struct typed_credentials typed, 
     warn_of_unused_certificate(o, typed);
 }
 
-int connection_resolve(struct options *o, struct arena *arena)
+int connection_resolve_options(struct options *o, struct arena *arena)
 {
     struct typed_credentials typed = list_typed(o);
     const char *origin = o->endpoint ? "--endpoint" : "CONFMAN_ENDPOINT";
@@ -289,7 +288,7 @@ int connection_resolve(struct options *o, struct arena *arena)
     default_to(&o->session, variable("CONFMAN_SESSION"));
     if (!o->context_name)
         default_to(&o->endpoint, variable("CONFMAN_ENDPOINT"));
-    int status = o->endpoint ? endpoints_check(o->endpoint, origin) : EXIT_DONE;
+    int status = o->endpoint ? endpoints_validate(o->endpoint, origin) : EXIT_DONE;
     if (status == EXIT_DONE)
         status = read_timeout_variable(o);
     if (status == EXIT_DONE && !o->context_name)
@@ -301,7 +300,7 @@ int connection_resolve(struct options *o, struct arena *arena)
     return status;
 }
 
-int connection_resolve_source(struct options *o, struct arena *arena)
+int connection_resolve_source_cluster(struct options *o, struct arena *arena)
 {
     struct typed_credentials typed = list_typed(o);
     const struct context *target = o->context;
@@ -311,14 +310,14 @@ int connection_resolve_source(struct options *o, struct arena *arena)
     o->is_source = true;
     o->insecure_given = o->insecure_skip_verify;
     if (strchr(o->endpoint, ':')) {
-        status = endpoints_check(o->endpoint, "the source");
+        status = endpoints_validate(o->endpoint, "the source");
         if (target && covers(target, o->endpoint, arena))
             apply_context(o, target);
     } else if ((status = load_context(o->endpoint, arena, &c)) == EXIT_DONE) {
         o->endpoint = NULL;
         apply_context(o, c);
     } else {
-        cli_complain(status, "the source must be HOST:PORT or the name of a context");
+        cli_error(status, "the source must be HOST:PORT or the name of a context");
     }
     finish_resolving(o, typed, status, arena);
     return status;
@@ -331,7 +330,7 @@ const char *connection_endpoints(const struct options *o)
     return o->failover && o->endpoint == o->named_endpoint ? o->failover : o->endpoint;
 }
 
-bool connection_is_per_member(const struct options *o)
+bool connection_is_to_one_member(const struct options *o)
 {
     return o->verb && o->verb->per_member && !option_flag_if_declared(o, "all-members");
 }
@@ -350,19 +349,19 @@ static bool is_local_member(const struct options *o, const char *endpoint)
     if (!members[0] || strcmp(asked, o->named_endpoint) != 0) {
         struct options named = *o;
         struct arena arena;
-        bool hushed = cli_hush(true);
+        bool hushed = cli_mute_errors(true);
         named.endpoint = o->named_endpoint;
         arena_open(&arena, &cli_heap);
         const char *list = connection_list_members(&named, &arena).addresses;
         snprintf(members, sizeof(members), "%s", strlen(list) < sizeof(members) ? list : "");
         snprintf(asked, sizeof(asked), "%s", o->named_endpoint);
         arena_close(&arena);
-        cli_hush(hushed);
+        cli_mute_errors(hushed);
     }
     return endpoints_overlap(members, endpoint);
 }
 
-bool connection_trusts(const struct options *o, const char *endpoint)
+bool connection_trusts_endpoint(const struct options *o, const char *endpoint)
 {
     const char *named = o->named_endpoint;
     bool tls = connection_forces_tls(o);
@@ -445,7 +444,7 @@ bool connection_print_other_members(const struct options *o, const char *why)
     if (!members || !strstr(why, "Connection refused") ||
         endpoints_include_all(connection_endpoints(o), members, connection_forces_tls(o)))
         return false;
-    cli_complain(EXIT_DONE, "the members of context %s are %s; name one that runs with --endpoint",
-                 o->context->name, members);
+    cli_error(EXIT_DONE, "the members of context %s are %s; name one that runs with --endpoint",
+              o->context->name, members);
     return true;
 }

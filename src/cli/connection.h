@@ -11,22 +11,22 @@
 
 /* Fills in unset connection options from environment variables and the stored context. Returns an
  * exit status, after printing any error. The strings are in the arena. */
-int connection_resolve(struct options *o, struct arena *arena);
-/* Like connection_resolve, for a second cluster that a command reads from. o->endpoint is a list of
- * addresses or a context's name. Environment variables are ignored. */
-int connection_resolve_source(struct options *o, struct arena *arena);
+int connection_resolve_options(struct options *o, struct arena *arena);
+/* Like connection_resolve_options, for a second cluster that a command reads from. o->endpoint is a
+ * list of addresses or a context's name. Environment variables are ignored. */
+int connection_resolve_source_cluster(struct options *o, struct arena *arena);
 
 /* Returns the addresses to try in turn: o->endpoint, then the other members stored in the context.
  * Those are left out if the user or the command has chosen a specific server. */
 const char *connection_endpoints(const struct options *o);
 /* True if the command concerns the specific member that it connects to, and so must not fail
  * over. */
-bool connection_is_per_member(const struct options *o);
+bool connection_is_to_one_member(const struct options *o);
 /* True if the options turn on TLS even for an address without https://. */
 bool connection_forces_tls(const struct options *o);
 /* True if stored credentials may be sent to this endpoint. An address learned from the cluster is
  * not trusted if it lacks TLS, or if it is a local address advertised by a remote member. */
-bool connection_trusts(const struct options *o, const char *endpoint);
+bool connection_trusts_endpoint(const struct options *o, const char *endpoint);
 /* After a connection has failed for the reason `why`, suggests the context's other members.
  * Returns false if it has printed nothing. */
 bool connection_print_other_members(const struct options *o, const char *why);
@@ -41,9 +41,9 @@ struct member_list connection_list_members(const struct options *o, struct arena
 
 /* Appends the stored token that is valid for all of the endpoints. Returns false if there is
  * none. */
-bool login_find(const struct options *o, const char *endpoints, struct buf *out);
+bool login_find_token(const struct options *o, const char *endpoints, struct buf *out);
 /* Store and remove a login token. Both functions return an exit status, after printing any error.
  * `user` is NULL for single sign-on. */
-int login_store(const struct options *o, const char *user, const char *token,
-                struct member_list members, struct arena *arena);
-int login_forget(const struct options *o, struct arena *arena);
+int login_store_token(const struct options *o, const char *user, const char *token,
+                      struct member_list members, struct arena *arena);
+int login_delete_token(const struct options *o, struct arena *arena);

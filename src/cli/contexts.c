@@ -66,7 +66,7 @@ int contexts_open(struct contexts *c, bool to_change, struct arena *arena)
     struct span text = SPAN_NONE;
     struct stat s;
     c->root = c->all = NULL;
-    user_file_find(&c->file, "contexts", "CONFMAN_CONTEXTS");
+    user_file_resolve_path(&c->file, "contexts", "CONFMAN_CONTEXTS");
     int status = to_change ? user_file_lock(&c->file) : EXIT_DONE;
     if (status == EXIT_DONE)
         status = user_file_read(&c->file, arena, &text);
@@ -75,12 +75,12 @@ int contexts_open(struct contexts *c, bool to_change, struct arena *arena)
     /* Refuse a file that others can write, because they could change an endpoint to capture the
      * password. */
     if (text.len && stat(path, &s) == 0 && s.st_mode & (S_IWGRP | S_IWOTH))
-        return cli_complain(
-            EXIT_REFUSED, "other users can write %s; check it, then run chmod 600 %s", path, path);
+        return cli_error(EXIT_REFUSED, "other users can write %s; check it, then run chmod 600 %s",
+                         path, path);
     if (jsonr_read(text.len ? text : SPAN("{\"contexts\":{}}"), &c->root, why) != ERR_OK ||
         !is_valid(c->root, why))
-        return cli_complain(EXIT_REFUSED, "%s is not a file of contexts: %s; correct or remove it",
-                            path, why);
+        return cli_error(EXIT_REFUSED, "%s is not a file of contexts: %s; correct or remove it",
+                         path, why);
     c->all = json_object_get(c->root, "contexts");
     return EXIT_DONE;
 }
@@ -122,10 +122,10 @@ struct context *contexts_get(const struct contexts *c, const char *name, struct 
 {
     const json_t *stored = json_object_get(c->all, name);
     if (!stored) {
-        cli_complain(EXIT_USAGE,
-                     "there is no context \"%s\"; see `confman context list`, or add it with "
-                     "`confman context add`",
-                     name);
+        cli_error(EXIT_USAGE,
+                  "there is no context \"%s\"; see `confman context list`, or add it with "
+                  "`confman context add`",
+                  name);
         return NULL;
     }
     struct context *one = ARENA_NEW(arena, struct context);

@@ -33,16 +33,16 @@ static int from_file(const char *file, struct buf *out)
     bool input = strcmp(file, "-") == 0;
     FILE *f = input ? stdin : fopen(file, "r");
     if (!f)
-        return cli_complain(EXIT_USAGE,
-                            "%s: the password file cannot be read; check its path and permissions",
-                            file);
+        return cli_error(EXIT_USAGE,
+                         "%s: the password file cannot be read; check its path and permissions",
+                         file);
     bool ok = take_line(f, EOF, out);
     if (!input)
         fclose(f);
     return ok ? EXIT_DONE
-              : cli_complain(EXIT_USAGE,
-                             "%s: there is no password in its first line; put the password there",
-                             file);
+              : cli_error(EXIT_USAGE,
+                          "%s: there is no password in its first line; put the password there",
+                          file);
 }
 
 static bool ask(FILE *terminal, const char *prompt, struct buf *out)
@@ -70,7 +70,7 @@ static int from_terminal(const char *prompt, bool twice, const char *advice, str
     struct buf again;
     FILE *terminal = fopen("/dev/tty", "r+");
     if (!terminal)
-        return cli_complain(EXIT_USAGE, "%s", advice);
+        return cli_error(EXIT_USAGE, "%s", advice);
     setbuf(terminal, NULL);
     buf_open(&again, &cli_heap);
     bool ok = ask(terminal, prompt, out) && (!twice || ask(terminal, "repeat it", &again));
@@ -80,9 +80,9 @@ static int from_terminal(const char *prompt, bool twice, const char *advice, str
     buf_close(&again);
     fclose(terminal);
     if (!ok)
-        return cli_complain(EXIT_USAGE, "there is no password; enter one that is not empty");
+        return cli_error(EXIT_USAGE, "there is no password; enter one that is not empty");
     return same ? EXIT_DONE
-                : cli_complain(EXIT_USAGE, "the two passwords are not the same; try again");
+                : cli_error(EXIT_USAGE, "the two passwords are not the same; try again");
 }
 
 int credentials_password(const char *file, const char *prompt, bool twice, struct buf *out)

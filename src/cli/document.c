@@ -13,7 +13,7 @@ static const char *shown_name(const char *path)
 void document_print_warnings(const char *path, const struct docfile *file)
 {
     for (size_t i = 0; i < file->n_warnings; i++)
-        cli_complain(EXIT_DONE, "warning: %s: %s", shown_name(path), file->warnings[i]);
+        cli_error(EXIT_DONE, "warning: %s: %s", shown_name(path), file->warnings[i]);
 }
 
 /* Returns advice to append to a parse error, unless the error has its own. It says "at or before"
@@ -50,15 +50,15 @@ static int convert(const char *path, struct span text, struct buf *json)
     arena_open(&arena, json->alloc);
     struct docfile_options options = { .format = choose_format(path, text, &arena) };
     if (!names[options.format]) {
-        status = cli_complain(EXIT_USAGE,
-                              "%s: the format %s is not supported here, because all its values "
-                              "are text; use JSON, YAML or TOML",
-                              path, docfile_format_name(options.format));
+        status = cli_error(EXIT_USAGE,
+                           "%s: the format %s is not supported here, because all its values "
+                           "are text; use JSON, YAML or TOML",
+                           path, docfile_format_name(options.format));
     } else if (docfile_read(text, options, &arena, &file) == ERR_OK) {
         document_print_warnings(path, &file);
         jdoc_write(file.root, json);
     } else {
-        status = cli_complain(
+        status = cli_error(
             EXIT_USAGE, "%s is not %s: %s%s", shown_name(path), names[options.format],
             file.why ? terminal_escape(file.why) : "it has too many values", next_step(file.why));
     }

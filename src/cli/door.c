@@ -63,14 +63,14 @@ static int read_answer(const struct options *o, const char *method, struct buf *
     *out = NULL;
     if (status == EXIT_DONE && flags & PRINT_ANSWER)
         printf("%.*s\n", SPAN_ARG(answer));
-    else if (status == EXIT_DONE && answer.len && jsonr_read_exact(answer, out, why) != ERR_OK)
+    else if (status == EXIT_DONE && answer.len && jsonr_read_lossless(answer, out, why) != ERR_OK)
         status = cli_bad_response();
-    else if (status == EXIT_REFUSED && o->quiet && jsonr_read_exact(answer, out, why) != ERR_OK)
+    else if (status == EXIT_REFUSED && o->quiet && jsonr_read_lossless(answer, out, why) != ERR_OK)
         *out = NULL;
     if (c && flags & REPORT_UNCERTAIN && client_write_is_uncertain(c, status))
-        status = cli_complain(EXIT_UNREACHABLE,
-                              "there was no definite response, so the changes may have been "
-                              "applied; check with --dry-run and confman batch list");
+        status = cli_error(EXIT_UNREACHABLE,
+                           "there was no definite response, so the changes may have been "
+                           "applied; check with --dry-run and confman batch list");
     if (c)
         client_close(c);
     return status;
@@ -80,7 +80,7 @@ void note_filtered_list(void)
 {
     static bool noted; /* Every page of a list has the mark. */
     if (!noted)
-        cli_complain(EXIT_DONE, "this list has only the items that you are permitted to read");
+        cli_error(EXIT_DONE, "this list has only the items that you are permitted to read");
     noted = true;
 }
 
@@ -109,10 +109,10 @@ json_t *door_try(const struct options *o, const char *method, struct buf *path, 
 {
     json_t *answer;
     struct options quiet = *o;
-    bool hushed = cli_hush(true);
+    bool hushed = cli_mute_errors(true);
     quiet.quiet = true;
     int status = door_read(&quiet, method, path, body, &answer);
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     if (status == EXIT_DONE)
         return answer;
     json_decref(answer);
@@ -124,13 +124,13 @@ bool door_is_missing(const struct options *o, struct buf *path)
     struct options quiet = *o;
     struct span answer;
     struct client *c;
-    bool hushed = cli_hush(true);
+    bool hushed = cli_mute_errors(true);
     quiet.quiet = true;
     bool missing = request(&quiet, "GET", path, SPAN_NONE, &c, &answer) == EXIT_REFUSED &&
                    client_http_status(c) == 404;
     if (c)
         client_close(c);
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     return missing;
 }
 
@@ -142,8 +142,7 @@ void door_warn_if_missing(const struct options *o, const char *collection, const
     buf_text(&path, collection);
     path_add(&path, name, "");
     if (door_is_missing(o, &path))
-        cli_complain(EXIT_DONE, "warning: there is no %s %s; see confman %s list", kind, name,
-                     kind);
+        cli_error(EXIT_DONE, "warning: there is no %s %s; see confman %s list", kind, name, kind);
     buf_close(&path);
 }
 
@@ -152,18 +151,18 @@ int door_file(const char *name, struct buf *out)
     size_t n;
     FILE *f = strcmp(name, "-") == 0 ? stdin : fopen(name, "rb");
     if (!f)
-        return cli_complain(EXIT_USAGE, "%s cannot be read: %s; check the path", name,
-                            strerror(errno));
+        return cli_error(EXIT_USAGE, "%s cannot be read: %s; check the path", name,
+                         strerror(errno));
     while (out->len <= DOOR_FILE_MAX && (n = fread(buf_room(out, 65536), 1, 65536, f)) > 0)
         out->len += n;
     int error = ferror(f) ? errno : 0;
     if (f != stdin)
         fclose(f);
     if (error)
-        return cli_complain(EXIT_USAGE, "%s cannot be read: %s; check the path", name,
-                            strerror(error));
+        return cli_error(EXIT_USAGE, "%s cannot be read: %s; check the path", name,
+                         strerror(error));
     return out->len > DOOR_FILE_MAX
-               ? cli_complain(EXIT_USAGE, "%s is longer than 64 MiB; split it", name)
+               ? cli_error(EXIT_USAGE, "%s is longer than 64 MiB; split it", name)
                : EXIT_DONE;
 }
 
@@ -173,7 +172,7 @@ void door_print(const json_t *value, bool lines)
     buf_open(&compact, &cli_heap);
     buf_open(&b, &cli_heap);
     if (value)
-        jsonr_write_exact(value, &compact);
+        jsonr_write_lossless(value, &compact);
     if (lines)
         jsonw_indent(buf_all(&compact), 2, &b);
     const struct buf *text = lines ? &b : &compact;

@@ -40,7 +40,7 @@ static inline int drive_parse(const struct cli_command *c, const char *line, str
     while (argv[argc])
         argv[++argc] = strtok_r(NULL, " ", &rest);
     drive_capture(stderr);
-    int status = options_read(c, argc, argv, out);
+    int status = options_parse(c, argc, argv, out);
     drive_release(stderr);
     return status;
 }

@@ -22,7 +22,7 @@ static struct {
     bool confirming;               /* The report is for the confirmation, not for --dry-run. */
     bool reported;
     char detail[DETAIL_BYTES];
-    char *description; /* set by dry_run_describe, or NULL */
+    char *description; /* set by dry_run_set_description, or NULL */
     json_t *changes;
 } state;
 
@@ -55,12 +55,12 @@ static bool has_dry_run_field(struct span body)
 {
     char why[JSONR_WHY_MAX];
     json_t *json = NULL;
-    bool has = jsonr_read_exact(body, &json, why) == ERR_OK && jsonr_get_bool(json, "dry_run");
+    bool has = jsonr_read_lossless(body, &json, why) == ERR_OK && jsonr_get_bool(json, "dry_run");
     json_decref(json);
     return has;
 }
 
-enum dry_run_action dry_run_http_action(const char *method, const char *path, struct span body)
+enum dry_run_action dry_run_classify_http(const char *method, const char *path, struct span body)
 {
     /* Routes on which every server release supports ?dry_run and responds with the changes. */
     static const char *const with_changes[] = { "/v1/config/", "/v1/schemas/", "/v1/guards/",
@@ -82,7 +82,7 @@ enum dry_run_action dry_run_http_action(const char *method, const char *path, st
     return DRY_RUN_PREFIX;
 }
 
-enum dry_run_action dry_run_grpc_action(const char *path, const struct span *request)
+enum dry_run_action dry_run_classify_grpc(const char *path, const struct span *request)
 {
     const char *method = strrchr(path, '/') + 1;
     bool reads = word_is_listed("Authenticate Range Status MemberList LeaseTimeToLive", method);
@@ -92,13 +92,13 @@ enum dry_run_action dry_run_grpc_action(const char *path, const struct span *req
 
 /* ---- the report ---- */
 
-void dry_run_show_changes(json_t *changes)
+void dry_run_add_diff(json_t *changes)
 {
     CHECK(state.options && !state.changes);
     state.changes = changes;
 }
 
-void dry_run_detail(const char *format, ...)
+void dry_run_add_detail(const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -106,7 +106,7 @@ void dry_run_detail(const char *format, ...)
     va_end(args);
 }
 
-void dry_run_describe(const char *format, ...)
+void dry_run_set_description(const char *format, ...)
 {
     va_list args;
     CHECK(state.options && !state.description);
@@ -174,7 +174,7 @@ static void print_as_json(const char *would, const char *unchecked, json_t *resp
     if (response) {
         struct buf text;
         buf_open(&text, &cli_heap);
-        jsonr_write_exact(response, &text);
+        jsonr_write_lossless(response, &text);
         jsonw_name(&w, "response");
         jsonw_raw(&w, buf_all(&text));
         buf_close(&text);
@@ -209,7 +209,7 @@ static int report(const char *unchecked, json_t *changes)
     buf_close(&b);
     state.reported = true;
     /* Suppress further messages, because the verb handles EXIT_DRY_RUN as an error. */
-    cli_hush(true);
+    cli_mute_errors(true);
     return EXIT_DRY_RUN;
 }
 
@@ -222,14 +222,14 @@ int dry_run_report_response(struct span json)
 {
     char why[JSONR_WHY_MAX];
     json_t *response = NULL;
-    if (json.len && jsonr_read_exact(json, &response, why) != ERR_OK)
-        return cli_complain(EXIT_UNREACHABLE, "the response to the dry run cannot be decoded");
+    if (json.len && jsonr_read_lossless(json, &response, why) != ERR_OK)
+        return cli_error(EXIT_UNREACHABLE, "the response to the dry run cannot be decoded");
     /* If the request has nothing to write, the server sends its normal response, without
      * "dry_run". */
     bool checked = jsonr_get_bool(response, "dry_run");
     const json_t *unchecked = checked ? json_object_get(response, "unchecked") : NULL;
     if (checked && jsonr_get_string(response, "detail")[0])
-        dry_run_detail("%s", jsonr_get_string(response, "detail"));
+        dry_run_add_detail("%s", jsonr_get_string(response, "detail"));
     bool has_changes = checked && json_object_size(response) > 1 && !unchecked &&
                        !json_object_get(response, "detail");
     int status = report(json_string_value(unchecked), has_changes ? response : NULL);
@@ -252,7 +252,7 @@ static int run_dry(const struct options *o, struct arena *arena, bool confirming
     state.changes = NULL;
     free(state.description);
     state.description = NULL;
-    cli_hush(false);
+    cli_mute_errors(false);
     return state.reported ? EXIT_DRY_RUN : status;
 }
 
@@ -266,7 +266,7 @@ static bool destroys(const struct options *o)
     return v->effect == VERB_DESTROYS || (v->destroys_if && v->destroys_if(o));
 }
 
-bool dry_run_should_confirm(const struct options *o)
+bool cli_needs_confirmation(const struct options *o)
 {
     return !o->dry_run && !o->yes && isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
 }
@@ -282,10 +282,10 @@ static int read_confirmation(void)
     answer[strcspn(answer, "\r\n")] = 0;
     if (strcasecmp(answer, "y") == 0 || strcasecmp(answer, "yes") == 0)
         return EXIT_DONE;
-    return cli_complain(EXIT_REFUSED, "cancelled; nothing was changed");
+    return cli_error(EXIT_REFUSED, "cancelled; nothing was changed");
 }
 
-int dry_run_confirm(const struct options *o)
+int cli_prompt_confirmation(const struct options *o)
 {
     fprintf(stderr, "%s Continue %s %s? [y/N] ",
             o->verb->risk ? o->verb->risk : "This cannot be undone.",
@@ -294,8 +294,8 @@ int dry_run_confirm(const struct options *o)
     return read_confirmation();
 }
 
-int dry_run_confirm_file(const struct options *o, const char *path, const char *kind,
-                         bool (*is_kind)(struct span start))
+int cli_confirm_file_overwrite(const struct options *o, const char *path, const char *kind,
+                               bool (*is_kind)(struct span start))
 {
     uint8_t start[FILE_START_BYTES];
     struct stat s;
@@ -303,8 +303,8 @@ int dry_run_confirm_file(const struct options *o, const char *path, const char *
         return EXIT_DONE;
     /* Refuse a device or pipe, because renaming the new file into place would replace it. */
     if (!S_ISREG(s.st_mode))
-        return cli_complain(EXIT_REFUSED, "%s is not a regular file; name a file to write", path);
-    if (!s.st_size || !dry_run_should_confirm(o))
+        return cli_error(EXIT_REFUSED, "%s is not a regular file; name a file to write", path);
+    if (!s.st_size || !cli_needs_confirmation(o))
         return EXIT_DONE;
     FILE *f = fopen(path, "rb");
     size_t n = f ? fread(start, 1, sizeof(start), f) : 0;
@@ -317,9 +317,9 @@ int dry_run_confirm_file(const struct options *o, const char *path, const char *
     return read_confirmation();
 }
 
-int dry_run_dispatch(const struct options *o, struct arena *arena)
+int cli_run_or_dry_run_command(const struct options *o, struct arena *arena)
 {
-    bool asks = dry_run_should_confirm(o) && (o->verb->risk || destroys(o));
+    bool asks = cli_needs_confirmation(o) && (o->verb->risk || destroys(o));
     if (!o->dry_run && !asks)
         return o->verb->run(o, arena);
     /* A dry run also precedes the confirmation, so the user is not asked to confirm a request that
@@ -329,6 +329,6 @@ int dry_run_dispatch(const struct options *o, struct arena *arena)
         return status;
     if (o->dry_run)
         return EXIT_DONE;
-    status = dry_run_confirm(o);
+    status = cli_prompt_confirmation(o);
     return status == EXIT_DONE ? o->verb->run(o, arena) : status;
 }

@@ -17,7 +17,7 @@ enum { EXIT_DRY_RUN = 64 }; /* never the exit status of the process */
 
 /* Runs the subcommand, as a dry run or after a confirmation if one is needed. Returns the exit
  * status. */
-int dry_run_dispatch(const struct options *o, struct arena *arena);
+int cli_run_or_dry_run_command(const struct options *o, struct arena *arena);
 bool dry_run_is_active(void);
 
 /* ---- for the connection code ---- */
@@ -27,9 +27,9 @@ enum dry_run_action {
     DRY_RUN_QUERY,  /* add ?dry_run=true, which every release honors on this route */
     DRY_RUN_PREFIX, /* put DRY_RUN_PATH_PREFIX before the path */
 };
-enum dry_run_action dry_run_http_action(const char *method, const char *path, struct span body);
+enum dry_run_action dry_run_classify_http(const char *method, const char *path, struct span body);
 /* request is NULL for a stream. */
-enum dry_run_action dry_run_grpc_action(const char *path, const struct span *request);
+enum dry_run_action dry_run_classify_grpc(const char *path, const struct span *request);
 
 /* dry_run_report_response and dry_run_report print what the command would do, and return
  * EXIT_DRY_RUN. */
@@ -39,21 +39,21 @@ int dry_run_report(const char *unchecked);
 
 /* ---- for verbs ---- */
 
-/* For a subcommand that sets cli_verb.confirms. If dry_run_should_confirm returns true, the
- * subcommand must print what it would destroy to standard error, and call dry_run_confirm. That
- * returns EXIT_DONE if the user agrees. */
-bool dry_run_should_confirm(const struct options *o);
-int dry_run_confirm(const struct options *o);
+/* For a subcommand that sets cli_verb.confirms. If cli_needs_confirmation returns true, the
+ * subcommand must print what it would destroy to standard error, and call cli_prompt_confirmation.
+ * That returns EXIT_DONE if the user agrees. */
+bool cli_needs_confirmation(const struct options *o);
+int cli_prompt_confirmation(const struct options *o);
 /* Returns EXIT_DONE if the subcommand, which must set cli_verb.confirms, may write the file. On a
  * terminal, asks before replacing a file that is_kind does not recognize. `kind` describes the
  * expected content, such as "a backup". */
-int dry_run_confirm_file(const struct options *o, const char *path, const char *kind,
-                         bool (*is_kind)(struct span start));
+int cli_confirm_file_overwrite(const struct options *o, const char *path, const char *kind,
+                               bool (*is_kind)(struct span start));
 /* Adds a diff to the dry run's report, for a route that does not return one. Steals the reference
  * to `changes`. */
-void dry_run_show_changes(json_t *changes);
+void dry_run_add_diff(json_t *changes);
 /* Replaces the subcommand's fixed description (cli_verb.would) in the dry run's report. Use it if
  * the effect depends on options or data. */
-void dry_run_describe(const char *format, ...) __attribute__((format(printf, 1, 2)));
+void dry_run_set_description(const char *format, ...) __attribute__((format(printf, 1, 2)));
 /* Adds a line about the present state to the report, such as the number of keys. */
-void dry_run_detail(const char *format, ...) __attribute__((format(printf, 1, 2)));
+void dry_run_add_detail(const char *format, ...) __attribute__((format(printf, 1, 2)));

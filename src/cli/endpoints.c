@@ -79,7 +79,7 @@ bool endpoints_are_local(const char *list)
     return true;
 }
 
-bool endpoints_have_user_information(const char *list)
+bool endpoints_have_url_credentials(const char *list)
 {
     for (size_t len; *list; list += len + (list[len] != 0)) {
         len = strcspn(list, ",;");
@@ -90,24 +90,24 @@ bool endpoints_have_user_information(const char *list)
     return false;
 }
 
-int endpoint_check(const char *one, const char *origin)
+int endpoint_validate(const char *one, const char *origin)
 {
     char with_port[TCP_ADDRESS_MAX + 8];
     struct tcp_address a;
     if (strncmp(one, "unix", 4) != 0 && strchr(one, '@'))
-        return cli_complain(EXIT_USAGE, "an endpoint must not contain a user or a password: use "
-                                        "--user or `confman login`");
+        return cli_error(EXIT_USAGE, "an endpoint must not contain a user or a password: use "
+                                     "--user or `confman login`");
     if (tcp_parse(one, &a, NULL) == ERR_OK)
         return EXIT_DONE;
     snprintf(with_port, sizeof(with_port), "%s:2379", one);
     if (one[0] && tcp_parse(with_port, &a, NULL) == ERR_OK && a.port[0] && !strchr(a.host, '/'))
-        return cli_complain(EXIT_USAGE, "%s: \"%s\" has no port; write HOST:PORT, such as %s",
-                            origin, one, with_port);
-    return cli_complain(EXIT_USAGE, "%s: \"%s\" is not HOST:PORT, https://HOST:PORT or unix:PATH",
-                        origin, one);
+        return cli_error(EXIT_USAGE, "%s: \"%s\" has no port; write HOST:PORT, such as %s", origin,
+                         one, with_port);
+    return cli_error(EXIT_USAGE, "%s: \"%s\" is not HOST:PORT, https://HOST:PORT or unix:PATH",
+                     origin, one);
 }
 
-int endpoints_check(const char *list, const char *origin)
+int endpoints_validate(const char *list, const char *origin)
 {
     char one[TCP_ADDRESS_MAX];
     struct tcp_address a;
@@ -115,7 +115,7 @@ int endpoints_check(const char *list, const char *origin)
         if (tcp_parse(one, &a, NULL) == ERR_OK)
             return EXIT_DONE;
     endpoints_next(&list, one);
-    return endpoint_check(one, origin);
+    return endpoint_validate(one, origin);
 }
 
 bool endpoint_is_first_failure(const char *endpoint)
@@ -128,7 +128,7 @@ bool endpoint_is_first_failure(const char *endpoint)
     return true;
 }
 
-const char *endpoint_skip_in_error(const char *why, const char *endpoint)
+const char *endpoint_strip_from_error(const char *why, const char *endpoint)
 {
     const char *end = strstr(why, ": ");
     return end && memmem(endpoint, strlen(endpoint), why, (size_t)(end - why)) ? end + 2 : why;

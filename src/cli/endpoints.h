@@ -20,18 +20,18 @@ bool endpoints_use_tls(const char *list); /* some address is https:// or unixs: 
  * machine. */
 bool endpoints_are_local(const char *list);
 /* True if an endpoint in the list has an "@", other than in the path of a Unix socket. */
-bool endpoints_have_user_information(const char *list);
+bool endpoints_have_url_credentials(const char *list);
 
 /* Returns an error message of tcp_connect without its leading address, if that only repeats the
  * endpoint. */
-const char *endpoint_skip_in_error(const char *why, const char *endpoint);
+const char *endpoint_strip_from_error(const char *why, const char *endpoint);
 /* True the first time that this endpoint fails. A command may connect several times, but reports
  * each failed endpoint only once. */
 bool endpoint_is_first_failure(const char *endpoint);
 
 /* Prints an error and returns EXIT_USAGE if the address is malformed. `origin` says where it was
  * given, such as "--endpoint". */
-int endpoint_check(const char *one, const char *origin);
+int endpoint_validate(const char *one, const char *origin);
 /* Prints an error and returns EXIT_USAGE if the list has no usable address. If only some are
  * malformed, the client reports and skips them later. */
-int endpoints_check(const char *list, const char *origin);
+int endpoints_validate(const char *list, const char *origin);

@@ -47,7 +47,7 @@ static void print_row(const char *name, const char *text, size_t column)
 
 /* ---- all commands ---- */
 
-void help_overview(const struct cli_command *const *all)
+void help_print_overview(const struct cli_command *const *all)
 {
     static const char *const headings[] = {
         [GROUP_CONFIGS] = "Configs",       [GROUP_FEATURES] = "Flags, secrets, services",
@@ -168,7 +168,7 @@ static void print_globals(const struct selection *s)
         const struct cli_option *option = cli_globals.options[i];
         bool used = false;
         for (int k = 0; k < s->n; k++)
-            used = used || (verb_uses_global(s->verbs[k], option->name) &&
+            used = used || (verb_uses_global_option(s->verbs[k], option->name) &&
                             verb_find_option(s->verbs[k], option->name) < 0);
         if (used)
             print_option(option, option->text);
@@ -186,7 +186,7 @@ static void print_title(const struct cli_command *c, const char *usage, const ch
     putchar('\n');
 }
 
-void help_command(const struct cli_command *c, const char *const *words, int n)
+void help_print_command(const struct cli_command *c, const char *const *words, int n)
 {
     if (!c->verbs) {
         print_title(c, "", c->summary);
@@ -269,7 +269,7 @@ static void page_command(const struct cli_command *c)
     each_option(&s, page_option);
 }
 
-void help_markdown(const struct cli_command *const *all)
+void help_print_markdown(const struct cli_command *const *all)
 {
     puts("# Command line\n\n"
          "Generated from the tables in `src/cli/cmd` by `make docs`.\n\n"
@@ -319,7 +319,7 @@ static void man_entry(const char *command, const char *usage, const char *text)
     printf(".\n");
 }
 
-void help_man(const struct cli_command *const *all)
+void help_print_man(const struct cli_command *const *all)
 {
     printf(".SH COMMANDS\nEach lists its options with \\fB\\-\\-help\\fR.\n");
     for (; *all; all++)
@@ -329,14 +329,14 @@ void help_man(const struct cli_command *const *all)
 
 /* ---- the tables, for tests ---- */
 
-void help_tables(const struct cli_command *const *all)
+void help_print_commands_tsv(const struct cli_command *const *all)
 {
     static const char *const effects[] = { "reads", "writes", "destroys" };
     for (; *all; all++)
         for (const struct cli_verb *v = (*all)->verbs; v && v->usage; v++) {
             printf("%s%s%.*s\t%s\t%d\t%d\t", (*all)->name, verb_name_length(v) ? " " : "",
                    verb_name_length(v), v->usage, effects[v->effect],
-                   verb_uses_global(v, "dry-run"), verb_uses_global(v, "yes"));
+                   verb_uses_global_option(v, "dry-run"), verb_uses_global_option(v, "yes"));
             for (int i = 0; i < VERB_OPTIONS_MAX && v->options[i]; i++)
                 printf(" %s%s", v->options[i]->name, v->options[i]->value ? "=" : "");
             putchar('\n');

@@ -28,11 +28,11 @@ static const struct {
       "is used only for the endpoints that confman context list shows" },
 };
 
-void cli_hint(const char *said)
+void cli_print_error_hint(const char *said)
 {
     for (size_t i = 0; i < sizeof(hints) / sizeof(hints[0]); i++) {
         if (strstr(said, hints[i].said)) {
-            cli_complain(EXIT_DONE, "%s", hints[i].hint);
+            cli_error(EXIT_DONE, "%s", hints[i].hint);
             return;
         }
     }
@@ -41,12 +41,12 @@ void cli_hint(const char *said)
 /* Prints hints for a failed `confman join`, which may have been given the wrong port. A member's
  * peer port requires a certificate, and may reset the connection without a message. Its metrics
  * port has no TLS. */
-void cli_hint_for_join(const char *said)
+void cli_print_join_error_hint(const char *said)
 {
     if (!said[0] || strstr(said, "certificate required") || strstr(said, "wrong version number") ||
         strstr(said, "during the handshake"))
-        cli_complain(EXIT_DONE, "this may be a member's peer or metrics port; --server needs a "
-                                "client address, by default with port 2379");
+        cli_error(EXIT_DONE, "this may be a member's peer or metrics port; --server needs a "
+                             "client address, by default with port 2379");
     if (!said[0] || strstr(said, "certificate required"))
-        cli_complain(EXIT_DONE, "if the members require client certificates, add --cert and --key");
+        cli_error(EXIT_DONE, "if the members require client certificates, add --cert and --key");
 }

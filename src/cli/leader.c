@@ -28,7 +28,7 @@ static void read_within(const struct options *o, const char *endpoint, int64_t t
                              .timeout_ms = timeout_ms,
                              .quiet = true };
     struct span answer = SPAN("");
-    bool hushed = cli_hush(true);
+    bool hushed = cli_mute_errors(true);
     struct client *c = client_open(&probe);
     page[0] = 0;
     if (c) {
@@ -36,15 +36,16 @@ static void read_within(const struct options *o, const char *endpoint, int64_t t
         snprintf(page, READINESS_BYTES_MAX, "%.*s", SPAN_ARG(answer));
         client_close(c);
     }
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
 }
 
-void readiness_read(const struct options *o, const char *endpoint, char page[READINESS_BYTES_MAX])
+void readiness_fetch_page(const struct options *o, const char *endpoint,
+                          char page[READINESS_BYTES_MAX])
 {
     read_within(o, endpoint, readiness_timeout_ms(o), page);
 }
 
-bool readiness_lacks_leader(const char *page)
+bool readiness_reports_no_leader(const char *page)
 {
     return strstr(page, "\nleader: 0\n") != NULL;
 }
@@ -62,7 +63,7 @@ static bool is_reported_by_named_endpoint(const struct options *o, struct span i
 {
     char one[TCP_ADDRESS_MAX], page[READINESS_BYTES_MAX];
     for (const char *rest = o->named_endpoint; endpoints_next(&rest, one);) {
-        readiness_read(o, one, page);
+        readiness_fetch_page(o, one, page);
         if (span_equal(find_cluster_id(page), id))
             return true;
     }
@@ -71,7 +72,7 @@ static bool is_reported_by_named_endpoint(const struct options *o, struct span i
 
 /* Compares cluster IDs. Verifying the certificate is not enough, because a test copy or a restored
  * cluster has the same CA. */
-bool readiness_confirms_cluster(const struct options *o, const char *endpoint, char *why)
+bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoint, char *why)
 {
     char page[READINESS_BYTES_MAX];
     if (!o->failover || !o->context || !o->context->cluster ||
@@ -93,7 +94,7 @@ bool readiness_confirms_cluster(const struct options *o, const char *endpoint, c
 
 static bool names_leader(const char *page)
 {
-    return strstr(page, "\nleader: ") && !readiness_lacks_leader(page);
+    return strstr(page, "\nleader: ") && !readiness_reports_no_leader(page);
 }
 
 static bool is_not_ready(const char *page)
@@ -118,8 +119,8 @@ static enum probe_result probe_member(const struct options *o, const char *endpo
         return PROBE_SILENT;
     if (start < passed.until_ms && strcmp(passed.endpoint, endpoint) == 0)
         return PROBE_PASSED;
-    readiness_read(o, endpoint, page);
-    if (readiness_lacks_leader(page))
+    readiness_fetch_page(o, endpoint, page);
+    if (readiness_reports_no_leader(page))
         return PROBE_NO_LEADER;
     if (is_not_ready(page))
         return PROBE_NOT_READY;
@@ -134,12 +135,12 @@ static enum probe_result probe_member(const struct options *o, const char *endpo
     return PROBE_PASSED;
 }
 
-bool leader_is_missing_at(const struct options *o, const char *endpoint)
+bool endpoint_reports_no_leader(const struct options *o, const char *endpoint)
 {
     return probe_member(o, endpoint) == PROBE_NO_LEADER;
 }
 
-enum err leader_check_member(const struct options *o, const char *endpoint)
+enum err endpoint_check_readiness(const struct options *o, const char *endpoint)
 {
     enum probe_result r = probe_member(o, endpoint);
     return r == PROBE_NO_LEADER ? ERR_NO_LEADER : r == PROBE_NOT_READY ? ERR_UNHEALTHY : ERR_OK;
@@ -164,7 +165,7 @@ static bool is_slow_with_leader(const struct options *o, const char *endpoint)
     return last.has_leader;
 }
 
-bool leader_skip_silent_endpoint(const struct options *o, const char **list,
+bool endpoints_skip_unresponsive(const struct options *o, const char **list,
                                  char one[TCP_ADDRESS_MAX])
 {
     char page[READINESS_BYTES_MAX] = "", next[TCP_ADDRESS_MAX], other[TCP_ADDRESS_MAX];
@@ -172,7 +173,7 @@ bool leader_skip_silent_endpoint(const struct options *o, const char **list,
     if (!**list || probe_member(o, one) != PROBE_SILENT)
         return false;
     for (const char *rest = *list; !names_leader(page) && endpoints_next(&rest, next);) {
-        readiness_read(o, next, page);
+        readiness_fetch_page(o, next, page);
         if (names_leader(page) || (page[0] && !after_other)) {
             memcpy(other, next, sizeof(next));
             after_other = rest;
@@ -180,19 +181,19 @@ bool leader_skip_silent_endpoint(const struct options *o, const char **list,
     }
     if (!after_other || (!names_leader(page) && is_slow_with_leader(o, one)))
         return false;
-    if (!cli_is_hushed() && endpoint_is_first_failure(one))
-        cli_complain(EXIT_DONE, "%s: this member does not answer; using %s", one, other);
+    if (!cli_errors_are_muted() && endpoint_is_first_failure(one))
+        cli_error(EXIT_DONE, "%s: this member does not answer; using %s", one, other);
     memcpy(one, other, sizeof(other));
     *list = after_other;
     return true;
 }
 
-bool leader_find_endpoint(const struct options *o, enum err reason, const char **list,
-                          char one[TCP_ADDRESS_MAX])
+bool endpoints_find_one_with_leader(const struct options *o, enum err reason, const char **list,
+                                    char one[TCP_ADDRESS_MAX])
 {
     char page[READINESS_BYTES_MAX];
     for (const char *rest = *list; endpoints_next(&rest, one);) {
-        readiness_read(o, one, page);
+        readiness_fetch_page(o, one, page);
         if (names_leader(page) && (reason == ERR_NO_LEADER || !is_not_ready(page))) {
             *list = rest;
             return true;
@@ -203,7 +204,7 @@ bool leader_find_endpoint(const struct options *o, enum err reason, const char *
 
 /* Only KV, Lease and Auth calls are safe to retry, because they make at most one proposal. A
  * membership change or a lock can fail after an earlier attempt or step was proposed. */
-enum err leader_refused_grpc(const char *path, struct span status_text)
+enum err grpc_retryable_error(const char *path, struct span status_text)
 {
     if (!strstr(path, "/etcdserverpb.KV/") && !strstr(path, "/etcdserverpb.Lease/") &&
         !strstr(path, "/etcdserverpb.Auth/"))
@@ -215,7 +216,7 @@ enum err leader_refused_grpc(const char *path, struct span status_text)
 
 /* Only a GET is safe to retry. A REST write may consist of several proposals, of which only the
  * last was refused. */
-enum err leader_refused_http(const char *method, int status, struct span body)
+enum err http_retryable_error(const char *method, int status, struct span body)
 {
     char why[JSONR_WHY_MAX];
     json_t *problem = NULL;
@@ -228,7 +229,7 @@ enum err leader_refused_http(const char *method, int status, struct span body)
 
 /* Status 501 and 507 mean that nothing was written. So does a 503 from confman, unless it reports
  * that the leader was lost. After any other 5xx, such as a gateway's, the outcome is unknown. */
-bool leader_may_commit_http(int status, struct span body)
+bool cli_write_may_have_committed(int status, struct span body)
 {
     char why[JSONR_WHY_MAX];
     json_t *problem = NULL;

@@ -12,33 +12,34 @@ enum { READINESS_BYTES_MAX = 512 };
 
 /* Reads /health/ready, without a login and with a short timeout. The page is empty if the server
  * does not answer. */
-void readiness_read(const struct options *o, const char *endpoint, char page[READINESS_BYTES_MAX]);
+void readiness_fetch_page(const struct options *o, const char *endpoint,
+                          char page[READINESS_BYTES_MAX]);
 int readiness_timeout_ms(const struct options *o);
-bool readiness_lacks_leader(const char *page);
+bool readiness_reports_no_leader(const char *page);
 /* Checks that a failover address stored in the context still belongs to the context's cluster. If
  * it cannot confirm that, returns false with a reason of up to TCP_WHY_MAX bytes. Other endpoints
  * always pass. */
-bool readiness_confirms_cluster(const struct options *o, const char *endpoint, char *why);
+bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoint, char *why);
 
 /* True if the member reports that it has no leader. False for etcd, and for a server that does not
  * answer. */
-bool leader_is_missing_at(const struct options *o, const char *endpoint);
+bool endpoint_reports_no_leader(const struct options *o, const char *endpoint);
 /* Returns ERR_NO_LEADER or ERR_UNHEALTHY (not ready) if the member reports that, else ERR_OK. */
-enum err leader_check_member(const struct options *o, const char *endpoint);
+enum err endpoint_check_readiness(const struct options *o, const char *endpoint);
 /* Fails over if a probe of the endpoint `one` times out. Replaces `one` with the first endpoint in
  * *list that has a leader, advances *list past it, and warns. If none has a leader, uses the first
  * that answers, unless `one` reports a leader within --timeout. Returns false if it changes
  * nothing. */
-bool leader_skip_silent_endpoint(const struct options *o, const char **list,
+bool endpoints_skip_unresponsive(const struct options *o, const char **list,
                                  char one[TCP_ADDRESS_MAX]);
 /* Copies the first endpoint in *list that has a leader to `one`, and advances *list past it.
  * Returns false if there is none. If `reason` is ERR_UNHEALTHY, the endpoint must also be ready. */
-bool leader_find_endpoint(const struct options *o, enum err reason, const char **list,
-                          char one[TCP_ADDRESS_MAX]);
+bool endpoints_find_one_with_leader(const struct options *o, enum err reason, const char **list,
+                                    char one[TCP_ADDRESS_MAX]);
 
 /* Both functions return ERR_NO_LEADER or ERR_UNHEALTHY if the response has that error and the
  * request certainly had no effect. Otherwise they return ERR_OK. */
-enum err leader_refused_grpc(const char *path, struct span status_text);
-enum err leader_refused_http(const char *method, int status, struct span body);
+enum err grpc_retryable_error(const char *path, struct span status_text);
+enum err http_retryable_error(const char *method, int status, struct span body);
 /* True if a REST write with this error response may still be committed, or has been. */
-bool leader_may_commit_http(int status, struct span body);
+bool cli_write_may_have_committed(int status, struct span body);

@@ -20,7 +20,7 @@ static int read_sessions(struct user_file *f, bool to_change, struct arena *aren
 {
     struct span text = SPAN_NONE;
     *out = NULL;
-    user_file_find(f, "sessions", "CONFMAN_SESSIONS");
+    user_file_resolve_path(f, "sessions", "CONFMAN_SESSIONS");
     int status = to_change ? user_file_lock(f) : EXIT_DONE;
     if (status == EXIT_DONE)
         status = user_file_read(f, arena, &text);
@@ -55,14 +55,14 @@ static const char *find_token(const struct session_line *lines, const char *endp
     return common;
 }
 
-bool login_find(const struct options *o, const char *endpoints, struct buf *out)
+bool login_find_token(const struct options *o, const char *endpoints, struct buf *out)
 {
     const char *token = o->context ? o->context->token : NULL, *named = o->named_endpoint;
     bool tls = connection_forces_tls(o);
     struct session_line *lines = NULL;
     struct user_file file;
     struct arena arena;
-    if (!connection_trusts(o, endpoints))
+    if (!connection_trusts_endpoint(o, endpoints))
         return false;
     arena_open(&arena, &cli_heap);
     /* Do not fall back to the sessions file if a context is in use, because the login there may be
@@ -90,21 +90,21 @@ static int store_in_context(const struct context *used, const char *user, const 
     struct context *c = status == EXIT_DONE ? contexts_get(&all, used->name, arena) : NULL;
     if (c && strcmp(c->endpoint, used->endpoint) != 0) {
         status =
-            cli_complain(EXIT_REFUSED, "context \"%s\" was changed meanwhile; try again", c->name);
+            cli_error(EXIT_REFUSED, "context \"%s\" was changed meanwhile; try again", c->name);
     } else if (c) {
         if (c->cluster && members.cluster && members.cluster[0] &&
             strcmp(c->cluster, members.cluster) != 0)
-            cli_complain(EXIT_DONE,
-                         "warning: context %s now uses cluster %s instead of %s. This is expected "
-                         "after a restore or a recovery; check that its endpoints (%s) include no "
-                         "member of the old cluster",
-                         c->name, members.cluster, c->cluster, c->endpoint);
+            cli_error(EXIT_DONE,
+                      "warning: context %s now uses cluster %s instead of %s. This is expected "
+                      "after a restore or a recovery; check that its endpoints (%s) include no "
+                      "member of the old cluster",
+                      c->name, members.cluster, c->cluster, c->endpoint);
         c->token = token;
         c->login_is_renewable = user && c->user && c->password_file && strcmp(user, c->user) == 0;
         c->members = members.addresses && members.addresses[0] ? members.addresses : NULL;
         c->cluster = c->members ? members.cluster : NULL;
         status = contexts_put(&all, c) ? contexts_save(&all, arena)
-                                       : cli_complain(EXIT_REFUSED, "the token is not UTF-8");
+                                       : cli_error(EXIT_REFUSED, "the token is not UTF-8");
     }
     contexts_close(&all);
     return c ? status : EXIT_REFUSED;
@@ -146,14 +146,14 @@ static int store_in_sessions(const char *endpoints, const char *token, const cha
     return status;
 }
 
-int login_store(const struct options *o, const char *user, const char *token,
-                struct member_list members, struct arena *arena)
+int login_store_token(const struct options *o, const char *user, const char *token,
+                      struct member_list members, struct arena *arena)
 {
     return o->context ? store_in_context(o->context, user, token, members, arena)
                       : store_in_sessions(o->endpoint, token, members.addresses, arena);
 }
 
-int login_forget(const struct options *o, struct arena *arena)
+int login_delete_token(const struct options *o, struct arena *arena)
 {
     const struct context *c = o->context;
     if (!c)

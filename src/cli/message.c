@@ -9,21 +9,21 @@
 
 static bool hushed;
 
-bool cli_hush(bool hush)
+bool cli_mute_errors(bool hush)
 {
     bool before = hushed;
     hushed = hush;
     return before;
 }
 
-bool cli_is_hushed(void)
+bool cli_errors_are_muted(void)
 {
     return hushed;
 }
 
 static struct buf *recording;
 
-void cli_record(struct buf *copy)
+void cli_capture_errors(struct buf *copy)
 {
     recording = copy;
 }
@@ -50,17 +50,17 @@ void cli_print_detail(const char *format, ...)
 
 static const char *subject;
 
-void cli_about(const char *what)
+void cli_set_error_prefix(const char *what)
 {
     subject = what;
 }
 
-bool cli_has_subject(void)
+bool cli_has_error_prefix(void)
 {
     return subject != NULL;
 }
 
-int cli_complain(int status, const char *format, ...)
+int cli_error(int status, const char *format, ...)
 {
     va_list args;
     char *message, *line;
@@ -79,6 +79,6 @@ int cli_complain(int status, const char *format, ...)
 
 int cli_bad_response(void)
 {
-    return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
-                                          "--endpoint names a confman server");
+    return cli_error(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
+                                       "--endpoint names a confman server");
 }

@@ -25,7 +25,7 @@ static bool is_empty(const struct options *o, struct buf *path, const char *list
 
 /* ---- configs and flags ---- */
 
-bool missing_history(const struct options *o, const char *environment, const char *name)
+bool cli_key_has_no_history(const struct options *o, const char *environment, const char *name)
 {
     struct buf path;
     bool flag = is_about_flags(o);
@@ -37,7 +37,7 @@ bool missing_history(const struct options *o, const char *environment, const cha
     return is_empty(o, &path, "items");
 }
 
-bool missing_prefix(const struct options *o, const char *environment, const char *prefix)
+bool cli_prefix_has_no_keys(const struct options *o, const char *environment, const char *prefix)
 {
     struct buf path;
     bool flag = is_about_flags(o);
@@ -48,16 +48,16 @@ bool missing_prefix(const struct options *o, const char *environment, const char
     return is_empty(o, &path, flag ? "flags" : "items");
 }
 
-int missing_report_history(const struct options *o, int status, const char *name)
+int cli_report_no_history(const struct options *o, int status, const char *name)
 {
     const char *kind = is_about_flags(o) ? "flag" : "config";
     const char *environment = option_text(o, "environment");
-    return cli_complain(status,
-                        "%s%s %s has no history in environment %s; `confman %s list%s%s` shows the "
-                        "names, and where an inherited one comes from",
-                        status == EXIT_DONE ? "warning: " : "", kind, name,
-                        environment ? environment : "default", kind,
-                        environment ? " --environment " : "", environment ? environment : "");
+    return cli_error(status,
+                     "%s%s %s has no history in environment %s; `confman %s list%s%s` shows the "
+                     "names, and where an inherited one comes from",
+                     status == EXIT_DONE ? "warning: " : "", kind, name,
+                     environment ? environment : "default", kind,
+                     environment ? " --environment " : "", environment ? environment : "");
 }
 
 /* ---- environments ---- */
@@ -77,7 +77,7 @@ static bool has_flags(const struct options *o, const char *name)
     return has;
 }
 
-bool missing_note_wildcard(const char *name)
+bool cli_warn_if_literal_wildcard(const char *name)
 {
     const char *star = strchr(name, '*');
     if (star)
@@ -88,7 +88,7 @@ bool missing_note_wildcard(const char *name)
     return star != NULL;
 }
 
-bool missing_note_environment(const struct options *o, const char *name)
+bool cli_warn_if_unknown_environment(const struct options *o, const char *name)
 {
     struct buf path;
     const json_t *one;
@@ -133,15 +133,15 @@ static void explain_version(const struct options *o, const json_t *versions, lon
             found = one;
     }
     if (found && !jsonr_get_bool(found, "destroyed"))
-        cli_complain(EXIT_DONE,
-                     "version %lld of secret %s is deleted; `confman secret undelete %s --versions "
-                     "%lld%s%s` restores it",
-                     wanted, name, name, wanted, option, namespace);
+        cli_error(EXIT_DONE,
+                  "version %lld of secret %s is deleted; `confman secret undelete %s --versions "
+                  "%lld%s%s` restores it",
+                  wanted, name, name, wanted, option, namespace);
     else
-        cli_complain(EXIT_DONE,
-                     "secret %s exists, but its version %lld %s; `confman secret versions %s%s%s` "
-                     "lists its versions",
-                     name, wanted, found ? "is destroyed" : "does not", name, option, namespace);
+        cli_error(EXIT_DONE,
+                  "secret %s exists, but its version %lld %s; `confman secret versions %s%s%s` "
+                  "lists its versions",
+                  name, wanted, found ? "is destroyed" : "does not", name, option, namespace);
 }
 
 static bool explain_secret(const struct options *o)
@@ -170,13 +170,13 @@ static bool explain_secret(const struct options *o)
     return n > 0;
 }
 
-bool missing_explain(const struct options *o, enum err e)
+bool cli_explain_not_found(const struct options *o, enum err e)
 {
-    if (!o->verb || cli_is_hushed())
+    if (!o->verb || cli_errors_are_muted())
         return false;
     if (e == ERR_SECRET_NOT_FOUND && strcmp(o->of->name, "secret") == 0)
         return word_is_listed("get patch", o->args[0]) && explain_secret(o);
     return (e == ERR_CONFIG_NOT_FOUND || e == ERR_FLAG_NOT_FOUND) &&
            option_text_if_declared(o, "environment") &&
-           missing_note_environment(o, option_text(o, "environment"));
+           cli_warn_if_unknown_environment(o, option_text(o, "environment"));
 }

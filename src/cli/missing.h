@@ -6,16 +6,16 @@
 
 /* True if the environment has no history for the name, or nothing below the prefix. Both functions
  * look at flags for the command `flag`, and otherwise at configs. Inherited values do not count. */
-bool missing_history(const struct options *o, const char *environment, const char *name);
-bool missing_prefix(const struct options *o, const char *environment, const char *prefix);
+bool cli_key_has_no_history(const struct options *o, const char *environment, const char *name);
+bool cli_prefix_has_no_keys(const struct options *o, const char *environment, const char *prefix);
 /* Prints that the name has no history, as a warning if status is EXIT_DONE. Returns status. */
-int missing_report_history(const struct options *o, int status, const char *name);
+int cli_report_no_history(const struct options *o, int status, const char *name);
 
 /* Prints a note and returns true if there is no such environment. */
-bool missing_note_environment(const struct options *o, const char *name);
+bool cli_warn_if_unknown_environment(const struct options *o, const char *name);
 
 /* Prints a note and returns true if a key or prefix contains "*", which is not a wildcard. */
-bool missing_note_wildcard(const char *name);
+bool cli_warn_if_literal_wildcard(const char *name);
 
 /* Prints the cause of a "not found" error and the next step. Returns false if it knows none. */
-bool missing_explain(const struct options *o, enum err e);
+bool cli_explain_not_found(const struct options *o, enum err e);

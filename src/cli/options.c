@@ -32,7 +32,7 @@ static bool parse_duration(const char *text, int64_t unit, int64_t *out)
     size_t n = 0;
     for (; text[n] && n < sizeof(lower); n++)
         lower[n] = (char)tolower((unsigned char)text[n]);
-    return !text[n] && quantity_duration(span_of(lower, n), unit, out);
+    return !text[n] && quantity_parse_duration(span_of(lower, n), unit, out);
 }
 
 static bool parse_milliseconds(const char *text, int64_t *out)
@@ -68,7 +68,7 @@ bool option_parse(enum option_type type, const char *text, int64_t *number)
     if (options_number(text, number))
         return *number >= 0;
     if (type == OPTION_SIZE)
-        return quantity_size(span_text(text), number);
+        return quantity_parse_size(span_text(text), number);
     int64_t unit = type == OPTION_MINUTES ? QUANTITY_MINUTE : QUANTITY_SECOND;
     return type != OPTION_NUMBER && parse_duration(text, unit, number);
 }

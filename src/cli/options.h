@@ -24,7 +24,8 @@ struct options {
     char **command;                               /* what follows "--", or NULL; ends with NULL */
     struct option_value values[VERB_OPTIONS_MAX]; /* in the order of verb->options */
 
-    /* The global options. The parser sets what was typed, and connection_resolve the rest. */
+    /* The global options. The parser sets what was typed, and connection_resolve_options the
+     * rest. */
     const char *endpoint, *cacert, *cert, *key;
     const char *user, *password_file, *token;
     const char *session, *consistency;
@@ -36,11 +37,12 @@ struct options {
     const struct context *context; /* NULL if none applies */
     /* The endpoint that the user chose, under which the stored login is found. Keep it when copying
      * the options to contact another member of the same cluster. For another cluster, use
-     * connection_resolve_source. */
+     * connection_resolve_source_cluster. */
     const char *named_endpoint;
     /* The context's endpoints followed by its other members, or NULL. See connection_endpoints. */
     const char *failover;
-    bool is_source; /* The options are for a second cluster; see connection_resolve_source. */
+    /* The options are for a second cluster; see connection_resolve_source_cluster. */
+    bool is_source;
 
     bool quiet;   /* a refusal by the server is not printed */
     bool patient; /* a request may take minutes */
@@ -56,18 +58,18 @@ extern const struct cli_verb cli_globals;
 
 /* Parses the words that follow a command's name. Prints an error and returns EXIT_USAGE if they do
  * not fit its table. */
-int options_read(const struct cli_command *c, int argc, char **argv, struct options *out);
+int options_parse(const struct cli_command *c, int argc, char **argv, struct options *out);
 /* The number of words at the start that are global options or their values. */
-int options_count_leading(int argc, char **argv);
+int options_count_leading_globals(int argc, char **argv);
 /* Moves the command's name in front of the `leading` words of global options that precede it. */
-void move_command_first(char **argv, int leading);
+void argv_move_command_to_front(char **argv, int leading);
 /* The name of the option that a word such as --limit=3 or -e stands for, or NULL. The result is
  * valid until the next call. */
-const char *option_name_of(const char *word);
+const char *option_name_from_arg(const char *word);
 /* The name of the option in a word such as -eprod or -ojson, or NULL. */
-const char *option_with_attached_value(const char *word);
+const char *option_name_from_short_with_value(const char *word);
 /* The global option that a word such as -json or -env spells with one dash, or NULL. */
-const char *option_misspelled_global(const char *word);
+const char *option_find_single_dash_typo(const char *word);
 char option_letter(const char *name); /* returns the letter of an option's short form, or 0 */
 /* Finds an option by name, among the global options and those of all the command's verbs. Returns
  * NULL if there is none. */

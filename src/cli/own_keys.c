@@ -34,20 +34,20 @@ int count_keys(const struct options *o, struct span key, struct span end, struct
     if (client_expect(c, ERR_OK))
         status = EXIT_DONE;
     else if (status == EXIT_DONE && pb_range_response_decode(answer, arena, &r) != ERR_OK)
-        status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded");
+        status = cli_error(EXIT_UNREACHABLE, "the server's response cannot be decoded");
     *count = r.count;
     buf_close(&request);
     client_close(c);
     return status;
 }
 
-int report_key_count(const struct options *o, const struct pb_delete_range_request *m,
-                     struct arena *arena)
+int dry_run_add_key_count(const struct options *o, const struct pb_delete_range_request *m,
+                          struct arena *arena)
 {
     int64_t count = -1;
     int status = count_keys(o, m->key, m->range_end, arena, &count);
     if (count >= 0)
-        dry_run_detail("keys that match now: %lld", (long long)count);
+        dry_run_add_detail("keys that match now: %lld", (long long)count);
     return status;
 }
 
@@ -67,8 +67,8 @@ static int count_included(const struct options *o, const struct pb_delete_range_
     return count_keys(o, start, end, arena, count);
 }
 
-int own_keys_check(const struct options *o, const struct pb_delete_range_request *m,
-                   struct arena *arena)
+int reserved_keys_check_delete(const struct options *o, const struct pb_delete_range_request *m,
+                               struct arena *arena)
 {
     for (size_t i = 0; i < sizeof(protected_keys) / sizeof(*protected_keys); i++) {
         int64_t count;
@@ -76,16 +76,16 @@ int own_keys_check(const struct options *o, const struct pb_delete_range_request
         if (status != EXIT_DONE)
             return status;
         if (count > 0)
-            return cli_complain(EXIT_REFUSED,
-                                "del: the range includes %s (%s...); nothing was deleted. Narrow "
-                                "the range, or add --force to delete all of it",
-                                protected_keys[i].contents, protected_keys[i].prefix);
+            return cli_error(EXIT_REFUSED,
+                             "del: the range includes %s (%s...); nothing was deleted. Narrow "
+                             "the range, or add --force to delete all of it",
+                             protected_keys[i].contents, protected_keys[i].prefix);
     }
     return EXIT_DONE;
 }
 
-int own_keys_check_overwrite(const struct options *o, struct span key, struct span end,
-                             struct arena *arena)
+int reserved_keys_check_overwrite(const struct options *o, struct span key, struct span end,
+                                  struct arena *arena)
 {
     const struct pb_delete_range_request range = { .key = key, .range_end = end };
     for (size_t i = 0; i < sizeof(protected_keys) / sizeof(*protected_keys); i++) {
@@ -94,7 +94,7 @@ int own_keys_check_overwrite(const struct options *o, struct span key, struct sp
         if (status != EXIT_DONE)
             return status;
         if (count > 0)
-            return cli_complain(
+            return cli_error(
                 EXIT_REFUSED,
                 "--overwrite would replace or delete %s (%s...) at the target; nothing was "
                 "changed. Narrow the prefix, or restore a backup to copy a whole cluster",

@@ -5,5 +5,5 @@
 /* Fails if the range includes secrets, encryption keys or CAs on the server, even if it selects
  * them deliberately. Copies from another cluster could not be decrypted here. Returns an exit
  * status. */
-int own_keys_check_overwrite(const struct options *o, struct span key, struct span end,
-                             struct arena *arena);
+int reserved_keys_check_overwrite(const struct options *o, struct span key, struct span end,
+                                  struct arena *arena);

@@ -74,9 +74,9 @@ static int apply_globals(const struct options *g, struct options *out)
     out->yes = option_flag(g, "yes");
     out->json = output ? strcmp(output, "json") == 0 : option_flag(g, "json");
     if (output && !out->json && strcmp(output, "table") != 0)
-        return cli_complain(EXIT_USAGE, "--output must be table or json, not \"%s\"", output);
+        return cli_error(EXIT_USAGE, "--output must be table or json, not \"%s\"", output);
     if (option_flag(g, "json") && !out->json)
-        return cli_complain(EXIT_USAGE, "--json and --output table exclude each other");
+        return cli_error(EXIT_USAGE, "--json and --output table exclude each other");
     return EXIT_DONE;
 }
 
@@ -87,7 +87,7 @@ static const char *const short_forms[][2] = {
 };
 enum { SHORT_FORMS = sizeof(short_forms) / sizeof(short_forms[0]) };
 
-const char *option_name_of(const char *word)
+const char *option_name_from_arg(const char *word)
 {
     static char name[NAME_BYTES];
     size_t n = strcspn(word, "=");
@@ -135,24 +135,24 @@ static const char *find_long_option(const struct cli_verb *verb, const char *wor
     return n > 2 && strncmp(word + 1, "env", 3) == 0 ? "environment" : NULL;
 }
 
-const char *option_misspelled_global(const char *word)
+const char *option_find_single_dash_typo(const char *word)
 {
     return word[0] == '-' ? find_long_option(NULL, word) : NULL;
 }
 
-const char *option_with_attached_value(const char *word)
+const char *option_name_from_short_with_value(const char *word)
 {
     if (word[0] != '-' || !word[1] || !word[2] || word[2] == '=' || find_long_option(NULL, word))
         return NULL;
     return word[1] == 'o' ? "output" : word[1] == 'e' ? "environment" : NULL;
 }
 
-int options_count_leading(int argc, char **argv)
+int options_count_leading_globals(int argc, char **argv)
 {
     int n = 0;
     while (n < argc) {
-        const char *attached = option_with_attached_value(argv[n]);
-        const char *name = attached ? attached : option_name_of(argv[n]);
+        const char *attached = option_name_from_short_with_value(argv[n]);
+        const char *name = attached ? attached : option_name_from_arg(argv[n]);
         const struct cli_option *option = find_global(name);
         if (!option && !(name && strcmp(name, "environment") == 0))
             return n;
@@ -161,7 +161,7 @@ int options_count_leading(int argc, char **argv)
     return argc;
 }
 
-void move_command_first(char **argv, int leading)
+void argv_move_command_to_front(char **argv, int leading)
 {
     char *name = argv[leading];
     memmove(argv + 1, argv, (size_t)leading * sizeof(*argv));
@@ -195,10 +195,10 @@ static int unknown_option(const struct cli_command *c, const char *name)
         if (strncmp(names[i], name, strlen(name)) == 0) /* an abbreviation, such as --env */
             near = names[i];
     near = near ? near : nearest_word(name, names, n);
-    return near ? cli_complain(EXIT_USAGE, "%s: unknown option --%s; did you mean --%s?", c->name,
-                               name, near)
-                : cli_complain(EXIT_USAGE, "%s: unknown option --%s; see confman %s --help",
-                               c->name, name, c->name);
+    return near ? cli_error(EXIT_USAGE, "%s: unknown option --%s; did you mean --%s?", c->name,
+                            name, near)
+                : cli_error(EXIT_USAGE, "%s: unknown option --%s; see confman %s --help", c->name,
+                            name, c->name);
 }
 
 static int bad_value(const struct cli_option *option, const char *text)
@@ -213,12 +213,12 @@ static int bad_value(const struct cli_option *option, const char *text)
         [OPTION_SIZE] = "a size such as 1048576, 500MB or 2GiB",
     };
     if (option->value && strcmp(option->value, "REVISION") == 0)
-        return cli_complain(EXIT_USAGE,
-                            "--%s wants a revision such as 120, not \"%s\"; confman config history "
-                            "and confman flag history show the revision of each version",
-                            option->name, text);
-    return cli_complain(EXIT_USAGE, "--%s wants %s, not \"%s\"", option->name,
-                        examples[option->type], text);
+        return cli_error(EXIT_USAGE,
+                         "--%s wants a revision such as 120, not \"%s\"; confman config history "
+                         "and confman flag history show the revision of each version",
+                         option->name, text);
+    return cli_error(EXIT_USAGE, "--%s wants %s, not \"%s\"", option->name, examples[option->type],
+                     text);
 }
 
 /* Suggests a verb for an unknown word: a synonym if other tools use that word, or else the verb
@@ -273,16 +273,16 @@ static int unknown_verb(const struct options *o)
                  begun ? (int)strlen(v->usage) : verb_name_length(v), v->usage);
     }
     if (begun || !o->n_args)
-        return cli_complain(EXIT_USAGE, "%s: wants one of %s; see confman %s --help", name, list,
-                            name);
+        return cli_error(EXIT_USAGE, "%s: wants one of %s; see confman %s --help", name, list,
+                         name);
     if (suggest_command(o->of, o->args[0]))
-        return cli_complain(EXIT_USAGE, "%s: \"%s\" is not a verb; use confman %s", name,
-                            o->args[0], suggest_command(o->of, o->args[0]));
+        return cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; use confman %s", name, o->args[0],
+                         suggest_command(o->of, o->args[0]));
     const char *near = suggest_verb(o->args[0], known, n);
-    return near ? cli_complain(EXIT_USAGE, "%s: \"%s\" is not a verb; did you mean \"%s\"?", name,
-                               o->args[0], near)
-                : cli_complain(EXIT_USAGE, "%s: \"%s\" is none of %s; see confman %s --help", name,
-                               o->args[0], list, name);
+    return near ? cli_error(EXIT_USAGE, "%s: \"%s\" is not a verb; did you mean \"%s\"?", name,
+                            o->args[0], near)
+                : cli_error(EXIT_USAGE, "%s: \"%s\" is none of %s; see confman %s --help", name,
+                            o->args[0], list, name);
 }
 
 int cli_usage(const struct options *o)
@@ -292,18 +292,18 @@ int cli_usage(const struct options *o)
         return unknown_verb(o);
     const char *arguments = o->verb->usage + verb_name_length(o->verb), *name = title(o);
     arguments += *arguments == ' ';
-    verb_count_args(o->verb, &min, &max);
+    verb_get_arg_count_range(o->verb, &min, &max);
     if (!*arguments)
         arguments = "no arguments";
     if (o->n_args > max)
-        return cli_complain(EXIT_USAGE,
-                            "%s: wants %s; \"%s\" is one word too many. See confman help %s", name,
-                            arguments, o->args[max], name);
+        return cli_error(EXIT_USAGE,
+                         "%s: wants %s; \"%s\" is one word too many. See confman help %s", name,
+                         arguments, o->args[max], name);
     if (o->n_args > 0 && o->n_args == min - 1 && strchr(o->args[o->n_args - 1], '=') &&
         strstr(arguments, " VALUE"))
-        return cli_complain(EXIT_USAGE, "%s: wants %s as separate words; replace the = by a space",
-                            name, arguments);
-    return cli_complain(EXIT_USAGE, "%s: wants %s; see confman %s --help", name, arguments, name);
+        return cli_error(EXIT_USAGE, "%s: wants %s as separate words; replace the = by a space",
+                         name, arguments);
+    return cli_error(EXIT_USAGE, "%s: wants %s; see confman %s --help", name, arguments, name);
 }
 
 /* ---- splitting the words ---- */
@@ -328,8 +328,8 @@ static const char *take_word(struct parser *p)
 static int add_argument(struct options *o, const char *word)
 {
     if (o->n_args == VERB_ARGS_MAX)
-        return cli_complain(EXIT_USAGE, "%s: \"%s\" is one word too many; the limit is %d",
-                            title(o), word, VERB_ARGS_MAX);
+        return cli_error(EXIT_USAGE, "%s: \"%s\" is one word too many; the limit is %d", title(o),
+                         word, VERB_ARGS_MAX);
     o->args[o->n_args] = o->n_args ? word : command_resolve_alias(o->of, word);
     o->verb = command_find_verb(o->of, o->args, ++o->n_args);
     return EXIT_DONE;
@@ -340,25 +340,24 @@ static int add_argument(struct options *o, const char *word)
 static void warn_of_option_as_value(const struct options *o, const char *word,
                                     const struct cli_option *of)
 {
-    const char *name = option_name_of(word);
+    const char *name = option_name_from_arg(word);
     if (!name && word[0] == '-')
         name = find_long_option(o->verb, word);
     /* Do not print what follows -e or -o, because the word may be a password. */
     const char *hidden = name ? "" : "...";
     int shown = name ? (int)strcspn(word, "=") : 2;
-    name = name ? name : option_with_attached_value(word);
+    name = name ? name : option_name_from_short_with_value(word);
     const struct cli_option *meant = name ? option_lookup(o->of, name) : NULL;
     if (meant && of)
-        cli_complain(
-            EXIT_DONE,
-            "warning: %.*s%s is the value of --%s here, not the option --%s. To pass such a "
-            "value without a warning, write --%s=%s",
-            shown, word, hidden, of->name, meant->name, of->name, of->value);
+        cli_error(EXIT_DONE,
+                  "warning: %.*s%s is the value of --%s here, not the option --%s. To pass such a "
+                  "value without a warning, write --%s=%s",
+                  shown, word, hidden, of->name, meant->name, of->name, of->value);
     else if (meant)
-        cli_complain(EXIT_DONE,
-                     "warning: %.*s%s is the value here, not the option --%s. To pass such a value "
-                     "without a warning, put -- before it",
-                     shown, word, hidden, meant->name);
+        cli_error(EXIT_DONE,
+                  "warning: %.*s%s is the value here, not the option --%s. To pass such a value "
+                  "without a warning, put -- before it",
+                  shown, word, hidden, meant->name);
 }
 
 /* `attached` is the value if it is part of the option's word, or else NULL. */
@@ -372,23 +371,23 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
     if (attached)
         text = attached;
     else if (option->type != OPTION_FLAG && !p->left)
-        return cli_complain(EXIT_USAGE, "--%s wants %s", option->name, option->value);
+        return cli_error(EXIT_USAGE, "--%s wants %s", option->name, option->value);
     else if (option->type != OPTION_FLAG)
         text = take_word(p);
     /* Reject --dry-run as another option's value. It gets there if a script's variable for that
      * value is empty, and the command would then really write. */
     if (!attached &&
         (strcmp(text, "--dry-run") == 0 || span_starts(span_text(text), span_text("--dry-run="))))
-        return cli_complain(EXIT_USAGE,
-                            "--%s wants %s, but --dry-run follows it; nothing was done. If that is "
-                            "the value, write --%s=%s",
-                            option->name, option->value, option->name, text);
+        return cli_error(EXIT_USAGE,
+                         "--%s wants %s, but --dry-run follows it; nothing was done. If that is "
+                         "the value, write --%s=%s",
+                         option->name, option->value, option->name, text);
     if (!option_parse(option->type, text, &number))
         return bad_value(option, text);
     if (!attached)
         warn_of_option_as_value(p->out, text, option);
     if (p->n_typed == TYPED_MAX)
-        return cli_complain(EXIT_USAGE, "too many options; the limit is %d", TYPED_MAX);
+        return cli_error(EXIT_USAGE, "too many options; the limit is %d", TYPED_MAX);
     p->typed[p->n_typed++] = (struct typed){ option, text };
     if (option == find_global("help"))
         p->out->help = number != 0;
@@ -398,7 +397,7 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
 static int add_option(struct parser *p, const char *word)
 {
     const char *equals = strchr(word, '=');
-    return add_named_option(p, option_name_of(word), equals ? equals + 1 : NULL);
+    return add_named_option(p, option_name_from_arg(word), equals ? equals + 1 : NULL);
 }
 
 static const char *suggest_long_option(const struct options *o, const char *word)
@@ -414,14 +413,14 @@ static const char *suggest_long_option(const struct options *o, const char *word
 static int add_dashed_word(struct parser *p, const char *word)
 {
     const struct options *o = p->out;
-    const char *name = option_name_of(word);
+    const char *name = option_name_from_arg(word);
     bool known = name && option_lookup(o->of, name), help = strcmp(word, "-h") == 0;
     bool value_due = o->verb && verb_takes_value_at(o->verb, o->n_args);
     bool has_value =
         known && option_lookup(o->of, name)->value && !word[2] && p->left && p->words[0][0] != '-';
     if (help && value_due)
-        cli_complain(EXIT_DONE, "%s: nothing was done. To pass -h as a value, put -- before it",
-                     title(o));
+        cli_error(EXIT_DONE, "%s: nothing was done. To pass -h as a value, put -- before it",
+                  title(o));
     if (known && (!value_due || has_value || help))
         return add_option(p, word);
     if (value_due) {
@@ -430,15 +429,15 @@ static int add_dashed_word(struct parser *p, const char *word)
     }
     const char *meant = suggest_long_option(o, word);
     if (meant)
-        return cli_complain(EXIT_USAGE, "%s: unknown option %.*s; did you mean --%s?", title(o),
-                            (int)strcspn(word, "="), word, meant);
-    name = option_with_attached_value(word);
+        return cli_error(EXIT_USAGE, "%s: unknown option %.*s; did you mean --%s?", title(o),
+                         (int)strcspn(word, "="), word, meant);
+    name = option_name_from_short_with_value(word);
     if (name && option_lookup(o->of, name))
         return add_named_option(p, name, word + 2); /* -eprod */
-    return cli_complain(EXIT_USAGE,
-                        "%s: unknown option %s; see confman %s --help. To pass it as an argument, "
-                        "put -- before it",
-                        title(o), word, o->of->name);
+    return cli_error(EXIT_USAGE,
+                     "%s: unknown option %s; see confman %s --help. To pass it as an argument, "
+                     "put -- before it",
+                     title(o), word, o->of->name);
 }
 
 /* Handles all that follows "--". */
@@ -471,11 +470,10 @@ static int add_word(struct parser *p, const char *word)
 static int given_twice(const struct cli_option *option, const char *first, const char *second)
 {
     if (option->value && strstr(option->value, ",..."))
-        return cli_complain(EXIT_USAGE,
-                            "--%s is given twice; give it once, with commas: --%s %s,%s",
-                            option->name, option->name, first, second);
-    return cli_complain(EXIT_USAGE, "--%s is given twice with different values; give it once",
-                        option->name);
+        return cli_error(EXIT_USAGE, "--%s is given twice; give it once, with commas: --%s %s,%s",
+                         option->name, option->name, first, second);
+    return cli_error(EXIT_USAGE, "--%s is given twice with different values; give it once",
+                     option->name);
 }
 
 /* Stores an option's value. o->verb must declare the option. */
@@ -490,8 +488,8 @@ static int store(struct options *o, const struct typed *t)
                    : given_twice(o->verb->options[verb_find_option(o->verb, name)], given->items[0],
                                  t->text);
     if (given->n == OPTIONS_LIST_MAX)
-        return cli_complain(EXIT_USAGE, "--%s is given too often; the limit is %d", name,
-                            OPTIONS_LIST_MAX);
+        return cli_error(EXIT_USAGE, "--%s is given too often; the limit is %d", name,
+                         OPTIONS_LIST_MAX);
     given->items[given->n++] = t->text;
     return option_parse(t->option->type, t->text, &value->number) ? EXIT_DONE : EXIT_USAGE;
 }
@@ -510,10 +508,9 @@ static int check_undeclared(const struct options *o, const struct typed *t)
         return EXIT_DONE;
     if (strcmp(name, "yes") == 0 || word_is_listed(o->verb->ignores, name) ||
         word_is_listed(o->of->ignores, name))
-        return cli_complain(EXIT_DONE, "warning: --%s has no effect on %s", name, verb);
-    return cli_complain(EXIT_USAGE,
-                        "%s does not support --%s; nothing was done. See confman help %s", verb,
-                        name, verb);
+        return cli_error(EXIT_DONE, "warning: --%s has no effect on %s", name, verb);
+    return cli_error(EXIT_USAGE, "%s does not support --%s; nothing was done. See confman help %s",
+                     verb, name, verb);
 }
 
 static int check_exclusions(const struct options *o)
@@ -524,8 +521,8 @@ static int check_exclusions(const struct options *o)
             if (word_is_listed(all[i]->excludes, all[k]->name) &&
                 !is_off(all[i], o->values[i].given.items[0]) &&
                 !is_off(all[k], o->values[k].given.items[0]))
-                return cli_complain(EXIT_USAGE, "--%s and --%s exclude each other", all[i]->name,
-                                    all[k]->name);
+                return cli_error(EXIT_USAGE, "--%s and --%s exclude each other", all[i]->name,
+                                 all[k]->name);
     return EXIT_DONE;
 }
 
@@ -537,7 +534,7 @@ static int bind_options(const struct parser *p)
         const char *name = t->option->name;
         /* An option can be both the verb's own and global, as --dry-run is. */
         bool own = verb_find_option(o->verb, name) >= 0;
-        bool shared = find_global(name) && verb_uses_global(o->verb, name);
+        bool shared = find_global(name) && verb_uses_global_option(o->verb, name);
         status = own ? store(o, t) : shared ? EXIT_DONE : check_undeclared(o, t);
         if (shared && status == EXIT_DONE)
             status = store(&global, t);
@@ -546,11 +543,11 @@ static int bind_options(const struct parser *p)
         status = apply_globals(&global, o);
     if (status == EXIT_DONE && o->verb->effect != VERB_READS && o->consistency &&
         strcasecmp(o->consistency, "serializable") == 0)
-        cli_complain(EXIT_DONE, "warning: --consistency serializable has no effect on writes");
+        cli_error(EXIT_DONE, "warning: --consistency serializable has no effect on writes");
     return status == EXIT_DONE ? check_exclusions(o) : status;
 }
 
-int options_read(const struct cli_command *c, int argc, char **argv, struct options *out)
+int options_parse(const struct cli_command *c, int argc, char **argv, struct options *out)
 {
     struct parser p = { .out = out, .words = argv, .left = argc };
     int status = EXIT_DONE, min, max;
@@ -561,6 +558,6 @@ int options_read(const struct cli_command *c, int argc, char **argv, struct opti
         return status;
     if (!out->verb)
         return cli_usage(out);
-    verb_count_args(out->verb, &min, &max);
+    verb_get_arg_count_range(out->verb, &min, &max);
     return out->n_args < min || out->n_args > max ? cli_usage(out) : bind_options(&p);
 }

@@ -157,7 +157,7 @@ TEST(cli_usage_gives_the_number_of_arguments)
                  { "-- COMMAND...", 0, 0 } };
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
         int min, max;
-        verb_count_args(&(struct cli_verb){ .usage = rows[i].usage }, &min, &max);
+        verb_get_arg_count_range(&(struct cli_verb){ .usage = rows[i].usage }, &min, &max);
         EXPECT(min == rows[i].min && max == rows[i].max);
     }
 }
@@ -185,14 +185,17 @@ TEST(cli_global_options_before_the_command)
 {
     char words[][12] = { "--json", "--user", "get", "-o=json", "put", "--json" };
     char *argv[] = { words[0], words[1], words[2], words[3], words[4], words[5] };
-    EXPECT(options_count_leading(6, argv) == 4 && options_count_leading(2, argv) == 2);
-    move_command_first(argv, 4);
+    EXPECT(options_count_leading_globals(6, argv) == 4 &&
+           options_count_leading_globals(2, argv) == 2);
+    argv_move_command_to_front(argv, 4);
     EXPECT(argv[0] == words[4] && argv[1] == words[0] && argv[4] == words[3] &&
            argv[5] == words[5]);
     char scoped[][16] = { "-e", "get", "--environment=a", "config" };
-    EXPECT(options_count_leading(4, (char *[]){ scoped[0], scoped[1], scoped[2], scoped[3] }) == 3);
+    EXPECT(options_count_leading_globals(
+               4, (char *[]){ scoped[0], scoped[1], scoped[2], scoped[3] }) == 3);
     char attached[][8] = { "-eprod", "-ojson", "-env" };
-    EXPECT(options_count_leading(3, (char *[]){ attached[0], attached[1], attached[2] }) == 2);
+    EXPECT(options_count_leading_globals(3, (char *[]){ attached[0], attached[1], attached[2] }) ==
+           2);
 }
 
 static void read_flag(void *name)

@@ -5,13 +5,14 @@
 #include "cli/message.h"
 #include "cli/refusal.h"
 
-int problem_report(const struct options *o, int http, const char *request_id, struct span *answer)
+int cli_print_http_error(const struct options *o, int http, const char *request_id,
+                         struct span *answer)
 {
     char why[JSONR_WHY_MAX];
     json_t *json = NULL;
     if (jsonr_read(*answer, &json, why) != ERR_OK)
-        return cli_complain(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http,
-                            SPAN_ARG(*answer));
+        return cli_error(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http,
+                         SPAN_ARG(*answer));
     const json_t *errors = json_object_get(json, "errors");
     const char *detail = json_string_value(json_object_get(json, "detail"));
     const char *code = json_string_value(json_object_get(json, "code"));
@@ -19,19 +20,19 @@ int problem_report(const struct options *o, int http, const char *request_id, st
     if (!detail)
         detail = json_string_value(json_array_get(errors, 0));
     if (detail)
-        status = refusal_print(o, EXIT_REFUSED, code, detail);
+        status = cli_print_server_error(o, EXIT_REFUSED, code, detail);
     else if (http == 404 && json_is_array(errors) && !json_array_size(errors))
         *answer = SPAN("{}");
     else
-        status = cli_complain(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http,
-                              SPAN_ARG(*answer));
+        status =
+            cli_error(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http, SPAN_ARG(*answer));
     if (detail) {
-        refusal_print_errors(errors, detail);
-        print_reach(stderr, json);
-        refusal_print_hint(o, code, detail);
+        cli_print_error_list(errors, detail);
+        cli_print_indirect_impact(stderr, json);
+        cli_print_server_error_hint(o, code, detail);
     }
     if (http >= 500 && request_id[0])
-        cli_complain(EXIT_DONE, "request ID: %s", request_id);
+        cli_error(EXIT_DONE, "request ID: %s", request_id);
     json_decref(json);
     return status;
 }

@@ -103,12 +103,12 @@ static bool is_cut_name(const struct options *o, const char *argument)
             option_flag(o, "no-password"));
 }
 
-void refusal_write_subject(const struct options *o, struct buf *out)
+void cli_describe_failed_command(const struct options *o, struct buf *out)
 {
     int n = verb_name_length(o->verb);
     buf_format(out, "%s%s%.*s", o->of->name, n ? " " : "", n, o->verb->usage);
     for (int i = 0; i < o->n_args; i++)
-        if (is_identifier(verb_word(o->verb, i)))
+        if (is_identifier(verb_usage_from_word(o->verb, i)))
             buf_format(out, " %.*s%s", public_length(o, o->args[i]), o->args[i],
                        is_cut_name(o, o->args[i]) ? ":..." : "");
     for (size_t i = 0; i < sizeof(scopes) / sizeof(*scopes); i++) {
@@ -201,7 +201,7 @@ static bool is_denied_flag_switch(const struct options *o, enum err e)
            (strcmp(o->args[0], "disable") == 0 || strcmp(o->args[0], "enable") == 0);
 }
 
-void refusal_print_hint(const struct options *o, const char *code, const char *text)
+void cli_print_server_error_hint(const struct options *o, const char *code, const char *text)
 {
     struct buf b;
     const char *hint = hints[find_error(code, text)];
@@ -217,11 +217,11 @@ void refusal_print_hint(const struct options *o, const char *code, const char *t
     if (may_be_placeholder(o, find_error(code, text)))
         hint = "if ${...} in this file is not meant as a reference to a config, add "
                "--references-as-text";
-    if (!hint || missing_explain(o, find_error(code, text)))
+    if (!hint || cli_explain_not_found(o, find_error(code, text)))
         return;
     buf_open(&b, &cli_heap);
     write_hint(o, hint, &b);
-    cli_complain(EXIT_DONE, "%.*s", SPAN_ARG(buf_all(&b)));
+    cli_error(EXIT_DONE, "%.*s", SPAN_ARG(buf_all(&b)));
     buf_close(&b);
 }
 
@@ -249,13 +249,13 @@ static const char *explain_auth_error(const struct options *o)
     return NULL;
 }
 
-int refusal_print(const struct options *o, int status, const char *code, const char *text)
+int cli_print_server_error(const struct options *o, int status, const char *code, const char *text)
 {
     struct buf b;
     enum err e = find_error(code, text);
     buf_open(&b, &cli_heap);
-    if (o->verb && !cli_has_subject()) {
-        refusal_write_subject(o, &b);
+    if (o->verb && !cli_has_error_prefix()) {
+        cli_describe_failed_command(o, &b);
         write_culprit(o, e, &b);
         /* Omit the summary if it is only the command's name. */
         if (span_is(buf_all(&b), o->of->name))
@@ -271,27 +271,27 @@ int refusal_print(const struct options *o, int status, const char *code, const c
         err_translate(skip_pointer(text, &b), &b);
     if (o->verb && !hints[e] && !strstr(text, "see errors"))
         write_general_hint(o, e, text, &b);
-    cli_complain(status, "%.*s", SPAN_ARG(buf_all(&b)));
+    cli_error(status, "%.*s", SPAN_ARG(buf_all(&b)));
     buf_close(&b);
     return status;
 }
 
-int refusal_report(const struct options *o, int status, struct span text)
+int cli_print_grpc_error(const struct options *o, int status, struct span text)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
     buf_span(&b, text);
     buf_u8(&b, 0);
-    refusal_print(o, status, NULL, (const char *)b.data);
-    refusal_print_hint(o, NULL, (const char *)b.data);
+    cli_print_server_error(o, status, NULL, (const char *)b.data);
+    cli_print_server_error_hint(o, NULL, (const char *)b.data);
     buf_close(&b);
     return status;
 }
 
-void refusal_note_empty(const struct options *o, const char *text)
+void cli_explain_empty_result(const struct options *o, const char *text)
 {
     if (!o->json && isatty(STDERR_FILENO))
-        refusal_print(o, EXIT_DONE, NULL, text);
+        cli_print_server_error(o, EXIT_DONE, NULL, text);
 }
 
 static bool same_field(const json_t *a, const json_t *b, const char *name)
@@ -322,7 +322,7 @@ static const char *pointer_to_print(const json_t *error)
     return repeated ? NULL : json_string_value(json_object_get(error, "pointer"));
 }
 
-void refusal_print_errors(const json_t *errors, const char *headline)
+void cli_print_error_list(const json_t *errors, const char *headline)
 {
     size_t i;
     json_t *one;

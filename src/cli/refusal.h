@@ -6,15 +6,15 @@
 
 /* Appends a summary of the command for an error message, such as "config get a/b in environment
  * prod". Values and passwords are left out. */
-void refusal_write_subject(const struct options *o, struct buf *out);
+void cli_describe_failed_command(const struct options *o, struct buf *out);
 /* Prints a summary of the command and the server's error, in confman's own wording. Returns
  * `status`. `code` is the field "code" of a REST error, or NULL. */
-int refusal_print(const struct options *o, int status, const char *code, const char *text);
+int cli_print_server_error(const struct options *o, int status, const char *code, const char *text);
 /* Prints a hint on what to do about the error, if one is known. */
-void refusal_print_hint(const struct options *o, const char *code, const char *text);
-/* Prints a gRPC error and its hint, with refusal_print and refusal_print_hint. */
-int refusal_report(const struct options *o, int status, struct span text);
+void cli_print_server_error_hint(const struct options *o, const char *code, const char *text);
+/* Prints a gRPC error and its hint, with cli_print_server_error and cli_print_server_error_hint. */
+int cli_print_grpc_error(const struct options *o, int status, struct span text);
 /* Explains an empty result. Prints only on a terminal, because scripts expect empty output. */
-void refusal_note_empty(const struct options *o, const char *text);
+void cli_explain_empty_result(const struct options *o, const char *text);
 /* Prints the list "errors" of a REST error response, except for items that repeat the headline. */
-void refusal_print_errors(const json_t *errors, const char *headline);
+void cli_print_error_list(const json_t *errors, const char *headline);

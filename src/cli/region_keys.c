@@ -25,7 +25,7 @@ static char session[SESSION_BYTES_MAX + 1];
  * overwritten. */
 static bool is_other_file;
 
-const char *region_session(const struct options *o)
+const char *cli_get_session_token(const struct options *o)
 {
     if (o->is_source) /* Send no token to a source cluster, because it is for the target cluster. */
         return "";
@@ -35,10 +35,10 @@ const char *region_session(const struct options *o)
         const char *rest = session + strcspn(session, " \t\r\n");
         if (!is_other_file && rest[strspn(rest, " \t\r\n")]) {
             is_other_file = true;
-            cli_complain(EXIT_DONE,
-                         "warning: %s holds no session token, and is left as it is; give --session "
-                         "a file of its own",
-                         o->session);
+            cli_error(EXIT_DONE,
+                      "warning: %s holds no session token, and is left as it is; give --session "
+                      "a file of its own",
+                      o->session);
         }
         session[strcspn(session, "\r\n")] = 0;
         fclose(f);
@@ -46,7 +46,7 @@ const char *region_session(const struct options *o)
     return session;
 }
 
-void region_session_hear(const struct options *o, const struct http_header *headers, size_t n)
+void cli_update_session_token(const struct options *o, const struct http_header *headers, size_t n)
 {
     struct http_request answer = { .headers = headers, .header_count = n };
     struct span token;
@@ -56,10 +56,10 @@ void region_session_hear(const struct options *o, const struct http_header *head
     snprintf(session, sizeof(session), "%.*s", SPAN_ARG(token));
     if (o->session && !is_other_file && !dry_run_is_active() &&
         !cli_replace_file(o->session, token))
-        cli_complain(EXIT_DONE, "the session token cannot be written to %s", o->session);
+        cli_error(EXIT_DONE, "the session token cannot be written to %s", o->session);
 }
 
-void region_session_drop_implicit(const struct options *o)
+void cli_drop_unsaved_session_token(const struct options *o)
 {
     if (!o->session)
         session[0] = 0;
@@ -125,8 +125,7 @@ static int delete_in_steps(struct client *c, struct pb_delete_range_request rest
             continue;
         }
         if (status != EXIT_DONE)
-            return cli_complain(status, "%lld keys were deleted before the error",
-                                (long long)deleted);
+            return cli_error(status, "%lld keys were deleted before the error", (long long)deleted);
         out->deleted = deleted += out->deleted;
         rest.key = step.range_end;
         limit = 2 * limit < DELETE_STEP_KEYS ? 2 * limit : DELETE_STEP_KEYS;

@@ -14,7 +14,8 @@
 
 struct table {
     const struct column *columns;
-    size_t n_columns, next; /* `next` is the first column that the next table_cell call may fill. */
+    /* `next` is the first column that the next table_add_cell call may fill. */
+    size_t n_columns, next;
     struct buf row[TABLE_COLUMNS_MAX]; /* the cells of the current row */
     /* Only for a terminal: */
     struct buf cells; /* of all finished rows, escaped, each ending with NUL */
@@ -82,7 +83,7 @@ static bool append_time(struct span cell, struct buf *out)
     char text[64];
     struct tm local;
     int64_t ms;
-    if (!rfc3339_read(cell, &ms) && !number_read(cell, &ms))
+    if (!rfc3339_parse(cell, &ms) && !number_read(cell, &ms))
         return false;
     time_t seconds = (time_t)(ms / 1000);
     if (!localtime_r(&seconds, &local) ||
@@ -198,7 +199,7 @@ struct table *table_open(const struct column *columns, const char *pipe_heading)
     return t;
 }
 
-struct buf *table_buffer(struct table *t)
+struct buf *table_add_cell_buffer(struct table *t)
 {
     while (t->next < t->n_columns && t->columns[t->next].field)
         t->next++;
@@ -206,21 +207,21 @@ struct buf *table_buffer(struct table *t)
     return &t->row[t->next++];
 }
 
-void table_bytes(struct table *t, struct span bytes)
+void table_add_bytes_cell(struct table *t, struct span bytes)
 {
-    buf_span(table_buffer(t), bytes);
+    buf_span(table_add_cell_buffer(t), bytes);
 }
 
-void table_words(struct table *t, const json_t *strings)
+void table_add_list_cell(struct table *t, const json_t *strings)
 {
-    struct buf *cell = table_buffer(t);
+    struct buf *cell = table_add_cell_buffer(t);
     for (size_t i = 0; i < json_array_size(strings); i++) {
         const char *word = json_string_value(json_array_get(strings, i));
         buf_format(cell, "%s%s", i ? " " : "", word ? word : "");
     }
 }
 
-void table_cell(struct table *t, const char *format, ...)
+void table_add_cell(struct table *t, const char *format, ...)
 {
     va_list args;
     char *text;
@@ -228,7 +229,7 @@ void table_cell(struct table *t, const char *format, ...)
     int n = vasprintf(&text, format, args);
     va_end(args);
     CHECK(n >= 0);
-    table_bytes(t, span_of(text, (size_t)n));
+    table_add_bytes_cell(t, span_of(text, (size_t)n));
     free(text);
 }
 
@@ -236,16 +237,16 @@ static void append_field(const struct column *c, const json_t *item, struct buf 
 {
     const json_t *v = json_object_get(item, c->field);
     if (json_string_length(v))
-        buf_span(out, jsonr_span(v));
+        buf_span(out, jsonr_string_to_span(v));
     else if (v && !json_is_null(v) && !json_is_string(v))
-        jsonr_write_exact(v, out);
+        jsonr_write_lossless(v, out);
     else if (c->otherwise)
         buf_text(out, c->otherwise);
     else if (c->kind == COLUMN_NUMBER)
         buf_u8(out, '0');
 }
 
-void table_row(struct table *t, const json_t *item)
+void table_end_row(struct table *t, const json_t *item)
 {
     bool terminal = terminal_stdout_is_tty();
     for (size_t i = 0; i < t->n_columns; i++) {
@@ -285,7 +286,7 @@ void table_print(const struct column *columns, const char *pipe_heading, const j
     for (size_t i = 0; i < json_array_size(items); i++) {
         if (cells)
             cells(t, json_array_get(items, i));
-        table_row(t, json_array_get(items, i));
+        table_end_row(t, json_array_get(items, i));
     }
     table_close(t);
 }
@@ -296,6 +297,6 @@ void table_print_one(const struct column *columns, const json_t *item,
     struct table *t = table_open(columns, NULL);
     if (cells)
         cells(t, item);
-    table_row(t, item);
+    table_end_row(t, item);
     table_close(t);
 }

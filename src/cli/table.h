@@ -22,7 +22,7 @@ struct column {
     /* The format for output to a pipe: text around one %s, %9s or %-9s. NULL if the column is
      * printed only on a terminal. */
     const char *pipe;
-    /* The field of the row's JSON object to print. If NULL, table_cell supplies the cell. */
+    /* The field of the row's JSON object to print. If NULL, table_add_cell supplies the cell. */
     const char *field;
     enum column_kind kind;
     const char *otherwise; /* replaces a missing or empty field */
@@ -42,12 +42,13 @@ struct table;
 struct table *table_open(const struct column *columns, const char *pipe_heading);
 /* Each of these functions fills the row's next column whose `field` is NULL. Cells that are not
  * filled stay empty. */
-void table_cell(struct table *t, const char *format, ...) __attribute__((format(printf, 2, 3)));
-void table_bytes(struct table *t, struct span bytes);
-void table_words(struct table *t, const json_t *strings); /* an array, joined by spaces */
-struct buf *table_buffer(struct table *t); /* for the caller to append the cell's text to */
+void table_add_cell(struct table *t, const char *format, ...) __attribute__((format(printf, 2, 3)));
+void table_add_bytes_cell(struct table *t, struct span bytes);
+void table_add_list_cell(struct table *t, const json_t *strings); /* an array, joined by spaces */
+/* for the caller to append the cell's text to */
+struct buf *table_add_cell_buffer(struct table *t);
 /* Ends a row. Columns that have a `field` take their cells from `item`, which may be NULL. */
-void table_row(struct table *t, const json_t *item);
+void table_end_row(struct table *t, const json_t *item);
 /* Prints the rows that were buffered for a terminal, and frees the table. t may be NULL. */
 void table_close(struct table *t);
 /* Prints a table with a row for each item of a JSON array. `cells` may be NULL. */

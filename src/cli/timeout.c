@@ -6,37 +6,34 @@
 #include "cli/leader.h"
 #include "cli/message.h"
 
-int timeout_explain(const struct options *o, const char *endpoint, bool logging_in)
+int cli_report_timeout(const struct options *o, const char *endpoint, bool logging_in)
 {
     char page[READINESS_BYTES_MAX] = "";
     if (!o->quiet && strcmp(endpoint, CLIENT_PARENT) != 0)
-        readiness_read(o, endpoint, page);
-    if (!readiness_lacks_leader(page)) {
+        readiness_fetch_page(o, endpoint, page);
+    if (!readiness_reports_no_leader(page)) {
         bool unready = strncmp(page, "not ready: ", 11) == 0;
-        cli_complain(EXIT_UNREACHABLE, "%s: no answer in time%s%.*s; see --timeout", endpoint,
-                     unready ? ": the server is " : "", unready ? (int)strcspn(page, "\n") : 0,
-                     page);
+        cli_error(EXIT_UNREACHABLE, "%s: no answer in time%s%.*s; see --timeout", endpoint,
+                  unready ? ": the server is " : "", unready ? (int)strcspn(page, "\n") : 0, page);
         if (logging_in && strstr(page, "\nleader: "))
-            cli_complain(
-                EXIT_UNREACHABLE,
-                "a login needs a quorum. To find the cause, run: confman doctor --user NAME");
+            cli_error(EXIT_UNREACHABLE,
+                      "a login needs a quorum. To find the cause, run: confman doctor --user NAME");
         return EXIT_UNREACHABLE;
     }
-    cli_complain(EXIT_UNREACHABLE,
-                 "%s: the cluster has no leader: a majority of its members must be up and reach "
-                 "each other. `confman status` shows which are down",
-                 endpoint);
+    cli_error(EXIT_UNREACHABLE,
+              "%s: the cluster has no leader: a majority of its members must be up and reach "
+              "each other. `confman status` shows which are down",
+              endpoint);
     if (logging_in)
-        return cli_complain(
-            EXIT_UNREACHABLE,
-            "logging in with a password needs a leader, so the request was not "
-            "sent. Stale reads still work with an earlier login or --token. The steps "
-            "in docs/runbooks/lost-quorum.md need no login");
+        return cli_error(EXIT_UNREACHABLE,
+                         "logging in with a password needs a leader, so the request was not "
+                         "sent. Stale reads still work with an earlier login or --token. The steps "
+                         "in docs/runbooks/lost-quorum.md need no login");
     if (dry_run_is_active())
-        return cli_complain(EXIT_UNREACHABLE, "nothing was changed");
+        return cli_error(EXIT_UNREACHABLE, "nothing was changed");
     if (o->verb && o->verb->effect != VERB_READS)
-        return cli_complain(EXIT_UNREACHABLE,
-                            "the write may still take effect; check before you repeat it");
-    return cli_complain(EXIT_UNREACHABLE,
-                        "--consistency serializable reads this member's copy, which may be stale");
+        return cli_error(EXIT_UNREACHABLE,
+                         "the write may still take effect; check before you repeat it");
+    return cli_error(EXIT_UNREACHABLE,
+                     "--consistency serializable reads this member's copy, which may be stale");
 }

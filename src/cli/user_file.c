@@ -15,7 +15,7 @@
 
 enum { LOCK_PAUSE_MS = 10 };
 
-void user_file_find(struct user_file *f, const char *name, const char *variable)
+void user_file_resolve_path(struct user_file *f, const char *name, const char *variable)
 {
     const char *named = getenv(variable), *base = getenv("XDG_CONFIG_HOME"), *home = getenv("HOME");
     char path[PATH_MAX] = "";
@@ -43,7 +43,7 @@ int user_file_read(const struct user_file *f, struct arena *arena, struct span *
         return EXIT_DONE;
     FILE *in = fopen(f->path, "re");
     if (!in)
-        return cli_complain(EXIT_REFUSED, "%s cannot be read: %s", f->path, strerror(errno));
+        return cli_error(EXIT_REFUSED, "%s cannot be read: %s", f->path, strerror(errno));
     /* Get the size from the open file, because the path may have been replaced since stat. */
     bool ok = fstat(fileno(in), &s) == 0 && s.st_size <= USER_FILE_BYTES_MAX;
     if (ok) {
@@ -53,8 +53,8 @@ int user_file_read(const struct user_file *f, struct arena *arena, struct span *
     }
     fclose(in);
     return ok ? EXIT_DONE
-              : cli_complain(EXIT_REFUSED, "%s is not a readable file of at most %d bytes", f->path,
-                             USER_FILE_BYTES_MAX);
+              : cli_error(EXIT_REFUSED, "%s is not a readable file of at most %d bytes", f->path,
+                          USER_FILE_BYTES_MAX);
 }
 
 /* Creates the parent directories. Errors are ignored, because opening the lock file reports
@@ -73,8 +73,8 @@ int user_file_lock(struct user_file *f)
     char path[PATH_MAX + 8];
     CHECK(!f->lock);
     if (!f->path[0])
-        return cli_complain(EXIT_REFUSED, "there is no directory for contexts and logins; set HOME "
-                                          "or XDG_CONFIG_HOME");
+        return cli_error(EXIT_REFUSED, "there is no directory for contexts and logins; set HOME "
+                                       "or XDG_CONFIG_HOME");
     if (dry_run_is_active())
         return dry_run_report("whether the file can be written");
     make_parents(f->path);
@@ -87,11 +87,10 @@ int user_file_lock(struct user_file *f)
             return EXIT_DONE;
         }
         if (e != ERR_LOCKED)
-            return cli_complain(EXIT_REFUSED, "%s cannot be written: %s", f->path, file_why());
+            return cli_error(EXIT_REFUSED, "%s cannot be written: %s", f->path, file_why());
         nanosleep(&(struct timespec){ .tv_nsec = LOCK_PAUSE_MS * 1000000L }, NULL);
     }
-    return cli_complain(EXIT_REFUSED, "another confman command holds %s; end it and try again",
-                        path);
+    return cli_error(EXIT_REFUSED, "another confman command holds %s; end it and try again", path);
 }
 
 void user_file_unlock(struct user_file *f)
@@ -105,11 +104,11 @@ int user_file_write(const struct user_file *f, struct span text)
 {
     CHECK(f->lock);
     if (text.len > USER_FILE_BYTES_MAX)
-        return cli_complain(EXIT_REFUSED, "%s would exceed %d bytes; remove unused entries",
-                            f->path, USER_FILE_BYTES_MAX);
+        return cli_error(EXIT_REFUSED, "%s would exceed %d bytes; remove unused entries", f->path,
+                         USER_FILE_BYTES_MAX);
     return cli_replace_file(f->path, text)
                ? EXIT_DONE
-               : cli_complain(EXIT_REFUSED, "%s cannot be written: %s", f->path, strerror(errno));
+               : cli_error(EXIT_REFUSED, "%s cannot be written: %s", f->path, strerror(errno));
 }
 
 bool cli_replace_file(const char *path, struct span text)

@@ -13,7 +13,7 @@ struct user_file {
 };
 
 /* Sets the path of the named file. The environment variable `variable` overrides it, if set. */
-void user_file_find(struct user_file *f, const char *name, const char *variable);
+void user_file_resolve_path(struct user_file *f, const char *name, const char *variable);
 /* These three functions return an exit status, after printing any error. A missing file reads as
  * empty. */
 int user_file_read(const struct user_file *f, struct arena *arena, struct span *text);

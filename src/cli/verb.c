@@ -43,7 +43,7 @@ int verb_name_length(const struct cli_verb *v)
     return (int)n;
 }
 
-const char *verb_word(const struct cli_verb *v, int position)
+const char *verb_usage_from_word(const struct cli_verb *v, int position)
 {
     const char *word = v->usage;
     for (int i = 0; i < position; i++)
@@ -51,7 +51,7 @@ const char *verb_word(const struct cli_verb *v, int position)
     return word;
 }
 
-void verb_count_args(const struct cli_verb *v, int *min, int *max)
+void verb_get_arg_count_range(const struct cli_verb *v, int *min, int *max)
 {
     int depth = 0;
     *min = *max = 0;
@@ -71,7 +71,7 @@ bool verb_takes_value_at(const struct cli_verb *v, int position)
 {
     const char *word = v->usage;
     int min, max;
-    verb_count_args(v, &min, &max);
+    verb_get_arg_count_range(v, &min, &max);
     for (int i = 0; i < position && *next_word(word); i++)
         word = next_word(word);
     word += *word == '[';
@@ -106,7 +106,7 @@ int verb_find_option(const struct cli_verb *v, const char *name)
     return -1;
 }
 
-bool verb_uses_global(const struct cli_verb *v, const char *name)
+bool verb_uses_global_option(const struct cli_verb *v, const char *name)
 {
     if (strcmp(name, "dry-run") == 0)
         return v->would || verb_find_option(v, name) >= 0;

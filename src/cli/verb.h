@@ -65,7 +65,8 @@ struct cli_verb {
     /* The verb concerns the specific member that it connects to, so it must not fail over to
      * another. */
     bool per_member;
-    bool confirms; /* The verb calls dry_run_confirm itself, once it knows what it would destroy. */
+    /* The verb calls cli_prompt_confirmation itself, once it knows what it would destroy. */
+    bool confirms;
     bool forwards; /* the verb's etcd requests are forwarded to the home region of their keys */
 };
 
@@ -103,9 +104,9 @@ bool word_is_listed(const char *list, const char *word);
 int verb_name_length(const struct cli_verb *v);
 /* Returns the rest of the usage string, starting at word number `position`, or "" if it has fewer
  * words. */
-const char *verb_word(const struct cli_verb *v, int position);
+const char *verb_usage_from_word(const struct cli_verb *v, int position);
 /* The least and the greatest number of arguments, including the words of the name. */
-void verb_count_args(const struct cli_verb *v, int *min, int *max);
+void verb_get_arg_count_range(const struct cli_verb *v, int *min, int *max);
 /* True if the argument at this position is a value, which may start with a dash. */
 bool verb_takes_value_at(const struct cli_verb *v, int position);
 /* True if the words match the verb's name, up to the end of the shorter of the two. */
@@ -115,7 +116,7 @@ int verb_find_option(const struct cli_verb *v, const char *name);
 
 /* True if a global option applies to the verb. False if the verb ignores it, and for --dry-run and
  * --yes if they have no effect on the verb. */
-bool verb_uses_global(const struct cli_verb *v, const char *name);
+bool verb_uses_global_option(const struct cli_verb *v, const char *name);
 
 bool command_has_verbs(const struct cli_command *c);
 /* Returns the verb that the arguments name. Without a match, returns the command's unnamed row, or

@@ -5,7 +5,7 @@
 #include "cli/help.h"
 #include "cli/message.h"
 
-int cli_version(bool json)
+int cli_print_version(bool json)
 {
     if (json)
         printf("{\"version\":\"%s\",\"commit\":\"%s\"}\n", CONFMAN_VERSION, CONFMAN_COMMIT);

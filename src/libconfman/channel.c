@@ -16,7 +16,7 @@ static void on_response(void *context, struct h2_stream *s, int status,
     call->http = status;
     call->status = grpc_status(headers, n, &call->text);
     for (size_t i = 0; i < n; i++) {
-        session_hear(context, call, &headers[i]);
+        session_on_response_header(context, call, &headers[i]);
         if (span_is(headers[i].name, "cache-control"))
             call->no_store = http_lists(headers[i].value, "no-store");
         if (span_is(headers[i].name, "retry-after") && headers[i].value.len < 8) {
@@ -271,12 +271,12 @@ static void try_next_address(struct channel *k)
 /* Takes the result of the name's lookup, if it has ended. A failure keeps the old addresses. */
 static void collect_lookup(struct server_name *name)
 {
-    const struct lookup_result *r = name->lookup ? lookup_get_result(name->lookup) : NULL;
+    const struct lookup_result *r = name->lookup ? dns_lookup_get_result(name->lookup) : NULL;
     if (!r)
         return;
     if (r->n || !name->known.n)
         name->known = *r;
-    lookup_close(name->lookup);
+    dns_lookup_close(name->lookup);
     name->lookup = NULL;
 }
 
@@ -289,13 +289,13 @@ static void start_resolving(struct channel *k, const char *host)
         *slot = mem_zero(&c->alloc, sizeof(**slot));
     struct server_name *name = k->name = *slot;
     if (strcmp(name->host, host) != 0) {
-        lookup_close(name->lookup);
+        dns_lookup_close(name->lookup);
         *name = (struct server_name){ .lookup = NULL };
         snprintf(name->host, sizeof(name->host), "%s", host);
     }
     collect_lookup(name);
     if (!name->lookup)
-        name->lookup = lookup_start(c, host);
+        name->lookup = dns_lookup_start(c, host);
     k->state = CHANNEL_RESOLVING;
 }
 
@@ -338,7 +338,7 @@ void channel_forget_names(struct confman *c)
     for (size_t i = 0; i < sizeof(c->names) / sizeof(*c->names); i++) {
         if (!c->names[i])
             continue;
-        lookup_close(c->names[i]->lookup);
+        dns_lookup_close(c->names[i]->lookup);
         mem_free(&c->alloc, c->names[i], sizeof(*c->names[i]));
         c->names[i] = NULL;
     }
@@ -403,7 +403,7 @@ static struct h2_stream *ask_http(struct channel *k, struct rpc *call)
     };
     size_t n = 4;
     char room[CONFMAN_SESSION_MAX];
-    struct span session = session_for(c, call, room);
+    struct span session = session_get_token_for_call(c, call, room);
     if (session.len)
         headers[n++] = (struct http_header){ SPAN("x-confman-session"), session };
     if (c->token.len)

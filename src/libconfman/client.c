@@ -162,7 +162,7 @@ void rpc_start(struct confman *c, struct rpc *call)
 
 static bool retry_elsewhere_if_sealed(struct confman *c, struct rpc *call)
 {
-    if (call->writes || strcmp(call->error.reason, "sealed") != 0 || !fallback_leave_member(c))
+    if (call->writes || strcmp(call->error.reason, "sealed") != 0 || !fallback_switch_endpoint(c))
         return false;
     again(c, call, 0);
     return true;
@@ -333,7 +333,7 @@ static void connect_home(struct confman *c)
 {
     for (int i = 0; i < c->n_endpoints && !c->home; i++) {
         int at = (c->next_endpoint + i) % c->n_endpoints;
-        if (c->endpoints[at].not_before_ms > client_now(c) || !fallback_allows(c, at))
+        if (c->endpoints[at].not_before_ms > client_now(c) || !fallback_is_endpoint_allowed(c, at))
             continue;
         c->next_endpoint = (at + 1) % c->n_endpoints;
         c->home = channel_open(c, at, c->endpoints[at].address);
@@ -520,9 +520,9 @@ static void take_incoming(struct confman *c)
         rpc_start(c, list);
         list = next;
     }
-    instance_join(c, joining);
-    service_join(c, serving);
-    tenure_join(c, taking_part);
+    instance_attach_to_client(c, joining);
+    service_attach_to_client(c, serving);
+    lease_holder_attach_to_client(c, taking_part);
     while (copies) {
         struct confman_copy *next = copies->next;
         copies->next = c->copies;
@@ -541,10 +541,10 @@ static bool turn(void *context)
     struct confman *c = context;
     take_incoming(c);
     copy_turn(c);
-    instance_turn(c);
-    service_turn(c);
-    tenure_turn(c);
-    fallback_turn(c);
+    instance_tick_all(c);
+    service_tick_all(c);
+    lease_holder_tick_all(c);
+    fallback_retry_preferred_endpoints(c);
     send_waiting(c);
     end_late(c);
     bool unknown = c->home && c->home->state == CHANNEL_READY && !c->home->probed_ms;
@@ -580,7 +580,8 @@ static bool turn_and_tick(void *context)
     struct confman *c = context;
     bool more = turn(c);
     int64_t ms = c->waiting ? 10 : c->flying || is_connecting(c) || !copy_all_calm(c) ? 50 : 1000;
-    ms = tenure_wait_ms(c, service_wait_ms(c, instance_wait_ms(c, ms)));
+    ms = lease_holder_next_timeout_ms(c,
+                                      service_next_timeout_ms(c, instance_next_timeout_ms(c, ms)));
     loop_timer_set(c->loop, &c->timer, loop_clock_us() / 1000 + ms);
     return more;
 }
@@ -597,7 +598,7 @@ static void end_all(void *context)
     struct rpc *call;
     loop_timer_clear(c->loop, &c->timer);
     take_incoming(c);
-    service_all_end(c);
+    service_close_all(c);
     copy_all_end(c);
     while ((call = c->flying) != NULL) {
         rpc_drop(call);

@@ -45,7 +45,7 @@ enum {
     NAMED_SECRETS_BYTES = 3000, /* so that they fit into a subscribe message */
     SECRETS_POLL_MS = 60000,    /* for follow_secrets, while no server sends notifications */
     SEALED_RETRY_MS = 3000,     /* between reads of a copy through a sealed server */
-    MEMBER_AVOID_MS = 30000,    /* before fallback_leave_member tries an endpoint again */
+    MEMBER_AVOID_MS = 30000,    /* before fallback_switch_endpoint tries an endpoint again */
     STAGGER_RANGE = 1000,
     PAGE = 1000,
     MERGING_TYPES = CONFMAN_MIN + 1,
@@ -217,11 +217,11 @@ struct lookup_result {
     char why[TCP_WHY_MAX]; /* the error, if n is 0 */
 };
 /* Starts to resolve a name. The client's loop is woken when the result is there. */
-struct lookup *lookup_start(struct confman *c, const char *host);
-const struct lookup_result *lookup_get_result(struct lookup *l); /* NULL while it is running */
-const char *lookup_get_host(const struct lookup *l);
+struct lookup *dns_lookup_start(struct confman *c, const char *host);
+const struct lookup_result *dns_lookup_get_result(struct lookup *l); /* NULL while it is running */
+const char *dns_lookup_get_host(const struct lookup *l);
 /* Does not wait for a running lookup, which no longer touches the client. Accepts NULL. */
-void lookup_close(struct lookup *l);
+void dns_lookup_close(struct lookup *l);
 
 /* ---- connections (channel.c) ---- */
 
@@ -277,7 +277,7 @@ struct confman {
     struct {
         char address[TCP_ADDRESS_MAX];
         int64_t not_before_ms;
-        int64_t avoided_until_ms; /* see fallback_leave_member */
+        int64_t avoided_until_ms; /* see fallback_switch_endpoint */
         int failures;
         bool down; /* its last connection failed, or fell silent */
     } endpoints[ENDPOINTS_MAX];
@@ -361,16 +361,18 @@ enum confman_code error_set(struct confman_error *error, enum confman_code code,
 
 /* ---- fallback.c ---- */
 
-bool fallback_allows(const struct confman *c, int endpoint);
+bool fallback_is_endpoint_allowed(const struct confman *c, int endpoint);
 /* Moves the client from a sealed or leaderless member to another endpoint. False if it stays. */
-bool fallback_leave_member(struct confman *c);
-void fallback_turn(struct confman *c);
+bool fallback_switch_endpoint(struct confman *c);
+void fallback_retry_preferred_endpoints(struct confman *c);
 
 /* ---- session.c ---- */
 
-struct span session_for(struct confman *c, struct rpc *call, char out[CONFMAN_SESSION_MAX]);
-void session_on_pushed(struct confman *c, struct span token);
-void session_hear(struct channel *k, const struct rpc *call, const struct http_header *h);
+struct span session_get_token_for_call(struct confman *c, struct rpc *call,
+                                       char out[CONFMAN_SESSION_MAX]);
+void session_on_pushed_token(struct confman *c, struct span token);
+void session_on_response_header(struct channel *k, const struct rpc *call,
+                                const struct http_header *h);
 
 /* ---- live copies ---- */
 
@@ -460,35 +462,35 @@ struct confman_copy {
 /* ---- labels.c ---- */
 
 /* NULL, or what is wrong with them. */
-const char *labels_make(struct confman *c, const char *given, const char *host);
+const char *labels_init_from_options(struct confman *c, const char *given, const char *host);
 /* Adds what a server knows from its registry. True: the labels have changed. */
-bool labels_adopt(struct confman *c, struct span more);
+bool labels_merge_from_server(struct confman *c, struct span more);
 
 /* ---- instance.c: this program in the registry of services ---- */
 
-void instance_join(struct confman *c, struct confman_instance *list); /* from callers */
-void instance_turn(struct confman *c);
+void instance_attach_to_client(struct confman *c, struct confman_instance *list); /* from callers */
+void instance_tick_all(struct confman *c);
 /* How long they can wait for the next turn: ms, or less. */
-int64_t instance_wait_ms(const struct confman *c, int64_t ms);
+int64_t instance_next_timeout_ms(const struct confman *c, int64_t ms);
 
 /* ---- tenure.c: leases, locks, elections ---- */
 
-void tenure_join(struct confman *c, struct tenure *list); /* from callers */
-void tenure_turn(struct confman *c);
-int64_t tenure_wait_ms(const struct confman *c, int64_t ms);
+void lease_holder_attach_to_client(struct confman *c, struct tenure *list); /* from callers */
+void lease_holder_tick_all(struct confman *c);
+int64_t lease_holder_next_timeout_ms(const struct confman *c, int64_t ms);
 
 /* ---- service.c: others that are called ---- */
 
-void service_join(struct confman *c, struct confman_service *list); /* from callers */
-void service_turn(struct confman *c);
-int64_t service_wait_ms(const struct confman *c, int64_t ms);
-void service_all_end(struct confman *c);
+void service_attach_to_client(struct confman *c, struct confman_service *list); /* from callers */
+void service_tick_all(struct confman *c);
+int64_t service_next_timeout_ms(const struct confman *c, int64_t ms);
+void service_close_all(struct confman *c);
 /* What comes of it on the stream. False: it makes no sense. */
-bool service_told(struct confman *c, const struct told *t, struct arena *arena);
-void service_refused(struct confman *c, int64_t id, const struct confman_error *error);
+bool service_on_stream_message(struct confman *c, const struct told *t, struct arena *arena);
+void service_on_subscribe_error(struct confman *c, int64_t id, const struct confman_error *error);
 /* A line that cannot be read. True: it was of a service, which is left alone for a while. */
-bool service_overflows(struct confman *c, struct span line);
-void service_unheard(struct confman *c, const struct confman_error *error); /* may be NULL */
+bool service_on_unparsable_line(struct confman *c, struct span line);
+void service_on_stream_lost(struct confman *c, const struct confman_error *error); /* may be NULL */
 
 /* copy_load.c: from nothing, or after a change, to what there is. */
 void copy_load(struct confman_copy *copy);
@@ -509,16 +511,16 @@ void copy_failed(struct confman_copy *copy, const struct confman_error *error);
 void copy_loaded(struct confman_copy *copy, struct part *configs);
 void follow_reload(struct confman_copy *copy);
 /* copy_view.c */
-bool view_is_usable(const struct confman_copy *copy); /* for its next subscription */
+bool resolved_view_can_subscribe(const struct confman_copy *copy); /* for its next subscription */
 /* True if the copy has received configs or flags of a revision that the other subscription has not
  * reached. Publishing them could show half of a transaction. */
-bool view_awaits_other_subscription(const struct confman_copy *copy);
-void view_encode_subscribe(const struct confman_copy *copy, struct buf *out);
+bool resolved_view_has_partial_txn(const struct confman_copy *copy);
+void resolved_view_encode_subscribe(const struct confman_copy *copy, struct buf *out);
 /* Returns false if the message is malformed. */
-bool view_on_message(struct confman_copy *copy, const struct told *t, struct arena *arena);
-void view_on_error(struct confman_copy *copy, const struct told *t);
+bool resolved_view_on_message(struct confman_copy *copy, const struct told *t, struct arena *arena);
+void resolved_view_on_error(struct confman_copy *copy, const struct told *t);
 /* Handles a line of the stream that cannot be parsed. Returns false unless it is a view. */
-bool view_overflows(struct confman *c, struct span line);
+bool resolved_view_on_unparsable_line(struct confman *c, struct span line);
 /* copy_follow.c */
 /* Forgets the revisions that the application has reported, which mean nothing any more. */
 void follow_forget_revisions(struct confman_copy *copy);

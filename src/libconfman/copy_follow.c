@@ -34,7 +34,7 @@ static void said(struct confman *c, struct rpc *call)
     if (code != CONFMAN_OK && !ended && copy)
         copy_failed(copy, &call->error);
     if (code != CONFMAN_OK && !copy)
-        service_refused(c, call->about, &call->error);
+        service_on_subscribe_error(c, call->about, &call->error);
     if (code != CONFMAN_OK)
         c->say_not_before_ms = client_now(c) + 2 * BACKOFF_MS;
     rpc_free(call);
@@ -90,7 +90,7 @@ static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
         &b, "{\"type\":\"subscribe\",\"id\":%lld,\"environment\":", (long long)id_of(copy, kind));
     jdoc_write_text(span_text(copy->environment), &b);
     if (kind == OF_CONFIGS && copy->by_views)
-        view_encode_subscribe(copy, &b);
+        resolved_view_encode_subscribe(copy, &b);
     else
         encode_resumption(copy, kind, &b);
     if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->named_secrets) {
@@ -134,7 +134,7 @@ void follow_create(struct confman_copy *copy)
     if (copy->goodbye != GOODBYE_NONE)
         copy->goodbye = GOODBYE_DUE; /* this may be another member */
     monitor_leave(c->monitor);
-    copy->by_views = view_is_usable(copy);
+    copy->by_views = resolved_view_can_subscribe(copy);
     /* The server reports the secrets that have changed after `runs`, so without one it cannot. */
     copy->secret_announced |= copy->by_views && copy->named_secrets && !runs;
     for (int kind = 0; kind < OF_KINDS; kind++) {
@@ -347,10 +347,10 @@ static bool take_of_copy(struct confman_copy *copy, int kind, const struct told 
         copy->subscribed[kind] = !awaits_first_view(copy, kind);
         return true;
     case TOLD_VIEW:
-        return kind == OF_CONFIGS && copy->by_views && view_on_message(copy, t, arena);
+        return kind == OF_CONFIGS && copy->by_views && resolved_view_on_message(copy, t, arena);
     case TOLD_ERROR:
         if (kind == OF_CONFIGS && copy->by_views)
-            view_on_error(copy, t);
+            resolved_view_on_error(copy, t);
         return true;
     case TOLD_CHANGES:
         sane = take_changes(copy, kind, t, arena);
@@ -392,7 +392,7 @@ static void welcomed(struct confman *c, const struct told *t)
     c->tracks_secrets = jdoc_member(t->root, SPAN("secrets")) != NULL;
     c->sends_views = jdoc_get_bool(t->root, "resolve");
     const struct jdoc *labels = jdoc_member(t->root, SPAN("labels"));
-    if (!jdoc_is(labels, JDOC_STRING) || !labels_adopt(c, labels->text))
+    if (!jdoc_is(labels, JDOC_STRING) || !labels_merge_from_server(c, labels->text))
         return;
     c->stream_stale = true; /* with other labels it may be in other waves */
     for (struct confman_copy *copy = c->copies; copy; copy = copy->next)
@@ -405,12 +405,12 @@ static bool take_line(struct confman *c, struct span line, struct arena *arena)
     if (!span_starts(line, SPAN("data: ")))
         return true; /* its name stands in it, too */
     if (!decode_told(span_from(line, sizeof("data: ") - 1), arena, &t))
-        return service_overflows(c, line) || view_overflows(c, line);
+        return service_on_unparsable_line(c, line) || resolved_view_on_unparsable_line(c, line);
     if (t.kind == TOLD_WELCOME || t.kind == TOLD_GOODBYE)
         c->reconnect_ms = t.reconnect_ms < RECONNECT_MAX_MS ? t.reconnect_ms : RECONNECT_MAX_MS;
     const struct jdoc *session = jdoc_member(t.root, SPAN("session"));
     if (jdoc_is(session, JDOC_STRING))
-        session_on_pushed(c, session->text);
+        session_on_pushed_token(c, session->text);
     if (t.kind == TOLD_WELCOME)
         welcomed(c, &t);
     if (t.kind == TOLD_GOODBYE && c->home && c->home->endpoint >= 0) /* it will be another one */
@@ -421,7 +421,7 @@ static bool take_line(struct confman *c, struct span line, struct arena *arena)
                 see(copy, kind, t.revision);
     struct confman_copy *copy = t.has_id ? copy_of(c, t.id) : NULL;
     return copy ? take_of_copy(copy, (int)(t.id % OF_KINDS), &t, arena)
-                : !t.has_id || service_told(c, &t, arena);
+                : !t.has_id || service_on_stream_message(c, &t, arena);
 }
 
 /* What is too much for one message is read by pages. */
@@ -448,7 +448,8 @@ static void on_data(struct confman *c, struct rpc *call)
         struct span line = span_of(call->in.data + from, (size_t)(end - call->in.data) - from);
         from = c->looked_at = (size_t)(end - call->in.data) + 1;
         arena_reset(&arena);
-        if (line.len > JDOC_BYTES_MAX && !service_overflows(c, line) && !view_overflows(c, line))
+        if (line.len > JDOC_BYTES_MAX && !service_on_unparsable_line(c, line) &&
+            !resolved_view_on_unparsable_line(c, line))
             skip(c);
         else
             sane = take_line(c, line, &arena);
@@ -484,7 +485,7 @@ static void ended(struct confman *c, struct rpc *call)
         if (tells(code))
             copy_failed(copy, &call->error);
     }
-    service_unheard(c, tells(code) ? &call->error : NULL);
+    service_on_stream_lost(c, tells(code) ? &call->error : NULL);
     if (call->retry_after_ms > wait_ms)
         wait_ms = call->retry_after_ms;
     c->watch = NULL;

@@ -8,13 +8,13 @@
 #include "base/text.h"
 #include "libconfman/confman_int.h"
 
-bool view_is_usable(const struct confman_copy *copy)
+bool resolved_view_can_subscribe(const struct confman_copy *copy)
 {
     return copy->resolves && copy->wants[OF_CONFIGS] && copy->client->sends_views &&
            !copy->too_large && !copy->sealed_retry_ms;
 }
 
-void view_encode_subscribe(const struct confman_copy *copy, struct buf *out)
+void resolved_view_encode_subscribe(const struct confman_copy *copy, struct buf *out)
 {
     buf_text(out, ",\"resolve\":true,\"prefix\":");
     jdoc_write_text(span_text(copy->prefix), out);
@@ -22,7 +22,7 @@ void view_encode_subscribe(const struct confman_copy *copy, struct buf *out)
         buf_text(out, ",\"secrets\":true");
 }
 
-bool view_awaits_other_subscription(const struct confman_copy *copy)
+bool resolved_view_has_partial_txn(const struct confman_copy *copy)
 {
     return copy->by_views && copy->wants[OF_FLAGS] &&
            (copy->seen[OF_CONFIGS] < copy->received_at || copy->seen[OF_FLAGS] < copy->received_at);
@@ -35,7 +35,7 @@ static void start_full_view(struct confman_copy *copy)
     copy->no_store = false;
 }
 
-bool view_on_message(struct confman_copy *copy, const struct told *t, struct arena *arena)
+bool resolved_view_on_message(struct confman_copy *copy, const struct told *t, struct arena *arena)
 {
     bool full = jdoc_get_bool(t->root, "full");
     struct told_change *changes = ARENA_ARRAY(arena, struct told_change, t->changes->n + 1);
@@ -65,7 +65,7 @@ bool view_on_message(struct confman_copy *copy, const struct told *t, struct are
     return true;
 }
 
-void view_on_error(struct confman_copy *copy, const struct told *t)
+void resolved_view_on_error(struct confman_copy *copy, const struct told *t)
 {
     struct confman_error error;
     const struct jdoc *field = jdoc_member(t->root, SPAN("code"));
@@ -81,11 +81,11 @@ void view_on_error(struct confman_copy *copy, const struct told *t)
     if (span_is(code, err_code(ERR_NO_LEADER))) {
         copy->phase = COPY_FOLLOW;
         copy->seen[OF_CONFIGS] = copy->shown[OF_CONFIGS];
-        fallback_leave_member(copy->client);
+        fallback_switch_endpoint(copy->client);
     }
 }
 
-bool view_overflows(struct confman *c, struct span line)
+bool resolved_view_on_unparsable_line(struct confman *c, struct span line)
 {
     if (!span_starts(line, SPAN("data: {\"type\":\"view\",")))
         return false;

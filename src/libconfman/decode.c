@@ -19,7 +19,7 @@ static bool count_of(const struct jdoc *object, const char *name, int64_t *out)
 {
     const struct jdoc *v = jdoc_get(object, name);
     *out = 0;
-    return jdoc_count(v, out);
+    return jdoc_to_uint(v, out);
 }
 
 static bool read_tree(struct span body, struct arena *arena, struct jdoc **out)

@@ -3,7 +3,7 @@
  * preferred endpoints to detect when one is ready again. */
 #include "libconfman/confman_int.h"
 
-bool fallback_allows(const struct confman *c, int endpoint)
+bool fallback_is_endpoint_allowed(const struct confman *c, int endpoint)
 {
     for (int i = 0; i < c->n_preferred && endpoint >= c->n_preferred; i++)
         if (!c->endpoints[i].down)
@@ -23,7 +23,7 @@ static bool can_switch_back(const struct confman *c)
 
 /* An endpoint that was tried is avoided for MEMBER_AVOID_MS, so that the client does not keep
  * cycling through the endpoints when none can serve it. */
-bool fallback_leave_member(struct confman *c)
+bool fallback_switch_endpoint(struct confman *c)
 {
     int64_t now_ms = client_now(c);
     if (!c->home || c->home->broken)
@@ -71,10 +71,10 @@ static void send_ready_probe(struct confman *c)
     c->flying = call;
 }
 
-void fallback_turn(struct confman *c)
+void fallback_retry_preferred_endpoints(struct confman *c)
 {
     bool away = c->home && c->home->endpoint >= c->n_preferred;
-    if (away && !fallback_allows(c, c->home->endpoint)) {
+    if (away && !fallback_is_endpoint_allowed(c, c->home->endpoint)) {
         c->home->broken = c->home->broken || can_switch_back(c);
     } else if (away && !c->scout && client_now(c) >= c->scout_ms) {
         c->scouted = (c->scouted + 1) % c->n_preferred;

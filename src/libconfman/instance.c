@@ -185,7 +185,7 @@ static bool step(struct confman_instance *i)
     return false;
 }
 
-void instance_join(struct confman *c, struct confman_instance *list)
+void instance_attach_to_client(struct confman *c, struct confman_instance *list)
 {
     while (list) {
         struct confman_instance *next = list->next;
@@ -195,7 +195,7 @@ void instance_join(struct confman *c, struct confman_instance *list)
     }
 }
 
-void instance_turn(struct confman *c)
+void instance_tick_all(struct confman *c)
 {
     for (struct confman_instance **at = &c->instances; *at;) {
         struct confman_instance *i = *at;
@@ -211,7 +211,7 @@ void instance_turn(struct confman *c)
     }
 }
 
-int64_t instance_wait_ms(const struct confman *c, int64_t ms)
+int64_t instance_next_timeout_ms(const struct confman *c, int64_t ms)
 {
     int64_t now_ms = client_now((struct confman *)(uintptr_t)c);
     for (const struct confman_instance *i = c->instances; i; i = i->next)

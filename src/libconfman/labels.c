@@ -43,7 +43,7 @@ static bool fits(struct span header)
 
 /* Builds the header's labels. Returns an error message, or NULL. The order matters: if two labels
  * have the same name, the server uses the first. */
-const char *labels_make(struct confman *c, const char *given, const char *host)
+const char *labels_init_from_options(struct confman *c, const char *given, const char *host)
 {
     path_escape(&c->labels, c->name[0] ? c->name : "program");
     add_label(&c->labels, SPAN("instance"), span_text(c->instance));
@@ -64,7 +64,7 @@ const char *labels_make(struct confman *c, const char *given, const char *host)
     return NULL;
 }
 
-bool labels_adopt(struct confman *c, struct span more)
+bool labels_merge_from_server(struct confman *c, struct span more)
 {
     size_t before = c->labels.len;
     for (size_t i = 0; i < more.len; i++)

@@ -39,7 +39,7 @@ static void run_lookup(void *context)
         free_lookup(l);
 }
 
-struct lookup *lookup_start(struct confman *c, const char *host)
+struct lookup *dns_lookup_start(struct confman *c, const char *host)
 {
     struct lookup *l = calloc(1, sizeof(*l));
     CHECK(l != NULL);
@@ -56,7 +56,7 @@ struct lookup *lookup_start(struct confman *c, const char *host)
     return l;
 }
 
-const struct lookup_result *lookup_get_result(struct lookup *l)
+const struct lookup_result *dns_lookup_get_result(struct lookup *l)
 {
     monitor_enter(l->monitor);
     bool done = l->done;
@@ -64,12 +64,12 @@ const struct lookup_result *lookup_get_result(struct lookup *l)
     return done ? &l->result : NULL;
 }
 
-const char *lookup_get_host(const struct lookup *l)
+const char *dns_lookup_get_host(const struct lookup *l)
 {
     return l->name.host;
 }
 
-void lookup_close(struct lookup *l)
+void dns_lookup_close(struct lookup *l)
 {
     if (!l)
         return;

@@ -115,7 +115,7 @@ static bool take_names(struct opening *p)
                  (!instance || strlen(instance) <= NAME_MAX_BYTES);
     if (!whole || !utf8_valid(span_text(c->name)) || !utf8_valid(span_text(c->instance)))
         error_set(p->error, CONFMAN_INVALID, "client and instance have at most 128 bytes of UTF-8");
-    const char *why = labels_make(c, HAS(o, labels) ? o->labels : NULL, host);
+    const char *why = labels_init_from_options(c, HAS(o, labels) ? o->labels : NULL, host);
     if (why)
         error_set(p->error, CONFMAN_INVALID, "%s", why);
     return p->error->code == CONFMAN_OK;

@@ -47,7 +47,7 @@ static void set_live(struct confman_service *s, bool live, const struct confman_
         return;
     monitor_enter(s->client->monitor);
     s->live = live;
-    s->resolving = live && service_awaits_addresses(s);
+    s->resolving = live && service_is_waiting_for_dns(s);
     if (live)
         s->error = (struct confman_error){ .code = CONFMAN_OK };
     else if (error)
@@ -64,14 +64,14 @@ static void back_off(struct confman_service *s, const struct confman_error *erro
     set_live(s, false, error);
 }
 
-void service_refused(struct confman *c, int64_t id, const struct confman_error *error)
+void service_on_subscribe_error(struct confman *c, int64_t id, const struct confman_error *error)
 {
     struct confman_service *s = service_of(c, id);
     if (s)
         back_off(s, error);
 }
 
-bool service_told(struct confman *c, const struct told *t, struct arena *arena)
+bool service_on_stream_message(struct confman *c, const struct told *t, struct arena *arena)
 {
     struct confman_service *s = service_of(c, t->id);
     struct confman_error error;
@@ -97,7 +97,7 @@ bool service_told(struct confman *c, const struct told *t, struct arena *arena)
 
 /* Handles an oversized message. A service with too many instances must not break the other
  * subscriptions on the same stream. */
-bool service_overflows(struct confman *c, struct span line)
+bool service_on_unparsable_line(struct confman *c, struct span line)
 {
     static const char head[] = "data: {\"type\":\"services\",\"id\":";
     struct confman_error error;
@@ -116,7 +116,7 @@ bool service_overflows(struct confman *c, struct span line)
     return true;
 }
 
-void service_unheard(struct confman *c, const struct confman_error *error)
+void service_on_stream_lost(struct confman *c, const struct confman_error *error)
 {
     for (struct confman_service *s = c->services; s; s = s->next) {
         s->watching = false;
@@ -134,14 +134,14 @@ static void finish_close(struct confman_service *s)
     if (s->save_ms)
         service_save_cache(s);
     for (size_t i = 0; i < SERVICE_LOOKUPS_MAX; i++)
-        lookup_close(s->lookups[i].lookup);
+        dns_lookup_close(s->lookups[i].lookup);
     monitor_enter(c->monitor);
     s->closed = true;
     monitor_wake(c->monitor);
     monitor_leave(c->monitor);
 }
 
-void service_join(struct confman *c, struct confman_service *list)
+void service_attach_to_client(struct confman *c, struct confman_service *list)
 {
     while (list) {
         struct confman_service *next = list->next;
@@ -160,20 +160,20 @@ static void step(struct confman_service *s)
         service_save_cache(s);
     s->wait_ms = service_resolve_hosts(s, s->watching ? INT64_MAX : 2 * BACKOFF_MS);
     service_update_balancer(s);
-    if (s->resolving && !service_awaits_addresses(s)) {
+    if (s->resolving && !service_is_waiting_for_dns(s)) {
         monitor_enter(c->monitor);
         s->resolving = false;
         monitor_wake(c->monitor);
         monitor_leave(c->monitor);
     }
-    if (service_free_unused_tables(s) && s->wait_ms > TARGET_GRACE_MS)
+    if (service_free_old_balancer_tables(s) && s->wait_ms > TARGET_GRACE_MS)
         s->wait_ms = TARGET_GRACE_MS;
     int64_t look_ms = s->look_ms - client_now(c);
     if (look_ms < s->wait_ms)
         s->wait_ms = look_ms > 1 ? look_ms : 1;
 }
 
-void service_turn(struct confman *c)
+void service_tick_all(struct confman *c)
 {
     for (struct confman_service **at = &c->services; *at;) {
         struct confman_service *s = *at;
@@ -190,7 +190,7 @@ void service_turn(struct confman *c)
     }
 }
 
-void service_all_end(struct confman *c)
+void service_close_all(struct confman *c)
 {
     while (c->services) {
         struct confman_service *s = c->services;
@@ -199,7 +199,7 @@ void service_all_end(struct confman *c)
     }
 }
 
-int64_t service_wait_ms(const struct confman *c, int64_t ms)
+int64_t service_next_timeout_ms(const struct confman *c, int64_t ms)
 {
     for (const struct confman_service *s = c->services; s; s = s->next)
         ms = s->wait_ms < ms ? s->wait_ms : ms;
@@ -265,7 +265,7 @@ static void do_open(void *context)
     }
     s->client = c;
     arena_open_small(&s->identities, &s->alloc);
-    service_set_policy(s, NULL);
+    service_set_mesh_policy(s, NULL);
     s->look_ms = INT64_MAX;
     for (int i = 0; i < STRIPES; i++) {
         s->stripes[i].random = loop_random() | 1;

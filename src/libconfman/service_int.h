@@ -98,7 +98,7 @@ struct confman_service {
     char *service, *ns, *tag, *zone, *cache_file;
     /* Protected by the client's lock: */
     bool closing, closed, live;
-    bool resolving; /* see service_awaits_addresses */
+    bool resolving; /* see service_is_waiting_for_dns */
     struct confman_error error;
     /* The following fields are used only by the library's background thread. */
     struct alloc alloc;
@@ -129,11 +129,11 @@ void service_remove_instances(struct confman_service *s); /* removes all instanc
  * or the time until the next lookup if that is shorter. */
 int64_t service_resolve_hosts(struct confman_service *s, int64_t max_wait_ms);
 /* True if no instance has an address yet, but a pending lookup may give one. */
-bool service_awaits_addresses(const struct confman_service *s);
+bool service_is_waiting_for_dns(const struct confman_service *s);
 
 /* Replaces the service's mesh policy. `message` is the "mesh" field of a server update that lists
  * all instances, or NULL. */
-void service_set_policy(struct confman_service *s, const struct jdoc *message);
+void service_set_mesh_policy(struct confman_service *s, const struct jdoc *message);
 void service_policy_close(struct policy *p);
 
 /* Ejects failing instances or readmits them, and rebuilds the load-balancing table if anything has
@@ -141,7 +141,7 @@ void service_policy_close(struct policy *p);
 void service_update_balancer(struct confman_service *s);
 /* Frees the replaced load-balancing tables and removed targets that no thread uses any more.
  * Returns true if some tables must still wait. */
-bool service_free_unused_tables(struct confman_service *s);
+bool service_free_old_balancer_tables(struct confman_service *s);
 void service_free_balancer(
     struct confman_service *s); /* Call this only when no thread can pick an instance any more. */
 

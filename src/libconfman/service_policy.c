@@ -16,7 +16,7 @@ static struct policy *read_policy(struct confman_service *s, const struct jdoc *
     struct arena *arena = &p->memory;
     struct buf json;
     arena_open_small(arena, &s->alloc);
-    if (!mesh_name_read(span_text(s->service), span_text(s->ns), arena, &p->name) ||
+    if (!mesh_parse_service_name(span_text(s->service), span_text(s->ns), arena, &p->name) ||
         !jdoc_is(told, JDOC_OBJECT))
         told = NULL;
     buf_open(&json, &s->alloc);
@@ -47,7 +47,7 @@ void service_policy_close(struct policy *p)
 }
 
 /* The application's options take precedence over the mesh settings from the server. */
-void service_set_policy(struct confman_service *s, const struct jdoc *told)
+void service_set_mesh_policy(struct confman_service *s, const struct jdoc *told)
 {
     static const enum balance_policy ways[] = { [MESH_PICK_LEAST] = BALANCE_LEAST,
                                                 [MESH_PICK_ROUND] = BALANCE_ROUND,

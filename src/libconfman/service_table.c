@@ -33,7 +33,7 @@ static void clear_targets(struct confman_service *s)
     }
 }
 
-bool service_free_unused_tables(struct confman_service *s)
+bool service_free_old_balancer_tables(struct confman_service *s)
 {
     struct retired **at = &s->retired;
     uint64_t empty = s->retired ? empty_stripes(s) : 0;
@@ -57,7 +57,7 @@ void service_free_balancer(struct confman_service *s)
 {
     for (int i = 0; i < STRIPES; i++)
         s->stripes[i].inside = 0;
-    (void)service_free_unused_tables(s);
+    (void)service_free_old_balancer_tables(s);
     balance_free_table(s->table);
     s->table = NULL;
     while (s->gone) {

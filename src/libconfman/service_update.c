@@ -67,18 +67,18 @@ static void collect_lookups(struct confman_service *s)
 {
     for (size_t i = 0; i < SERVICE_LOOKUPS_MAX; i++) {
         struct lookup *l = s->lookups[i].lookup;
-        const struct lookup_result *r = l ? lookup_get_result(l) : NULL;
+        const struct lookup_result *r = l ? dns_lookup_get_result(l) : NULL;
         if (!r)
             continue;
         struct seat *seat = map_get(&s->by_id, s->lookups[i].seat);
         if (seat && seat->resolve_ms == RESOLVE_RUNNING &&
-            span_is(seat->host, lookup_get_host(l))) {
+            span_is(seat->host, dns_lookup_get_host(l))) {
             seat->unresolvable = !r->n || strlen(r->addresses[0]) >= ADDRESS_BYTES;
             if (!seat->unresolvable)
                 set_target(s, seat, r->addresses[0]);
             seat->resolve_ms = clock_ms() + (seat->unresolvable ? RESOLVE_RETRY_MS : RESOLVE_MS);
         }
-        lookup_close(l);
+        dns_lookup_close(l);
         s->lookups[i].lookup = NULL;
     }
 }
@@ -90,7 +90,7 @@ static void start_lookup(struct confman_service *s, struct seat *seat)
     for (size_t i = 0; i < SERVICE_LOOKUPS_MAX; i++) {
         if (s->lookups[i].lookup)
             continue;
-        s->lookups[i].lookup = lookup_start(s->client, (const char *)seat->host.data);
+        s->lookups[i].lookup = dns_lookup_start(s->client, (const char *)seat->host.data);
         s->lookups[i].seat = seat->key;
         seat->resolve_ms = RESOLVE_RUNNING;
         return;
@@ -113,7 +113,7 @@ int64_t service_resolve_hosts(struct confman_service *s, int64_t ms)
     return ms;
 }
 
-bool service_awaits_addresses(const struct confman_service *s)
+bool service_is_waiting_for_dns(const struct confman_service *s)
 {
     bool pending = false;
     for (size_t i = 0; i < s->seats.n; i++) {
@@ -283,7 +283,7 @@ bool service_apply_message(struct confman_service *s, const struct jdoc *told, s
     if (!jdoc_is(down, JDOC_ARRAY))
         return false;
     if (all)
-        service_set_policy(s, jdoc_member(told, SPAN("mesh")));
+        service_set_mesh_policy(s, jdoc_member(told, SPAN("mesh")));
     for (size_t i = 0; all && i < s->seats.n; i++)
         s->seats.items[i]->seen = false;
     for (uint32_t i = 0; i < down->n; i++)

@@ -36,7 +36,8 @@ static bool is_token(struct span s)
     return s.len + 2 <= CONFMAN_SESSION_MAX;
 }
 
-struct span session_for(struct confman *c, struct rpc *call, char out[CONFMAN_SESSION_MAX])
+struct span session_get_token_for_call(struct confman *c, struct rpc *call,
+                                       char out[CONFMAN_SESSION_MAX])
 {
     monitor_enter(c->monitor);
     size_t len = strlen(c->session);
@@ -52,7 +53,7 @@ struct span session_for(struct confman *c, struct rpc *call, char out[CONFMAN_SE
     return span_of(out, len);
 }
 
-void session_on_pushed(struct confman *c, struct span token)
+void session_on_pushed_token(struct confman *c, struct span token)
 {
     if (!token.len || !is_token(token))
         return;
@@ -62,7 +63,8 @@ void session_on_pushed(struct confman *c, struct span token)
     monitor_leave(c->monitor);
 }
 
-void session_hear(struct channel *k, const struct rpc *call, const struct http_header *h)
+void session_on_response_header(struct channel *k, const struct rpc *call,
+                                const struct http_header *h)
 {
     struct confman *c = k->client;
     if (span_is(h->name, "x-confman-session") && h->value.len && is_token(h->value)) {
@@ -90,7 +92,7 @@ enum confman_code confman_session_get(struct confman *c, char out[CONFMAN_SESSIO
         return CONFMAN_MISUSE;
     if (!out)
         return error_set(error, CONFMAN_MISUSE, "there is no room for the session token");
-    size_t len = session_for(c, &unused, out).len;
+    size_t len = session_get_token_for_call(c, &unused, out).len;
     out[len ? len - 1 : 0] = 0;
     return CONFMAN_OK;
 }

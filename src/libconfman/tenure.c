@@ -229,7 +229,7 @@ static bool step(struct tenure *t)
     return false;
 }
 
-void tenure_join(struct confman *c, struct tenure *list)
+void lease_holder_attach_to_client(struct confman *c, struct tenure *list)
 {
     while (list) {
         struct tenure *next = list->next;
@@ -239,7 +239,7 @@ void tenure_join(struct confman *c, struct tenure *list)
     }
 }
 
-void tenure_turn(struct confman *c)
+void lease_holder_tick_all(struct confman *c)
 {
     for (struct tenure **at = &c->tenures; *at;) {
         struct tenure *t = *at;
@@ -255,7 +255,7 @@ void tenure_turn(struct confman *c)
     }
 }
 
-int64_t tenure_wait_ms(const struct confman *c, int64_t ms)
+int64_t lease_holder_next_timeout_ms(const struct confman *c, int64_t ms)
 {
     int64_t now_ms = client_now((struct confman *)(uintptr_t)c);
     for (const struct tenure *t = c->tenures; t; t = t->next)

@@ -18,7 +18,7 @@ int node_run_etcd(int argc, char **argv);
 
 /* `confman snapshot status FILE [--output json]`, and `confman snapshot restore FILE` with
  * parameters of the server: argv from "status" or "restore" on. 0; 1: refused; 2: wrong usage. */
-int node_snapshot(int argc, char **argv);
+int node_run_snapshot_command(int argc, char **argv);
 
 /* `confman snapshot verify FILE` with the server's seal parameters: argv from FILE on. Returns the
  * exit status (docs/operate/operations.md). */

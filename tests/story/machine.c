@@ -157,7 +157,7 @@ static void apply(struct story *s, const struct request *r)
     }
     for (size_t i = 0; i < n; i++)
         put_change(s->out, &changes[i]);
-    watch_match(s->hub, changes, n, &s->arena, &batches, &n_batches);
+    watch_match_changes(s->hub, changes, n, &s->arena, &batches, &n_batches);
     for (size_t i = 0; i < n_batches; i++)
         put_batch(s->out, &batches[i]);
     buf_close(&command);
@@ -223,7 +223,7 @@ static void full(struct story *s, struct words *w)
     struct watcher *x = find(s, number_of(words_next(w)));
     int64_t revision = number_of(words_next(w));
     if (x && revision > 0) {
-        watch_fall_behind(s->hub, x, revision);
+        watch_mark_unsynced(s->hub, x, revision);
         put_watcher(s->out, x);
     }
 }
@@ -231,7 +231,7 @@ static void full(struct story *s, struct words *w)
 static void catch (struct story *s, struct words *w)
 {
     words_next(w);
-    struct watcher *x = watch_next_behind(s->hub);
+    struct watcher *x = watch_next_unsynced(s->hub);
     struct watch_batch batch;
     bool compacted;
     if (!x) {
@@ -255,11 +255,11 @@ static void together(struct story *s, struct words *w)
     words_next(w);
     watch_stats(s->hub, &stats);
     for (int64_t i = 0; i < stats.waiting; i++) {
-        struct watcher *x = watch_next_behind(s->hub);
-        if (watch_is_range(x) && !watch_go_on(s->hub, x))
+        struct watcher *x = watch_next_unsynced(s->hub);
+        if (watch_is_range(x) && !watch_resume_catch_up(s->hub, x))
             buf_format(s->out, "watch %d waits\n", (int)x->id);
     }
-    if (!watch_read(s->hub, s->machine.kv, &s->arena, &news))
+    if (!watch_read_history_step(s->hub, s->machine.kv, &s->arena, &news))
         buf_text(s->out, "nobody reads\n");
     for (size_t i = 0; i < news.n; i++)
         put_batch(s->out, &news.batches[i]);

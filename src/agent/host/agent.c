@@ -70,7 +70,7 @@ void agent_write_metrics(const struct agent *a, struct buf *out)
 
 /* ---- settings; each function prints its error and returns false ---- */
 
-#define USAGE_ERROR(...) (cli_complain(EXIT_USAGE, __VA_ARGS__), false)
+#define USAGE_ERROR(...) (cli_error(EXIT_USAGE, __VA_ARGS__), false)
 
 static bool read_servers(struct agent *a, const char *name, struct agent_servers *out)
 {
@@ -118,7 +118,7 @@ static const char *read_token(struct agent *a, const char *name, struct arena *a
         return arena_format(arena, "--%s %s: %s", name, path, strerror(errno));
     while (out->len && out->data[out->len - 1] <= ' ')
         out->len--;
-    return out->len && consul_is_token(*out)
+    return out->len && consul_is_valid_token_text(*out)
                ? NULL
                : arena_format(arena, "--%s %s: the file must hold one token", name, path);
 }
@@ -138,7 +138,7 @@ static bool load(struct agent *a, struct span *why, struct arena *arena)
         *why = span_text(wrong);
         return false;
     }
-    if (!entries_load_files(a, why, arena))
+    if (!agent_load_definition_files(a, why, arena))
         return false;
     keep_token(a, &a->token, token);
     keep_token(a, &a->default_token, default_token);
@@ -171,14 +171,14 @@ static bool read_node(struct agent *a)
     struct catalog_address ip;
     (void)!gethostname(host, sizeof(host) - 1);
     a->node = arena_copy(a->arena, span_text(option_text_or(a->options, "node-name", host)));
-    if (!consul_is_node_name(a->node) || !consul_is_token(a->node))
+    if (!consul_is_node_name(a->node) || !consul_is_valid_token_text(a->node))
         return USAGE_ERROR(
             "--node-name must be 1 to 256 ASCII characters without spaces or slashes");
     if (!address)
         return read_node_meta(a);
-    if (!catalog_address_read(span_text(address), &ip) || word_is_listed("0.0.0.0 ::", address))
+    if (!catalog_parse_address(span_text(address), &ip) || word_is_listed("0.0.0.0 ::", address))
         return USAGE_ERROR("--advertise must be an IP address of this host, not \"%s\"", address);
-    a->address[catalog_address_text(&ip, a->address)] = '\0';
+    a->address[catalog_format_address(&ip, a->address)] = '\0';
     return read_node_meta(a);
 }
 
@@ -251,7 +251,7 @@ void agent_report_readiness(struct agent *a)
     a->serving = true;
     a->ready = a->joined;
     if (first)
-        clients_start(a);
+        agent_start_serving_clients(a);
     process_return_memory();
     /* Report readiness even if the cluster is unreachable, so that an outage does not hold up the
      * host's boot. */
@@ -272,8 +272,8 @@ bool agent_reload(struct agent *a, struct span *why, struct arena *arena)
         return false;
     }
     AGENT_LOG("the definitions are reloaded");
-    (void)entries_save(a);
-    sync_compare_in(a, 0);
+    (void)agent_save_registrations(a);
+    agent_schedule_anti_entropy(a, 0);
     return true;
 }
 
@@ -283,7 +283,7 @@ static void on_held_signal(void *context, int fd, int events)
     struct arena arena;
     struct span why;
     (void)events;
-    if (process_held_signal(fd) != SIGHUP || a->stopping)
+    if (process_read_signalfd(fd) != SIGHUP || a->stopping)
         return;
     arena_open(&arena, &cli_heap);
     (void)agent_reload(a, &why, &arena);
@@ -302,15 +302,15 @@ static void on_stop_signal(void *context, int signal)
     agent_set_timer(a, &a->stop, a->stopping ? 0 : LEAVE_MS, stop_now, a);
     a->stopping = true;
     process_notify("STOPPING=1");
-    clients_close_all(a);
-    sync_wake(a);
+    agent_close_all_clients(a);
+    agent_sync_wake(a);
 }
 
 static void tick(void *context)
 {
     struct agent *a = context;
     if (!a->stopping)
-        checks_reap_services(a);
+        agent_reap_critical_services(a);
     agent_set_timer(a, &a->tick, TICK_MS, tick, a);
 }
 
@@ -329,21 +329,21 @@ static bool start(struct agent *a)
     arena_open(&arena, &cli_heap);
     bool ok = load(a, &why, &arena) || USAGE_ERROR("%.*s", SPAN_ARG(why));
     arena_close(&arena);
-    return ok && entries_load_saved(a) &&
+    return ok && agent_load_saved_registrations(a) &&
            open_listener(a, "listen", "127.0.0.1:8500", &a->http_fd) &&
            (!a->dns_servers.n || open_listener(a, "listen-dns", "127.0.0.1:8600", &a->dns_fd)) &&
-           entries_save(a);
+           agent_save_registrations(a);
 }
 
 static void close_agent(struct agent *a)
 {
-    clients_close_all(a);
-    sync_close(a);
-    write_close_all(a);
+    agent_close_all_clients(a);
+    agent_sync_close(a);
+    agent_free_pending_writes(a);
     while (a->entries.n)
-        entry_free(a->entries.items[a->entries.n - 1]);
+        agent_entry_free(a->entries.items[a->entries.n - 1]);
     VEC_CLOSE(&a->entries, &cli_heap);
-    exchange_close_all(a);
+    agent_upstream_close_all(a);
     for (int i = 0; i < 2; i++) {
         thread_drain(a->lookups[i]);
         thread_close(a->lookups[i]);
@@ -369,9 +369,9 @@ int agent_run(const struct options *o, struct arena *arena)
     a->http_fd = a->dns_fd = a->sync.lock_fd = -1;
     a->reachable = true;
     (void)tcp_descriptors_max();
-    process_hold_signals();
+    process_block_signals();
     a->loop = loop_open(&cli_heap);
-    a->signals_fd = process_held_signals_open();
+    a->signals_fd = process_open_signalfd();
     loop_on_signal(a->loop, on_stop_signal, a);
     loop_watch(a->loop, a->signals_fd, LOOP_READ, on_held_signal, a);
     for (int i = 0; i < 2; i++)
@@ -381,7 +381,7 @@ int agent_run(const struct options *o, struct arena *arena)
     arena_open_small(&a->sync.arena, &cli_heap);
     bool ok = start(a);
     if (ok) {
-        sync_start(a);
+        agent_sync_start(a);
         tick(a);
         loop_run(a->loop, end_turn, a, 0);
     }

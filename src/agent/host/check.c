@@ -38,11 +38,12 @@ static bool read_target(const struct catalog_check *c, struct arena *arena,
     *options = (struct probe_options){
         .method = c->method, .body = c->body, .headers = c->headers, .n_headers = c->n_headers
     };
-    return probe_kind_read(c->type, &kind) &&
-           probe_target_read(kind, tcp_resolve_port(c->target, c->type, arena), c->tls, target);
+    return probe_parse_kind(c->type, &kind) &&
+           probe_parse_target(kind, tcp_resolve_port(c->target, c->type, arena), c->tls, target);
 }
 
-const char *check_error(const struct agent *a, const struct consul_definition *d, bool from_file)
+const char *agent_check_validate(const struct agent *a, const struct consul_definition *d,
+                                 bool from_file)
 {
     struct probe_target target;
     struct probe_options options;
@@ -63,7 +64,7 @@ const char *check_error(const struct agent *a, const struct consul_definition *d
         return span_is(d->check.type, "http")
                    ? "http must be a URL such as http://localhost:8080/health"
                    : "the target of a check must be HOST:PORT";
-    return probe_options_error(&options);
+    return probe_validate_options(&options);
 }
 
 /* ---- results ---- */
@@ -78,12 +79,12 @@ static void set_status(struct agent_entry *e, enum catalog_status status, struct
         e->critical_ms = loop_now_ms(e->agent->loop);
         e->status = status;
         if (!e->is.check.target.len)
-            entries_save_failures(e->agent);
+            agent_save_failing_ttl_checks(e->agent);
     }
     e->status_unsent = true;
     buf_reset(&e->output);
     buf_span(&e->output, output);
-    sync_wake(e->agent);
+    agent_sync_wake(e->agent);
 }
 
 /* Applies success_before_passing, failures_before_warning and failures_before_critical. */
@@ -118,7 +119,7 @@ static void close_script(struct check_run *r)
     tcp_close(r->ended_fd);
 }
 
-void check_stop(struct agent_entry *e)
+void agent_check_stop(struct agent_entry *e)
 {
     struct check_run *r = e->run;
     loop_timer_clear(e->agent->loop, &e->timer);
@@ -127,7 +128,7 @@ void check_stop(struct agent_entry *e)
     disconnect(r);
     if (r->process) {
         close_script(r);
-        process_ask_abandon(r->process);
+        process_script_kill_nowait(r->process);
     }
     buf_close(&r->output);
     arena_close(&r->arena);
@@ -144,7 +145,7 @@ static void finish(struct check_run *r, enum catalog_status status, struct span 
     int64_t ms = e->is.check.interval_ms;
     buf_span(&r->output, text);
     count_result(e, status, buf_all(&r->output));
-    check_stop(e);
+    agent_check_stop(e);
     agent_set_timer(e->agent, &e->timer,
                     ms < CATALOG_PROBE_INTERVAL_MS_MIN ? CATALOG_PROBE_INTERVAL_MS_MIN : ms, run,
                     e);
@@ -160,7 +161,7 @@ static void fail(struct check_run *r, const char *why)
 static bool read_output(struct check_run *r)
 {
     uint8_t bytes[4096];
-    long got = process_ask_read(r->output_fd, bytes, sizeof(bytes));
+    long got = process_script_read_output(r->output_fd, bytes, sizeof(bytes));
     if (got > 0)
         probe_append_script_output(&r->output, span_of(bytes, (size_t)got));
     return got != 0;
@@ -184,7 +185,7 @@ static void on_ended(void *context, int fd, int events)
     for (int i = 0; i < SCRIPT_READS_MAX && read_output(r); i++)
         continue;
     close_script(r);
-    int status = process_ask_over(r->process); /* kills what the script has started */
+    int status = process_script_kill_and_wait(r->process); /* kills what the script has started */
     r->process = 0;
     finish(r,
            status == 0   ? CATALOG_PASSING
@@ -205,7 +206,8 @@ static void start_script(struct check_run *r)
     argv[3] = "sh";
     for (size_t i = 0; i < d->n_args; i++)
         argv[4 + i] = arena_text(&r->arena, d->args[i]);
-    if (process_ask_with(argv, environ, &r->process, &r->output_fd, &r->ended_fd, why) != ERR_OK) {
+    if (process_script_start_with_args(argv, environ, &r->process, &r->output_fd, &r->ended_fd,
+                                       why) != ERR_OK) {
         r->process = 0;
         fail(r, why);
         return;
@@ -242,7 +244,7 @@ static void evaluate(struct check_run *r)
 
 static void interrupt(struct check_run *r, const char *why)
 {
-    if (r->exchange && probe_exchange_interrupt(r->exchange))
+    if (r->exchange && probe_exchange_on_interrupted(r->exchange))
         evaluate(r);
     else
         fail(r, why);
@@ -330,14 +332,14 @@ static void evaluate_alias(struct check_run *r)
     const struct agent *a = r->entry->agent;
     struct span service = r->entry->is.check.target;
     enum catalog_status worst = CATALOG_PASSING;
-    if (!entry_get(a, CONSUL_IS_SERVICE, service)) {
+    if (!agent_entry_get(a, CONSUL_IS_SERVICE, service)) {
         fail(r, "this host has registered no service with the aliased ID");
         return;
     }
     for (size_t i = 0; i < a->entries.n; i++) {
         const struct agent_entry *e = a->entries.items[i];
         enum catalog_status status = e->is.kind == CONSUL_IS_CHECK ? e->status : CATALOG_CRITICAL;
-        if (e != r->entry && entry_belongs_to(e, service) && status > worst)
+        if (e != r->entry && agent_entry_belongs_to_service(e, service) && status > worst)
             worst = status;
     }
     finish(r, worst,
@@ -394,7 +396,7 @@ static void on_ttl_expired(void *context)
     buf_close(&b);
 }
 
-void check_start(struct agent_entry *e)
+void agent_check_start(struct agent_entry *e)
 {
     if (e->is.check.target.len)
         agent_set_timer(e->agent, &e->timer, (int64_t)(loop_random() % FIRST_RUN_MS), run, e);
@@ -402,13 +404,13 @@ void check_start(struct agent_entry *e)
         agent_set_timer(e->agent, &e->timer, e->is.check.ttl_ms, on_ttl_expired, e);
 }
 
-void check_report_ttl(struct agent_entry *e, enum catalog_status status, struct span output)
+void agent_check_report_ttl(struct agent_entry *e, enum catalog_status status, struct span output)
 {
     set_status(e, status, output);
-    check_start(e);
+    agent_check_start(e);
 }
 
-void checks_reap_services(struct agent *a)
+void agent_reap_critical_services(struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
         const struct agent_entry *e = a->entries.items[i];
@@ -417,13 +419,13 @@ void checks_reap_services(struct agent *a)
             loop_now_ms(a->loop) - e->critical_ms <
                 (ms < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : ms))
             continue;
-        struct agent_entry *service = entry_get(a, CONSUL_IS_SERVICE, e->is.service_id);
+        struct agent_entry *service = agent_entry_get(a, CONSUL_IS_SERVICE, e->is.service_id);
         if (!service)
             continue;
         AGENT_LOG("service \"%.*s\" is deregistered: check \"%.*s\" was critical for too long",
                   SPAN_ARG(service->is.id), SPAN_ARG(e->is.id));
-        entry_remove(service);
-        (void)entries_save(a);
+        agent_entry_remove(service);
+        (void)agent_save_registrations(a);
         i = SIZE_MAX; /* The list has changed, so start over. */
     }
 }

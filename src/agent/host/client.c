@@ -62,7 +62,7 @@ static void advance(void *context)
     struct agent_client *c = context;
     bool ok = flush(c), more = true;
     while (ok && more && c->in.len && !c->pending && !c->out.len && !c->closing) {
-        more = c->http ? agent_http_take(c) : agent_dns_take(c);
+        more = c->http ? agent_http_handle_next_request(c) : agent_dns_handle_next_query(c);
         ok = flush(c);
     }
     c->closing = c->closing || (c->input_ended && !c->pending && !c->out.len);
@@ -75,7 +75,7 @@ static void advance(void *context)
     await_events(c);
 }
 
-void agent_client_answered(struct agent_client *c)
+void agent_client_finish_response(struct agent_client *c)
 {
     c->pending = NULL;
     agent_set_timer(c->agent, &c->resume, 0, advance, c);
@@ -135,7 +135,7 @@ static void on_connection(void *context, int listener, int events)
     advance(c);
 }
 
-void clients_start(struct agent *a)
+void agent_start_serving_clients(struct agent *a)
 {
     loop_watch(a->loop, a->http_fd, LOOP_READ, on_connection, a);
     if (!a->udp)
@@ -154,7 +154,7 @@ static void close_listener(struct agent *a, int *fd)
     *fd = -1;
 }
 
-void clients_close_all(struct agent *a)
+void agent_close_all_clients(struct agent *a)
 {
     while (a->clients)
         close_client(a->clients);

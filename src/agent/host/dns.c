@@ -94,7 +94,7 @@ static void respond(struct dns_query *q, struct span reply)
         memcpy(out->data + out->len - reply.len + DNS_QUESTION_AT, q->question.name.data,
                q->question.name.len);
     if (q->client)
-        agent_client_answered(q->client);
+        agent_client_finish_response(q->client);
     else
         (void)udp_send_to(q->agent->udp, &q->sender, buf_all(out));
     buf_close(&datagram);
@@ -160,7 +160,7 @@ static bool respond_from_cache(struct dns_query *q)
 /* Prefers the DNS server on the host of a member whose heartbeat response reported a quorum; DNS
  * replies do not show that. If several members share the host, picks the DNS server at the member's
  * position in the list. */
-void agent_dns_follow(struct agent *a, size_t server)
+void agent_dns_prefer_server(struct agent *a, size_t server)
 {
     struct agent_servers *dns = &a->dns_servers;
     int64_t now_ms = loop_now_ms(a->loop);
@@ -184,7 +184,7 @@ static void fail(struct dns_query *q)
     struct agent *a = q->agent;
     agent_link_close(q->link);
     q->link = NULL;
-    servers_pass_over(&a->dns_servers, q->server);
+    agent_stop_preferring_server(&a->dns_servers, q->server);
     q->server = (q->server + 1) % a->dns_servers.n;
     if (++q->tried < a->dns_servers.n) {
         attempt(q);
@@ -325,7 +325,7 @@ void agent_dns_receive(void *agent, int fd, int events)
     }
 }
 
-bool agent_dns_take(struct agent_client *c)
+bool agent_dns_handle_next_query(struct agent_client *c)
 {
     struct span message;
     if (!take_message(buf_all(&c->in), &message))

@@ -30,7 +30,7 @@ static const struct jdoc *expected_service(const struct agent_entry *e)
     struct http_answer answer;
     struct buf body;
     buf_open(&body, &cli_heap);
-    consul_write_host_response(&call, &host, &body, &a->sync.arena, &answer);
+    consul_write_agent_local_response(&call, &host, &body, &a->sync.arena, &answer);
     return parse(a, arena_take(&a->sync.arena, &body));
 }
 
@@ -56,13 +56,13 @@ void drift_compare_service(struct agent_entry *e, const struct jdoc *listed)
     bool is_new = e->unsent && !e->kept_tags.len;
     e->unsent = e->unsent || !listed || service_differs(e, listed);
     if (listed && !span_equal(jdoc_get_text(listed, "Service"), e->is.service.name))
-        maintenance_note_rename(e->agent, e->is.id);
+        maintenance_on_service_rename(e->agent, e->is.id);
     buf_reset(&e->kept_tags);
     if (e->unsent && !is_new && tags && e->is.service.tag_override)
         buf_span(&e->kept_tags, jdoc_serialize(tags, &e->agent->sync.arena));
 }
 
-struct consul_definition drift_service_to_send(const struct agent_entry *e)
+struct consul_definition drift_build_repair_definition(const struct agent_entry *e)
 {
     struct consul_definition d = e->is;
     const struct jdoc *tags = e->kept_tags.len ? parse(e->agent, buf_all(&e->kept_tags)) : NULL;

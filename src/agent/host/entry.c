@@ -11,8 +11,9 @@
 #include "cli/user_file.h"
 #include "io/file/file.h"
 
-struct agent_entry *entry_get_any(const struct agent *a, enum consul_definition_kind kind,
-                                  struct span id)
+struct agent_entry *agent_entry_get_even_if_removed(const struct agent *a,
+                                                    enum consul_definition_kind kind,
+                                                    struct span id)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         if (a->entries.items[i]->is.kind == kind && span_equal(a->entries.items[i]->is.id, id))
@@ -20,19 +21,19 @@ struct agent_entry *entry_get_any(const struct agent *a, enum consul_definition_
     return NULL;
 }
 
-struct agent_entry *entry_get(const struct agent *a, enum consul_definition_kind kind,
-                              struct span id)
+struct agent_entry *agent_entry_get(const struct agent *a, enum consul_definition_kind kind,
+                                    struct span id)
 {
-    struct agent_entry *e = entry_get_any(a, kind, id);
+    struct agent_entry *e = agent_entry_get_even_if_removed(a, kind, id);
     return e && !e->gone ? e : NULL;
 }
 
-bool entry_belongs_to(const struct agent_entry *e, struct span service_id)
+bool agent_entry_belongs_to_service(const struct agent_entry *e, struct span service_id)
 {
     return !e->gone && e->is.kind != CONSUL_IS_SERVICE && span_equal(e->is.service_id, service_id);
 }
 
-struct span entry_token(const struct agent_entry *e)
+struct span agent_entry_token(const struct agent_entry *e)
 {
     return e->is.token.len ? e->is.token : e->agent->token;
 }
@@ -46,11 +47,11 @@ static struct agent_entry *new_entry(struct agent *a)
     buf_open(&e->reporter, &cli_heap);
     buf_open(&e->kept_tags, &cli_heap);
     VEC_PUSH(&a->entries, &cli_heap, e);
-    sync_wake(a);
+    agent_sync_wake(a);
     return e;
 }
 
-void entry_free(struct agent_entry *e)
+void agent_entry_free(struct agent_entry *e)
 {
     struct agent *a = e->agent;
     size_t i = a->entries.n - 1;
@@ -58,7 +59,7 @@ void entry_free(struct agent_entry *e)
         i--;
     memmove(a->entries.items + i, a->entries.items + i + 1,
             (--a->entries.n - i) * sizeof(struct agent_entry *));
-    check_stop(e);
+    agent_check_stop(e);
     arena_close(&e->arena);
     buf_close(&e->output);
     buf_close(&e->reporter);
@@ -80,8 +81,8 @@ static struct agent_entry *renew_check(struct agent_entry *e, bool from_file)
     e->refused = e->complained = false;
     e->critical_ms = loop_now_ms(e->agent->loop);
     if (!e->run && e->status != CATALOG_PASSING)
-        check_start(e); /* Run the check now, because the service may have just restarted. */
-    sync_wake(e->agent);
+        agent_check_start(e); /* Run the check now, because the service may have just restarted. */
+    agent_sync_wake(e->agent);
     return e;
 }
 
@@ -97,9 +98,10 @@ static void inherit_results(struct agent_entry *e, const struct agent_entry *old
     }
 }
 
-struct agent_entry *entry_put(struct agent *a, const struct consul_definition *d, bool from_file)
+struct agent_entry *agent_entry_put(struct agent *a, const struct consul_definition *d,
+                                    bool from_file)
 {
-    struct agent_entry *old = entry_get_any(a, d->kind, d->id);
+    struct agent_entry *old = agent_entry_get_even_if_removed(a, d->kind, d->id);
     if (is_same_active_check(old, d))
         return renew_check(old, from_file);
     struct agent_entry *e = new_entry(a);
@@ -115,7 +117,7 @@ struct agent_entry *entry_put(struct agent *a, const struct consul_definition *d
      * comparison with the catalog. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
     for (size_t i = 0; renamed && i < a->entries.n; i++)
-        if (entry_belongs_to(a->entries.items[i], e->is.id) &&
+        if (agent_entry_belongs_to_service(a->entries.items[i], e->is.id) &&
             !(from_file && a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE))
             a->entries.items[i]->unsent = true;
     a->sync.renamed = a->sync.renamed || (renamed && from_file);
@@ -123,30 +125,31 @@ struct agent_entry *entry_put(struct agent *a, const struct consul_definition *d
         e->former_token =
             arena_copy(&e->arena, old->former_token.len ? old->former_token : old->is.token);
     if (old)
-        entry_free(old);
+        agent_entry_free(old);
     if (d->kind == CONSUL_IS_CHECK)
-        check_start(e);
+        agent_check_start(e);
     return e;
 }
 
-void entry_remove(struct agent_entry *e)
+void agent_entry_remove(struct agent_entry *e)
 {
     struct agent *a = e->agent;
-    check_stop(e);
+    agent_check_stop(e);
     /* Log a refusal of the removal, even if a refusal of the entry was logged before. */
     e->complained = e->complained && e->gone;
     e->gone = true;
     e->refused = false;
     for (size_t i = a->entries.n; e->is.kind == CONSUL_IS_SERVICE && i-- > 0;)
-        if (entry_belongs_to(a->entries.items[i], e->is.id))
-            entry_free(a->entries.items[i]);
-    sync_wake(a);
+        if (agent_entry_belongs_to_service(a->entries.items[i], e->is.id))
+            agent_entry_free(a->entries.items[i]);
+    agent_sync_wake(a);
 }
 
-void entry_remove_foreign(struct agent *a, enum consul_definition_kind kind, struct span id,
-                          struct span token)
+void agent_deregister_unknown_entry(struct agent *a, enum consul_definition_kind kind,
+                                    struct span id, struct span token)
 {
-    if (!id.len || entry_get_any(a, kind, id) || a->entries.n >= 2 * (size_t)CONSUL_DEFINITIONS_MAX)
+    if (!id.len || agent_entry_get_even_if_removed(a, kind, id) ||
+        a->entries.n >= 2 * (size_t)CONSUL_DEFINITIONS_MAX)
         return;
     struct agent_entry *e = new_entry(a);
     e->is = (struct consul_definition){ .kind = kind, .id = arena_copy(&e->arena, id) };
@@ -229,8 +232,9 @@ static bool read_file(struct loading *l, const char *path)
         l->why = arena_format_span(l->arena, "%s: %s", path, strerror(errno));
         return false;
     }
-    if (!consul_read_definitions(text, ends_with(path, ".hcl") ? CONSUL_HCL_FILE : CONSUL_JSON_FILE,
-                                 SPAN_NONE, l->arena, &found))
+    if (!consul_parse_definitions(text,
+                                  ends_with(path, ".hcl") ? CONSUL_HCL_FILE : CONSUL_JSON_FILE,
+                                  SPAN_NONE, l->arena, &found))
         return fail_at(l, path, found.line, found.why);
     if (l->all.n + found.n > CONSUL_DEFINITIONS_MAX)
         return fail_at(l, path, 1, SPAN("the files have too many services and checks"));
@@ -255,7 +259,7 @@ static const char *definition_error(const struct loading *l, const struct loaded
     for (const struct loaded *k = l->all.items; k <= one; k++)
         n += k->is->kind == CONSUL_IS_CHECK && span_equal(k->is->service_id, d->service_id);
     return n > CATALOG_CHECKS_MAX ? "a service has at most 32 checks, and the node 31"
-                                  : check_error(l->agent, d, true);
+                                  : agent_check_validate(l->agent, d, true);
 }
 
 static bool read_folders(struct loading *l)
@@ -297,15 +301,15 @@ static void apply(const struct loading *l)
     struct agent_entry *e;
     for (size_t i = 0; i < l->all.n; i++) {
         const struct consul_definition *d = l->all.items[i].is;
-        e = entry_get(l->agent, d->kind, d->id);
+        e = agent_entry_get(l->agent, d->kind, d->id);
         if (!e || !e->from_file || !span_equal(e->is.json, d->json))
-            entry_put(l->agent, d, true);
+            agent_entry_put(l->agent, d, true);
     }
     while ((e = find_obsolete(l, CONSUL_IS_SERVICE)) || (e = find_obsolete(l, CONSUL_IS_CHECK)))
-        entry_remove(e);
+        agent_entry_remove(e);
 }
 
-bool entries_load_files(struct agent *a, struct span *why, struct arena *arena)
+bool agent_load_definition_files(struct agent *a, struct span *why, struct arena *arena)
 {
     struct loading l = { .agent = a, .arena = arena };
     bool ok = read_folders(&l);
@@ -366,7 +370,7 @@ static void restore_failures(struct agent *a, struct arena *arena)
     }
 }
 
-void entries_save_failures(struct agent *a)
+void agent_save_failing_ttl_checks(struct agent *a)
 {
     struct arena arena;
     struct buf b;
@@ -390,7 +394,7 @@ void entries_save_failures(struct agent *a)
 /* ---- what clients have registered ---- */
 
 /* Call this after loading the definition files, which take precedence over saved entries. */
-bool entries_load_saved(struct agent *a)
+bool agent_load_saved_registrations(struct agent *a)
 {
     struct consul_definitions found = { .n = 0 };
     struct span text = SPAN("{}");
@@ -401,22 +405,22 @@ bool entries_load_saved(struct agent *a)
     bool ok = agent_read_file(a->saved_path, &arena, &text) || errno == ENOENT;
     if (!ok)
         AGENT_LOG("%s: %s", a->saved_path, strerror(errno));
-    else if (!(ok = consul_read_definitions(text, CONSUL_SAVED_FILE, SPAN_NONE, &arena, &found)))
+    else if (!(ok = consul_parse_definitions(text, CONSUL_SAVED_FILE, SPAN_NONE, &arena, &found)))
         AGENT_LOG("%s: %.*s; remove the file to start without the clients' registrations",
                   a->saved_path, SPAN_ARG(found.why));
     for (size_t i = 0; ok && i < found.n; i++) {
         const struct consul_definition *d = &found.items[i];
-        if (!entry_get(a, d->kind, d->id) &&
-            (!d->service_id.len || entry_get(a, CONSUL_IS_SERVICE, d->service_id)) &&
-            (d->kind != CONSUL_IS_CHECK || !check_error(a, d, false)))
-            entry_put(a, d, false)->unsent = d->kind != CONSUL_IS_MAINTENANCE;
+        if (!agent_entry_get(a, d->kind, d->id) &&
+            (!d->service_id.len || agent_entry_get(a, CONSUL_IS_SERVICE, d->service_id)) &&
+            (d->kind != CONSUL_IS_CHECK || !agent_check_validate(a, d, false)))
+            agent_entry_put(a, d, false)->unsent = d->kind != CONSUL_IS_MAINTENANCE;
     }
     restore_failures(a, &arena);
     arena_close(&arena);
     return ok;
 }
 
-bool entries_save(struct agent *a)
+bool agent_save_registrations(struct agent *a)
 {
     VEC(const struct consul_definition *) list = { .n = 0 };
     struct buf b;
@@ -437,6 +441,6 @@ bool entries_save(struct agent *a)
         AGENT_LOG("cannot write %s: %s", a->saved_path, strerror(errno));
     buf_close(&b);
     VEC_CLOSE(&list, &cli_heap);
-    entries_save_failures(a);
+    agent_save_failing_ttl_checks(a);
     return ok;
 }

@@ -20,7 +20,7 @@ struct member_connection {
     struct loop_timer idle;
 };
 
-void servers_pass_over(struct agent_servers *s, size_t server)
+void agent_stop_preferring_server(struct agent_servers *s, size_t server)
 {
     if (s->current == server)
         s->current = (server + 1) % s->n;
@@ -40,13 +40,13 @@ static void close_connection(void *context)
     mem_free(&cli_heap, c, sizeof(*c));
 }
 
-void exchange_close_all(struct agent *a)
+void agent_upstream_close_all(struct agent *a)
 {
     while (a->connections)
         close_connection(a->connections);
 }
 
-void exchange_cancel(struct exchange *x)
+void agent_upstream_cancel_request(struct exchange *x)
 {
     if (!x->agent)
         return;
@@ -72,7 +72,7 @@ static void on_timeout(void *context);
  * waiting requests to another member, because a blocking query cannot detect the failure itself. */
 static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
 {
-    servers_pass_over(&a->servers, server);
+    agent_stop_preferring_server(&a->servers, server);
     for (struct member_connection *c = a->connections, *next; c; c = next) {
         next = c->next;
         if (c->server == server && !c->exchange)
@@ -109,7 +109,7 @@ static void fail(struct exchange *x, const char *why, bool stale)
         AGENT_LOG("no member can be reached (%s); lookups are answered from the cache", x->why);
         a->reachable = false;
     }
-    exchange_cancel(x);
+    agent_upstream_cancel_request(x);
     x->done(x, NULL);
 }
 
@@ -131,7 +131,7 @@ static void move_to_current(void *context)
 /* Moves waiting reads to the member that has reported a quorum. Only that member gets heartbeats,
  * so the agent would not notice if another one were cut off. The agent's own writes are not moved,
  * to keep their order. */
-void exchange_on_quorum(struct agent *a, size_t server)
+void agent_on_server_has_quorum(struct agent *a, size_t server)
 {
     char name[TCP_ADDRESS_MAX];
     if (server != a->servers.current)
@@ -145,10 +145,10 @@ void exchange_on_quorum(struct agent *a, size_t server)
         if (x && c->server != server && x->repeatable && x != &a->sync.exchange)
             agent_set_timer(a, &x->timer, 0, move_to_current, x);
     }
-    agent_dns_follow(a, server);
+    agent_dns_prefer_server(a, server);
 }
 
-void exchange_on_no_quorum(struct agent *a, size_t server)
+void agent_on_server_lacks_quorum(struct agent *a, size_t server)
 {
     char name[TCP_ADDRESS_MAX];
     format_server(&a->servers.items[server], name);
@@ -213,7 +213,7 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
     }
     if (!a->reachable) {
         AGENT_LOG("a member answers again");
-        sync_compare_in(a, 0);
+        agent_schedule_anti_entropy(a, 0);
     }
     a->reachable = true;
     struct span quorum = http1_response_header(r, CONSUL_QUORUM_HEADER);
@@ -221,7 +221,7 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
         a->sync.lacks_quorum = span_is(quorum, "false");
     if (x == &a->sync.heartbeat)
         forget_failures(a);
-    exchange_cancel(x);
+    agent_upstream_cancel_request(x);
     x->done(x, r);
     buf_close(&in);
 }
@@ -281,7 +281,7 @@ static struct member_connection *open_connection(struct agent *a, size_t server)
     return c;
 }
 
-int64_t exchange_connect_ms(const struct agent *a)
+int64_t agent_connect_timeout_ms(const struct agent *a)
 {
     return a->ttl_ms / 5 > AGENT_CONNECT_MS ? a->ttl_ms / 5 : AGENT_CONNECT_MS;
 }
@@ -298,13 +298,13 @@ static void attempt(struct exchange *x)
         loop_timer_clear(a->loop, &c->idle);
         send_request(x);
     } else {
-        int64_t ms = exchange_connect_ms(a);
+        int64_t ms = agent_connect_timeout_ms(a);
         agent_set_timer(a, &x->timer, ms < x->timeout_ms ? ms : x->timeout_ms, on_timeout, x);
     }
 }
 
-void exchange_start(struct agent *a, struct exchange *x, struct span method, struct span target,
-                    struct span headers, struct span body)
+void agent_upstream_send_request(struct agent *a, struct exchange *x, struct span method,
+                                 struct span target, struct span headers, struct span body)
 {
     x->agent = a;
     x->server = x == &a->sync.heartbeat && a->no_quorum ? a->sync.next_to_ask : a->servers.current;
@@ -317,7 +317,7 @@ void exchange_start(struct agent *a, struct exchange *x, struct span method, str
     attempt(x);
 }
 
-struct span exchange_node_headers(const struct agent *a, struct span token, struct arena *arena)
+struct span agent_build_node_headers(const struct agent *a, struct span token, struct arena *arena)
 {
     return arena_format_span(arena, CONSUL_NODE_HEADER ": %.*s\r\n%s%.*s%s", SPAN_ARG(a->node),
                              token.len ? "x-consul-token: " : "", SPAN_ARG(token),

@@ -27,7 +27,7 @@ enum {
 
 struct agent;
 
-#define AGENT_LOG(...) ((void)cli_complain(EXIT_DONE, __VA_ARGS__))
+#define AGENT_LOG(...) ((void)cli_error(EXIT_DONE, __VA_ARGS__))
 
 /* ---- link.c: a connection to a host name or an address ---- */
 
@@ -60,7 +60,7 @@ struct agent_servers {
     size_t n, current;
 };
 /* Stops preferring this server. */
-void servers_pass_over(struct agent_servers *s, size_t server);
+void agent_stop_preferring_server(struct agent_servers *s, size_t server);
 
 /* One HTTP request to the cluster, which is tried at one member after another. The caller zeroes
  * the struct and sets the first five fields. */
@@ -87,18 +87,19 @@ struct exchange {
 };
 
 /* `headers` are complete lines. */
-void exchange_start(struct agent *a, struct exchange *x, struct span method, struct span target,
-                    struct span headers, struct span body);
-void exchange_cancel(struct exchange *x); /* does nothing unless the exchange is running */
-void exchange_close_all(struct agent *a);
+void agent_upstream_send_request(struct agent *a, struct exchange *x, struct span method,
+                                 struct span target, struct span headers, struct span body);
+/* does nothing unless the exchange is running */
+void agent_upstream_cancel_request(struct exchange *x);
+void agent_upstream_close_all(struct agent *a);
 /* Record whether a member has a quorum, according to its response to a heartbeat. Clients' waiting
  * reads are moved to the member that has one. */
-void exchange_on_quorum(struct agent *a, size_t server);
-void exchange_on_no_quorum(struct agent *a, size_t server);
+void agent_on_server_has_quorum(struct agent *a, size_t server);
+void agent_on_server_lacks_quorum(struct agent *a, size_t server);
 /* Returns the connect timeout, after which the next member is tried. */
-int64_t exchange_connect_ms(const struct agent *a);
+int64_t agent_connect_timeout_ms(const struct agent *a);
 /* Returns the header lines that name this node and carry the token, which may be empty. */
-struct span exchange_node_headers(const struct agent *a, struct span token, struct arena *arena);
+struct span agent_build_node_headers(const struct agent *a, struct span token, struct arena *arena);
 
 /* ---- cache.c: the last good answers, of which the least recently used are dropped ---- */
 
@@ -132,26 +133,26 @@ struct agent_client {
     struct loop_timer resume, idle;
 };
 
-void clients_start(struct agent *a);
-void clients_close_all(struct agent *a); /* also closes the listeners */
+void agent_start_serving_clients(struct agent *a);
+void agent_close_all_clients(struct agent *a); /* also closes the listeners */
 /* Call after appending an answer to c->out. */
-void agent_client_answered(struct agent_client *c);
+void agent_client_finish_response(struct agent_client *c);
 
 /* ---- http.c, dns.c ---- */
 
 /* Each function starts to handle the next request in c->in. It returns false if that request has
  * not arrived completely. */
-bool agent_http_take(struct agent_client *c);
-bool agent_dns_take(struct agent_client *c);
+bool agent_http_handle_next_request(struct agent_client *c);
+bool agent_dns_handle_next_query(struct agent_client *c);
 void agent_respond_text(struct agent_client *c, int status, struct span text);
-void agent_respond_with(struct agent_client *c, const struct http1_response *r);
+void agent_relay_response(struct agent_client *c, const struct http1_response *r);
 void agent_respond_unreachable(struct agent_client *c, const struct exchange *x);
 /* Drops the cached answers of a credential if the response says that it is not valid. */
-void agent_forget_if_invalid(struct agent *a, struct span credential,
-                             const struct http1_response *r);
+void agent_uncache_invalid_credential(struct agent *a, struct span credential,
+                                      const struct http1_response *r);
 void agent_dns_receive(void *agent, int fd, int events);
 /* Prefers the DNS server on the host of this member, which has a quorum. */
-void agent_dns_follow(struct agent *a, size_t server);
+void agent_dns_prefer_server(struct agent *a, size_t server);
 void agent_dns_close(struct agent *a);
 
 /* ---- local.c: reads of this host's services and checks ---- */
@@ -162,13 +163,13 @@ void agent_dns_close(struct agent *a);
  * empty if the token registered all entries. `readable` is that response's CONSUL_READABLE_HEADER.
  * If `current` is set, the maintenance state comes from that response, and otherwise from the
  * agent's copy. */
-void local_answer(struct agent *a, const struct consul_call *c, struct span token,
-                  struct span members_answer, struct span readable, bool current,
-                  struct arena *arena, struct http_answer *out);
+void agent_respond_from_local_state(struct agent *a, const struct consul_call *c, struct span token,
+                                    struct span members_answer, struct span readable, bool current,
+                                    struct arena *arena, struct http_answer *out);
 /* Returns the header line that asks a member which entries the token may read. */
-struct span local_readable_header(const struct agent *a, const struct consul_call *c,
-                                  struct span token, struct arena *arena);
-bool local_is_all_owned(const struct agent *a, struct span token);
+struct span agent_build_acl_query_header(const struct agent *a, const struct consul_call *c,
+                                         struct span token, struct arena *arena);
+bool agent_token_owns_all_entries(const struct agent *a, struct span token);
 
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
 
@@ -213,31 +214,33 @@ struct agent_entry {
     struct check_run *run;
 };
 
-/* Like entry_get, but also finds a removed entry whose removal has yet to be sent. */
-struct agent_entry *entry_get_any(const struct agent *a, enum consul_definition_kind kind,
-                                  struct span id);
-struct agent_entry *entry_get(const struct agent *a, enum consul_definition_kind kind,
-                              struct span id);
+/* Like agent_entry_get, but also finds a removed entry whose removal has yet to be sent. */
+struct agent_entry *agent_entry_get_even_if_removed(const struct agent *a,
+                                                    enum consul_definition_kind kind,
+                                                    struct span id);
+struct agent_entry *agent_entry_get(const struct agent *a, enum consul_definition_kind kind,
+                                    struct span id);
 /* Adds or replaces an entry, and queues it for sending to the cluster. A replaced check keeps its
  * status. */
-struct agent_entry *entry_put(struct agent *a, const struct consul_definition *d, bool from_file);
+struct agent_entry *agent_entry_put(struct agent *a, const struct consul_definition *d,
+                                    bool from_file);
 /* Marks the entry as removed. For a service, also frees its checks and its maintenance entry. */
-void entry_remove(struct agent_entry *e);
+void agent_entry_remove(struct agent_entry *e);
 /* Queues the deregistration of a service or check that the cluster has and the agent does not. It
  * uses `token`, or the agent's token if that is empty. */
-void entry_remove_foreign(struct agent *a, enum consul_definition_kind kind, struct span id,
-                          struct span token);
-void entry_free(struct agent_entry *e);
-bool entry_belongs_to(const struct agent_entry *e, struct span service_id);
+void agent_deregister_unknown_entry(struct agent *a, enum consul_definition_kind kind,
+                                    struct span id, struct span token);
+void agent_entry_free(struct agent_entry *e);
+bool agent_entry_belongs_to_service(const struct agent_entry *e, struct span service_id);
 /* Returns the entry's token, or the agent's token if the entry has none. */
-struct span entry_token(const struct agent_entry *e);
+struct span agent_entry_token(const struct agent_entry *e);
 /* On failure, changes nothing and sets *why. */
-bool entries_load_files(struct agent *a, struct span *why, struct arena *arena);
+bool agent_load_definition_files(struct agent *a, struct span *why, struct arena *arena);
 /* Load and save the entries in the data directory. Both functions log their errors. */
-bool entries_load_saved(struct agent *a);
-bool entries_save(struct agent *a);
+bool agent_load_saved_registrations(struct agent *a);
+bool agent_save_registrations(struct agent *a);
 /* Saves the status of each TTL check that is worse than its initial status. Logs errors. */
-void entries_save_failures(struct agent *a);
+void agent_save_failing_ttl_checks(struct agent *a);
 bool agent_read_file(const char *path, struct arena *arena, struct span *out); /* sets errno */
 
 /* ---- maintenance.c: the copy of the cluster's maintenance state ---- */
@@ -245,34 +248,34 @@ bool agent_read_file(const char *path, struct arena *arena, struct span *out); /
 struct jdoc;
 /* Returns the maintenance entry (the "mark") of a service, or of the node if the ID is empty.
  * Returns NULL if there is none. */
-struct agent_entry *maintenance_of(const struct agent *a, struct span service_id);
+struct agent_entry *maintenance_find_entry(const struct agent *a, struct span service_id);
 /* True if the node or any of its services is in maintenance in the cluster. */
-bool maintenance_is_in_cluster(const struct agent *a);
+bool maintenance_has_synced_entry(const struct agent *a);
 /* Compares the agent's maintenance entries with a response to health/node. Call
- * maintenance_settle_services afterwards. */
-void maintenance_compare_node(struct agent *a, const struct http1_response *r,
-                              const struct jdoc *checks);
+ * maintenance_reconcile_unlisted afterwards. */
+void maintenance_reconcile_node(struct agent *a, const struct http1_response *r,
+                                const struct jdoc *checks);
 /* True if the response shows that the cluster was restored since the last comparison. */
-bool maintenance_sees_restore(const struct agent *a, const struct http1_response *r);
+bool maintenance_detect_cluster_restore(const struct agent *a, const struct http1_response *r);
 /* Handles each service whose maintenance the cluster no longer lists. If the service is in
  * `services`, its maintenance has ended. Otherwise the cluster has lost both, and the maintenance
  * is sent again. NULL stands for all services. Skips services that have yet to be read with their
  * own token. */
-void maintenance_settle_services(struct agent *a, const struct jdoc *services);
+void maintenance_reconcile_unlisted(struct agent *a, const struct jdoc *services);
 /* Compares a service's maintenance with a response to agent/checks that was requested with the
  * service's own token. */
-void maintenance_compare_service(struct agent *a, struct span service_id,
-                                 const struct jdoc *checks);
+void maintenance_reconcile_service(struct agent *a, struct span service_id,
+                                   const struct jdoc *checks);
 /* Records a client's write that turns this maintenance on or off. `accepted` means that a member
  * accepted the write. `abandoned` means that a member did not answer, and may still apply it. Both
  * can be true after a retry. */
-void maintenance_note_write(struct agent *a, const struct consul_definition *d, bool on,
-                            bool accepted, bool abandoned);
+void maintenance_on_client_write(struct agent *a, const struct consul_definition *d, bool on,
+                                 bool accepted, bool abandoned);
 /* Records that a provisional write ends the service's maintenance, if it has one. */
-void maintenance_note_provisional_end(struct agent *a, struct span service_id);
+void maintenance_on_provisional_disable(struct agent *a, struct span service_id);
 /* Records that the agent is about to register the service again, to correct its name in the
  * catalog. */
-void maintenance_note_rename(struct agent *a, struct span service_id);
+void maintenance_on_service_rename(struct agent *a, struct span service_id);
 
 /* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
 
@@ -280,7 +283,7 @@ void maintenance_note_rename(struct agent *a, struct span service_id);
 void drift_compare_service(struct agent_entry *e, const struct jdoc *listed);
 /* Returns the service definition to send, with any overridden tags that must be kept. The result
  * may point into sync.arena. */
-struct consul_definition drift_service_to_send(const struct agent_entry *e);
+struct consul_definition drift_build_repair_definition(const struct agent_entry *e);
 bool drift_check_differs(const struct agent_entry *e, const struct jdoc *listed);
 /* True if the node's metadata differs between `registration`, the agent's body for
  * catalog/register, and `self`, a member's response to agent/self. */
@@ -289,11 +292,12 @@ bool drift_node_meta_differs(struct agent *a, struct span registration, const st
 /* ---- check.c ---- */
 
 /* Returns why the agent cannot run the check, or NULL. */
-const char *check_error(const struct agent *a, const struct consul_definition *d, bool from_file);
-void check_start(struct agent_entry *e);
-void check_stop(struct agent_entry *e);
-void check_report_ttl(struct agent_entry *e, enum catalog_status status, struct span output);
-void checks_reap_services(struct agent *a); /* for DeregisterCriticalServiceAfter */
+const char *agent_check_validate(const struct agent *a, const struct consul_definition *d,
+                                 bool from_file);
+void agent_check_start(struct agent_entry *e);
+void agent_check_stop(struct agent_entry *e);
+void agent_check_report_ttl(struct agent_entry *e, enum catalog_status status, struct span output);
+void agent_reap_critical_services(struct agent *a); /* for DeregisterCriticalServiceAfter */
 
 /* ---- sync.c: all writes about the node, one at a time, so that they keep their order ---- */
 
@@ -372,32 +376,34 @@ struct agent_sync {
     char why[1024]; /* of the last failure */
 };
 
-void sync_start(struct agent *a);
-void sync_close(struct agent *a);
-void sync_wake(struct agent *a); /* Call when there may be something to send. */
+void agent_sync_start(struct agent *a);
+void agent_sync_close(struct agent *a);
+void agent_sync_wake(struct agent *a); /* Call when there may be something to send. */
 /* Sends the pending change of an entry. No other request may be in progress. */
-void sync_send_entry(struct agent_entry *e);
-void sync_compare_in(struct agent *a, int64_t ms);
+void agent_sync_send_entry(struct agent_entry *e);
+void agent_schedule_anti_entropy(struct agent *a, int64_t ms);
 /* Starts comparing the agent's entries with the catalog. Clients' writes wait until the differences
  * are repaired. No request may be in flight. */
-void sync_repair_before_writes(struct agent *a);
+void agent_sync_repair_before_writes(struct agent *a);
 /* Sends a request below /v1/ as this node. The arguments may be in a->sync.arena. */
-void sync_send(struct agent *a, const char *method, struct span path, struct span token,
-               struct span body, void (*done)(struct exchange *x, const struct http1_response *r));
+void agent_sync_send(struct agent *a, const char *method, struct span path, struct span token,
+                     struct span body,
+                     void (*done)(struct exchange *x, const struct http1_response *r));
 /* Returns `prefix` followed by the escaped ID. */
-struct span sync_path(struct agent *a, const char *prefix, struct span id);
-struct span sync_maintenance_path(struct agent *a, struct span service_id, bool on,
-                                  struct span reason);
-struct span sync_status_body(struct agent *a, enum catalog_status status, struct span output);
+struct span agent_sync_build_path(struct agent *a, const char *prefix, struct span id);
+struct span agent_sync_maintenance_path(struct agent *a, struct span service_id, bool on,
+                                        struct span reason);
+struct span agent_encode_check_update(struct agent *a, enum catalog_status status,
+                                      struct span output);
 
 /* ---- write.c: clients' writes to /v1/agent/, which count once a member has allowed them ---- */
 
-bool write_is_for_agent(const struct consul_call *call);
-void write_submit(struct agent_client *c, const struct http_request *http, struct span token);
-void write_start_next(struct agent *a);
+bool agent_is_local_write(const struct consul_call *call);
+void agent_submit_write(struct agent_client *c, const struct http_request *http, struct span token);
+void agent_start_next_write(struct agent *a);
 /* True if the response says that the member does not know the service or check. */
-bool write_is_unknown(const struct http1_response *r);
-void write_close_all(struct agent *a);
+bool agent_is_not_found_response(const struct http1_response *r);
+void agent_free_pending_writes(struct agent *a);
 
 /* ---- agent.c ---- */
 
@@ -419,7 +425,7 @@ struct agent {
     struct file *folder_lock;
 
     struct agent_servers servers, dns_servers;
-    size_t dns_followed; /* the member of the last agent_dns_follow that took effect */
+    size_t dns_followed; /* the member of the last agent_dns_prefer_server that took effect */
     /* When DNS queries return to the member `dns_followed`, if they have failed over to another. */
     int64_t dns_follow_ms;
     struct tls_context *tls, *check_tls[2][2];

@@ -31,7 +31,7 @@ static void respond(struct agent_client *c, int status, const struct http_header
     http1_respond(c->http, status, headers, n, body, !c->closing, &c->out);
     if (!c->closing)
         http1_next(c->http);
-    agent_client_answered(c);
+    agent_client_finish_response(c);
 }
 
 void agent_respond_text(struct agent_client *c, int status, struct span text)
@@ -41,7 +41,7 @@ void agent_respond_text(struct agent_client *c, int status, struct span text)
     respond(c, status, a.headers, a.header_count, text);
 }
 
-void agent_respond_with(struct agent_client *c, const struct http1_response *r)
+void agent_relay_response(struct agent_client *c, const struct http1_response *r)
 {
     struct http_header headers[HTTP1_RESPONSE_HEADERS_MAX];
     size_t n = 0;
@@ -120,8 +120,8 @@ static void open_key(struct buf *key, struct span credential)
     buf_sized(key, credential);
 }
 
-void agent_forget_if_invalid(struct agent *a, struct span credential,
-                             const struct http1_response *r)
+void agent_uncache_invalid_credential(struct agent *a, struct span credential,
+                                      const struct http1_response *r)
 {
     struct buf prefix;
     if (!r || r->status != 403 || !span_starts(r->body, SPAN("ACL not found")))
@@ -179,7 +179,7 @@ static bool is_too_old(const struct api_request *q, int64_t age_ms)
 static void free_request(void *context)
 {
     struct api_request *q = context;
-    exchange_cancel(&q->exchange);
+    agent_upstream_cancel_request(&q->exchange);
     loop_timer_clear(q->client->agent->loop, &q->hold);
     arena_close(&q->arena);
     mem_free(&cli_heap, q, sizeof(*q));
@@ -189,8 +189,8 @@ static void respond_locally(struct api_request *q, struct span members_answer, s
                             bool current)
 {
     struct http_answer out;
-    local_answer(q->client->agent, &q->call, q->token, members_answer, readable, current, &q->arena,
-                 &out);
+    agent_respond_from_local_state(q->client->agent, &q->call, q->token, members_answer, readable,
+                                   current, &q->arena, &out);
     respond(q->client, out.status, out.headers, out.header_count, out.body);
     free_request(q);
 }
@@ -215,9 +215,9 @@ static bool adapt_index(struct api_request *q, struct span *text, uint64_t *inde
     if (!*index || *index >= q->call.index)
         return true;
     if (q->call.kind == CONSUL_STATE)
-        *index = consul_index_for_client(*index, q->call.index);
+        *index = consul_keep_index_monotonic(*index, q->call.index);
     *text = arena_format_span(&q->arena, "%llu", (unsigned long long)*index);
-    return !consul_index_is_behind(*index, q->call.index);
+    return !consul_index_is_behind_client(*index, q->call.index);
 }
 
 /* Adds the time in the cache to the member's lag. Returns false if the sum exceeds ?max_stale. */
@@ -277,7 +277,7 @@ static bool respond_without_member(struct api_request *q)
 {
     if (respond_from_cache(q))
         return true;
-    if (!q->local || !local_is_all_owned(q->client->agent, q->token))
+    if (!q->local || !agent_token_owns_all_entries(q->client->agent, q->token))
         return false;
     respond_locally(q, SPAN_NONE, SPAN_NONE, false);
     return true;
@@ -288,7 +288,7 @@ static bool respond_without_member(struct api_request *q)
 static void on_response(struct exchange *x, const struct http1_response *r)
 {
     struct api_request *q = x->context;
-    agent_forget_if_invalid(q->client->agent, credential_of(q), r);
+    agent_uncache_invalid_credential(q->client->agent, credential_of(q), r);
     if (r)
         remember(q, r);
     if (r && q->local && is_result(r)) {
@@ -297,7 +297,7 @@ static void on_response(struct exchange *x, const struct http1_response *r)
         return;
     }
     if (r) {
-        agent_respond_with(q->client, r);
+        agent_relay_response(q->client, r);
     } else if (respond_without_member(q)) {
         return;
     } else {
@@ -310,9 +310,9 @@ static void send_to_member(struct api_request *q)
 {
     const struct http_request *http = &q->http;
     struct span readable =
-        q->local ? local_readable_header(q->client->agent, &q->call, q->token, &q->arena)
+        q->local ? agent_build_acl_query_header(q->client->agent, &q->call, q->token, &q->arena)
                  : SPAN_NONE;
-    exchange_start(
+    agent_upstream_send_request(
         q->client->agent, &q->exchange, http->method,
         ARENA_JOIN(&q->arena, http->path, http->query.len ? SPAN("?") : SPAN_NONE, http->query),
         ARENA_JOIN(&q->arena, q->headers, readable), http->body);
@@ -325,7 +325,7 @@ static struct span headers_for_member(struct api_request *q)
     struct span value;
     struct buf b;
     buf_open(&b, &cli_heap);
-    buf_span(&b, exchange_node_headers(q->client->agent, q->token, &q->arena));
+    buf_span(&b, agent_build_node_headers(q->client->agent, q->token, &q->arena));
     for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++)
         if (http_header_find(&q->http, names[i], &value))
             buf_format(&b, "%s: %.*s\r\n", names[i], SPAN_ARG(value));
@@ -350,7 +350,8 @@ static bool make_local(struct api_request *q)
 {
     struct http_answer refusal;
     struct buf b;
-    if (!consul_is_host_read(&q->call) || !consul_call(&q->http, &q->arena, &q->call, &refusal))
+    if (!consul_is_agent_local_read(&q->call) ||
+        !consul_parse_request(&q->http, &q->arena, &q->call, &refusal))
         return false;
     buf_open(&b, &cli_heap);
     bool ok = http_query_each(q->http.query, &q->arena, add_unless_local, &b) == ERR_OK;
@@ -449,7 +450,7 @@ static enum err check_access(const struct api_request *q)
     struct gateway_access access = { .cors = "", .hosts = option_text_or(o, "host-whitelist", "") };
     struct http_header cors[GATEWAY_CORS_HEADERS];
     size_t n;
-    if (write_is_for_agent(&q->call) && !gateway_same_place(&q->http, false))
+    if (agent_is_local_write(&q->call) && !gateway_same_place(&q->http, false))
         return ERR_ORIGIN; /* Some writes use GET, so a link on another site could make them. */
     return gateway_access(&access, &q->http, false, cors, &n);
 }
@@ -458,13 +459,13 @@ static void handle(struct api_request *q)
 {
     struct agent_client *c = q->client;
     struct http_answer refusal;
-    bool understood = consul_read_target(&q->http, &q->arena, &q->call, &refusal);
-    bool writes = write_is_for_agent(&q->call);
+    bool understood = consul_parse_route_and_query(&q->http, &q->arena, &q->call, &refusal);
+    bool writes = agent_is_local_write(&q->call);
     enum err access = check_access(q);
     q->token = token_of(q);
     if (access != ERR_OK) {
         agent_respond_text(c, err_http(access), span_text(err_text(access)));
-    } else if (!consul_is_token(q->token)) {
+    } else if (!consul_is_valid_token_text(q->token)) {
         agent_respond_text(c, 403, SPAN("ACL not found"));
     } else if (is_route(q, "GET", "/metrics")) {
         respond_with_metrics(q);
@@ -477,7 +478,7 @@ static void handle(struct api_request *q)
                            arena_format_span(&q->arena, "The agent has not registered its node: %s",
                                              c->agent->sync.why));
     } else if (writes) {
-        write_submit(c, &q->http, q->token);
+        agent_submit_write(c, &q->http, q->token);
     } else {
         pass_on(q, understood);
         return;
@@ -485,7 +486,7 @@ static void handle(struct api_request *q)
     free_request(q);
 }
 
-bool agent_http_take(struct agent_client *c)
+bool agent_http_handle_next_request(struct agent_client *c)
 {
     struct http_request http;
     size_t used = 0;

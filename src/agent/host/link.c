@@ -93,7 +93,7 @@ struct agent_link *agent_link_open(struct agent *a, const struct link_options *o
     k->job = (struct job){ .run = look_up, .done = looked_up };
     k->link = l;
     k->name = o->address;
-    if (catalog_address_read(span_text(o->address.host), &ip))
+    if (catalog_parse_address(span_text(o->address.host), &ip))
         k->found[k->n++] = o->address;
     else if (thread_count_jobs(worker) >= LOOKUPS_MAX)
         snprintf(k->why, sizeof(k->why), "too many host name lookups are waiting");

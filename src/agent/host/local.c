@@ -20,10 +20,10 @@ struct local_read {
 /* A token may see what it has registered. */
 static bool is_owned(const struct agent_entry *e, struct span token)
 {
-    return span_equal(token, entry_token(e));
+    return span_equal(token, agent_entry_token(e));
 }
 
-bool local_is_all_owned(const struct agent *a, struct span token)
+bool agent_token_owns_all_entries(const struct agent *a, struct span token)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         if (!a->entries.items[i]->gone && !is_owned(a->entries.items[i], token))
@@ -55,8 +55,8 @@ static int rank_of(const struct agent_entry *e, const struct consul_call *c)
     return e->unsent || e->complained ? 1 : e->seen ? 3 : 2;
 }
 
-struct span local_readable_header(const struct agent *a, const struct consul_call *c,
-                                  struct span token, struct arena *arena)
+struct span agent_build_acl_query_header(const struct agent *a, const struct consul_call *c,
+                                         struct span token, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -146,8 +146,8 @@ static void take_check(struct local_read *l, const struct jdoc *listed)
         !l->current || find(l, CONSUL_IS_MAINTENANCE, id))
         return;
     struct consul_definition *mark = ARENA_NEW(l->arena, struct consul_definition);
-    consul_define_maintenance(service_id, jdoc_get_text(listed, "Notes"), SPAN_NONE, l->arena,
-                              mark);
+    consul_build_maintenance_entry(service_id, jdoc_get_text(listed, "Notes"), SPAN_NONE, l->arena,
+                                   mark);
     VEC_PUSH(&l->items, &cli_heap,
              ((struct consul_host_item){ .is = mark, .status = CATALOG_MAINTENANCE }));
 }
@@ -197,9 +197,9 @@ static void reveal_checks(struct local_read *l)
     }
 }
 
-void local_answer(struct agent *a, const struct consul_call *c, struct span token,
-                  struct span members_answer, struct span readable, bool current,
-                  struct arena *arena, struct http_answer *out)
+void agent_respond_from_local_state(struct agent *a, const struct consul_call *c, struct span token,
+                                    struct span members_answer, struct span readable, bool current,
+                                    struct arena *arena, struct http_answer *out)
 {
     struct local_read l = { .agent = a, .arena = arena, .current = current };
     struct buf body, pretty;
@@ -210,7 +210,7 @@ void local_answer(struct agent *a, const struct consul_call *c, struct span toke
                                 l.items.n };
     buf_open(&body, &cli_heap);
     buf_open(&pretty, &cli_heap);
-    consul_write_host_response(c, &host, &body, arena, out);
+    consul_write_agent_local_response(c, &host, &body, arena, out);
     if (c->pretty && span_is(out->headers[0].value, "application/json"))
         consul_indent_json(out->body, &pretty);
     out->body = arena_copy(arena, pretty.len ? buf_all(&pretty) : out->body);

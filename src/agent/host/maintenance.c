@@ -17,17 +17,17 @@
 
 enum { LATE_WRITE_MS = 60000 };
 
-struct agent_entry *maintenance_of(const struct agent *a, struct span service_id)
+struct agent_entry *maintenance_find_entry(const struct agent *a, struct span service_id)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_entry *e = a->entries.items[i];
-        if (e->is.kind == CONSUL_IS_MAINTENANCE && entry_belongs_to(e, service_id))
+        if (e->is.kind == CONSUL_IS_MAINTENANCE && agent_entry_belongs_to_service(e, service_id))
             return e;
     }
     return NULL;
 }
 
-bool maintenance_is_in_cluster(const struct agent *a)
+bool maintenance_has_synced_entry(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         if (a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE && !a->entries.items[i]->unsent)
@@ -57,8 +57,8 @@ static struct late_write *add_late_write(struct agent *a, const struct consul_de
     return oldest;
 }
 
-void maintenance_note_write(struct agent *a, const struct consul_definition *d, bool on,
-                            bool accepted, bool abandoned)
+void maintenance_on_client_write(struct agent *a, const struct consul_definition *d, bool on,
+                                 bool accepted, bool abandoned)
 {
     struct late_write *all = a->sync.late_writes;
     uint64_t service_hash = hash_bytes(d->service_id, 0);
@@ -69,16 +69,16 @@ void maintenance_note_write(struct agent *a, const struct consul_definition *d, 
         (void)add_late_write(a, d, on);
 }
 
-void maintenance_note_provisional_end(struct agent *a, struct span service_id)
+void maintenance_on_provisional_disable(struct agent *a, struct span service_id)
 {
-    const struct agent_entry *mark = maintenance_of(a, service_id);
+    const struct agent_entry *mark = maintenance_find_entry(a, service_id);
     if (!mark)
         return;
     struct late_write *w = add_late_write(a, &mark->is, true);
     w->reversed = w->only_if_renamed = true;
 }
 
-void maintenance_note_rename(struct agent *a, struct span service_id)
+void maintenance_on_service_rename(struct agent *a, struct span service_id)
 {
     for (size_t i = 0; i < AGENT_LATE_WRITES_MAX; i++)
         if (a->sync.late_writes[i].service_hash == hash_bytes(service_id, 0))
@@ -113,7 +113,7 @@ static void free_or_resend(struct agent_entry *mark)
     if (!mark->gone && take_late_write(mark->agent, mark->is.service_id, false, SPAN_NONE, false))
         mark->unsent = true;
     else
-        entry_free(mark);
+        agent_entry_free(mark);
 }
 
 /* Returns true if the hash was known already. */
@@ -133,16 +133,16 @@ static bool remember_mark(struct agent_sync *s, uint64_t hash)
 static bool replace_restored_mark(struct agent *a, const struct jdoc *check, struct span token)
 {
     struct span id = jdoc_get_text(check, "CheckID"), reason = jdoc_get_text(check, "Notes");
-    uint64_t revision = (uint64_t)jdoc_get_count(check, "ModifyIndex", 0);
+    uint64_t revision = (uint64_t)jdoc_get_uint(check, "ModifyIndex", 0);
     if (!remember_mark(&a->sync, hash_bytes(reason, hash_bytes(id, revision))) || !a->sync.restored)
         return false;
-    struct agent_entry *mark = entry_get_any(a, CONSUL_IS_MAINTENANCE, id);
+    struct agent_entry *mark = agent_entry_get_even_if_removed(a, CONSUL_IS_MAINTENANCE, id);
     if (!mark) {
         struct consul_definition d;
-        consul_define_maintenance(jdoc_get_text(check, "ServiceID"), reason, token, &a->sync.arena,
-                                  &d);
-        mark = entry_put(a, &d, false);
-        entry_remove(mark);
+        consul_build_maintenance_entry(jdoc_get_text(check, "ServiceID"), reason, token,
+                                       &a->sync.arena, &d);
+        mark = agent_entry_put(a, &d, false);
+        agent_entry_remove(mark);
         AGENT_LOG("ending \"%.*s\" again: a restore has brought it back", SPAN_ARG(id));
     }
     mark->unlisted = false;
@@ -156,12 +156,12 @@ static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span
     struct span service_id = jdoc_get_text(check, "ServiceID");
     struct span reason = jdoc_get_text(check, "Notes");
     struct agent_entry *mark =
-        entry_get_any(a, CONSUL_IS_MAINTENANCE, jdoc_get_text(check, "CheckID"));
+        agent_entry_get_even_if_removed(a, CONSUL_IS_MAINTENANCE, jdoc_get_text(check, "CheckID"));
     if (!mark && take_late_write(a, service_id, true, reason, renamed)) {
         struct consul_definition d;
-        consul_define_maintenance(service_id, reason, token, &a->sync.arena, &d);
-        mark = entry_put(a, &d, false);
-        entry_remove(mark);
+        consul_build_maintenance_entry(service_id, reason, token, &a->sync.arena, &d);
+        mark = agent_entry_put(a, &d, false);
+        agent_entry_remove(mark);
     }
     if (!mark || !mark->gone || mark->complained || !span_equal(mark->is.check.notes, reason))
         return false;
@@ -173,8 +173,8 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
 {
     struct span service_id = jdoc_get_text(check, "ServiceID");
     struct span reason = jdoc_get_text(check, "Notes");
-    const struct agent_entry *service = entry_get(a, CONSUL_IS_SERVICE, service_id);
-    struct agent_entry *mark = maintenance_of(a, service_id);
+    const struct agent_entry *service = agent_entry_get(a, CONSUL_IS_SERVICE, service_id);
+    struct agent_entry *mark = maintenance_find_entry(a, service_id);
     struct consul_definition d;
     if (!mark && ((service_id.len && !service) || a->entries.n >= CONSUL_DEFINITIONS_MAX))
         return;
@@ -188,8 +188,8 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
      * is then stale, and the maintenance may have ended. */
     bool resend = renamed && (service->from_file || (mark && mark->unsent));
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
-        consul_define_maintenance(service_id, reason, token, &a->sync.arena, &d);
-        mark = entry_put(a, &d, false);
+        consul_build_maintenance_entry(service_id, reason, token, &a->sync.arena, &d);
+        mark = agent_entry_put(a, &d, false);
     }
     mark->unlisted = false;
     mark->unsent = resend;
@@ -209,7 +209,7 @@ static struct agent_history parse_history(struct span text)
     return h;
 }
 
-bool maintenance_sees_restore(const struct agent *a, const struct http1_response *r)
+bool maintenance_detect_cluster_restore(const struct agent *a, const struct http1_response *r)
 {
     struct agent_history was = a->sync.history;
     struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
@@ -241,7 +241,7 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
     if (!a->sync.history.cluster_id)
         load_history(a);
-    bool restored = maintenance_sees_restore(a, r);
+    bool restored = maintenance_detect_cluster_restore(a, r);
     if (restored || now.revision || !a->sync.history.cluster_id)
         a->sync.history = now;
     return restored;
@@ -262,7 +262,7 @@ static bool has_pending_marks(const struct agent *a)
  * entries are pending, because the cluster must have all of them at the saved revision. */
 static void save_history(struct agent *a)
 {
-    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_is_in_cluster(a)) ||
+    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_has_synced_entry(a)) ||
         has_pending_marks(a))
         return;
     struct buf text;
@@ -287,8 +287,8 @@ static void free_ended_marks(struct agent *a)
     }
 }
 
-void maintenance_compare_node(struct agent *a, const struct http1_response *r,
-                              const struct jdoc *checks)
+void maintenance_reconcile_node(struct agent *a, const struct http1_response *r,
+                                const struct jdoc *checks)
 {
     bool known = false, restored = advance_history(a, r);
     a->sync.restored = restored || (a->sync.restored && (a->sync.paused || has_pending_marks(a)));
@@ -309,12 +309,13 @@ void maintenance_compare_node(struct agent *a, const struct http1_response *r,
     save_history(a);
 }
 
-void maintenance_settle_services(struct agent *a, const struct jdoc *services)
+void maintenance_reconcile_unlisted(struct agent *a, const struct jdoc *services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_entry *e = a->entries.items[i];
         const struct agent_entry *service =
-            e->unlisted && !e->unsent ? entry_get(a, CONSUL_IS_SERVICE, e->is.service_id) : NULL;
+            e->unlisted && !e->unsent ? agent_entry_get(a, CONSUL_IS_SERVICE, e->is.service_id)
+                                      : NULL;
         if (!service || service->list_due)
             continue;
         if (!services || jdoc_member(services, service->is.id))
@@ -322,12 +323,13 @@ void maintenance_settle_services(struct agent *a, const struct jdoc *services)
         else
             e->unsent = true;
     }
-    (void)entries_save(a);
+    (void)agent_save_registrations(a);
 }
 
-void maintenance_compare_service(struct agent *a, struct span service_id, const struct jdoc *checks)
+void maintenance_reconcile_service(struct agent *a, struct span service_id,
+                                   const struct jdoc *checks)
 {
-    struct agent_entry *mark = maintenance_of(a, service_id);
+    struct agent_entry *mark = maintenance_find_entry(a, service_id);
     const struct jdoc *listed =
         jdoc_member(checks, ARENA_JOIN(&a->sync.arena, SPAN("_service_maintenance:"), service_id));
     if (listed && is_mark(listed))
@@ -335,5 +337,5 @@ void maintenance_compare_service(struct agent *a, struct span service_id, const 
     else if (mark && !mark->unsent)
         free_or_resend(mark);
     if (listed || mark)
-        (void)entries_save(a);
+        (void)agent_save_registrations(a);
 }

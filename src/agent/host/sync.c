@@ -32,15 +32,16 @@ enum {
 static void proceed(void *context);
 static void beat(void *context);
 
-void sync_wake(struct agent *a)
+void agent_sync_wake(struct agent *a)
 {
     agent_set_timer(a, &a->sync.wake, 0, proceed, a);
 }
 
 /* ---- requests ---- */
 
-void sync_send(struct agent *a, const char *method, struct span path, struct span token,
-               struct span body, void (*done)(struct exchange *x, const struct http1_response *r))
+void agent_sync_send(struct agent *a, const char *method, struct span path, struct span token,
+                     struct span body,
+                     void (*done)(struct exchange *x, const struct http1_response *r))
 {
     struct agent_sync *s = &a->sync;
     s->exchange = (struct exchange){
@@ -49,17 +50,17 @@ void sync_send(struct agent *a, const char *method, struct span path, struct spa
     /* Use a short timeout until heartbeats start, because nothing else would detect a hung
      * member. */
     if (!a->joined && s->step <= STEP_MAINTENANCE)
-        s->exchange.timeout_ms = exchange_connect_ms(a);
-    struct span headers = exchange_node_headers(a, token, &s->arena);
+        s->exchange.timeout_ms = agent_connect_timeout_ms(a);
+    struct span headers = agent_build_node_headers(a, token, &s->arena);
     /* While the agent does not know its address, omit the header that names its node. The member
      * then identifies the host by its address, and reports that address. */
     if (!a->address[0])
-        headers = span_from(headers, exchange_node_headers(a, SPAN_NONE, &s->arena).len);
-    exchange_start(a, &s->exchange, span_text(method), ARENA_JOIN(&s->arena, SPAN("/v1/"), path),
-                   headers, body);
+        headers = span_from(headers, agent_build_node_headers(a, SPAN_NONE, &s->arena).len);
+    agent_upstream_send_request(a, &s->exchange, span_text(method),
+                                ARENA_JOIN(&s->arena, SPAN("/v1/"), path), headers, body);
 }
 
-struct span sync_path(struct agent *a, const char *prefix, struct span id)
+struct span agent_sync_build_path(struct agent *a, const char *prefix, struct span id)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -68,14 +69,14 @@ struct span sync_path(struct agent *a, const char *prefix, struct span id)
     return arena_take(&a->sync.arena, &b);
 }
 
-struct span sync_maintenance_path(struct agent *a, struct span service_id, bool on,
-                                  struct span reason)
+struct span agent_sync_maintenance_path(struct agent *a, struct span service_id, bool on,
+                                        struct span reason)
 {
-    return ARENA_JOIN(&a->sync.arena,
-                      sync_path(a,
-                                service_id.len ? "agent/service/maintenance/" : "agent/maintenance",
-                                service_id),
-                      sync_path(a, on ? "?enable=true&reason=" : "?enable=false&reason=", reason));
+    return ARENA_JOIN(
+        &a->sync.arena,
+        agent_sync_build_path(
+            a, service_id.len ? "agent/service/maintenance/" : "agent/maintenance", service_id),
+        agent_sync_build_path(a, on ? "?enable=true&reason=" : "?enable=false&reason=", reason));
 }
 
 static struct jsonw *begin_body(struct agent *a)
@@ -90,7 +91,8 @@ static struct span end_body(struct agent *a, struct jsonw *w)
     return holder.body;
 }
 
-struct span sync_status_body(struct agent *a, enum catalog_status status, struct span output)
+struct span agent_encode_check_update(struct agent *a, enum catalog_status status,
+                                      struct span output)
 {
     struct jsonw *w = begin_body(a);
     jsonw_put_string(w, "Status", catalog_status_text(status));
@@ -140,7 +142,7 @@ static void compare_after_merge(void *context)
 {
     struct agent *a = context;
     if (!a->stopping)
-        sync_compare_in(a, 0);
+        agent_schedule_anti_entropy(a, 0);
 }
 
 static void on_heartbeat(struct exchange *x, const struct http1_response *r)
@@ -153,11 +155,11 @@ static void on_heartbeat(struct exchange *x, const struct http1_response *r)
     if (span_is(quorum, "false")) {
         if (!a->no_quorum)
             agent_set_timer(a, &a->sync.beat, 0, beat, a);
-        exchange_on_no_quorum(a, x->server);
+        agent_on_server_lacks_quorum(a, x->server);
     }
     /* Only heartbeats try other members in search of a quorum, because the next member may hang.
      * Other requests go to the member that answered last. */
-    bool follows = a->no_quorum && (r->status == 200 || write_is_unknown(r));
+    bool follows = a->no_quorum && (r->status == 200 || agent_is_not_found_response(r));
     a->sync.next_to_ask = (x->server + 1) % a->servers.n;
     if (follows)
         a->servers.current = x->server;
@@ -165,16 +167,16 @@ static void on_heartbeat(struct exchange *x, const struct http1_response *r)
      * becomes stale. */
     if (r->status == 200 && span_is(quorum, "true")) {
         if (a->no_quorum || a->sync.record_unsent)
-            sync_compare_in(a, 0);
+            agent_schedule_anti_entropy(a, 0);
         if (a->no_quorum)
             agent_set_timer(a, &a->sync.after_merge, AFTER_MERGE_MS, compare_after_merge, a);
-        exchange_on_quorum(a, x->server);
+        agent_on_server_has_quorum(a, x->server);
     } else if (!follows) {
-        servers_pass_over(&a->servers, x->server);
+        agent_stop_preferring_server(&a->servers, x->server);
     }
-    a->sync.node_unsent = a->sync.node_unsent || write_is_unknown(r);
-    if (r->status != 200 || maintenance_sees_restore(a, r))
-        sync_compare_in(a, 0);
+    a->sync.node_unsent = a->sync.node_unsent || agent_is_not_found_response(r);
+    if (r->status != 200 || maintenance_detect_cluster_restore(a, r))
+        agent_schedule_anti_entropy(a, 0);
 }
 
 static void beat(void *context)
@@ -190,8 +192,8 @@ static void beat(void *context)
         .done = on_heartbeat, .context = a, .timeout_ms = ms, .repeatable = true
     };
     arena_open_small(&arena, &cli_heap);
-    exchange_start(a, &s->heartbeat, SPAN("PUT"), SPAN("/v1/" ALIVE_PATH),
-                   exchange_node_headers(a, a->token, &arena), SPAN(ALIVE_BODY));
+    agent_upstream_send_request(a, &s->heartbeat, SPAN("PUT"), SPAN("/v1/" ALIVE_PATH),
+                                agent_build_node_headers(a, a->token, &arena), SPAN(ALIVE_BODY));
     arena_close(&arena);
 }
 
@@ -201,22 +203,22 @@ static void begin_comparison(void *context)
 {
     struct agent *a = context;
     if (a->sync.step != STEP_NONE) {
-        sync_compare_in(a, AGENT_RETRY_MS);
+        agent_schedule_anti_entropy(a, AGENT_RETRY_MS);
         return;
     }
     a->sync.renamed = false;
     a->sync.step = a->address[0] ? STEP_SELF : STEP_ADDRESS;
-    sync_wake(a);
+    agent_sync_wake(a);
 }
 
-void sync_compare_in(struct agent *a, int64_t ms)
+void agent_schedule_anti_entropy(struct agent *a, int64_t ms)
 {
     struct loop_timer *t = &a->sync.compare;
     if (!t->place || t->at_ms > loop_now_ms(a->loop) + ms)
         agent_set_timer(a, t, ms, begin_comparison, a);
 }
 
-void sync_repair_before_writes(struct agent *a)
+void agent_sync_repair_before_writes(struct agent *a)
 {
     a->sync.holds_writes = true;
     a->sync.step = STEP_NONE;
@@ -226,9 +228,9 @@ void sync_repair_before_writes(struct agent *a)
 static const char *read_address(struct agent *a, const struct jdoc *self)
 {
     struct catalog_address ip;
-    if (!catalog_address_read(jdoc_get_text(jdoc_get(self, "Member"), "Addr"), &ip))
+    if (!catalog_parse_address(jdoc_get_text(jdoc_get(self, "Member"), "Addr"), &ip))
         return "the member does not tell this host's address; give --advertise";
-    a->address[catalog_address_text(&ip, a->address)] = '\0';
+    a->address[catalog_format_address(&ip, a->address)] = '\0';
     return NULL;
 }
 
@@ -240,7 +242,7 @@ static bool is_shared_node(struct agent *a, const struct jdoc *self)
     struct span address = jdoc_get_text(jdoc_get(self, "Member"), "Addr");
     struct catalog_address ip;
     return jdoc_get_bool(config, "Server") ||
-           (catalog_address_read(address, &ip) &&
+           (catalog_parse_address(address, &ip) &&
             span_equal(jdoc_get_text(config, "NodeName"),
                        consul_node_name(NULL, address, &a->sync.arena)));
 }
@@ -261,7 +263,7 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
     const struct jdoc *member = jdoc_get(self, "Member");
     struct span address = jdoc_get_text(member, "Addr");
     struct span datacenter = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
-    bool alive = jdoc_get_count(member, "Status", 0) == 1, same = span_is(address, a->address);
+    bool alive = jdoc_get_uint(member, "Status", 0) == 1, same = span_is(address, a->address);
     if (!span_equal(a->datacenter, datacenter))
         a->datacenter = arena_copy(a->arena, datacenter);
     a->sync.node_unsent = a->sync.node_unsent || !alive;
@@ -326,10 +328,10 @@ static void compare_check(struct agent_entry *e, const struct jdoc *listed)
 static void remove_foreign_check(struct agent *a, const struct jdoc *listed)
 {
     const struct agent_entry *service =
-        entry_get(a, CONSUL_IS_SERVICE, jdoc_get_text(listed, "ServiceID"));
+        agent_entry_get(a, CONSUL_IS_SERVICE, jdoc_get_text(listed, "ServiceID"));
     if (!span_is(jdoc_get_text(listed, "Type"), "maintenance"))
-        entry_remove_foreign(a, CONSUL_IS_CHECK, listed->name,
-                             service ? service->is.token : SPAN_NONE);
+        agent_deregister_unknown_entry(a, CONSUL_IS_CHECK, listed->name,
+                                       service ? service->is.token : SPAN_NONE);
 }
 
 /* Returns true if the service or check will be compared later, after reading it with the service's
@@ -341,7 +343,8 @@ static bool defer_comparison(struct agent_entry *e, const struct jdoc *listed)
         e->list_due = !listed && e->is.token.len ? LIST_SERVICE : LIST_NOTHING;
         return e->list_due;
     }
-    const struct agent_entry *service = entry_get(e->agent, CONSUL_IS_SERVICE, e->is.service_id);
+    const struct agent_entry *service =
+        agent_entry_get(e->agent, CONSUL_IS_SERVICE, e->is.service_id);
     return service && service->list_due;
 }
 
@@ -358,11 +361,11 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
     }
     for (uint32_t i = 0; i < list->n; i++)
         if (services)
-            entry_remove_foreign(a, CONSUL_IS_SERVICE, list->items[i].name, SPAN_NONE);
+            agent_deregister_unknown_entry(a, CONSUL_IS_SERVICE, list->items[i].name, SPAN_NONE);
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        maintenance_settle_services(a, list);
+        maintenance_reconcile_unlisted(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -407,7 +410,7 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
     if (s->step <= STEP_SELF)
         return s->step == STEP_SELF ? read_self(a, doc) : read_address(a, doc);
     if (s->step == STEP_MAINTENANCE)
-        maintenance_compare_node(a, r, doc);
+        maintenance_reconcile_node(a, r, doc);
     else
         compare_list(a, doc, s->step == STEP_SERVICES);
     return NULL;
@@ -434,17 +437,17 @@ static void on_step(struct exchange *x, const struct http1_response *r)
     if (why && r && strncmp(why, s->why, sizeof(s->why) - 1) != 0)
         AGENT_LOG("cannot register node \"%.*s\": %s", SPAN_ARG(a->node), why);
     if (why && r)
-        servers_pass_over(&a->servers, x->server);
+        agent_stop_preferring_server(&a->servers, x->server);
     s->step = why ? STEP_NONE : next;
     s->node_refused = why && r && r->status < 429;
     if (s->step == STEP_NONE) {
         snprintf(s->why, sizeof(s->why), "%s", why ? why : "");
         s->paused = why != NULL;
-        sync_compare_in(a, why ? AGENT_RETRY_MS
-                               : a->compare_ms +
-                                     (int64_t)(loop_random() % 256) * a->compare_ms / 1024);
+        agent_schedule_anti_entropy(a, why ? AGENT_RETRY_MS
+                                           : a->compare_ms + (int64_t)(loop_random() % 256) *
+                                                                 a->compare_ms / 1024);
     }
-    sync_wake(a);
+    agent_sync_wake(a);
 }
 
 static void send_step(struct agent *a)
@@ -463,8 +466,9 @@ static void send_step(struct agent *a)
                                  "{\"ID\":\"" CONSUL_HOST_CHECK "\",\"Name\":\"Serf Health "
                                  "Status\",\"TTL\":\"%lldms\"}",
                                  (long long)a->ttl_ms);
-    struct span path = sync_path(a, paths[step], step == STEP_MAINTENANCE ? a->node : SPAN_NONE);
-    sync_send(a, body.len ? "PUT" : "GET", path, a->token, body, on_step);
+    struct span path =
+        agent_sync_build_path(a, paths[step], step == STEP_MAINTENANCE ? a->node : SPAN_NONE);
+    agent_sync_send(a, body.len ? "PUT" : "GET", path, a->token, body, on_step);
 }
 
 /* ---- sending entries ---- */
@@ -508,15 +512,15 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
 {
     static const char *const kinds[] = { "service", "check", "maintenance mark" };
     struct agent *a = x->context;
-    struct agent_entry *e = entry_get_any(a, a->sync.kind, a->sync.id);
+    struct agent_entry *e = agent_entry_get_even_if_removed(a, a->sync.kind, a->sync.id);
     bool done = r && (r->status == 200 || (r->status == 404 && a->sync.removes));
-    sync_wake(a);
+    agent_sync_wake(a);
     if (postpones_removal(e, r) || retries_removal(e, r))
         return;
     if (!done) {
         a->sync.paused = !r;
         a->metrics.refusals += r != NULL;
-        sync_compare_in(a, r && e && e->complained ? REFUSED_RETRY_MS : AGENT_RETRY_MS);
+        agent_schedule_anti_entropy(a, r && e && e->complained ? REFUSED_RETRY_MS : AGENT_RETRY_MS);
     }
     if (!e)
         return;
@@ -525,7 +529,7 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
             AGENT_LOG(
                 "%s \"%.*s\" is removed from node \"%.*s\": the agent has no definition of it",
                 kinds[e->is.kind], SPAN_ARG(e->is.id), SPAN_ARG(a->node));
-        entry_free(e);
+        agent_entry_free(e);
         return;
     }
     if (!done && r && !e->complained)
@@ -537,9 +541,9 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
 static void on_service_listed(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
-    struct agent_entry *e = entry_get(a, CONSUL_IS_SERVICE, a->sync.id);
+    struct agent_entry *e = agent_entry_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *listed = read_body(a, r, false);
-    sync_wake(a);
+    agent_sync_wake(a);
     if (!e)
         return;
     if (listed) {
@@ -552,13 +556,13 @@ static void on_service_listed(struct exchange *x, const struct http1_response *r
         a->sync.warned = true;
     } else if (!r || r->status >= 429) {
         a->sync.paused = !r;
-        sync_compare_in(a, r ? REFUSED_RETRY_MS : AGENT_RETRY_MS);
+        agent_schedule_anti_entropy(a, r ? REFUSED_RETRY_MS : AGENT_RETRY_MS);
     } else {
         e->unsent = true;
         /* Resend the service's checks and maintenance only after a 404. A refused token does not
          * show that the cluster has lost them. */
         for (size_t i = 0; r->status == 404 && i < a->entries.n; i++)
-            if (entry_belongs_to(a->entries.items[i], e->is.id))
+            if (agent_entry_belongs_to_service(a->entries.items[i], e->is.id))
                 a->entries.items[i]->unsent = true;
     }
 }
@@ -567,15 +571,15 @@ static void on_service_listed(struct exchange *x, const struct http1_response *r
 static void on_checks_listed(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
-    struct agent_entry *e = entry_get(a, CONSUL_IS_SERVICE, a->sync.id);
+    struct agent_entry *e = agent_entry_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *list = read_body(a, r, false);
-    sync_wake(a);
+    agent_sync_wake(a);
     if (!e || !list)
         return; /* The next comparison tries again. */
-    maintenance_compare_service(a, e->is.id, list);
+    maintenance_reconcile_service(a, e->is.id, list);
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_entry *check = a->entries.items[i];
-        if (check->is.kind == CONSUL_IS_CHECK && entry_belongs_to(check, e->is.id))
+        if (check->is.kind == CONSUL_IS_CHECK && agent_entry_belongs_to_service(check, e->is.id))
             compare_check(check, jdoc_member(list, check->is.id));
     }
     for (uint32_t i = 0; i < list->n; i++)
@@ -588,8 +592,10 @@ static void send_list(struct agent_entry *e)
     struct agent *a = e->agent;
     bool checks = e->list_due == LIST_CHECKS;
     e->list_due = LIST_NOTHING;
-    sync_send(a, "GET", checks ? SPAN("agent/checks") : sync_path(a, "agent/service/", e->is.id),
-              e->is.token, SPAN_NONE, checks ? on_checks_listed : on_service_listed);
+    agent_sync_send(a, "GET",
+                    checks ? SPAN("agent/checks")
+                           : agent_sync_build_path(a, "agent/service/", e->is.id),
+                    e->is.token, SPAN_NONE, checks ? on_checks_listed : on_service_listed);
 }
 
 /* Builds a body for catalog/deregister. Unlike the agent endpoints, that one does not report a
@@ -616,13 +622,13 @@ static struct span definition_body(struct agent_entry *e)
         e->status_unsent = true;
         return arena_take(&a->sync.arena, &b);
     }
-    struct consul_definition service = drift_service_to_send(e);
+    struct consul_definition service = drift_build_repair_definition(e);
     jsonw_object(&w);
     consul_write_service_fields(&w, &service, span_text(a->address));
     jsonw_put_array(&w, "Checks");
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_entry *check = a->entries.items[i];
-        if (check->is.kind == CONSUL_IS_CHECK && entry_belongs_to(check, e->is.id))
+        if (check->is.kind == CONSUL_IS_CHECK && agent_entry_belongs_to_service(check, e->is.id))
             consul_write_agent_check(&w, &check->is, check->status);
     }
     jsonw_array_end(&w);
@@ -630,7 +636,7 @@ static struct span definition_body(struct agent_entry *e)
     return arena_take(&a->sync.arena, &b);
 }
 
-void sync_send_entry(struct agent_entry *e)
+void agent_sync_send_entry(struct agent_entry *e)
 {
     struct agent *a = e->agent;
     bool service = e->is.kind == CONSUL_IS_SERVICE;
@@ -644,25 +650,25 @@ void sync_send_entry(struct agent_entry *e)
         return;
     }
     if (e->is.kind == CONSUL_IS_MAINTENANCE) {
-        path = sync_maintenance_path(a, e->is.service_id, !e->gone,
-                                     utf8_truncate(e->is.check.notes, RESTORED_REASON_MAX));
+        path = agent_sync_maintenance_path(a, e->is.service_id, !e->gone,
+                                           utf8_truncate(e->is.check.notes, RESTORED_REASON_MAX));
     } else if (e->foreign && !a->sync.ambiguous) {
         path = SPAN("catalog/deregister");
         body = removal_body(e);
     } else if (e->gone) {
-        path = sync_path(a, service ? "agent/service/deregister/" : "agent/check/deregister/",
-                         e->is.id);
+        path = agent_sync_build_path(
+            a, service ? "agent/service/deregister/" : "agent/check/deregister/", e->is.id);
     } else if (e->unsent) {
         path = service ? SPAN("agent/service/register") : SPAN("agent/check/register");
         body = definition_body(e);
     } else {
-        path = sync_path(a, "agent/check/update/", e->is.id);
-        body = sync_status_body(a, e->status, buf_all(&e->output));
+        path = agent_sync_build_path(a, "agent/check/update/", e->is.id);
+        body = agent_encode_check_update(a, e->status, buf_all(&e->output));
         e->status_unsent = false;
     }
     e->unsent = false;
     e->sent_ms = loop_now_ms(a->loop);
-    sync_send(a, "PUT", path, entry_token(e), body, on_entry_sent);
+    agent_sync_send(a, "PUT", path, agent_entry_token(e), body, on_entry_sent);
 }
 
 /* The order in which entries are sent. The node's checks and maintenance go before the services,
@@ -706,7 +712,7 @@ static void on_left(struct exchange *x, const struct http1_response *r)
     struct agent *a = x->context;
     if (!r || r->status != 200 || !a->sync.left)
         AGENT_LOG("cannot deregister the node, which will turn critical: %s", reason_of(a, x, r));
-    else if (maintenance_is_in_cluster(a))
+    else if (maintenance_has_synced_entry(a))
         AGENT_LOG("node \"%.*s\" stays in the catalog as critical, to keep its maintenance state",
                   SPAN_ARG(a->node));
     else if (a->sync.keeps_node)
@@ -730,7 +736,7 @@ static void on_node_removed(struct exchange *x, const struct http1_response *r)
     }
     a->sync.keeps_node = true;
     a->sync.left = false;
-    sync_wake(a);
+    agent_sync_wake(a);
 }
 
 static void on_last_checks(struct exchange *x, const struct http1_response *r)
@@ -747,9 +753,9 @@ static void on_last_checks(struct exchange *x, const struct http1_response *r)
         bool hidden = e->is.kind == CONSUL_IS_SERVICE && !e->seen && e->is.token.len;
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
-    maintenance_compare_node(a, r, checks);
-    maintenance_settle_services(a, NULL);
-    sync_wake(a);
+    maintenance_reconcile_node(a, r, checks);
+    maintenance_reconcile_unlisted(a, NULL);
+    agent_sync_wake(a);
 }
 
 /* Returns the next service to read from the cluster or to deregister at shutdown, or NULL. All
@@ -763,7 +769,7 @@ static struct agent_entry *next_to_leave(const struct agent *a, bool node_stays)
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_entry *e = a->entries.items[i];
         if (e->is.kind == CONSUL_IS_SERVICE && (node_stays || e->is.token.len) &&
-            !(e->gone && e->refused) && !maintenance_of(a, e->is.id))
+            !(e->gone && e->refused) && !maintenance_find_entry(a, e->is.id))
             return e;
     }
     return NULL;
@@ -774,24 +780,25 @@ static struct agent_entry *next_to_leave(const struct agent *a, bool node_stays)
  * stays registered if there is no quorum. */
 static void leave(struct agent *a)
 {
-    bool stays = maintenance_is_in_cluster(a) || a->sync.lacks_quorum || a->sync.keeps_node;
+    bool stays = maintenance_has_synced_entry(a) || a->sync.lacks_quorum || a->sync.keeps_node;
     struct agent_entry *e = a->reachable ? next_to_leave(a, stays) : NULL;
     if (!a->joined) {
         a->sync.left = true;
         loop_stop(a->loop);
     } else if (!a->sync.leaving) {
         a->sync.leaving = true;
-        sync_send(a, "GET", sync_path(a, NODE_CHECKS_PATH, a->node), a->token, SPAN_NONE,
-                  on_last_checks);
+        agent_sync_send(a, "GET", agent_sync_build_path(a, NODE_CHECKS_PATH, a->node), a->token,
+                        SPAN_NONE, on_last_checks);
     } else if (e) {
         if (!e->list_due)
-            entry_remove(e);
-        sync_send_entry(e);
+            agent_entry_remove(e);
+        agent_sync_send_entry(e);
     } else {
         a->sync.left = true;
         a->sync.keeps_node = stays;
-        sync_send(a, "PUT", stays ? SPAN(ALIVE_PATH) : SPAN("catalog/deregister"), a->token,
-                  stays ? SPAN(LEFT_BODY) : node_body(a, false), stays ? on_left : on_node_removed);
+        agent_sync_send(a, "PUT", stays ? SPAN(ALIVE_PATH) : SPAN("catalog/deregister"), a->token,
+                        stays ? SPAN(LEFT_BODY) : node_body(a, false),
+                        stays ? on_left : on_node_removed);
     }
 }
 
@@ -821,16 +828,16 @@ static void proceed(void *context)
     struct agent_entry *e = sends ? next_entry(a) : NULL;
     bool delays_readiness = e && (e->is.kind == CONSUL_IS_SERVICE || rank_of(e) == RANK_NODE);
     if (take_clients_turn(s, e) && a->writes)
-        write_start_next(a);
+        agent_start_next_write(a);
     else if (e)
-        sync_send_entry(e);
+        agent_sync_send_entry(e);
     else if (s->step != STEP_NONE)
         send_step(a);
     if (s->step == STEP_NONE && !delays_readiness)
         agent_report_readiness(a);
 }
 
-void sync_start(struct agent *a)
+void agent_sync_start(struct agent *a)
 {
     a->sync.step = STEP_NONE;
     a->sync.node_unsent = true;
@@ -838,10 +845,10 @@ void sync_start(struct agent *a)
     beat(a);
 }
 
-void sync_close(struct agent *a)
+void agent_sync_close(struct agent *a)
 {
-    exchange_cancel(&a->sync.exchange);
-    exchange_cancel(&a->sync.heartbeat);
+    agent_upstream_cancel_request(&a->sync.exchange);
+    agent_upstream_cancel_request(&a->sync.heartbeat);
     release_lock(&a->sync);
     arena_close(&a->sync.arena);
 }

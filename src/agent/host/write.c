@@ -32,7 +32,7 @@ static bool is_maintenance(enum consul_op op)
     return op == CONSUL_AGENT_MAINTENANCE || op == CONSUL_SERVICE_MAINTENANCE;
 }
 
-bool write_is_for_agent(const struct consul_call *call)
+bool agent_is_local_write(const struct consul_call *call)
 {
     return is_registration(call->op) || is_update(call->op) || is_maintenance(call->op) ||
            call->op == CONSUL_SERVICE_DEREGISTER || call->op == CONSUL_CHECK_DEREGISTER;
@@ -50,10 +50,10 @@ static void drop_first(struct agent *a)
     a->writes = w->next;
     a->n_writes--;
     free_write(w);
-    sync_wake(a);
+    agent_sync_wake(a);
 }
 
-void write_close_all(struct agent *a)
+void agent_free_pending_writes(struct agent *a)
 {
     while (a->writes)
         drop_first(a);
@@ -64,7 +64,7 @@ static struct agent_entry *target_of(const struct client_write *w)
 {
     enum consul_op op = w->call.op;
     bool service = op == CONSUL_SERVICE_DEREGISTER || op == CONSUL_SERVICE_MAINTENANCE;
-    return entry_get(w->agent, service ? CONSUL_IS_SERVICE : CONSUL_IS_CHECK, w->call.name);
+    return agent_entry_get(w->agent, service ? CONSUL_IS_SERVICE : CONSUL_IS_CHECK, w->call.name);
 }
 
 /* ---- changing the entries ---- */
@@ -74,9 +74,9 @@ static void remove_entry(struct agent_entry *e, bool sent)
 {
     if (!e)
         return;
-    entry_remove(e);
+    agent_entry_remove(e);
     if (sent)
-        entry_free(e);
+        agent_entry_free(e);
 }
 
 static void apply_registration(struct client_write *w)
@@ -87,38 +87,38 @@ static void apply_registration(struct client_write *w)
     bool replaces = w->call.op == CONSUL_SERVICE_REGISTER && w->call.replaces_checks;
     while (replaces && old-- > 0) {
         struct agent_entry *e = a->entries.items[old];
-        bool stays = !entry_belongs_to(e, all->items[0].id);
+        bool stays = !agent_entry_belongs_to_service(e, all->items[0].id);
         for (size_t i = 1; i < all->n; i++)
             stays = stays || span_equal(all->items[i].id, e->is.id);
         if (!stays)
-            entry_free(e);
+            agent_entry_free(e);
     }
     for (size_t i = 0; i < all->n; i++) {
         const struct consul_definition *d = &all->items[i];
-        if (!d->service_id.len || entry_get(a, CONSUL_IS_SERVICE, d->service_id))
-            entry_put(a, d, false)->unsent = false;
+        if (!d->service_id.len || agent_entry_get(a, CONSUL_IS_SERVICE, d->service_id))
+            agent_entry_put(a, d, false)->unsent = false;
     }
 }
 
 static void apply_maintenance(struct client_write *w)
 {
     struct consul_definition d;
-    consul_define_maintenance(w->call.name, w->call.reason, w->token, &w->arena, &d);
+    consul_build_maintenance_entry(w->call.name, w->call.reason, w->token, &w->arena, &d);
     /* The new version makes all maintenance entries override cached responses, so refresh the other
      * entries from the cluster now. */
     w->agent->sync.marks_version++;
-    sync_compare_in(w->agent, 0);
+    agent_schedule_anti_entropy(w->agent, 0);
     if (!w->call.enable)
-        remove_entry(entry_get_any(w->agent, CONSUL_IS_MAINTENANCE, d.id), true);
+        remove_entry(agent_entry_get_even_if_removed(w->agent, CONSUL_IS_MAINTENANCE, d.id), true);
     else if (!d.service_id.len || target_of(w))
-        entry_put(w->agent, &d, false)->unsent = false;
+        agent_entry_put(w->agent, &d, false)->unsent = false;
 }
 
 static void apply_update(struct client_write *w, struct agent_entry *e, bool sent)
 {
     if (!e || e->is.check.target.len)
         return; /* A reload has removed the check or changed its type in the meantime. */
-    check_report_ttl(e, w->status, w->call.output);
+    agent_check_report_ttl(e, w->status, w->call.output);
     if (!sent)
         return;
     e->status_unsent = false;
@@ -140,7 +140,7 @@ static void apply(struct client_write *w, bool sent)
         apply_maintenance(w);
     else
         remove_entry(target_of(w), sent);
-    bool saved = is_update(op) || entries_save(w->agent);
+    bool saved = is_update(op) || agent_save_registrations(w->agent);
     if (w->client)
         agent_respond_text(w->client, saved ? 200 : 500,
                            saved ? SPAN_NONE
@@ -157,13 +157,13 @@ static bool is_by_owner(const struct client_write *w)
         return false;
     if (is_update(w->call.op) && e->complained)
         return false; /* The cluster refused the last result, and would refuse this one too. */
-    return span_equal(w->token, entry_token(e)) ||
+    return span_equal(w->token, agent_entry_token(e)) ||
            (e->has_reporter && span_equal(w->token, buf_all(&e->reporter)));
 }
 
 /* ---- asking a member ---- */
 
-bool write_is_unknown(const struct http1_response *r)
+bool agent_is_not_found_response(const struct http1_response *r)
 {
     struct span text = SPAN("does not have associated TTL");
     return r->status == 404 || (r->status == 500 && r->body.len &&
@@ -189,13 +189,13 @@ static void note_maintenance(struct client_write *w, const struct exchange *x,
     bool ends = replaces || c->op == CONSUL_SERVICE_DEREGISTER ||
                 (c->op == CONSUL_SERVICE_MAINTENANCE && !c->enable);
     if (ends && r && http1_response_header(r, "x-confman-provisional").len)
-        maintenance_note_provisional_end(w->agent, replaces ? w->defined.items[0].id : c->name);
+        maintenance_on_provisional_disable(w->agent, replaces ? w->defined.items[0].id : c->name);
     if (!(replaces || is_maintenance(c->op)) || (r && r->status / 100 == 4))
         return;
-    consul_define_maintenance(replaces ? w->defined.items[0].id : c->name, c->reason, w->token,
-                              &w->arena, &d);
-    maintenance_note_write(w->agent, &d, !replaces && c->enable, r && r->status == 200,
-                           x->abandoned);
+    consul_build_maintenance_entry(replaces ? w->defined.items[0].id : c->name, c->reason, w->token,
+                                   &w->arena, &d);
+    maintenance_on_client_write(w->agent, &d, !replaces && c->enable, r && r->status == 200,
+                                x->abandoned);
 }
 
 static void on_response(struct exchange *x, const struct http1_response *r)
@@ -203,26 +203,26 @@ static void on_response(struct exchange *x, const struct http1_response *r)
     struct agent *a = x->context;
     struct client_write *w = a->writes;
     bool accepted = r && r->status == 200;
-    agent_forget_if_invalid(a, w->token, r);
+    agent_uncache_invalid_credential(a, w->token, r);
     note_maintenance(w, x, r);
     /* Compare with the catalog soon. The cluster may have lost the entry, or applied the write
      * without responding. */
     if (!r || r->status >= 500 || r->status == 404)
-        sync_compare_in(a, AGENT_RETRY_MS);
-    if (r && (r->status == 403 || write_is_unknown(r)))
+        agent_schedule_anti_entropy(a, AGENT_RETRY_MS);
+    if (r && (r->status == 403 || agent_is_not_found_response(r)))
         forget_reporter(w);
     /* An "unknown service or check" error means that the cluster has lost the entry, or that the
      * token has lost its permission. Register lost entries again and retry once, to rule out the
      * first cause. */
-    if (r && write_is_unknown(r) && is_by_owner(w) && !w->retried) {
+    if (r && agent_is_not_found_response(r) && is_by_owner(w) && !w->retried) {
         w->retried = true;
-        sync_repair_before_writes(a);
+        agent_sync_repair_before_writes(a);
         return;
     }
     if (accepted || (!r && is_by_owner(w)))
         apply(w, accepted);
     else if (w->client && r)
-        agent_respond_with(w->client, r);
+        agent_relay_response(w->client, r);
     else if (w->client)
         agent_respond_unreachable(w->client, x);
     drop_first(a);
@@ -242,7 +242,8 @@ static struct span registration_body(struct client_write *w)
         jsonw_put_array(&json, "Checks");
     }
     for (size_t i = service; i < all->n; i++) {
-        const struct agent_entry *old = entry_get(w->agent, CONSUL_IS_CHECK, all->items[i].id);
+        const struct agent_entry *old =
+            agent_entry_get(w->agent, CONSUL_IS_CHECK, all->items[i].id);
         consul_write_agent_check(&json, &all->items[i],
                                  old ? old->status : all->items[i].check.initial);
     }
@@ -264,17 +265,17 @@ static void send_write(struct client_write *w)
     } else if (c->op == CONSUL_CHECK_REGISTER) {
         path = SPAN("agent/check/register");
     } else if (is_maintenance(c->op)) {
-        path = sync_maintenance_path(a, c->name, c->enable, c->reason);
+        path = agent_sync_maintenance_path(a, c->name, c->enable, c->reason);
     } else if (is_update(c->op)) {
-        path = sync_path(a, "agent/check/update/", c->name);
-        body = sync_status_body(a, w->status, c->output);
+        path = agent_sync_build_path(a, "agent/check/update/", c->name);
+        body = agent_encode_check_update(a, w->status, c->output);
     } else {
-        path = sync_path(a,
-                         c->op == CONSUL_CHECK_DEREGISTER ? "agent/check/deregister/"
-                                                          : "agent/service/deregister/",
-                         c->name);
+        path = agent_sync_build_path(a,
+                                     c->op == CONSUL_CHECK_DEREGISTER ? "agent/check/deregister/"
+                                                                      : "agent/service/deregister/",
+                                     c->name);
     }
-    sync_send(a, "PUT", path, w->token, body, on_response);
+    agent_sync_send(a, "PUT", path, w->token, body, on_response);
 }
 
 /* Returns the error status, if any, for a write that a member would accept but the agent cannot
@@ -287,7 +288,7 @@ static int refusal_of(struct client_write *w, struct span *why)
         service = w->defined.items[0].service_id;
     else if (w->call.op == CONSUL_SERVICE_MAINTENANCE)
         service = id;
-    if (service.len && !entry_get(w->agent, CONSUL_IS_SERVICE, service)) {
+    if (service.len && !agent_entry_get(w->agent, CONSUL_IS_SERVICE, service)) {
         *why = arena_format_span(&w->arena, "Unknown service ID \"%.*s\"", SPAN_ARG(service));
         return 404;
     }
@@ -302,7 +303,8 @@ static int refusal_of(struct client_write *w, struct span *why)
     }
     size_t n = w->agent->entries.n + w->defined.n;
     for (size_t i = 0; i < w->defined.n; i++)
-        n -= entry_get_any(w->agent, w->defined.items[i].kind, w->defined.items[i].id) != NULL;
+        n -= agent_entry_get_even_if_removed(w->agent, w->defined.items[i].kind,
+                                             w->defined.items[i].id) != NULL;
     *why = SPAN("This host has too many services and checks");
     return (w->defined.n || w->call.enable) && n >= CONSUL_DEFINITIONS_MAX ? 400 : 0;
 }
@@ -314,15 +316,15 @@ static bool send_removal_first(struct client_write *w)
     if (!is_registration(w->call.op) || w->retried || !w->agent->joined)
         return false;
     const struct consul_definition *d = &w->defined.items[0];
-    struct agent_entry *e = entry_get_any(w->agent, d->kind, d->id);
+    struct agent_entry *e = agent_entry_get_even_if_removed(w->agent, d->kind, d->id);
     if (!e || !e->gone || e->foreign)
         return false;
     w->retried = true;
-    sync_send_entry(e);
+    agent_sync_send_entry(e);
     return true;
 }
 
-void write_start_next(struct agent *a)
+void agent_start_next_write(struct agent *a)
 {
     struct client_write *w = a->writes;
     struct span why;
@@ -345,13 +347,13 @@ static bool read_registration(struct client_write *w, struct span body, struct h
 {
     bool service = w->call.op == CONSUL_SERVICE_REGISTER;
     struct consul_definitions *all = &w->defined;
-    if (!consul_read_definitions(body, service ? CONSUL_SERVICE_BODY : CONSUL_CHECK_BODY, w->token,
-                                 &w->arena, all)) {
+    if (!consul_parse_definitions(body, service ? CONSUL_SERVICE_BODY : CONSUL_CHECK_BODY, w->token,
+                                  &w->arena, all)) {
         consul_text_response(400, all->why, refusal);
         return false;
     }
     for (size_t i = service; i < all->n; i++) {
-        const char *why = check_error(w->agent, &all->items[i], false);
+        const char *why = agent_check_validate(w->agent, &all->items[i], false);
         if (why) {
             consul_format_response(&w->arena, 400, refusal, "Invalid check: %s", why);
             return false;
@@ -363,7 +365,7 @@ static bool read_registration(struct client_write *w, struct span body, struct h
 static bool read_write(struct client_write *w, const struct http_request *http,
                        struct http_answer *refusal)
 {
-    if (!consul_read_target(http, &w->arena, &w->call, refusal))
+    if (!consul_parse_route_and_query(http, &w->arena, &w->call, refusal))
         return false;
     if (!span_is(w->call.name_space, CATALOG_NS)) {
         consul_text_response(400, SPAN("Invalid namespace: an agent registers only in \"default\""),
@@ -372,9 +374,9 @@ static bool read_write(struct client_write *w, const struct http_request *http,
     }
     if (is_registration(w->call.op))
         return read_registration(w, http->body, refusal);
-    if (!consul_call(http, &w->arena, &w->call, refusal))
+    if (!consul_parse_request(http, &w->arena, &w->call, refusal))
         return false;
-    CHECK(!is_update(w->call.op) || catalog_status_read(w->call.status, &w->status));
+    CHECK(!is_update(w->call.op) || catalog_parse_status(w->call.status, &w->status));
     return true;
 }
 
@@ -383,7 +385,7 @@ static void forget_client(void *pending)
     ((struct client_write *)pending)->client = NULL;
 }
 
-void write_submit(struct agent_client *c, const struct http_request *http, struct span token)
+void agent_submit_write(struct agent_client *c, const struct http_request *http, struct span token)
 {
     struct agent *a = c->agent;
     struct client_write **end = &a->writes;
@@ -411,5 +413,5 @@ void write_submit(struct agent_client *c, const struct http_request *http, struc
     a->n_writes++;
     c->pending = w;
     c->cancel = forget_client;
-    sync_wake(a);
+    agent_sync_wake(a);
 }

@@ -30,14 +30,14 @@ int health_check_parse_option(struct look *l, const char *text, int64_t port)
         bool has_port = memchr(text + 7, ':', n) && text[7 + n - 1] != ']';
         snprintf(place, sizeof(place), "%.*s%s", (int)n, text + 7, has_port ? "" : ":80");
     } else if (text && text[0] != '/') {
-        return cli_complain(EXIT_USAGE,
-                            "run: --check wants a path as /health, a URL as "
-                            "http://127.0.0.1:8081/health or exec:COMMAND, not \"%s\"",
-                            text);
+        return cli_error(EXIT_USAGE,
+                         "run: --check wants a path as /health, a URL as "
+                         "http://127.0.0.1:8081/health or exec:COMMAND, not \"%s\"",
+                         text);
     }
     if (tcp_parse(place, &l->place, &tls) != ERR_OK || !l->place.host[0] ||
         strpbrk(path ? path : "", " \r\n"))
-        return cli_complain(EXIT_USAGE, "run: --check: this is not a URL: %s", text);
+        return cli_error(EXIT_USAGE, "run: --check: this is not a URL: %s", text);
     snprintf(host, sizeof(host), strchr(l->place.host, ':') ? "[%.200s]:%s" : "%.200s:%s",
              l->place.host, l->place.port);
     if (path)
@@ -45,7 +45,7 @@ int health_check_parse_option(struct look *l, const char *text, int64_t port)
                  "GET %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: confman\r\nConnection: close\r\n\r\n",
                  path, host);
     return path && strlen(path) > HEALTH_CHECK_PATH_MAX
-               ? cli_complain(EXIT_USAGE, "run: --check: this path is too long")
+               ? cli_error(EXIT_USAGE, "run: --check: this path is too long")
                : EXIT_DONE;
 }
 

@@ -39,19 +39,19 @@ static struct span associated_data(const struct options *o, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-int last_good_open(struct last_good *cache, const struct options *o)
+int last_good_cache_open(struct last_good *cache, const struct options *o)
 {
     char why[CIPHER_WHY_MAX];
     const char *key_file = option_text(o, "cache-key-file");
     *cache = (struct last_good){ .o = o, .has_key = key_file != NULL };
     if (key_file && !option_text(o, "cache-file"))
-        return cli_complain(EXIT_USAGE, "run: --cache-key-file needs --cache-file");
+        return cli_error(EXIT_USAGE, "run: --cache-key-file needs --cache-file");
     if (key_file && cipher_key_file(key_file, cache->key, why) != ERR_OK)
-        return cli_complain(EXIT_USAGE, "run: --cache-key-file: %s", why);
+        return cli_error(EXIT_USAGE, "run: --cache-key-file: %s", why);
     return EXIT_DONE;
 }
 
-void last_good_close(struct last_good *cache)
+void last_good_cache_close(struct last_good *cache)
 {
     cipher_wipe(cache->key, sizeof(cache->key));
 }
@@ -86,7 +86,7 @@ static enum err save_encrypted(const struct last_good *cache, const struct rende
     return write_private_file(path, arena_take(arena, &box));
 }
 
-void last_good_save(const struct last_good *cache, const struct rendered *r)
+void last_good_cache_save(const struct last_good *cache, const struct rendered *r)
 {
     struct arena arena;
     if (!r->snapshot)
@@ -97,7 +97,7 @@ void last_good_save(const struct last_good *cache, const struct rendered *r)
         e = write_private_file(option_text(cache->o, "cache-file"),
                                span_of(r->snapshot->body, r->snapshot->body_size));
     if (e != ERR_OK)
-        cli_complain(EXIT_DONE, "run: the cache file is not updated: %s", file_why());
+        cli_error(EXIT_DONE, "run: the cache file is not updated: %s", file_why());
     arena_close(&arena);
 }
 
@@ -136,7 +136,7 @@ static bool decode(struct span plain, struct rendered *r)
     return true;
 }
 
-bool last_good_decrypt(const struct last_good *cache, struct rendered *r)
+bool last_good_cache_decrypt(const struct last_good *cache, struct rendered *r)
 {
     struct arena arena;
     struct buf plain;
@@ -149,10 +149,10 @@ bool last_good_decrypt(const struct last_good *cache, struct rendered *r)
                             read_encrypted(path, &arena), &plain) &&
                 decode(buf_all(&plain), r);
     if (!good && access(path, F_OK) == 0)
-        cli_complain(EXIT_DONE,
-                     "run: %s is not used: it is damaged, or was written with another key or "
-                     "other options",
-                     path);
+        cli_error(EXIT_DONE,
+                  "run: %s is not used: it is damaged, or was written with another key or "
+                  "other options",
+                  path);
     if (plain.cap)
         cipher_wipe(plain.data, plain.cap);
     buf_close(&plain);

@@ -90,15 +90,15 @@ static int add_variable(struct rendered *r, const char *name, const char *what, 
 {
     size_t len = strlen(name);
     if (!is_name(name))
-        return cli_complain(EXIT_USAGE,
-                            "run: \"%s\" of %s: no name of a variable can have this form; choose "
-                            "another with --map",
-                            name, what);
+        return cli_error(EXIT_USAGE,
+                         "run: \"%s\" of %s: no name of a variable can have this form; choose "
+                         "another with --map",
+                         name, what);
     if ((value.len && memchr(value.data, 0, value.len)) || value.len + len + 2 > VARIABLE_MAX)
-        return cli_complain(EXIT_USAGE,
-                            "run: %s cannot be a variable because it has a zero byte or is too "
-                            "long: use --file, or leave it out with --map KEY=",
-                            what);
+        return cli_error(EXIT_USAGE,
+                         "run: %s cannot be a variable because it has a zero byte or is too "
+                         "long: use --file, or leave it out with --map KEY=",
+                         what);
     buf_text(&r->variables, name);
     buf_u8(&r->variables, '=');
     buf_span(&r->variables, value);
@@ -125,10 +125,10 @@ int render_end(const struct rendered *r)
     qsort(all, r->n_variables, sizeof(*all), by_name);
     for (size_t i = 1; i < r->n_variables && status == EXIT_DONE; i++)
         if (by_name(&all[i - 1], &all[i]) == 0)
-            status = cli_complain(EXIT_USAGE,
-                                  "run: two configs would both be the variable %.*s: give one "
-                                  "another name with --map",
-                                  (int)strcspn(all[i], "="), all[i]);
+            status = cli_error(EXIT_USAGE,
+                               "run: two configs would both be the variable %.*s: give one "
+                               "another name with --map",
+                               (int)strcspn(all[i], "="), all[i]);
     mem_free(&cli_heap, all, (r->n_variables + 1) * sizeof(*all));
     return status;
 }
@@ -162,10 +162,10 @@ static bool next_file(struct span *rest, struct rendered_file *out)
 
 static int refuse_disk(const char *path)
 {
-    return cli_complain(EXIT_USAGE,
-                        "run: %s is not on a file system in memory (tmpfs, such as "
-                        "/run or /dev/shm): a secret would stay on the disk",
-                        path);
+    return cli_error(EXIT_USAGE,
+                     "run: %s is not on a file system in memory (tmpfs, such as "
+                     "/run or /dev/shm): a secret would stay on the disk",
+                     path);
 }
 
 /* Checks the file of a config that is marked as secret. In a list from an older server all configs
@@ -188,7 +188,7 @@ static int check_file(const struct options *o, struct confman *c, const char *ke
     bool secret = code != CONFMAN_OK || answer->no_store;
     confman_answer_free(answer);
     if (code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN)
-        return cli_complain(EXIT_UNREACHABLE, "run: %s: %s", key, e.text);
+        return cli_error(EXIT_UNREACHABLE, "run: %s: %s", key, e.text);
     return secret ? refuse_disk(path) : EXIT_DONE;
 }
 
@@ -207,8 +207,8 @@ static void miss(const struct option_list *options, const struct confman_list *l
         CHECK(key);
         if (!list->count ||
             !bsearch(key, list->configs, list->count, sizeof(*list->configs), by_key)) {
-            cli_complain(EXIT_DONE, "run: no config is called %s%s", key,
-                         files ? ": its file is not there" : "");
+            cli_error(EXIT_DONE, "run: no config is called %s%s", key,
+                      files ? ": its file is not there" : "");
             if (files)
                 add_file(r, path, KIND_REMOVED, SPAN_NONE);
         }
@@ -249,28 +249,28 @@ static int check_resolved(const struct confman_config *k, const struct rendered 
     if (!k->unresolved)
         return EXIT_DONE;
     if (k->secret && !k->value_size) /* it comes from the cache file */
-        return cli_complain(EXIT_UNREACHABLE,
-                            "run: %s contains a secret, which is not in the cache file; "
-                            "--cache-key-file keeps secrets for the next outage",
-                            k->key);
+        return cli_error(EXIT_UNREACHABLE,
+                         "run: %s contains a secret, which is not in the cache file; "
+                         "--cache-key-file keeps secrets for the next outage",
+                         k->key);
     r->unavailable = k->sealed;
     if (k->sealed)
-        return cli_complain(EXIT_REFUSED, "run: %s refers to a secret and cannot be resolved: %s",
-                            k->key, k->unresolved);
+        return cli_error(EXIT_REFUSED, "run: %s refers to a secret and cannot be resolved: %s",
+                         k->key, k->unresolved);
     for (size_t i = 0; i < sizeof(secrets) / sizeof(secrets[0]); i++)
         if (strstr(k->unresolved, secrets[i]) || strstr(k->value, secrets[i]))
-            return cli_complain(EXIT_REFUSED,
-                                "run: %s refers to a secret and cannot be resolved: %s; correct "
-                                "that, or leave the config out with --map %s=",
-                                k->key, k->unresolved, k->key);
+            return cli_error(EXIT_REFUSED,
+                             "run: %s refers to a secret and cannot be resolved: %s; correct "
+                             "that, or leave the config out with --map %s=",
+                             k->key, k->unresolved, k->key);
     /* The server cannot report a secret behind a config that is unreadable or deleted. */
     if (names_unreadable_path(k->unresolved) || held_secret(previous, k->key))
-        return cli_complain(EXIT_REFUSED,
-                            "run: %s may refer to a secret and cannot be resolved: %s; correct "
-                            "that, or leave the config out with --map %s=",
-                            k->key, k->unresolved, k->key);
-    return cli_complain(EXIT_DONE, "run: %s cannot be resolved and is passed as it was written: %s",
-                        k->key, k->unresolved);
+        return cli_error(EXIT_REFUSED,
+                         "run: %s may refer to a secret and cannot be resolved: %s; correct "
+                         "that, or leave the config out with --map %s=",
+                         k->key, k->unresolved, k->key);
+    return cli_error(EXIT_DONE, "run: %s cannot be resolved and is passed as it was written: %s",
+                     k->key, k->unresolved);
 }
 
 /* An older server sends no template_hash, and may mark configs without a secret as secret. */
@@ -326,11 +326,11 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
         if (name ? !name[0] : file != NULL)
             continue;
         usual_name(k->key + skip, usual);
-        if (!name && decides_code(usual))
-            cli_complain(EXIT_DONE,
-                         "run: %s is left out because %s can decide which code a program runs; "
-                         "--map %s=%s allows it",
-                         k->key, usual, k->key, usual);
+        if (!name && env_var_can_inject_code(usual))
+            cli_error(EXIT_DONE,
+                      "run: %s is left out because %s can decide which code a program runs; "
+                      "--map %s=%s allows it",
+                      k->key, usual, k->key, usual);
         else if (status == EXIT_DONE && (name || usual[0]))
             status = add_config_variable(k, name ? name : usual, r);
     }
@@ -345,7 +345,8 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
     char why[JSONR_WHY_MAX], name[NAME_MAX_BYTES];
     json_t *json = NULL;
     const json_t *v = NULL;
-    if (member_len < sizeof(name) && jsonr_read_exact(span_of(body, size), &json, why) == ERR_OK) {
+    if (member_len < sizeof(name) &&
+        jsonr_read_lossless(span_of(body, size), &json, why) == ERR_OK) {
         memcpy(name, member, member_len);
         name[member_len] = 0;
         v = json_object_get(json_object_get(json, "data"), name);
@@ -355,13 +356,13 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
     struct buf text;
     buf_open(&text, &cli_heap);
     if (v)
-        jsonr_plain(v, &text);
+        jsonr_append_unquoted(v, &text);
     int status = EXIT_DONE;
     if (!v)
-        status = cli_complain(EXIT_REFUSED,
-                              "run: the JSON object in the secret of \"%s\" has no such member, "
-                              "or it is null; confman secret get shows its fields",
-                              spec);
+        status = cli_error(EXIT_REFUSED,
+                           "run: the JSON object in the secret of \"%s\" has no such member, "
+                           "or it is null; confman secret get shows its fields",
+                           spec);
     else if (strchr(to, '/'))
         add_file(r, to, KIND_SECRET, buf_all(&text));
     else
@@ -384,7 +385,7 @@ static int render_secret(const struct options *o, struct confman *c, const char 
     struct confman_error e;
     struct buf path;
     if (!equals || hash == spec || equals == hash + 1 || !equals[1])
-        return cli_complain(EXIT_USAGE, "run: --secret wants PATH#NAME=VARIABLE, not \"%s\"", spec);
+        return cli_error(EXIT_USAGE, "run: --secret wants PATH#NAME=VARIABLE, not \"%s\"", spec);
     if (strchr(equals, '/') && !process_in_memory(equals + 1))
         return refuse_disk(equals + 1);
     buf_open(&path, &cli_heap);
@@ -398,8 +399,8 @@ static int render_secret(const struct options *o, struct confman *c, const char 
     buf_close(&path);
     r->unavailable = code != CONFMAN_OK && (code == CONFMAN_BUSY || !strcmp(e.reason, "sealed"));
     if (code != CONFMAN_OK)
-        return cli_complain(code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED,
-                            "run: secret %.*s: %s", (int)(hash - spec), spec, e.text);
+        return cli_error(code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED,
+                         "run: secret %.*s: %s", (int)(hash - spec), spec, e.text);
     int status = take_member(answer->body, answer->body_size, spec, hash + 1,
                              (size_t)(equals - hash) - 1, equals + 1, r);
     confman_answer_free(answer);
@@ -448,8 +449,8 @@ static void warn_of_repeated_keys(const struct options *o, const char *option)
         while (strncmp(list->items[first], list->items[i], len) != 0)
             first++;
         if (strcmp(list->items[first], list->items[i]) != 0)
-            cli_complain(EXIT_DONE, "run: --%s %s has no effect, because --%s %s comes first",
-                         option, list->items[i], option, list->items[first]);
+            cli_error(EXIT_DONE, "run: --%s %s has no effect, because --%s %s comes first", option,
+                      list->items[i], option, list->items[first]);
     }
 }
 
@@ -477,8 +478,7 @@ static int check_replaceable(const char *path)
     struct stat s;
     if (!path || stat(path, &s) != 0 || S_ISREG(s.st_mode) || S_ISDIR(s.st_mode))
         return EXIT_DONE;
-    return cli_complain(EXIT_USAGE, "run: %s is a device, pipe or socket; name a regular file",
-                        path);
+    return cli_error(EXIT_USAGE, "run: %s is a device, pipe or socket; name a regular file", path);
 }
 
 static int check_output(const struct options *o, const char *const *paths)
@@ -486,12 +486,12 @@ static int check_output(const struct options *o, const char *const *paths)
     static const char *const reserved[] = { "cache-file", "cache-key-file" };
     for (size_t i = 0; i < sizeof(reserved) / sizeof(reserved[0]); i++)
         if (strcmp(paths[0], option_text_or(o, reserved[i], "")) == 0)
-            return cli_complain(EXIT_USAGE, "run: %s is also the --%s; name another file", paths[0],
-                                reserved[i]);
+            return cli_error(EXIT_USAGE, "run: %s is also the --%s; name another file", paths[0],
+                             reserved[i]);
     for (size_t i = 1; paths[i]; i++)
         if (strcmp(paths[0], paths[i]) == 0)
-            cli_complain(EXIT_DONE, "run: %s is named twice, and gets only one of the values",
-                         paths[0]);
+            cli_error(EXIT_DONE, "run: %s is named twice, and gets only one of the values",
+                      paths[0]);
     return check_replaceable(paths[0]);
 }
 
@@ -566,10 +566,9 @@ static void remove_ours(const char *path)
     if (lstat(path, &s) != 0)
         return;
     if (!S_ISREG(s.st_mode) || s.st_uid != geteuid() || (s.st_mode & 0777) != 0600)
-        cli_complain(EXIT_DONE, "run: %s is not deleted because confman run did not write it",
-                     path);
+        cli_error(EXIT_DONE, "run: %s is not deleted because confman run did not write it", path);
     else if (file_remove(path) != ERR_OK)
-        cli_complain(EXIT_DONE, "run: %s", file_why());
+        cli_error(EXIT_DONE, "run: %s", file_why());
 }
 
 enum write_step { STEP_WRITE, STEP_RENAME, STEP_DISCARD };
@@ -617,7 +616,7 @@ int rendered_write(const struct rendered *r)
     arena_open(&arena, &cli_heap);
     if (step_all_files(r, STEP_WRITE, &arena) != ERR_OK ||
         step_all_files(r, STEP_RENAME, &arena) != ERR_OK) {
-        status = cli_complain(EXIT_REFUSED, "run: %s", file_why());
+        status = cli_error(EXIT_REFUSED, "run: %s", file_why());
         step_all_files(r, STEP_DISCARD, &arena);
     }
     arena_close(&arena);

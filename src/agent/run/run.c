@@ -97,7 +97,7 @@ static enum confman_code read_copy(struct running *r, struct rendered *out,
         /* Values that came from the cache are not saved again, which could discard its secrets. */
         if (option_text(r->o, "cache-file") && !r->offline &&
             confman_copy_snapshot(r->copy, &out->snapshot, &e) != CONFMAN_OK)
-            cli_complain(EXIT_DONE, "run: the cache file is not updated: %s", e.text);
+            cli_error(EXIT_DONE, "run: the cache file is not updated: %s", e.text);
         code = confman_copy_list(r->copy, NULL, list);
     } while (r->changes != confman_copy_changes(r->copy));
     return code;
@@ -122,7 +122,7 @@ static int render(struct running *r, struct rendered *out)
     enum confman_code code = read_copy(r, out, &list);
     int status = code == CONFMAN_OK
                      ? render_configs(r->o, r->client, list, &r->now, out)
-                     : cli_complain(EXIT_UNREACHABLE, "run: %s", confman_code_name(code));
+                     : cli_error(EXIT_UNREACHABLE, "run: %s", confman_code_name(code));
     if (code == CONFMAN_OK)
         hash_configs(list, out);
     confman_list_free(list);
@@ -150,11 +150,11 @@ static void on_settled(void *context)
     r->settling = false;
     if (r->unproven || r->ending)
         return;
-    if (served_is_failing(r->served)) {
+    if (registration_is_check_failing(r->served)) {
         cache_when_settled(r);
         return;
     }
-    last_good_save(&r->cache, &r->now);
+    last_good_cache_save(&r->cache, &r->now);
     r->cached = true;
 }
 
@@ -189,7 +189,7 @@ static void acknowledge_when_ready(struct running *r)
 {
     r->unproven = r->served != NULL;
     if (r->served)
-        served_when_ready(r->served, on_ready, r);
+        registration_set_ready_callback(r->served, on_ready, r);
     else
         tell(r, NULL);
     cache_when_settled(r);
@@ -212,9 +212,9 @@ static int start(struct running *r)
     r->started_ms = loop_clock_us() / 1000;
     if (e != ERR_OK) {
         tell(r, "no process can be started");
-        return cli_complain(EXIT_REFUSED, "run: no process can be started");
+        return cli_error(EXIT_REFUSED, "run: no process can be started");
     }
-    served_begin(r->served);
+    registration_start(r->served);
     /* Without a check, only the reload command can show that a rollout's values work. */
     if (r->action == ACTION_EXEC && !r->served && r->now.staged)
         schedule_first_reload(r);
@@ -231,7 +231,7 @@ static void on_stop_late(void *context)
 {
     struct running *r = context;
     if (process_signal_group(&r->group, r->child, !r->exited, SIGKILL) && !r->killed)
-        cli_complain(EXIT_DONE, "run: the program did not exit in time and is killed");
+        cli_error(EXIT_DONE, "run: the program did not exit in time and is killed");
     r->killed = true;
     loop_timer_set(r->loop, &r->stop, loop_clock_us() / 1000 + KILL_MS);
     finish_if_all_exited(r);
@@ -252,7 +252,7 @@ static void on_drained(void *context)
  * second signal does not wait. */
 static void stop_by(struct running *r, int number)
 {
-    bool waits = served_end(r->served) && drain_seconds(r->o) > 0;
+    bool waits = registration_deregister(r->served) && drain_seconds(r->o) > 0;
     loop_timer_clear(r->loop, &r->drain);
     r->drained = number;
     if (waits)
@@ -287,7 +287,7 @@ static void on_reload_timeout(void *context)
     r->starting = false;
     if (r->ending)
         return;
-    cli_complain(EXIT_DONE, "run: %s; it is killed when newer values arrive", problem);
+    cli_error(EXIT_DONE, "run: %s; it is killed when newer values arrive", problem);
     tell(r, problem);
     if (r->deferred)
         defer_change(r);
@@ -315,7 +315,7 @@ static void on_reload_ended(struct running *r, int status)
         return;
     }
     snprintf(problem, sizeof(problem), "the --on-change command has ended with status %d", status);
-    cli_complain(EXIT_DONE, "run: %s", problem);
+    cli_error(EXIT_DONE, "run: %s", problem);
     tell(r, problem);
 }
 
@@ -329,7 +329,7 @@ static void run_reload_command(struct running *r)
     words[2] = arena_text(&arena, span_text(r->command));
     if (process_spawn(words, rendered_environment(&r->now, &arena), &r->reload) != ERR_OK) {
         r->reload = 0;
-        cli_complain(EXIT_REFUSED, "run: no process can be started");
+        cli_error(EXIT_REFUSED, "run: no process can be started");
         tell(r, "no process can be started for the --on-change command");
     } else {
         loop_timer_set(r->loop, &r->reload_timeout, loop_clock_us() / 1000 + timeout_ms);
@@ -352,16 +352,16 @@ static void act(struct running *r)
     r->settling = false;
     loop_timer_clear(r->loop, &r->settle);
     if (r->served)
-        served_when_ready(r->served, NULL, NULL);
+        registration_set_ready_callback(r->served, NULL, NULL);
     switch (r->action) {
     case ACTION_RESTART:
         restart(r);
         return;
     case ACTION_SIGNAL:
         if (has_old_secret_variable(r))
-            cli_complain(EXIT_DONE,
-                         "run: a variable with a secret has changed, and a signal cannot deliver "
-                         "it; the program is shown as behind until it is restarted");
+            cli_error(EXIT_DONE,
+                      "run: a variable with a secret has changed, and a signal cannot deliver "
+                      "it; the program is shown as behind until it is restarted");
         process_send(r->child, r->signal);
         acknowledge_when_ready(r);
         return;
@@ -476,11 +476,11 @@ static void report_access(void *context)
     enum confman_code code = confman_copy_wait(r->copy, CONFMAN_LIVE, 0, &e);
     if (code == CONFMAN_OK) {
         if (r->refused)
-            cli_complain(EXIT_DONE, "run: the server allows access again");
+            cli_error(EXIT_DONE, "run: the server allows access again");
         r->refused = false;
     } else if (!r->refused && (code == CONFMAN_LOGIN || code == CONFMAN_DENIED)) {
-        cli_complain(EXIT_DONE, "run: the server refuses access, so changes may not arrive: %s",
-                     e.text);
+        cli_error(EXIT_DONE, "run: the server refuses access, so changes may not arrive: %s",
+                  e.text);
         r->refused = true;
     } else if (!r->refused) {
         loop_timer_set(r->loop, &r->access, loop_clock_us() / 1000 + ACCESS_MS);
@@ -528,7 +528,7 @@ static void finish(struct running *r)
         /* With --on-change none, status 0 is the normal end of a job. */
         r->leaving = r->leaving || (!status && !r->ending && r->action == ACTION_NONE);
         if (!status && !r->ending && !r->unproven)
-            last_good_save(&r->cache, &r->now);
+            last_good_cache_save(&r->cache, &r->now);
     }
     r->child = 0;
     loop_stop(r->loop);
@@ -559,7 +559,7 @@ static void on_program_exited(struct running *r, int status)
  * so it is reported as an error. */
 static void announce_shutdown(struct running *r)
 {
-    r->leaving = !served_is_failing(r->served);
+    r->leaving = !registration_is_check_failing(r->served);
     if (r->leaving)
         (void)!confman_goodbye(r->copy, 0);
     else
@@ -582,7 +582,7 @@ static void on_signal(void *context, int fd, int events)
         if (ends && !typed)
             stop_by(r, number);
         else if (ends)
-            (void)served_end(r->served); /* the program is ending already */
+            (void)registration_deregister(r->served); /* the program is ending already */
         else if (!typed && !r->exited)
             process_send(r->child, number);
     }
@@ -592,7 +592,7 @@ static void on_signal(void *context, int fd, int events)
         else if (id == r->reload)
             on_reload_ended(r, status);
         else
-            served_reaped(r->served, id, status);
+            registration_on_child_exit(r->served, id, status);
     finish_if_all_exited(r);
 }
 
@@ -611,11 +611,11 @@ static int take_action(struct running *r)
     } else if (strncmp(what, "signal:", 7) == 0 && (r->signal = process_signal_of(what + 7)) != 0) {
         r->action = ACTION_SIGNAL;
     } else {
-        return cli_complain(EXIT_USAGE,
-                            "run: --on-change wants restart, signal:NAME (HUP, INT, "
-                            "QUIT, TERM, USR1, USR2, or a number), exec:COMMAND or "
-                            "none, not \"%s\"",
-                            what);
+        return cli_error(EXIT_USAGE,
+                         "run: --on-change wants restart, signal:NAME (HUP, INT, "
+                         "QUIT, TERM, USR1, USR2, or a number), exec:COMMAND or "
+                         "none, not \"%s\"",
+                         what);
     }
     for (int i = 0; i < option_list(r->o, "map")->n + option_list(r->o, "file")->n; i++) {
         const struct option_list *list =
@@ -624,26 +624,24 @@ static int take_action(struct running *r)
             list->items[i < option_list(r->o, "map")->n ? i : i - option_list(r->o, "map")->n];
         const char *equals = strchr(one, '=');
         if (!equals || equals == one || (list == option_list(r->o, "file") && !equals[1]))
-            return cli_complain(EXIT_USAGE, "run: --%s wants %s, not \"%s\"",
-                                list == option_list(r->o, "map") ? "map" : "file",
-                                list == option_list(r->o, "map") ? "KEY=VARIABLE" : "KEY=PATH",
-                                one);
+            return cli_error(EXIT_USAGE, "run: --%s wants %s, not \"%s\"",
+                             list == option_list(r->o, "map") ? "map" : "file",
+                             list == option_list(r->o, "map") ? "KEY=VARIABLE" : "KEY=PATH", one);
     }
     return r->o->command
                ? EXIT_DONE
-               : cli_complain(EXIT_USAGE, "run: wants a program after --; see confman run --help");
+               : cli_error(EXIT_USAGE, "run: wants a program after --; see confman run --help");
 }
 
 static int check_secret_options(const struct running *r)
 {
     bool follows = option_flag(r->o, "follow-secrets");
     if (follows && r->action == ACTION_NONE)
-        return cli_complain(EXIT_USAGE,
-                            "run: --follow-secrets cannot be used with --on-change none");
+        return cli_error(EXIT_USAGE, "run: --follow-secrets cannot be used with --on-change none");
     if (option_given(r->o, "spread") && !follows)
-        return cli_complain(EXIT_USAGE, "run: --spread needs --follow-secrets");
+        return cli_error(EXIT_USAGE, "run: --spread needs --follow-secrets");
     if (option_number(r->o, "spread") > SPREAD_MAX_S)
-        return cli_complain(EXIT_USAGE, "run: --spread must be at most 7 days");
+        return cli_error(EXIT_USAGE, "run: --spread must be at most 7 days");
     return EXIT_DONE;
 }
 
@@ -651,9 +649,9 @@ static int check_reload_timeout(const struct running *r)
 {
     int64_t seconds = option_number_or(r->o, "reload-timeout", RELOAD_S);
     if (option_given(r->o, "reload-timeout") && r->action != ACTION_EXEC)
-        return cli_complain(EXIT_USAGE, "run: --reload-timeout needs --on-change exec:COMMAND");
+        return cli_error(EXIT_USAGE, "run: --reload-timeout needs --on-change exec:COMMAND");
     if (seconds < 1 || seconds > RELOAD_MAX_S)
-        return cli_complain(EXIT_USAGE, "run: --reload-timeout must be between 1 second and 1 day");
+        return cli_error(EXIT_USAGE, "run: --reload-timeout must be between 1 second and 1 day");
     return EXIT_DONE;
 }
 
@@ -669,10 +667,10 @@ static void warn_of_unknown_environment(const struct running *r, struct arena *a
                         arena_format(arena, "/v1/config?limit=1&environment=%s", name), NULL, 0, 1,
                         &configs, NULL) == CONFMAN_OK &&
         strstr(configs->body, "{\"items\":[]") == configs->body)
-        cli_complain(EXIT_DONE,
-                     "run: there is no environment \"%s\", so the program gets no configs; "
-                     "confman environment list shows those that exist",
-                     name);
+        cli_error(EXIT_DONE,
+                  "run: there is no environment \"%s\", so the program gets no configs; "
+                  "confman environment list shows those that exist",
+                  name);
     confman_answer_free(record);
     confman_answer_free(configs);
 }
@@ -694,29 +692,28 @@ static int follow(struct running *r, struct arena *arena)
         what.secrets = NULL;
         code = confman_copy_open(r->client, &what, &r->copy, &e);
         if (code == CONFMAN_OK)
-            cli_complain(EXIT_DONE, "run: --secret names too many secrets for confman deliveries "
-                                    "to show their versions");
+            cli_error(EXIT_DONE, "run: --secret names too many secrets for confman deliveries "
+                                 "to show their versions");
     }
     if (code != CONFMAN_OK)
-        return cli_complain(EXIT_USAGE, "run: %s", e.text);
+        return cli_error(EXIT_USAGE, "run: %s", e.text);
     r->cached = what.cache_file && e.code != CONFMAN_FILE && access(what.cache_file, F_OK) == 0;
     if (e.code == CONFMAN_FILE)
-        cli_complain(EXIT_DONE, "run: the last known good is not used: %s", e.text);
+        cli_error(EXIT_DONE, "run: the last known good is not used: %s", e.text);
     if (confman_copy_wait(r->copy, CONFMAN_LIVE, r->o->timeout_ms, &e) == CONFMAN_OK) {
         warn_of_unknown_environment(r, arena);
         return EXIT_DONE;
     }
     r->offline = e.code == CONFMAN_UNAVAILABLE && !confman_copy_changes(r->copy);
     if (confman_copy_state(r->copy) == CONFMAN_EMPTY)
-        return cli_complain(e.code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED,
-                            "run: %s", e.text);
-    cli_complain(EXIT_DONE, "run: with the last known good, of revision %lld: %s",
-                 (long long)confman_copy_revision(r->copy), e.text);
+        return cli_error(e.code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED, "run: %s",
+                         e.text);
+    cli_error(EXIT_DONE, "run: with the last known good, of revision %lld: %s",
+              (long long)confman_copy_revision(r->copy), e.text);
     r->refused = e.code == CONFMAN_LOGIN || e.code == CONFMAN_DENIED;
     if (e.code == CONFMAN_DENIED)
-        cli_complain(EXIT_DONE,
-                     "run: with an older server, or configs that exceed a resolved view, "
-                     "subscribing needs read on the whole environment and its parents");
+        cli_error(EXIT_DONE, "run: with an older server, or configs that exceed a resolved view, "
+                             "subscribing needs read on the whole environment and its parents");
     return EXIT_DONE;
 }
 
@@ -729,7 +726,7 @@ static bool no_more(void *context)
 static bool load_encrypted_cache(struct running *r)
 {
     struct confman_list *list = NULL;
-    if (!last_good_decrypt(&r->cache, &r->now))
+    if (!last_good_cache_decrypt(&r->cache, &r->now))
         return false;
     if (confman_copy_list(r->copy, NULL, &list) == CONFMAN_OK)
         for (size_t i = 0; i < list->count; i++)
@@ -750,11 +747,11 @@ static int supervise(struct running *r)
     if (status == EXIT_DONE)
         status = rendered_write(&r->now);
     r->loop = loop_open(&cli_heap);
-    r->served = served_open(r->o, r->client, r->loop);
+    r->served = registration_open(r->o, r->client, r->loop);
     if (status == EXIT_DONE)
         status = start(r);
     if (status != EXIT_DONE) {
-        served_close(r->served);
+        registration_close(r->served);
         loop_close(r->loop);
         return status;
     }
@@ -778,7 +775,7 @@ static int supervise(struct running *r)
     loop_timer_clear(r->loop, &r->access);
     if (r->reload) /* it must not overlap with a command of the next confman run */
         process_signal_tree(r->reload, SIGTERM);
-    served_close(r->served);
+    registration_close(r->served);
     loop_close(r->loop);
     return r->status;
 }
@@ -806,14 +803,14 @@ static const char *labels_of(const struct running *r, struct arena *arena)
 
 static int check_options(struct running *r)
 {
-    int status = served_check(r->o);
+    int status = registration_validate_options(r->o);
     if (status == EXIT_DONE)
         status = check_secret_options(r);
     if (status == EXIT_DONE)
         status = check_reload_timeout(r);
     if (status == EXIT_DONE)
         status = render_check_options(r->o);
-    return status == EXIT_DONE ? last_good_open(&r->cache, r->o) : status;
+    return status == EXIT_DONE ? last_good_cache_open(&r->cache, r->o) : status;
 }
 
 int run_run(const struct options *o, struct arena *arena)
@@ -826,7 +823,7 @@ int run_run(const struct options *o, struct arena *arena)
     int status = take_action(&r);
     if (status == EXIT_DONE && o->consistency && strcasecmp(o->consistency, "session") != 0 &&
         strcasecmp(o->consistency, "serializable") != 0)
-        return cli_complain(EXIT_USAGE, "run: --consistency must be session or serializable");
+        return cli_error(EXIT_USAGE, "run: --consistency must be session or serializable");
     if (status == EXIT_DONE)
         status = check_options(&r);
     if (status == EXIT_DONE && !o->token)
@@ -846,18 +843,18 @@ int run_run(const struct options *o, struct arena *arena)
         options.password = arena_text(arena, password);
     }
     buf_open(&kept, &cli_heap);
-    if (!o->token && !user.len && login_find(o, o->endpoint, &kept))
+    if (!o->token && !user.len && login_find_token(o, o->endpoint, &kept))
         options.token = arena_text(arena, buf_all(&kept));
     buf_close(&kept);
     options.timeout_ms = o->timeout_ms;
     r.signals = process_signals(); /* before there are threads */
     if (r.signals < 0 || confman_open(&options, &r.client, &e) != CONFMAN_OK)
-        return cli_complain(EXIT_USAGE, "run: %s", r.signals < 0 ? "no descriptor" : e.text);
+        return cli_error(EXIT_USAGE, "run: %s", r.signals < 0 ? "no descriptor" : e.text);
     rendered_open(&r.now);
-    if (confman_session_set(r.client, region_session(o), &e) == CONFMAN_OK)
+    if (confman_session_set(r.client, cli_get_session_token(o), &e) == CONFMAN_OK)
         status = follow(&r, arena);
     else
-        status = cli_complain(EXIT_USAGE, "run: %s: %s", o->session, e.text);
+        status = cli_error(EXIT_USAGE, "run: %s: %s", o->session, e.text);
     process_group_open(&r.group);
     if (status == EXIT_DONE)
         status = supervise(&r);
@@ -865,7 +862,7 @@ int run_run(const struct options *o, struct arena *arena)
     if (r.leaving)
         (void)!confman_goodbye(r.copy, GOODBYE_MS);
     rendered_close(&r.now);
-    last_good_close(&r.cache);
+    last_good_cache_close(&r.cache);
     confman_copy_close(r.copy);
     confman_close(r.client);
     return status;

@@ -45,7 +45,7 @@ int render_secrets(const struct options *o, struct confman *c, struct rendered *
 int render_end(const struct rendered *r);
 /* True if the variable can decide which code a program runs, so that the author of a config must
  * not be able to set it (unsafe_env.c). */
-bool decides_code(const char *variable);
+bool env_var_can_inject_code(const char *variable);
 /* Returns this process's environment with r's variables added or replaced. The array is in the
  * arena, and points into r. */
 char **rendered_environment(const struct rendered *r, struct arena *arena);
@@ -64,33 +64,34 @@ struct last_good {
     uint8_t key[CIPHER_KEY];
 };
 /* Returns EXIT_USAGE on failure. */
-int last_good_open(struct last_good *cache, const struct options *o);
-void last_good_close(struct last_good *cache);
-void last_good_save(const struct last_good *cache, const struct rendered *r);
+int last_good_cache_open(struct last_good *cache, const struct options *o);
+void last_good_cache_close(struct last_good *cache);
+void last_good_cache_save(const struct last_good *cache, const struct rendered *r);
 /* Fills r, which must be empty, from the encrypted cache file that includes secrets. Returns false
  * if there are no such saved values. */
-bool last_good_decrypt(const struct last_good *cache, struct rendered *r);
+bool last_good_cache_decrypt(const struct last_good *cache, struct rendered *r);
 
 /* Validates the options for registering the program as a service (service.c). Prints an error and
  * returns EXIT_USAGE if they are invalid. */
-int served_check(const struct options *o);
+int registration_validate_options(const struct options *o);
 struct loop;
 struct served;
-/* Returns NULL without --service. served_begin, served_reaped, served_end and served_close then do
- * nothing. */
-struct served *served_open(const struct options *o, struct confman *client, struct loop *loop);
-void served_begin(struct served *s); /* the program has started */
+/* Returns NULL without --service. registration_start, registration_on_child_exit,
+ * registration_deregister and registration_close then do nothing. */
+struct served *registration_open(const struct options *o, struct confman *client,
+                                 struct loop *loop);
+void registration_start(struct served *s); /* the program has started */
 /* Called when the health check next passes. If a restart takes too long, it is first called once
  * with well = false. The first start has no such timeout, because its normal duration is unknown.
- * Passing NULL to served_when_ready cancels the callback. */
+ * Passing NULL to registration_set_ready_callback cancels the callback. */
 typedef void served_ready(void *context, bool well);
-void served_when_ready(struct served *s, served_ready *ready, void *context);
+void registration_set_ready_callback(struct served *s, served_ready *ready, void *context);
 /* True if the health check has passed before and fails now. Failures within the program's normal
  * startup time do not count. */
-bool served_is_failing(const struct served *s);
+bool registration_is_check_failing(const struct served *s);
 /* Reports the exit of a child other than the program, which may be a health check. */
-void served_reaped(struct served *s, int id, int status);
+void registration_on_child_exit(struct served *s, int id, int status);
 /* Deregisters the instance, before the program is stopped or after it has exited. Returns true if
  * it was registered. */
-bool served_end(struct served *s);
-void served_close(struct served *s);
+bool registration_deregister(struct served *s);
+void registration_close(struct served *s);

@@ -34,7 +34,7 @@ struct served {
     void *context;
 };
 
-int served_check(const struct options *o)
+int registration_validate_options(const struct options *o)
 {
     struct look look = { .fd = -1 };
     bool port = option_number(o, "port") > 0 && option_number(o, "port") <= 65535;
@@ -43,7 +43,7 @@ int served_check(const struct options *o)
         return EXIT_DONE;
     return option_text(o, "service") && option_text(o, "service")[0] && port
                ? health_check_parse_option(&look, option_text(o, "check"), option_number(o, "port"))
-               : cli_complain(EXIT_USAGE, "run: --service NAME goes with --port N, 1 to 65535");
+               : cli_error(EXIT_USAGE, "run: --service NAME goes with --port N, 1 to 65535");
 }
 
 /* ---- registering ---- */
@@ -59,13 +59,13 @@ static void register_instance(struct served *s)
     what.tags = option_text(s->o, "tags");
     what.zone = option_text(s->o, "zone");
     if (confman_instance_open(s->client, &what, &s->instance, &e) != CONFMAN_OK)
-        cli_complain(EXIT_REFUSED, "run: the instance is not registered: %s", e.text);
+        cli_error(EXIT_REFUSED, "run: the instance is not registered: %s", e.text);
 }
 
 static void report_health(struct served *s, enum confman_health health, const char *why)
 {
     if (confman_instance_health(s->instance, health, why) != CONFMAN_OK)
-        cli_complain(EXIT_REFUSED, "run: the instance's health cannot be reported to the server");
+        cli_error(EXIT_REFUSED, "run: the instance's health cannot be reported to the server");
 }
 
 /* ---- health probes ---- */
@@ -106,7 +106,7 @@ static void on_probe_done(void *context, enum confman_health health, const char 
 
 /* ---- lifecycle ---- */
 
-struct served *served_open(const struct options *o, struct confman *client, struct loop *loop)
+struct served *registration_open(const struct options *o, struct confman *client, struct loop *loop)
 {
     if (!option_text(o, "service"))
         return NULL;
@@ -116,11 +116,11 @@ struct served *served_open(const struct options *o, struct confman *client, stru
     s->look = (struct look){ .loop = loop, .done = on_probe_done, .context = s };
     int status =
         health_check_parse_option(&s->look, option_text(o, "check"), option_number(o, "port"));
-    CHECK(status == EXIT_DONE); /* served_check has validated the option */
+    CHECK(status == EXIT_DONE); /* registration_validate_options has validated the option */
     return s;
 }
 
-void served_begin(struct served *s)
+void registration_start(struct served *s)
 {
     if (!s)
         return;
@@ -128,7 +128,7 @@ void served_begin(struct served *s)
     loop_timer_set(s->loop, &s->timer, s->begun_ms + UNHEALTHY_INTERVAL_MS / 4);
 }
 
-void served_when_ready(struct served *s, served_ready *ready, void *context)
+void registration_set_ready_callback(struct served *s, served_ready *ready, void *context)
 {
     s->ready = ready;
     s->context = context;
@@ -136,7 +136,7 @@ void served_when_ready(struct served *s, served_ready *ready, void *context)
         s->begun_ms = loop_clock_us() / 1000;
 }
 
-bool served_is_failing(const struct served *s)
+bool registration_is_check_failing(const struct served *s)
 {
     if (!s || !s->passed || !s->failures)
         return false;
@@ -144,13 +144,13 @@ bool served_is_failing(const struct served *s)
            loop_clock_us() / 1000 - s->begun_ms > START_MARGIN_MS + 2 * s->slowest_ms;
 }
 
-void served_reaped(struct served *s, int id, int status)
+void registration_on_child_exit(struct served *s, int id, int status)
 {
     if (s)
         health_check_on_child_exit(&s->look, id, status);
 }
 
-bool served_end(struct served *s)
+bool registration_deregister(struct served *s)
 {
     if (!s)
         return false;
@@ -163,9 +163,9 @@ bool served_end(struct served *s)
     return was;
 }
 
-void served_close(struct served *s)
+void registration_close(struct served *s)
 {
-    (void)served_end(s);
+    (void)registration_deregister(s);
     if (s)
         mem_free(&cli_heap, s, sizeof(*s));
 }

@@ -94,7 +94,7 @@ static const char *const prefixes[] = {
     "CORECLR_", "GUILE_", "JULIA_",     "CARGO_", "RUSTC", "RUSTUP_",
 };
 
-bool decides_code(const char *variable)
+bool env_var_can_inject_code(const char *variable)
 {
     for (size_t i = 0; i < sizeof(exact_names) / sizeof(exact_names[0]); i++)
         if (strcmp(variable, exact_names[i]) == 0)

@@ -56,7 +56,7 @@ static int write_json(const char *dir, const char *name, json_t *value, uint64_t
 {
     struct buf compact, text;
     if (!value)
-        return cli_complain(EXIT_USAGE, "names and paths must be UTF-8");
+        return cli_error(EXIT_USAGE, "names and paths must be UTF-8");
     buf_open(&compact, &cli_heap);
     buf_open(&text, &cli_heap);
     jsonr_write(value, &compact);
@@ -124,7 +124,7 @@ static const char *reserve_port(struct sidecar *s, struct ports *held, const cha
                    ? address_text(a, s->arena)
                    : NULL;
     }
-    cli_complain(EXIT_USAGE, "cannot listen for %s: %s", purpose, why);
+    cli_error(EXIT_USAGE, "cannot listen for %s: %s", purpose, why);
     return NULL;
 }
 
@@ -151,18 +151,18 @@ static int add_upstream(struct sidecar *s, struct ports *held, const char *optio
     struct span at = span_text(option), service = span_cut(&at, '=');
     struct tcp_address a = { .host = "127.0.0.1" };
     struct mesh_name name;
-    if (!mesh_name_read(service, s->keeper.name.ns, s->arena, &name) ||
+    if (!mesh_parse_service_name(service, s->keeper.name.ns, s->arena, &name) ||
         (at.len && (tcp_parse((const char *)at.data, &a, NULL) != ERR_OK || !is_ip(a.host))))
-        return cli_complain(EXIT_USAGE, "--upstream %s: must be [NAMESPACE/]SERVICE[=IP:PORT]",
-                            option);
+        return cli_error(EXIT_USAGE, "--upstream %s: must be [NAMESPACE/]SERVICE[=IP:PORT]",
+                         option);
     if (!tcp_is_loopback(&a))
         SIDECAR_LOG("--upstream %s: whoever reaches this address calls as this service", option);
     const char *word = variable_of(s, name),
                *variable = arena_format(s->arena, "CONFMAN_UPSTREAM_%s", word);
     struct span set = arena_format_span(s->arena, "%s=", variable);
     if (memmem(s->variables.variables.data, s->variables.variables.len, set.data, set.len))
-        return cli_complain(EXIT_USAGE, "--upstream %s: another upstream is %s already", option,
-                            variable);
+        return cli_error(EXIT_USAGE, "--upstream %s: another upstream is %s already", option,
+                         variable);
     const char *address = reserve_port(s, held, word, &a);
     if (!address)
         return EXIT_USAGE;
@@ -179,7 +179,7 @@ static int choose_ports(struct sidecar *s, struct ports *held, json_t *upstreams
     struct tcp_address inbound, proxy = { .host = "127.0.0.1" };
     int status = EXIT_DONE;
     if (option_text(o, "host") && !is_ip(option_text(o, "host")))
-        return cli_complain(
+        return cli_error(
             EXIT_USAGE,
             "--host must be an IP address: Envoy and gRPC take no host names as endpoints");
     snprintf(inbound.host, sizeof(inbound.host), "%s", option_text_or(o, "host", "0.0.0.0"));
@@ -268,7 +268,7 @@ int sidecar_prepare_envoy(struct sidecar *s)
     bool tls = false;
     if (option_text(o, "otlp") &&
         (tcp_parse(option_text(o, "otlp"), &otlp, &tls) != ERR_OK || tls || !otlp.port[0]))
-        return cli_complain(EXIT_USAGE, "--otlp must be the HOST:PORT of a collector without TLS");
+        return cli_error(EXIT_USAGE, "--otlp must be the HOST:PORT of a collector without TLS");
     json_t *upstreams = json_object();
     export_variable(s, "CONFMAN_MESH_DIR", s->keeper.dir);
     export_variable(s, "CONFMAN_MESH_JOIN", ""); /* hides the join token from the application */

@@ -50,7 +50,7 @@ static struct span merge_with_cache(struct relay *r, const struct xds_response *
         out = { .type = news->type, .version = SPAN("cached"), .nonce = SPAN("cached") };
     const struct xds_list *lists[] = { &old.resources, &news->resources };
     struct map by_name;
-    xds_response_read(buf_all(&r->cache[news->type]), &r->turn, &old);
+    xds_decode_response(buf_all(&r->cache[news->type]), &r->turn, &old);
     map_open(&by_name, &cli_heap);
     for (size_t k = 0; k < 2; k++)
         for (size_t i = 0; i < lists[k]->n; i++)
@@ -64,7 +64,7 @@ static struct span merge_with_cache(struct relay *r, const struct xds_response *
     map_close(&by_name);
     if (xds_type_is_full_state(news->type))
         out.resources = news->resources;
-    return xds_response_write(&out, &r->turn);
+    return xds_encode_response(&out, &r->turn);
 }
 
 void relay_merge_into_cache(struct relay *r, const struct xds_response *news,

@@ -73,5 +73,5 @@ struct span relay_encode_caller_counts(struct relay *r)
         xds_list_append(
             &r->turn, &report.names,
             arena_format_span(&r->turn, "%s %lld %s", c->result, (long long)c->count, c->what));
-    return xds_request_write(&report, &r->turn);
+    return xds_encode_request(&report, &r->turn);
 }

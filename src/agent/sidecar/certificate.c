@@ -29,7 +29,7 @@ static int renew_until_stopped(struct sidecar *s, int *relay)
     int64_t told = 0;
     int running = 0, id, status, number;
     for (bool typed, ended;;) {
-        status = renewer_run_due_work(k);
+        status = renewer_refresh_certs_if_due(k);
         if (!k->held.chain.len && status != EXIT_DONE && status != EXIT_UNREACHABLE)
             return status;
         if (k->held.chain.len)
@@ -52,7 +52,7 @@ static int renew_until_stopped(struct sidecar *s, int *relay)
     }
 }
 
-int run_certificate(const struct options *o, struct arena *arena)
+int sidecar_run_certificate_command(const struct options *o, struct arena *arena)
 {
     struct sidecar s = { .options = o, .arena = arena };
     struct keeper *k = &s.keeper;

@@ -41,13 +41,13 @@ int sidecar_read_trimmed_file(const char *path, struct arena *arena, struct span
     int status = door_file(path, &raw);
     if (status == EXIT_DONE &&
         text_normalize_file(buf_all(&raw), &room, &text, &why, &line) != ERR_OK)
-        status = cli_complain(EXIT_USAGE, "%s:%zu: %s", path, line, why);
+        status = cli_error(EXIT_USAGE, "%s:%zu: %s", path, line, why);
     while (text.len && text.data[text.len - 1] <= ' ')
         text.len--;
     while (text.len && text.data[0] <= ' ')
         text = span_from(text, 1);
     if (status == EXIT_DONE && !text.len)
-        status = cli_complain(EXIT_USAGE, "%s is empty", path);
+        status = cli_error(EXIT_USAGE, "%s is empty", path);
     *out = span_of(arena_text(arena, text), text.len);
     buf_close(&raw);
     buf_close(&room);

@@ -136,7 +136,7 @@ static void handle_ack(struct link *l, const struct xds_request *q)
     } else if (q->type == XDS_SECRET && span_equal(q->nonce, secrets_nonce(r))) {
         r->sidecar->shared->epoch = r->credentials.epoch;
         r->sidecar->shared->until_s = r->credentials.until_s;
-    } else if (xds_response_read(buf_all(sent), &r->turn, &response) &&
+    } else if (xds_decode_response(buf_all(sent), &r->turn, &response) &&
                span_equal(response.nonce, q->nonce)) {
         /* Only Envoy's configuration is cached; a gRPC client has several streams with different
          * resources. */
@@ -150,7 +150,7 @@ static void from_client(struct link *l, struct span message)
 {
     struct xds_request q;
     uint64_t names = 1;
-    if (!xds_request_read(message, false, &l->relay->turn, &q) || q.type > XDS_SECRET)
+    if (!xds_decode_request(message, false, &l->relay->turn, &q) || q.type > XDS_SECRET)
         return;
     struct subscription *s = &l->subscriptions[q.type];
     if (q.node.len)
@@ -168,7 +168,7 @@ static void from_client(struct link *l, struct span message)
 static void from_member(struct link *l, struct span message)
 {
     struct xds_response response;
-    if (!xds_response_read(message, &l->relay->turn, &response) || response.type >= XDS_SECRET)
+    if (!xds_decode_response(message, &l->relay->turn, &response) || response.type >= XDS_SECRET)
         return;
     if (l->failures >= 2 * l->relay->sidecar->keeper.n_members)
         SIDECAR_LOG("a member sends the configuration again");
@@ -190,7 +190,7 @@ static struct span secrets_response(struct relay *r, const struct xds_request *q
                         span_is(q->names.items[i], "identity")
                             ? xds_build_identity_secret(c->chain, c->key, &r->turn)
                             : xds_build_root_ca_secret(c->roots, c->crl, &r->turn));
-    return response.resources.n ? xds_response_write(&response, &r->turn) : SPAN_NONE;
+    return response.resources.n ? xds_encode_response(&response, &r->turn) : SPAN_NONE;
 }
 
 static void respond_locally(struct link *l)
@@ -201,7 +201,7 @@ static void respond_locally(struct link *l)
     for (int type = alone ? 0 : XDS_SECRET; type <= XDS_SECRET; type++) {
         struct subscription *s = &l->subscriptions[type];
         struct xds_request q;
-        if (!s->owed || !xds_request_read(buf_all(&s->request), false, &r->turn, &q))
+        if (!s->owed || !xds_decode_request(buf_all(&s->request), false, &r->turn, &q))
             continue;
         struct span message =
             type == XDS_SECRET ? secrets_response(r, &q) : relay_get_cached_response(r, &q);
@@ -293,11 +293,11 @@ static void subscribe(struct link *l)
     for (int type = 0; type < XDS_SERVED; type++) {
         struct xds_request q;
         struct span last = buf_all(&l->subscriptions[type].request);
-        if (!last.len || !xds_request_read(last, false, &r->turn, &q))
+        if (!last.len || !xds_decode_request(last, false, &r->turn, &q))
             continue;
         send_message(
             &l->member,
-            xds_request_write(
+            xds_encode_request(
                 &(struct xds_request){ .type = q.type, .node = node, .names = q.names }, &r->turn));
         node = SPAN_NONE;
     }
@@ -541,7 +541,7 @@ static int relay_run(void *sidecar)
     if (s->options->token)
         buf_text(&r.token, s->options->token);
     else
-        login_find(s->options, s->options->endpoint, &r.token);
+        login_find_token(s->options, s->options->endpoint, &r.token);
     relay_load_xds_cache(&r);
     loop_on_signal(r.loop, on_signal, r.loop);
     loop_watch(r.loop, s->xds_fd, LOOP_READ, guest_open, &r);
@@ -562,7 +562,7 @@ static int listen_at(const char *address, int *fd)
     struct tcp_address a;
     char why[TCP_WHY_MAX] = "it is not HOST:PORT";
     if (tcp_parse(address, &a, NULL) != ERR_OK || tcp_listen(&a, fd, why) != ERR_OK)
-        return cli_complain(EXIT_USAGE, "cannot listen at %s: %s", address, why);
+        return cli_error(EXIT_USAGE, "cannot listen at %s: %s", address, why);
     return EXIT_DONE;
 }
 

@@ -66,12 +66,12 @@ static int request_member(struct keeper *k, bool as_service, const char *path, s
         k->asking.token = "";
     }
     /* Hides the error if it was already printed, or if a reused connection is merely stale. */
-    cli_hush(k->away || k->client);
+    cli_mute_errors(k->away || k->client);
     if (!k->client)
         k->client = client_open(&k->asking);
     int status = k->client ? client_http(k->client, body.len ? "POST" : "GET", path, body, &text)
                            : EXIT_UNREACHABLE;
-    cli_hush(false);
+    cli_mute_errors(false);
     if (!text.len || jsonr_read(text, answer, why) != ERR_OK)
         *answer = NULL;
     if (status == EXIT_DONE)
@@ -266,7 +266,7 @@ static void poll_trust(struct keeper *k)
     k->poll_ms = loop_lasting_ms() + POLL_MS;
 }
 
-int renewer_run_due_work(struct keeper *k)
+int renewer_refresh_certs_if_due(struct keeper *k)
 {
     arena_reset(&k->scratch);
     if (k->held.chain.len && loop_lasting_ms() >= k->poll_ms)
@@ -292,11 +292,11 @@ static int open_dir(struct keeper *k, struct arena *arena)
     char *absolute = arena_alloc(arena, PATH_MAX);
     struct stat s;
     if (file_make_dir(dir) != ERR_OK || !realpath(dir, absolute))
-        return cli_complain(EXIT_USAGE, "--dir: %s", file_why());
+        return cli_error(EXIT_USAGE, "--dir: %s", file_why());
     /* The directory must be private, because any process that can reach the xDS socket in it can
      * get the private key. */
     if (stat(absolute, &s) != 0 || s.st_uid != geteuid() || (s.st_mode & (S_IWGRP | S_IWOTH)))
-        return cli_complain(
+        return cli_error(
             EXIT_USAGE,
             "--dir: %s must be yours, and not writable by others; name a new folder inside it",
             dir);
@@ -307,8 +307,8 @@ static int open_dir(struct keeper *k, struct arena *arena)
     if (e == ERR_OK)
         return EXIT_DONE;
     k->lock = NULL;
-    return cli_complain(EXIT_USAGE, "--dir %s: %s", dir,
-                        e == ERR_LOCKED ? "another process uses it" : file_why());
+    return cli_error(EXIT_USAGE, "--dir %s: %s", dir,
+                     e == ERR_LOCKED ? "another process uses it" : file_why());
 }
 
 int renewer_open(struct keeper *k, const struct options *o, struct arena *arena)
@@ -321,17 +321,17 @@ int renewer_open(struct keeper *k, const struct options *o, struct arena *arena)
     arena_open(&k->memory, &k->wiping);
     arena_open(&k->scratch, &k->wiping);
     if (!option_text(o, "service") ||
-        !mesh_name_read(span_text(option_text(o, "service")),
-                        span_text(option_text_or(o, "ns", "")), arena, &k->name))
-        return cli_complain(EXIT_USAGE,
-                            "--service must name the service, in letters, digits and . _ -");
+        !mesh_parse_service_name(span_text(option_text(o, "service")),
+                                 span_text(option_text_or(o, "ns", "")), arena, &k->name))
+        return cli_error(EXIT_USAGE,
+                         "--service must name the service, in letters, digits and . _ -");
     struct span rest = span_text(o->endpoint);
     do {
         struct tcp_address a;
         const char *one = arena_text(arena, span_cut(&rest, ','));
         if (k->n_members == RENEWER_MEMBERS_MAX || tcp_parse(one, &a, NULL) != ERR_OK)
-            return cli_complain(EXIT_USAGE, "--endpoint takes up to %d of HOST:PORT or unix:PATH",
-                                RENEWER_MEMBERS_MAX);
+            return cli_error(EXIT_USAGE, "--endpoint takes up to %d of HOST:PORT or unix:PATH",
+                             RENEWER_MEMBERS_MAX);
         k->members[k->n_members++] = one;
     } while (rest.len);
     k->member = loop_random() % k->n_members;
@@ -339,8 +339,8 @@ int renewer_open(struct keeper *k, const struct options *o, struct arena *arena)
     if (status != EXIT_DONE || !credentials_load(k->dir, &k->memory, &k->held))
         return status;
     if (!mesh_parse_spiffe_id(k->held.uri, &domain, &held) || !mesh_name_equal(held, k->name))
-        return cli_complain(EXIT_USAGE, "--dir %s holds the certificate of %.*s", k->dir,
-                            SPAN_ARG(k->held.uri));
+        return cli_error(EXIT_USAGE, "--dir %s holds the certificate of %.*s", k->dir,
+                         SPAN_ARG(k->held.uri));
     /* With a valid certificate, startup does not wait for the members, but renews soon after. */
     k->renew_ms = renewer_has_valid_cert(k) ? k->poll_ms : 0;
     return EXIT_DONE;

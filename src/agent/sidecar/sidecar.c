@@ -67,10 +67,10 @@ static int exec_envoy(void *context)
            "--log-level", "warning", "--component-log-level", "main:error", "--drain-time-s", "30",
            "--drain-strategy", "immediate", "--parent-shutdown-time-s", "45",
            "--file-flush-interval-msec", "500", (char *)NULL);
-    return cli_complain(EXIT_NO_ENVOY,
-                        "cannot run %s: %s; get Envoy from https://www.envoyproxy.io, and put it "
-                        "into PATH or name it with --envoy",
-                        name, strerror(errno));
+    return cli_error(EXIT_NO_ENVOY,
+                     "cannot run %s: %s; get Envoy from https://www.envoyproxy.io, and put it "
+                     "into PATH or name it with --envoy",
+                     name, strerror(errno));
 }
 
 static int spawn(int (*run)(void *), void *context)
@@ -168,7 +168,7 @@ static void start_program(struct supervisor *v)
     if (command && process_spawn(command, rendered_environment(&s->variables, s->arena),
                                  &v->program) != ERR_OK) {
         v->program = 0;
-        v->status = cli_complain(EXIT_REFUSED, "cannot start %s", command[0]);
+        v->status = cli_error(EXIT_REFUSED, "cannot start %s", command[0]);
         v->stops++;
     }
     process_notify("READY=1");
@@ -207,7 +207,8 @@ static void supervise(struct supervisor *v)
         /* While Envoy is starting with a valid certificate, skips the renewal requests, so that
          * slow cluster members cannot delay it. */
         bool starting = !v->serving && loop_lasting_ms() - v->envoy_ms < START_MS;
-        int status = starting && renewer_has_valid_cert(k) ? EXIT_DONE : renewer_run_due_work(k);
+        int status =
+            starting && renewer_has_valid_cert(k) ? EXIT_DONE : renewer_refresh_certs_if_due(k);
         if (renewer_has_valid_cert(k) || v->started) {
             step(v);
         } else if (status != EXIT_DONE && status != EXIT_UNREACHABLE) {
@@ -271,21 +272,20 @@ static void stop(struct supervisor *v)
 static int check_options(const struct options *o)
 {
     if (!option_number(o, "port") && !option_list(o, "upstream")->n)
-        return cli_complain(
+        return cli_error(
             EXIT_USAGE,
             "a sidecar needs --port, where the program listens, or an --upstream that it calls");
     if (option_number(o, "port") > UINT16_MAX || option_number(o, "mesh-port") > UINT16_MAX ||
         (option_number(o, "port") && option_number(o, "port") == option_number(o, "mesh-port")))
-        return cli_complain(EXIT_USAGE,
-                            "--port and --mesh-port must be different ports up to 65535");
+        return cli_error(EXIT_USAGE, "--port and --mesh-port must be different ports up to 65535");
     if (!option_number(o, "port") &&
         (option_number(o, "mesh-port") || option_flag(o, "only-mesh") || option_text(o, "health") ||
          option_text(o, "tags") || option_list(o, "metadata")->n))
-        return cli_complain(
-            EXIT_USAGE, "--mesh-port, --only-mesh, --health, --tags and --metadata need --port");
+        return cli_error(EXIT_USAGE,
+                         "--mesh-port, --only-mesh, --health, --tags and --metadata need --port");
     if (option_text(o, "health") &&
         (option_text(o, "health")[0] != '/' || strpbrk(option_text(o, "health"), " \t\r\n")))
-        return cli_complain(EXIT_USAGE, "--health must be a path such as /healthz");
+        return cli_error(EXIT_USAGE, "--health must be a path such as /healthz");
     return EXIT_DONE;
 }
 
@@ -297,7 +297,7 @@ static int open_channels(struct sidecar *s)
     mkfifoat(dir, "callers.fifo", 0600);
     s->callers_fd = openat(dir, "callers.fifo", O_RDWR | O_NONBLOCK | O_CLOEXEC);
     if (s->callers_fd < 0)
-        return cli_complain(EXIT_USAGE, "--dir %s: %s", s->keeper.dir, strerror(errno));
+        return cli_error(EXIT_USAGE, "--dir %s: %s", s->keeper.dir, strerror(errno));
     s->admin = arena_format(s->arena, "unix:/proc/self/fd/%d/admin.sock", dir);
     return relay_open_listeners(s, arena_format(s->arena, "/proc/self/fd/%d", dir));
 }

@@ -14,10 +14,10 @@
 #include "core/mesh/mesh.h"
 #include "io/loop/loop.h"
 
-#define SIDECAR_LOG(...) cli_complain(EXIT_DONE, "mesh: " __VA_ARGS__)
+#define SIDECAR_LOG(...) cli_error(EXIT_DONE, "mesh: " __VA_ARGS__)
 
 int run_sidecar(const struct options *o, struct arena *arena);
-int run_certificate(const struct options *o, struct arena *arena);
+int sidecar_run_certificate_command(const struct options *o, struct arena *arena);
 
 /* ---- files.c ---- */
 
@@ -66,7 +66,7 @@ struct keeper {
     char why[400]; /* the last error message */
     struct alloc wiping;
     /* The memory arena holds the current credentials; scratch is reset by each
-     * renewer_run_due_work. */
+     * renewer_refresh_certs_if_due. */
     struct arena memory, scratch;
     struct credentials held;
     /* The new private key and its signing request (CSR). They are kept until a certificate arrives,
@@ -81,7 +81,7 @@ void renewer_close(struct keeper *renewer);
 bool renewer_has_valid_cert(const struct keeper *renewer);
 /* Fetches new root certificates and revocation lists, and renews the certificate, each when it is
  * due. Returns the exit status of a failed renewal, else EXIT_DONE. */
-int renewer_run_due_work(struct keeper *renewer);
+int renewer_refresh_certs_if_due(struct keeper *renewer);
 int renewer_renew_cert(struct keeper *renewer);
 /* Sends an HTTP request to the cluster, trying one member after another. It is a POST of body,
  * which this function releases, or a GET if body is NULL. The caller must json_decref *answer. */

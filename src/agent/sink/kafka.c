@@ -24,7 +24,7 @@ static void on_position_record(void *context, const struct kafka_record *record)
     const struct span prefix = SPAN("position:"), key = record->key, value = record->value;
     struct position_search *s = context;
     if (span_starts(key, prefix)) {
-        sink_set_position(s->target->position, value);
+        sink_set_feed_position(s->target->position, value);
         s->foreign = !span_is(span_from(key, prefix.len), s->target->name);
     }
     s->reached = s->reached || span_equal(value, s->barrier);
@@ -53,7 +53,7 @@ static bool check_owner(struct target *t)
     struct position_search s = { .target = t };
     return kafka_read_topic(t->connection, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s) &&
            search_whole_topic(t, &s) && may_use_topic(t, &s) &&
-           target_check_same_cluster(t, t->position);
+           sink_target_check_same_cluster(t, t->position);
 }
 
 /* Reads the stored feed position. A broker may report a partition end that lies before the last
@@ -125,12 +125,12 @@ static bool write_kafka(struct target *t)
         const struct feed_change *c = &t->batch.changes[i];
         buf_reset(&key);
         buf_reset(&value);
-        sink_id_write(c, &key);
+        sink_format_item_id(c, &key);
         if (c->deleted) {
             buf_format(&value, "%lld", (long long)c->revision);
             good = kafka_produce(k, KAFKA_DATA, buf_all(&key), SPAN_NONE, buf_all(&value));
         } else {
-            sink_message_write(c, &value);
+            sink_encode_message(c, &value);
             good = kafka_produce(k, KAFKA_DATA, buf_all(&key), buf_all(&value), SPAN_NONE);
         }
     }
@@ -145,13 +145,13 @@ static void on_data_record(void *context, const struct kafka_record *record)
 {
     struct target *t = context;
     struct feed_change c;
-    if (!sink_id_read(record->key, &c))
+    if (!sink_parse_item_id(record->key, &c))
         return;
-    struct sink_entry *e = sink_set_find(&t->content, &c);
+    struct sink_entry *e = sink_entries_find(&t->content, &c);
     if (e && e->partition != record->partition && e->written_ms > record->written_ms)
         return;
     c.deleted = !record->value.len;
-    e = target_add_message(t, &c, record->value);
+    e = sink_add_entry_from_message(t, &c, record->value);
     e->partition = record->partition;
     e->written_ms = record->written_ms;
 }
@@ -164,7 +164,7 @@ static bool list_kafka(struct target *t)
     memcpy(expected, t->position, POSITION_MAX);
     if (!t->read_only && !read_position(t))
         return false;
-    return (strcmp(expected, t->position) == 0 || target_set_position_error(t)) &&
+    return (strcmp(expected, t->position) == 0 || sink_report_position_mismatch(t)) &&
            kafka_read_topic(t->connection, KAFKA_DATA, 0, on_data_record, t);
 }
 
@@ -177,7 +177,7 @@ static bool close_kafka(struct target *t)
 const struct target_ops kafka_target = { .open = open_kafka,
                                          .write = write_kafka,
                                          .list = list_kafka,
-                                         .digest = target_message_digest,
+                                         .digest = sink_target_message_digest,
                                          .check = check_kafka,
                                          .close = close_kafka,
                                          .large_batches = true };

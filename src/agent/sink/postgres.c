@@ -134,7 +134,7 @@ static bool try_tables(struct target *t)
 static void on_position_row(void *context, const struct span *columns, size_t n)
 {
     (void)n;
-    sink_set_position(context, columns[0]);
+    sink_set_feed_position(context, columns[0]);
 }
 
 static bool read_position(struct target *t, const char *sql, char position[POSITION_MAX])
@@ -174,7 +174,7 @@ static bool write_postgres(struct target *t)
                                 .parameters = move,
                                 .n = 3 };
     return begin_txn(t) && postgres_run_query(t->connection, &q) &&
-           (q.rows == 1 || target_set_position_error(t)) &&
+           (q.rows == 1 || sink_report_position_mismatch(t)) &&
            apply(t, t->batch.changes, t->batch.n) && run_sql(t, "COMMIT");
 }
 
@@ -186,16 +186,16 @@ static void on_content_row(void *context, const struct span *columns, size_t n)
     struct feed_change c = { .flag = span_is(columns[LISTED_FLAG], "t"),
                              .environment = columns[LISTED_ENVIRONMENT],
                              .key = columns[LISTED_KEY] };
-    bool repeated = sink_set_find(context, &c) != NULL;
+    bool repeated = sink_entries_find(context, &c) != NULL;
     if (!number_read(columns[LISTED_TIME], &c.updated_ms))
         c.updated_ms = 0;
     if (!number_read(columns[LISTED_VERSION], &c.version))
         c.version = 0;
     /* A sink never leaves rows with different versions of one name. Give such a name an impossible
      * version, so that it counts as wrong. */
-    if (repeated && sink_set_find(context, &c)->version != c.version)
+    if (repeated && sink_entries_find(context, &c)->version != c.version)
         c.version = -1;
-    sink_set_put_change(context, &c)->digest =
+    sink_entries_put_change(context, &c)->digest =
         sink_postgres_row_digest(columns + LISTED_VALUE, n - LISTED_VALUE);
 }
 
@@ -228,7 +228,7 @@ static bool list_postgres(struct target *t)
 
 static uint64_t digest_postgres(struct target *t, const struct feed_change *c)
 {
-    return sink_postgres_digest(c, t->verbatim, &t->scratch);
+    return sink_postgres_change_digest(c, t->verbatim, &t->scratch);
 }
 
 /* Checks that the stored feed position is unchanged. The regclass casts make the query fail if a
@@ -240,7 +240,7 @@ static bool check_postgres(struct target *t)
                          "SELECT position, 'configurations'::regclass, 'feature_flags'::regclass "
                          "FROM confman_sink WHERE name = $1::text",
                          now) &&
-           (strcmp(now, t->position) == 0 || target_set_position_error(t)) && inspect_tables(t);
+           (strcmp(now, t->position) == 0 || sink_report_position_mismatch(t)) && inspect_tables(t);
 }
 
 static bool close_postgres(struct target *t)

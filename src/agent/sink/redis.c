@@ -32,7 +32,7 @@ static bool watch_position(struct target *t, char position[POSITION_MAX])
     RESP_COMMAND(out, SPAN("GET"), position_key(t));
     if (!redis_skip_items(t->connection, 1) || !redis_read_item(t->connection, &item))
         return false;
-    sink_set_position(position, item.text);
+    sink_set_feed_position(position, item.text);
     return true;
 }
 
@@ -40,7 +40,7 @@ static bool expect_position(struct target *t)
 {
     char now[POSITION_MAX];
     return watch_position(t, now) &&
-           (strcmp(now, t->position) == 0 || target_set_position_error(t));
+           (strcmp(now, t->position) == 0 || sink_report_position_mismatch(t));
 }
 
 static bool open_redis(struct target *t)
@@ -88,7 +88,7 @@ static bool transact(struct target *t, bool news)
         RESP_COMMAND(out, SPAN("SET"), position_key(t), span_text(t->batch.position));
     RESP_COMMAND(out, SPAN("EXEC"));
     return redis_skip_items(t->connection, 1 + n) && redis_read_item(t->connection, &results) &&
-           (results.type == RESP_ARRAY || target_set_position_error(t)) &&
+           (results.type == RESP_ARRAY || sink_report_position_mismatch(t)) &&
            redis_skip_items(t->connection, n);
 }
 
@@ -115,9 +115,9 @@ static void add_version_key(struct listing *l, struct span key, struct span valu
     struct span rest = span_from(key, kind.len), infix = SPAN("version:");
     struct feed_change c;
     if (span_starts(rest, infix) &&
-        sink_redis_key_read(ARENA_JOIN(arena, kind, span_from(rest, infix.len)), arena, &c) &&
+        sink_redis_parse_key(ARENA_JOIN(arena, kind, span_from(rest, infix.len)), arena, &c) &&
         number_read(value, &c.version))
-        (void)sink_set_put_change(&l->versions, &c);
+        (void)sink_entries_put_change(&l->versions, &c);
 }
 
 static void on_key(void *context, struct span key, struct span value)
@@ -129,8 +129,8 @@ static void on_key(void *context, struct span key, struct span value)
     if (!span_starts(key, prefix))
         return;
     key = span_from(key, prefix.len);
-    if (sink_redis_key_read(key, &t->scratch, &c))
-        (void)target_add_message(t, &c, value);
+    if (sink_redis_parse_key(key, &t->scratch, &c))
+        (void)sink_add_entry_from_message(t, &c, value);
     else if (span_starts(key, SPAN("flag:")) || span_starts(key, SPAN("config:")))
         add_version_key(l, key, value);
 }
@@ -147,17 +147,17 @@ static bool list_below(struct listing *l, const char *kind)
 static bool list_redis(struct target *t)
 {
     struct listing l = { .target = t };
-    sink_set_open(&l.versions, &t->heap);
+    sink_entries_open(&l.versions, &t->heap);
     bool good = list_below(&l, "config") && (!t->settings->flags || list_below(&l, "flag"));
     for (struct sink_entry *e = t->content.first; e; e = e->next) {
         const struct feed_change c = { .flag = e->flag,
                                        .environment = e->environment,
                                        .key = e->key };
-        const struct sink_entry *version = sink_set_find(&l.versions, &c);
+        const struct sink_entry *version = sink_entries_find(&l.versions, &c);
         if (!version || version->version != e->version)
             e->digest = 0;
     }
-    sink_set_close(&l.versions);
+    sink_entries_close(&l.versions);
     return good;
 }
 
@@ -170,7 +170,7 @@ static bool close_redis(struct target *t)
 const struct target_ops redis_target = { .open = open_redis,
                                          .write = write_redis,
                                          .list = list_redis,
-                                         .digest = target_message_digest,
+                                         .digest = sink_target_message_digest,
                                          .check = check_redis,
                                          .refresh = refresh_redis,
                                          .close = close_redis };

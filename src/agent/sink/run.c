@@ -113,7 +113,7 @@ static int read_ahead(struct runner *r)
     struct feed_page *all = &r->ahead, page;
     struct arena *arena = &r->ahead_arena;
     arena_reset(arena);
-    int status = session_read_feed_page(&r->session, &r->cursor, NULL, arena, all);
+    int status = sink_session_read_feed_page(&r->session, &r->cursor, NULL, arena, all);
     r->has_ahead = status == EXIT_DONE;
     if (!r->has_ahead || !all->more || !r->ops->large_batches)
         return status;
@@ -121,7 +121,7 @@ static int read_ahead(struct runner *r)
     all->changes = memcpy(arena_alloc(arena, size * LARGE_BATCH_PAGES * FEED_CHANGES_MAX),
                           all->changes, size * all->n);
     for (int i = 1; i < LARGE_BATCH_PAGES && all->more; i++) {
-        if (session_read_feed_page(&r->session, &all->cursor, NULL, arena, &page) != EXIT_DONE)
+        if (sink_session_read_feed_page(&r->session, &all->cursor, NULL, arena, &page) != EXIT_DONE)
             break; /* the next read will report the same failure */
         memcpy(all->changes + all->n, page.changes, size * page.n);
         page.changes = all->changes;
@@ -152,8 +152,8 @@ static void on_signal(void *context, int number)
 static void tick(struct runner *r, int64_t ms)
 {
     loop_turn(r->loop, no_iteration_work, r, ms < TICK_MS ? ms : TICK_MS);
-    if (session_renew_lease(&r->session) != EXIT_DONE)
-        cli_hush(true);
+    if (sink_session_renew_lease(&r->session) != EXIT_DONE)
+        cli_mute_errors(true);
 }
 
 static void sleep_ms(struct runner *r, int64_t ms)
@@ -179,9 +179,9 @@ static int interrupted_status(const struct runner *r)
 {
     if (!option_flag(&r->session.options, "until-caught-up"))
         return EXIT_DONE;
-    cli_hush(false);
-    return cli_complain(EXIT_UNREACHABLE, "sink %s: interrupted before it had caught up",
-                        r->target.name);
+    cli_mute_errors(false);
+    return cli_error(EXIT_UNREACHABLE, "sink %s: interrupted before it had caught up",
+                     r->target.name);
 }
 
 static int run_target_op(struct runner *r, target_op *op)
@@ -199,7 +199,7 @@ static int run_target_op(struct runner *r, target_op *op)
     while (r->busy) {
         tick(r, TICK_MS);
         if (r->busy && r->stop_ms && loop_lasting_ms() - r->stop_ms > STOP_MS) {
-            session_release_lease(&r->session);
+            sink_session_release_lease(&r->session);
             _exit(interrupted_status(r));
         }
     }
@@ -215,11 +215,11 @@ static enum origin position_read(struct runner *r, const char *text)
     struct span position = span_of(text, strcspn(text, "+"));
     struct feed_cursor *cursor = &r->cursor;
     struct buf ours;
-    target_position_prefix(&r->target, &ours);
+    sink_format_position_prefix(&r->target, &ours);
     enum origin origin = position.len ? OTHER_CLUSTER : NO_POSITION;
     if (position.len >= ours.len && span_starts(position, span_text(r->target.cluster)))
         origin = span_starts(position, buf_all(&ours)) ? THIS_SINK : OTHER_SCOPE;
-    if (origin < OTHER_SCOPE || !feed_cursor_read(span_from(position, ours.len), cursor))
+    if (origin < OTHER_SCOPE || !feed_cursor_parse(span_from(position, ours.len), cursor))
         *cursor = (struct feed_cursor){ 0 };
     if (!text[position.len] || !number_read(span_text(text + position.len + 1), &r->written))
         r->written = 0;
@@ -251,7 +251,7 @@ static void report(struct runner *r, bool now)
         (!now && loop_lasting_ms() - r->reported_ms < REPORT_MS))
         return;
     r->reported_ms = loop_lasting_ms();
-    r->unreported = session_write_status(&r->session) != EXIT_DONE;
+    r->unreported = sink_session_write_status(&r->session) != EXIT_DONE;
 }
 
 static void note_position(struct runner *r, bool at_cursor)
@@ -290,16 +290,16 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     struct target *t = &r->target;
     struct buf position;
     bool at_cursor = phase == PHASE_CHANGES || phase == PHASE_SNAPSHOT_END;
-    target_position_prefix(&r->target, &position);
+    sink_format_position_prefix(&r->target, &position);
     if (at_cursor)
-        feed_cursor_write(&r->cursor, &position);
+        feed_cursor_format(&r->cursor, &position);
     else
         buf_format(&position, "snapshot-%016" PRIx64, loop_random());
     if (at_cursor && r->written)
         buf_format(&position, "+%" PRId64, r->written);
     t->batch = (struct sink_batch){ .phase = phase, .changes = changes, .n = n };
     r->unconfirmed |= n && r->ops->may_alter_writes;
-    sink_set_position(t->batch.position, buf_all(&position));
+    sink_set_feed_position(t->batch.position, buf_all(&position));
     buf_close(&position);
     int status = write_with_pauses(r);
     if (status != EXIT_DONE)
@@ -368,8 +368,8 @@ static int write_page(struct runner *r, enum sink_phase phase, struct feed_page 
 
 static void forget_content(struct runner *r)
 {
-    sink_set_close(&r->target.content);
-    sink_set_open(&r->target.content, &r->target.heap);
+    sink_entries_close(&r->target.content);
+    sink_entries_open(&r->target.content, &r->target.heap);
 }
 
 static void close_target(struct runner *r)
@@ -398,7 +398,7 @@ static bool is_from_earlier_cluster(struct runner *r)
 {
     char *recorded = r->session.report.position;
     if (!recorded[0] && r->cursor.revision > r->session.revision)
-        sink_set_position(recorded, SPAN(POSITION_DISOWNED));
+        sink_set_feed_position(recorded, SPAN(POSITION_DISOWNED));
     return r->target.position[0] && strcmp(recorded, POSITION_DISOWNED) == 0;
 }
 
@@ -408,7 +408,7 @@ static int open_target(struct runner *r)
     const struct sink_settings *s = t->settings;
     if ((uint32_t)r->session.cluster == COPY_MARK)
         return fail_permanently(r, "this cluster is a test copy, which runs no sinks");
-    if (!target_read_password(t))
+    if (!sink_target_read_password(t))
         return TARGET_FAILED;
     t->position[0] = 0;
     snprintf(t->cluster, sizeof(t->cluster), "%016" PRIx64 ":", r->session.cluster);
@@ -417,7 +417,7 @@ static int open_target(struct runner *r)
     if (t->forgets)
         memcpy(t->position, r->session.report.position, POSITION_MAX);
     enum origin origin = position_read(r, t->position);
-    if (!(t->forgets && r->resync) && !target_check_same_cluster(t, t->position))
+    if (!(t->forgets && r->resync) && !sink_target_check_same_cluster(t, t->position))
         return TARGET_FAILED;
     if (!s->overwrite && !t->forgets && is_from_earlier_cluster(r))
         return fail_permanently(r, "the target is filled by another cluster that had the same ID; "
@@ -458,7 +458,7 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
 {
     struct span from = buf_all(&r->from);
     arena_reset(&r->arena);
-    int status = session_read_feed_page(&r->session, &r->cursor, &from, &r->arena, page);
+    int status = sink_session_read_feed_page(&r->session, &r->cursor, &from, &r->arena, page);
     if (status == EXIT_DONE) {
         buf_reset(&r->from);
         buf_span(&r->from, page->next);
@@ -484,8 +484,8 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
             r->cursor = page.cursor;
         for (size_t i = 0; i < page.n; i++) {
             const struct feed_change *c = &page.changes[i];
-            struct sink_entry *e = sink_set_find(content, c);
-            if (e && (any_version || target_entry_is_copy(&r->target, e, c)))
+            struct sink_entry *e = sink_entries_find(content, c);
+            if (e && (any_version || sink_entry_has_same_version(&r->target, e, c)))
                 e->verified = true;
             *gaps = *gaps || !e || !e->present;
         }
@@ -510,9 +510,9 @@ static int mark_deleted(struct runner *r, const struct feed_cursor *position)
         tick(r, 0);
         arena_reset(&r->arena);
         status = r->stop_ms ? EXIT_UNREACHABLE
-                            : session_read_deletions(&r->session, position, from, &r->arena, &page);
+                            : sink_read_deletions(&r->session, position, from, &r->arena, &page);
         for (size_t i = 0; status == EXIT_DONE && i < page.n; i++) {
-            struct sink_entry *e = sink_set_find(&r->target.content, &page.changes[i]);
+            struct sink_entry *e = sink_entries_find(&r->target.content, &page.changes[i]);
             if (e)
                 e->verified = true;
         }
@@ -544,15 +544,15 @@ static int check_ownership(struct runner *r)
     for (size_t i = has_position || !r->cursor.revision; i < 2; i++) {
         bool gaps;
         r->cursor = cursors[i];
-        int status = origin >= OTHER_SCOPE && target_first_unverified(t)
+        int status = origin >= OTHER_SCOPE && sink_first_unverified_entry(t)
                          ? compare(r, has_position, &gaps)
                          : EXIT_DONE;
         if (status != EXIT_DONE && (status != SESSION_COMPACTED || i == 1))
             return status;
     }
     int status =
-        has_position && target_first_unverified(t) ? mark_deleted(r, &cursors[0]) : EXIT_DONE;
-    const struct sink_entry *e = target_first_unverified(t);
+        has_position && sink_first_unverified_entry(t) ? mark_deleted(r, &cursors[0]) : EXIT_DONE;
+    const struct sink_entry *e = sink_first_unverified_entry(t);
     if (status != EXIT_DONE || !e)
         return status;
     sink_set_error(
@@ -575,7 +575,7 @@ static int list_target(struct runner *r)
 static int start_copying(struct runner *r)
 {
     r->refresh_ms =
-        target_next_covered(&r->target, r->target.content.first) ? 0 : next_refresh_ms(r);
+        sink_next_in_scope(&r->target, r->target.content.first) ? 0 : next_refresh_ms(r);
     r->has_ahead = false;
     r->stage = SNAPSHOT_COPIES;
     buf_reset(&r->from);
@@ -621,8 +621,8 @@ static int copy_page(struct runner *r)
     }
     for (size_t i = 0; i < page.n; i++) {
         const struct feed_change *c = &page.changes[i];
-        struct sink_entry *e = sink_set_find(&r->target.content, c);
-        if (r->resync || !target_entry_is_current(&r->target, e, c))
+        struct sink_entry *e = sink_entries_find(&r->target.content, c);
+        if (r->resync || !sink_entry_is_up_to_date(&r->target, e, c))
             page.changes[n++] = *c;
         if (e)
             e->present = false; /* entries still marked present at the end are deleted */
@@ -657,7 +657,7 @@ static int delete_orphans(struct runner *r)
     size_t n = 0;
     arena_reset(&r->arena);
     struct feed_change *changes = ARENA_ARRAY(&r->arena, struct feed_change, FEED_CHANGES_MAX);
-    for (; n < FEED_CHANGES_MAX && (r->orphan = target_next_covered(&r->target, r->orphan)) != NULL;
+    for (; n < FEED_CHANGES_MAX && (r->orphan = sink_next_in_scope(&r->target, r->orphan)) != NULL;
          n++) {
         changes[n] = deletion_of(r, r->orphan);
         r->orphan = r->orphan->next;
@@ -690,8 +690,8 @@ static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
 {
     size_t n = 0;
     for (size_t i = 0; i < page->n; i++) {
-        struct sink_entry *e = sink_set_find(&r->target.content, &page->changes[i]);
-        if (!target_entry_is_current(&r->target, e, &page->changes[i]))
+        struct sink_entry *e = sink_entries_find(&r->target.content, &page->changes[i]);
+        if (!sink_entry_is_up_to_date(&r->target, e, &page->changes[i]))
             page->changes[n++] = page->changes[i];
         if (e)
             e->present = false; /* what stays marked at the end exists only at the target */
@@ -738,7 +738,7 @@ static int repair(struct runner *r)
     if (status != EXIT_DONE)
         return status;
     for (struct sink_entry *e = r->target.content.first; e; e = e->next)
-        extra += target_entry_is_covered(&r->target, e);
+        extra += sink_entry_is_in_scope(&r->target, e);
     r->unreported |= extra != r->session.report.extra || r->session.report.repairing;
     r->session.report.extra = extra;
     r->session.report.snapshots += repaired;
@@ -871,11 +871,11 @@ static int acquire(struct runner *r)
     close_target(r);
     r->unreported = false;
     int status = r->permitted ? EXIT_DONE
-                              : session_read_feed_page(&r->session, &r->cursor, &SPAN("\xff"),
-                                                       &r->arena, &page);
+                              : sink_session_read_feed_page(&r->session, &r->cursor, &SPAN("\xff"),
+                                                            &r->arena, &page);
     r->permitted = status == EXIT_DONE;
     if (r->permitted)
-        status = session_acquire_lease(&r->session);
+        status = sink_session_acquire_lease(&r->session);
     if (status != EXIT_DONE)
         return status;
     if (!r->session.holds && !r->waiting)
@@ -891,7 +891,7 @@ static int step(struct runner *r)
     static int (*const stages[])(struct runner *) = { open_target, repair,         begin_snapshot,
                                                       copy_page,   delete_orphans, follow };
     loop_turn(r->loop, no_iteration_work, r, 0);
-    int status = session_renew_lease(&r->session);
+    int status = sink_session_renew_lease(&r->session);
     if (status == EXIT_DONE)
         status = r->session.holds ? stages[r->stage](r) : acquire(r);
     if (status == SESSION_COMPACTED) {
@@ -921,7 +921,7 @@ static void target_failed(struct runner *r)
     if (!r->failing_ms || r->target.retry_after_ms) {
         r->failing_ms = loop_lasting_ms();
     } else if (loop_lasting_ms() - r->failing_ms > YIELD_MS) {
-        session_release_lease(&r->session);
+        sink_session_release_lease(&r->session);
         r->failing_ms = 0;
     }
 }
@@ -940,9 +940,9 @@ static int run(struct runner *r)
             return EXIT_DONE;
         }
         if (status == TARGET_FAILED && gives_up && (r->target.fault.refused || once)) {
-            cli_hush(false);
-            return cli_complain(r->target.fault.refused ? EXIT_REFUSED : EXIT_UNREACHABLE,
-                                "sink %s: %s", r->target.name, r->target.fault.why);
+            cli_mute_errors(false);
+            return cli_error(r->target.fault.refused ? EXIT_REFUSED : EXIT_UNREACHABLE,
+                             "sink %s: %s", r->target.name, r->target.fault.why);
         }
         if (status == TARGET_FAILED)
             target_failed(r);
@@ -955,7 +955,7 @@ static int run(struct runner *r)
         }
         /* Suppresses further error messages while the server is failing, so that an outage is
          * reported only once. */
-        cli_hush(status != EXIT_DONE && status != TARGET_FAILED);
+        cli_mute_errors(status != EXIT_DONE && status != TARGET_FAILED);
         if (status != EXIT_DONE)
             back_off(r);
     }
@@ -968,11 +968,11 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
     char host[64] = "";
     (void)gethostname(host, sizeof(host) - 1);
     r->job = (struct job){ .run = run_job, .done = job_done };
-    r->ops = target_ops_of(settings);
+    r->ops = sink_target_get_ops(settings);
     r->resync = option_flag(o, "resync");
-    session_init(&r->session, o, settings, arena);
+    sink_session_init(&r->session, o, settings, arena);
     r->session.runner = option_text_or(o, "runner", arena_format(arena, "%s:%d", host, getpid()));
-    target_init(&r->target, settings, o->args[1]);
+    sink_target_init(&r->target, settings, o->args[1]);
     arena_open(&r->arena, &cli_heap);
     arena_open(&r->ahead_arena, &cli_heap);
     buf_open(&r->from, &cli_heap);
@@ -987,14 +987,14 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
 
     if (r->started)
         report(r, true);
-    session_release_lease(&r->session);
+    sink_session_release_lease(&r->session);
     close_target(r);
     thread_close(r->worker);
     loop_close(r->loop);
     buf_close(&r->from);
     arena_close(&r->arena);
     arena_close(&r->ahead_arena);
-    session_free(&r->session);
-    target_free(&r->target);
+    sink_session_free(&r->session);
+    sink_target_free(&r->target);
     return status;
 }

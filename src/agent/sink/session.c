@@ -35,8 +35,8 @@ static int64_t *number_at(struct sink_report *r, size_t i)
     return (void *)((char *)r + numbers[i].offset);
 }
 
-void session_init(struct session *s, const struct options *o, const struct sink_settings *settings,
-                  struct arena *arena)
+void sink_session_init(struct session *s, const struct options *o,
+                       const struct sink_settings *settings, struct arena *arena)
 {
     *s = (struct session){ .options = *o,
                            .settings = settings,
@@ -47,7 +47,7 @@ void session_init(struct session *s, const struct options *o, const struct sink_
     arena_open(&s->arena, &cli_heap);
 }
 
-void session_free(struct session *s)
+void sink_session_free(struct session *s)
 {
     if (s->client)
         client_close(s->client);
@@ -101,7 +101,7 @@ static int call(struct session *s, const char *path, struct buf *request, struct
 
 static int malformed(void)
 {
-    return cli_complain(EXIT_UNREACHABLE, "the server's answer is malformed");
+    return cli_error(EXIT_UNREACHABLE, "the server's answer is malformed");
 }
 
 static struct span key_of(struct session *s, const char *suffix)
@@ -179,7 +179,7 @@ static void load_report(struct session *s, struct span text)
     if (json_unpack(report, "{s?s s?s ss ss s?s}", "position_prefix", &prefix, "error", &error,
                     "target", &target, "position", &position, "path_checksum", &path) == 0 &&
         strcmp(target, s->shown) == 0 && (!path || strcmp(path, path_checksum(s)) == 0)) {
-        sink_set_position(s->report.position, span_text(position));
+        sink_set_feed_position(s->report.position, span_text(position));
         s->was_failing = error[0] != 0;
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
@@ -190,7 +190,7 @@ static void load_report(struct session *s, struct span text)
     const char *origin = position[0] ? position : prefix;
     if (s->settings->type == SINK_WEBHOOK && strchr(origin, ':') &&
         !span_starts(span_text(origin), span_text(position_prefix(s))))
-        sink_set_position(s->report.position, span_text(origin));
+        sink_set_feed_position(s->report.position, span_text(origin));
     json_decref(report);
 }
 
@@ -208,7 +208,7 @@ static int read_report(struct session *s)
     return status;
 }
 
-int session_peek_status(struct session *s, bool *active)
+int sink_session_peek_status(struct session *s, bool *active)
 {
     arena_reset(&s->arena);
     struct pb_range_request range = { .key = key_of(s, FEED_STATUS) };
@@ -251,11 +251,11 @@ static int check_sink_limit(struct session *s)
     }
     json_decref(list);
     return others < SINKS_MAX ? EXIT_DONE
-                              : cli_complain(EXIT_REFUSED, "a cluster may have 64 sinks; "
-                                                           "confman sink delete forgets one");
+                              : cli_error(EXIT_REFUSED, "a cluster may have 64 sinks; "
+                                                        "confman sink delete forgets one");
 }
 
-int session_acquire_lease(struct session *s)
+int sink_session_acquire_lease(struct session *s)
 {
     struct pb_txn_response r;
     arena_reset(&s->arena);
@@ -276,7 +276,7 @@ int session_acquire_lease(struct session *s)
     return status == EXIT_DONE && r.succeeded ? read_report(s) : status;
 }
 
-int session_renew_lease(struct session *s)
+int sink_session_renew_lease(struct session *s)
 {
     struct pb_lease_keep_alive_response r;
     struct buf request;
@@ -298,7 +298,7 @@ int session_renew_lease(struct session *s)
     return EXIT_DONE;
 }
 
-void session_release_lease(struct session *s)
+void sink_session_release_lease(struct session *s)
 {
     struct buf request;
     struct span answer;
@@ -311,7 +311,7 @@ void session_release_lease(struct session *s)
     (void)call(s, "/etcdserverpb.Lease/LeaseRevoke", &request, &answer);
 }
 
-int session_write_status(struct session *s)
+int sink_session_write_status(struct session *s)
 {
     arena_reset(&s->arena);
     const char *const texts[][2] = { { "type", sink_type_name(s->settings->type) },
@@ -356,8 +356,8 @@ static int page_error_status(struct span answer, bool deletions)
                                        "grant that, or narrow the setting environments";
     int status = http == 410 || (deletions && http == 400)
                      ? SESSION_COMPACTED
-                     : cli_complain(http < 429 ? EXIT_REFUSED : EXIT_UNREACHABLE,
-                                    "reading changes: %s%s", detail, advice);
+                     : cli_error(http < 429 ? EXIT_REFUSED : EXIT_UNREACHABLE,
+                                 "reading changes: %s%s", detail, advice);
     json_decref(problem);
     return status;
 }
@@ -378,7 +378,7 @@ static int read_page(struct session *s, const struct feed_cursor *cursor, const 
         path_query(&path, "environment", s->settings->environments[i]);
     if (cursor->revision) {
         buf_text(&path, from ? "&at=" : "&after=");
-        feed_cursor_write(cursor, &path);
+        feed_cursor_format(cursor, &path);
     }
     if (from) {
         buf_text(&path, "&from=");
@@ -392,18 +392,18 @@ static int read_page(struct session *s, const struct feed_cursor *cursor, const 
     if (status == EXIT_DONE && !feed_decode_page(arena_copy(arena, answer), arena, out))
         status = malformed();
     for (size_t i = 0; status == EXIT_DONE && i < out->n; i++)
-        sink_infer_type(&out->changes[i], arena);
+        sink_infer_value_type(&out->changes[i], arena);
     return finish_call(s, status);
 }
 
-int session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
-                           const struct span *from, struct arena *arena, struct feed_page *out)
+int sink_session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
+                                const struct span *from, struct arena *arena, struct feed_page *out)
 {
     return read_page(s, cursor, from, false, arena, out);
 }
 
-int session_read_deletions(struct session *s, const struct feed_cursor *cursor, struct span from,
-                           struct arena *arena, struct feed_page *out)
+int sink_read_deletions(struct session *s, const struct feed_cursor *cursor, struct span from,
+                        struct arena *arena, struct feed_page *out)
 {
     return read_page(s, cursor, &from, true, arena, out);
 }

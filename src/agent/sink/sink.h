@@ -94,41 +94,42 @@ struct target_ops {
 };
 extern const struct target_ops postgres_target, redis_target, kafka_target, webhook_target;
 
-const struct target_ops *target_ops_of(const struct sink_settings *settings);
-void target_init(struct target *t, const struct sink_settings *settings, const char *name);
-void target_free(struct target *t);
+const struct target_ops *sink_target_get_ops(const struct sink_settings *settings);
+void sink_target_init(struct target *t, const struct sink_settings *settings, const char *name);
+void sink_target_free(struct target *t);
 /* Reads the password or signing secret from its file, if the settings name one. */
-bool target_read_password(struct target *t);
+bool sink_target_read_password(struct target *t);
 /* True if e, an entry read from the target, has the change's version and value. e may be NULL. */
-bool target_entry_is_current(struct target *t, const struct sink_entry *e,
-                             const struct feed_change *c);
+bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
+                              const struct feed_change *c);
 /* True if the target's entry e was written by a sink from the version in c. Besides the version,
  * either the timestamp or the value must match: a user may have edited the value, or a trigger the
  * timestamp. */
-bool target_entry_is_copy(struct target *t, const struct sink_entry *e,
-                          const struct feed_change *c);
+bool sink_entry_has_same_version(struct target *t, const struct sink_entry *e,
+                                 const struct feed_change *c);
 /* True if the listed entry is present, and is selected by the sink's settings. */
-bool target_entry_is_covered(const struct target *t, const struct sink_entry *e);
+bool sink_entry_is_in_scope(const struct target *t, const struct sink_entry *e);
 /* Returns the first entry, starting at e, that is present and selected by the sink's settings, or
  * NULL. */
-struct sink_entry *target_next_covered(const struct target *t, struct sink_entry *e);
+struct sink_entry *sink_next_in_scope(const struct target *t, struct sink_entry *e);
 /* Returns the target's first entry that the sink's settings select and that is not marked as
  * verified, or NULL. */
-const struct sink_entry *target_first_unverified(const struct target *t);
+const struct sink_entry *sink_first_unverified_entry(const struct target *t);
 /* Adds a message that was read from Redis or Kafka to t->content. c names its config or flag. */
-struct sink_entry *target_add_message(struct target *t, struct feed_change *c, struct span message);
-uint64_t target_message_digest(struct target *t, const struct feed_change *c);
-void sink_set_position(char position[POSITION_MAX], struct span text);
+struct sink_entry *sink_add_entry_from_message(struct target *t, struct feed_change *c,
+                                               struct span message);
+uint64_t sink_target_message_digest(struct target *t, const struct feed_change *c);
+void sink_set_feed_position(char position[POSITION_MAX], struct span text);
 /* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
  * checksum of the settings that select the data (prefix, environments, flags), because changing
  * them requires a snapshot. */
-void target_position_prefix(const struct target *t, struct buf *out);
+void sink_format_position_prefix(const struct target *t, struct buf *out);
 /* Records the error that the feed position stored at the target is not the expected one. Returns
  * false. */
-bool target_set_position_error(struct target *t);
+bool sink_report_position_mismatch(struct target *t);
 /* Returns false and records an error if another cluster wrote the given feed position and the
  * "overwrite" setting is off. */
-bool target_check_same_cluster(struct target *t, const char *position);
+bool sink_target_check_same_cluster(struct target *t, const char *position);
 /* Connects to the Redis server at a URL. `confman import` uses this function too. */
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
                              int64_t timeout_s, struct alloc *alloc, struct sink_fault *fault);
@@ -168,27 +169,28 @@ struct session {
 
 /* A result in addition to the exit statuses: the changes after the cursor have been compacted. */
 enum { SESSION_COMPACTED = 100 };
-void session_init(struct session *s, const struct options *o, const struct sink_settings *settings,
-                  struct arena *arena);
-void session_free(struct session *s);
+void sink_session_init(struct session *s, const struct options *o,
+                       const struct sink_settings *settings, struct arena *arena);
+void sink_session_free(struct session *s);
 /* Reads the sink's last status report without acquiring the lease. Sets *active if a runner holds
  * the lease and does not report an error. */
-int session_peek_status(struct session *s, bool *active);
+int sink_session_peek_status(struct session *s, bool *active);
 /* Tries to become the sink's active runner by attaching its runner key to a new lease. On success,
  * reads the sink's last status report. */
-int session_acquire_lease(struct session *s);
-int session_renew_lease(struct session *s); /* renews the lease if a renewal is due */
-int session_write_status(struct session *s);
-void session_release_lease(struct session *s);
+int sink_session_acquire_lease(struct session *s);
+int sink_session_renew_lease(struct session *s); /* renews the lease if a renewal is due */
+int sink_session_write_status(struct session *s);
+void sink_session_release_lease(struct session *s);
 /* Reads the next page of changes after the cursor. If `from` is not NULL, reads a page of the
  * snapshot at the cursor's revision instead (0 means the newest), starting at that page token. */
-int session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
-                           const struct span *from, struct arena *arena, struct feed_page *out);
+int sink_session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
+                                const struct span *from, struct arena *arena,
+                                struct feed_page *out);
 /* Reads a page of the names that were deleted after the cursor, even if the cursor's revision is
  * compacted. Returns SESSION_COMPACTED if the cursor is not from this cluster's history, or if the
  * server's release lacks this request. */
-int session_read_deletions(struct session *s, const struct feed_cursor *cursor, struct span from,
-                           struct arena *arena, struct feed_page *out);
+int sink_read_deletions(struct session *s, const struct feed_cursor *cursor, struct span from,
+                        struct arena *arena, struct feed_page *out);
 
 int sink_run(const struct options *o, const struct sink_settings *settings, struct arena *arena);
 int sink_verify(const struct options *o, const struct sink_settings *settings, struct arena *arena);

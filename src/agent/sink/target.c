@@ -7,30 +7,30 @@
 #include "cli/output.h"
 #include "io/cipher/cipher.h"
 
-const struct target_ops *target_ops_of(const struct sink_settings *settings)
+const struct target_ops *sink_target_get_ops(const struct sink_settings *settings)
 {
     static const struct target_ops *const targets[] = { &postgres_target, &redis_target,
                                                         &kafka_target, &webhook_target };
     return targets[settings->type];
 }
 
-void target_init(struct target *t, const struct sink_settings *settings, const char *name)
+void sink_target_init(struct target *t, const struct sink_settings *settings, const char *name)
 {
     *t = (struct target){ .settings = settings, .name = name };
     alloc_heap(&t->heap);
     arena_open(&t->arena, &t->heap);
     arena_open(&t->scratch, &t->heap);
-    sink_set_open(&t->content, &t->heap);
+    sink_entries_open(&t->content, &t->heap);
 }
 
-void target_free(struct target *t)
+void sink_target_free(struct target *t)
 {
-    sink_set_close(&t->content);
+    sink_entries_close(&t->content);
     arena_close(&t->scratch);
     arena_close(&t->arena);
 }
 
-bool target_read_password(struct target *t)
+bool sink_target_read_password(struct target *t)
 {
     const struct sink_settings *s = t->settings;
     const char *file = s->secret_file ? s->secret_file : s->password_file;
@@ -39,12 +39,12 @@ bool target_read_password(struct target *t)
            sink_set_error(&t->fault, true, "%s", why);
 }
 
-void sink_set_position(char position[POSITION_MAX], struct span text)
+void sink_set_feed_position(char position[POSITION_MAX], struct span text)
 {
     snprintf(position, POSITION_MAX, "%.*s", SPAN_ARG(text));
 }
 
-void target_position_prefix(const struct target *t, struct buf *out)
+void sink_format_position_prefix(const struct target *t, struct buf *out)
 {
     const struct sink_settings *s = t->settings;
     uint32_t scope = crc32c(s->flags, s->prefix, strlen(s->prefix));
@@ -54,14 +54,14 @@ void target_position_prefix(const struct target *t, struct buf *out)
     buf_format(out, "%s%08" PRIx32 ":", t->cluster, scope);
 }
 
-bool target_set_position_error(struct target *t)
+bool sink_report_position_mismatch(struct target *t)
 {
     return sink_set_error(
         &t->fault, false,
         "the target's position has changed: it lost writes, or another runner wrote");
 }
 
-bool target_check_same_cluster(struct target *t, const char *position)
+bool sink_target_check_same_cluster(struct target *t, const char *position)
 {
     return !position[0] || span_starts(span_text(position), span_text(t->cluster)) ||
            t->settings->overwrite ||
@@ -69,56 +69,58 @@ bool target_check_same_cluster(struct target *t, const char *position)
                           "the target is filled by another cluster; overwrite takes it over");
 }
 
-bool target_entry_is_current(struct target *t, const struct sink_entry *e,
-                             const struct feed_change *c)
+bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
+                              const struct feed_change *c)
 {
     if (!e || !e->present || e->version != c->version)
         return false;
-    uint64_t digest = target_ops_of(t->settings)->digest(t, c);
+    uint64_t digest = sink_target_get_ops(t->settings)->digest(t, c);
     arena_reset(&t->scratch);
     return e->digest == digest;
 }
 
-bool target_entry_is_copy(struct target *t, const struct sink_entry *e, const struct feed_change *c)
+bool sink_entry_has_same_version(struct target *t, const struct sink_entry *e,
+                                 const struct feed_change *c)
 {
     return (e && e->present && e->version == c->version && e->updated_ms == c->updated_ms) ||
-           target_entry_is_current(t, e, c);
+           sink_entry_is_up_to_date(t, e, c);
 }
 
-bool target_entry_is_covered(const struct target *t, const struct sink_entry *e)
+bool sink_entry_is_in_scope(const struct target *t, const struct sink_entry *e)
 {
     const struct feed_change c = { .flag = e->flag, .environment = e->environment, .key = e->key };
-    return e->present && sink_exports_change(t->settings, &c);
+    return e->present && sink_should_export_change(t->settings, &c);
 }
 
-struct sink_entry *target_next_covered(const struct target *t, struct sink_entry *e)
+struct sink_entry *sink_next_in_scope(const struct target *t, struct sink_entry *e)
 {
-    while (e && !target_entry_is_covered(t, e))
+    while (e && !sink_entry_is_in_scope(t, e))
         e = e->next;
     return e;
 }
 
-const struct sink_entry *target_first_unverified(const struct target *t)
+const struct sink_entry *sink_first_unverified_entry(const struct target *t)
 {
-    struct sink_entry *e = target_next_covered(t, t->content.first);
+    struct sink_entry *e = sink_next_in_scope(t, t->content.first);
     while (e && e->verified)
-        e = target_next_covered(t, e->next);
+        e = sink_next_in_scope(t, e->next);
     return e;
 }
 
-struct sink_entry *target_add_message(struct target *t, struct feed_change *c, struct span message)
+struct sink_entry *sink_add_entry_from_message(struct target *t, struct feed_change *c,
+                                               struct span message)
 {
-    sink_message_read(message, c);
-    struct sink_entry *e = sink_set_put_change(&t->content, c);
+    sink_parse_message_version(message, c);
+    struct sink_entry *e = sink_entries_put_change(&t->content, c);
     e->digest = message.len ? sink_message_digest(message) : 0;
     return e;
 }
 
-uint64_t target_message_digest(struct target *t, const struct feed_change *c)
+uint64_t sink_target_message_digest(struct target *t, const struct feed_change *c)
 {
     struct buf message;
     buf_open(&message, &t->heap);
-    sink_message_write(c, &message);
+    sink_encode_message(c, &message);
     uint64_t digest = sink_message_digest(buf_all(&message));
     buf_close(&message);
     return digest;

@@ -29,17 +29,17 @@ static int read_page(struct verifier *v, const struct feed_cursor *cursor, const
                      struct feed_page *page)
 {
     arena_reset(&v->arena);
-    return session_read_feed_page(&v->session, cursor, from, &v->arena, page);
+    return sink_session_read_feed_page(&v->session, cursor, from, &v->arena, page);
 }
 
 /* Sets *behind if an active runner has yet to write changes up to the cursor. */
 static int is_runner_behind(struct verifier *v, bool *behind)
 {
     struct feed_page page = { .more = true };
-    int status = session_peek_status(&v->session, behind);
+    int status = sink_session_peek_status(&v->session, behind);
     const char *colon = strrchr(v->session.report.position, ':');
     if (status != EXIT_DONE || !*behind || !colon ||
-        !feed_cursor_read(span_text(colon + 1), &page.cursor))
+        !feed_cursor_parse(span_text(colon + 1), &page.cursor))
         return status;
     while (status == EXIT_DONE && page.more && !page.n &&
            page.cursor.revision <= v->cursor.revision) {
@@ -72,13 +72,13 @@ static int wait_for_runner(struct verifier *v)
 static int list_target(struct verifier *v)
 {
     struct target *t = &v->target;
-    const struct target_ops *ops = target_ops_of(t->settings);
-    bool good = target_read_password(t) && ops->open(t) && ops->list(t);
+    const struct target_ops *ops = sink_target_get_ops(t->settings);
+    bool good = sink_target_read_password(t) && ops->open(t) && ops->list(t);
     if (t->connection)
         (void)ops->close(t);
     return good ? EXIT_DONE
-                : cli_complain(EXIT_UNREACHABLE, "sink %s: cannot read the target: %s", t->name,
-                               t->fault.why);
+                : cli_error(EXIT_UNREACHABLE, "sink %s: cannot read the target: %s", t->name,
+                            t->fault.why);
 }
 
 /* Collects the names that were written between the cursor and the cluster's current revision. */
@@ -94,7 +94,7 @@ static int collect_later_changes(struct verifier *v)
         const struct feed_cursor after = page.cursor;
         status = read_page(v, &after, NULL, &page);
         for (size_t i = 0; status == EXIT_DONE && i < page.n; i++)
-            (void)sink_set_put_change(&v->changed, &page.changes[i]);
+            (void)sink_entries_put_change(&v->changed, &page.changes[i]);
     }
     return status;
 }
@@ -122,10 +122,10 @@ static void print_difference(struct verifier *v, const char *kind, const struct 
 
 static void compare_entry(struct verifier *v, const struct feed_change *c)
 {
-    struct sink_entry *e = sink_set_find(&v->target.content, c);
+    struct sink_entry *e = sink_entries_find(&v->target.content, c);
     if (e)
         e->verified = true;
-    if (sink_set_find(&v->changed, c))
+    if (sink_entries_find(&v->changed, c))
         return;
     v->compared++;
     if (!e || !e->present)
@@ -135,7 +135,7 @@ static void compare_entry(struct verifier *v, const struct feed_change *c)
                          arena_format(&v->arena,
                                       ": the target has version %" PRId64 ", not %" PRId64,
                                       e->version, c->version));
-    else if (!target_entry_is_current(&v->target, e, c))
+    else if (!sink_entry_is_up_to_date(&v->target, e, c))
         print_difference(v, "differs", c, ": the target has other content");
 }
 
@@ -155,8 +155,8 @@ static int compare_all(struct verifier *v)
         const struct feed_change c = { .flag = e->flag,
                                        .environment = e->environment,
                                        .key = e->key };
-        if (!e->verified && target_entry_is_covered(&v->target, e) &&
-            !sink_set_find(&v->changed, &c))
+        if (!e->verified && sink_entry_is_in_scope(&v->target, e) &&
+            !sink_entries_find(&v->changed, &c))
             print_difference(v, "extra", &c, "");
     }
     return EXIT_DONE;
@@ -196,13 +196,12 @@ static int print_summary(struct verifier *v)
         print_totals(v, changed);
     putchar('\n');
     fflush(stdout);
-    return v->differences
-               ? cli_complain(EXIT_REFUSED,
-                              "sink %s: the target differs from the cluster; a sink that "
-                              "checks its target repairs it, and --resync writes "
-                              "everything again and deletes what is extra",
-                              v->target.name)
-               : EXIT_DONE;
+    return v->differences ? cli_error(EXIT_REFUSED,
+                                      "sink %s: the target differs from the cluster; a sink that "
+                                      "checks its target repairs it, and --resync writes "
+                                      "everything again and deletes what is extra",
+                                      v->target.name)
+                          : EXIT_DONE;
 }
 
 static int verify(struct verifier *v)
@@ -217,25 +216,25 @@ static int verify(struct verifier *v)
     for (size_t i = 0; status == EXIT_DONE && i < sizeof(steps) / sizeof(*steps); i++)
         status = steps[i](v);
     if (status == SESSION_COMPACTED)
-        return cli_complain(EXIT_UNREACHABLE,
-                            "sink %s: the history was compacted during the comparison; try again",
-                            v->target.name);
+        return cli_error(EXIT_UNREACHABLE,
+                         "sink %s: the history was compacted during the comparison; try again",
+                         v->target.name);
     return status == EXIT_DONE ? print_summary(v) : status;
 }
 
 int sink_verify(const struct options *o, const struct sink_settings *settings, struct arena *arena)
 {
-    if (!target_ops_of(settings)->list)
-        return cli_complain(EXIT_USAGE,
-                            "sink %s: a %s cannot be read, so it cannot be verified; "
-                            "confman sink run --resync sends everything again",
-                            o->args[1], sink_type_name(settings->type));
+    if (!sink_target_get_ops(settings)->list)
+        return cli_error(EXIT_USAGE,
+                         "sink %s: a %s cannot be read, so it cannot be verified; "
+                         "confman sink run --resync sends everything again",
+                         o->args[1], sink_type_name(settings->type));
     struct verifier *v = ARENA_NEW(arena, struct verifier);
-    target_init(&v->target, settings, o->args[1]);
+    sink_target_init(&v->target, settings, o->args[1]);
     v->target.read_only = true;
-    session_init(&v->session, o, settings, arena);
+    sink_session_init(&v->session, o, settings, arena);
     arena_open(&v->arena, &cli_heap);
-    sink_set_open(&v->changed, &cli_heap);
+    sink_entries_open(&v->changed, &cli_heap);
     v->json = o->json;
     buf_open(&v->answer, &cli_heap);
     jsonw_open(&v->writer, &v->answer);
@@ -243,9 +242,9 @@ int sink_verify(const struct options *o, const struct sink_settings *settings, s
     jsonw_put_array(&v->writer, "items");
     int status = verify(v);
     buf_close(&v->answer);
-    sink_set_close(&v->changed);
+    sink_entries_close(&v->changed);
     arena_close(&v->arena);
-    session_free(&v->session);
-    target_free(&v->target);
+    sink_session_free(&v->session);
+    sink_target_free(&v->target);
     return status;
 }

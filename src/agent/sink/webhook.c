@@ -46,7 +46,7 @@ static size_t message_bytes(struct target *t, const struct feed_change *c)
 {
     struct buf message;
     buf_open(&message, &t->heap);
-    sink_message_write(c, &message);
+    sink_encode_message(c, &message);
     size_t bytes = message.len + 1;
     buf_close(&message);
     return bytes;
@@ -95,7 +95,7 @@ static bool shrink_batches(struct target *t)
 static bool set_status_error(struct target *t, const struct fetch *f)
 {
     if (f->status == 409)
-        return target_set_position_error(t);
+        return sink_report_position_mismatch(t);
     if (f->status == 413)
         return shrink_batches(t);
     bool refused = f->status < 500 && f->status != 408 && f->status != 429;
@@ -152,7 +152,7 @@ static bool ask_position(struct target *t, char out[POSITION_MAX], bool *forgets
         position = jdoc_member(doc, SPAN("position"));
     *forgets = !position;
     if (position && position->type == JDOC_STRING)
-        sink_set_position(out, position->text);
+        sink_set_feed_position(out, position->text);
     return true;
 }
 
@@ -173,7 +173,7 @@ static bool check_webhook(struct target *t)
     if (t->forgets || !check_s || loop_lasting_ms() - t->asked_ms < check_s * 1000)
         return true;
     return ask_position(t, now, &forgets) &&
-           (strcmp(now, t->position) == 0 || target_set_position_error(t));
+           (strcmp(now, t->position) == 0 || sink_report_position_mismatch(t));
 }
 
 static bool write_webhook(struct target *t)
@@ -190,7 +190,7 @@ static bool write_webhook(struct target *t)
     buf_format(&b, ",\"position\":\"%s\",\"changes\":[", batch->position);
     for (size_t i = 0; i < batch->n; i++) {
         buf_text(&b, i ? "," : "");
-        sink_message_write(&batch->changes[i], &b);
+        sink_encode_message(&batch->changes[i], &b);
     }
     buf_put(&b, "]}", 3);
     /* A write counts as a check of the feed position, because the receiver compares the field

@@ -15,15 +15,16 @@
 
 /* Translates a request message, allocating in the arena. Returns ERR_MESSAGE_MALFORMED, or
  * ERR_BAD_REQUEST with *detail set. */
-enum err own_request_to_rest(const struct grpc_method *method, struct span message,
-                             struct arena *arena, struct http_request *out,
-                             const char **detail) MUST_CHECK;
+enum err native_grpc_request_to_rest(const struct grpc_method *method, struct span message,
+                                     struct arena *arena, struct http_request *out,
+                                     const char **detail) MUST_CHECK;
 
 /* Translates the JSON of a successful response or stream event into a message, appended to out.
  * Returns false if the JSON does not match the message type, which is a bug. Wipes its temporary
  * buffers. */
-bool own_response_from_rest(const struct grpc_method *method, struct span json, struct arena *arena,
-                            struct buf *out);
+bool native_grpc_response_from_rest(const struct grpc_method *method, struct span json,
+                                    struct arena *arena, struct buf *out);
 
 /* Returns the gRPC status code for a REST error response, and sets *text to its message. */
-int own_error_to_grpc(int status, struct span problem, struct arena *arena, const char **text);
+int native_grpc_status_from_rest(int status, struct span problem, struct arena *arena,
+                                 const char **text);

@@ -258,8 +258,9 @@ static struct span move_to_arena(struct buf *b, struct arena *arena)
     return out;
 }
 
-enum err own_request_to_rest(const struct grpc_method *method, struct span message,
-                             struct arena *arena, struct http_request *out, const char **detail)
+enum err native_grpc_request_to_rest(const struct grpc_method *method, struct span message,
+                                     struct arena *arena, struct http_request *out,
+                                     const char **detail)
 {
     struct request_builder m = { .arena = arena, .out = out, .detail = detail };
     struct http_header *json = ARENA_NEW(arena, struct http_header);
@@ -347,8 +348,8 @@ static void copy(struct jsonw *w, const struct jdoc *v)
     }
 }
 
-bool own_response_from_rest(const struct grpc_method *method, struct span json, struct arena *arena,
-                            struct buf *out)
+bool native_grpc_response_from_rest(const struct grpc_method *method, struct span json,
+                                    struct arena *arena, struct buf *out)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
@@ -377,7 +378,8 @@ static int code_of(int status, const struct jdoc *code)
     return status == 404 ? 5 : status < 500 ? 3 : 13;
 }
 
-int own_error_to_grpc(int status, struct span problem, struct arena *arena, const char **text)
+int native_grpc_status_from_rest(int status, struct span problem, struct arena *arena,
+                                 const char **text)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;

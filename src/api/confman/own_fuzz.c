@@ -43,10 +43,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     jsonr_use(&heap);
     arena_open(&arena, &heap);
     buf_open(&out, &heap);
-    if (own_request_to_rest(method, s, &arena, &r, &text) == ERR_OK)
+    if (native_grpc_request_to_rest(method, s, &arena, &r, &text) == ERR_OK)
         check(&r);
-    (void)own_response_from_rest(method, s, &arena, &out);
-    int code = own_error_to_grpc(400, s, &arena, &text);
+    (void)native_grpc_response_from_rest(method, s, &arena, &out);
+    int code = native_grpc_status_from_rest(400, s, &arena, &text);
     if (code < 1 || code > 16 || !text)
         abort();
     buf_close(&out);

@@ -53,7 +53,7 @@ static bool read_rule(struct acl *a, json_t *body, struct acl_rule rule)
     if (rule.policy == ACL_POLICIES || json_object_size(body) != (intentions ? 2 : 1) ||
         (rule.policy == ACL_LIST && rule.kind != ACL_KEY) || a->rules.n >= ACL_RULES_MAX)
         return false;
-    if (intentions && !span_is(jsonr_span(intentions), "deny"))
+    if (intentions && !span_is(jsonr_string_to_span(intentions), "deny"))
         omit(a, arena_format(a->arena, "intentions of %s", rule.origin), "there is no such API");
     add_rule(a, rule);
     return true;
@@ -400,7 +400,7 @@ static void sort_permissions(struct auth_permission *list, size_t n)
     }
 }
 
-void acl_translate(struct acl *a)
+void acl_translate_to_permissions(struct acl *a)
 {
     merge_rules(a);
     translate_names(a, ACL_EVENT, KEYS_EVENT);

@@ -53,5 +53,5 @@ const char *acl_add_policy(struct acl *a, struct span text, bool legacy, const c
 void acl_add_service_identity(struct acl *a, struct span service);
 void acl_add_node_identity(struct acl *a, struct span node);
 /* Fills in a->permissions, and completes a->omissions. */
-void acl_translate(struct acl *a);
+void acl_translate_to_permissions(struct acl *a);
 void acl_close(struct acl *a);

@@ -40,7 +40,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
                      .services = services,
                      .n_services = 2 };
     if (!acl_add_policy(&a, span_of(data + 1, size - 1), data[0] & 4, "policy p")) {
-        acl_translate(&a);
+        acl_translate_to_permissions(&a);
         check_permissions(&a);
     }
     acl_close(&a);

@@ -22,14 +22,14 @@ static bool may_read_record(const struct telling *t, const struct catalog_instan
  * token that was imported from Consul has. */
 static bool may_read_node_itself(const struct telling *t, const struct catalog_agent *a)
 {
-    return element_may_read_service(t, SPAN_NONE) || may_read_record(t, a->itself);
+    return consul_may_read_service(t, SPAN_NONE) || may_read_record(t, a->itself);
 }
 
 /* True if the caller may read the instance through the endpoints below agent/. Unlike service
  * lookups, these accept a permission on just that instance. */
 static bool may_read_instance(const struct telling *t, const struct catalog_instance *i)
 {
-    return !i->hidden && (element_may_read_service(t, i->service->key) || may_read_record(t, i));
+    return !i->hidden && (consul_may_read_service(t, i->service->key) || may_read_record(t, i));
 }
 
 static bool may_read_any_instance(const struct telling *t, const struct catalog_agent *a)
@@ -49,7 +49,7 @@ static bool is_visible(const struct telling *t, const struct catalog_instance *i
 
 static const struct catalog_agent *caller_agent(const struct telling *t)
 {
-    return catalog_agent(t->view->catalog, t->call->name_space, t->view->agent);
+    return catalog_find_agent(t->view->catalog, t->call->name_space, t->view->agent);
 }
 
 static void answer_agent_services(struct telling *t)
@@ -57,14 +57,14 @@ static void answer_agent_services(struct telling *t)
     struct shown s;
     const struct catalog_agent *a = caller_agent(t);
     jsonw_object(&t->w);
-    for (uint32_t i = 0; a && i < a->instances.n && element_within_budget(t); i++) {
+    for (uint32_t i = 0; a && i < a->instances.n && consul_response_within_budget(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
-        show(t, a->instances.items[i], &s);
-        struct mark mark = element_begin(t);
+        consul_load_instance(t, a->instances.items[i], &s);
+        struct mark mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
-        element_write_service(t, &s, true);
-        (void)element_end(t, mark, true);
+        consul_write_service(t, &s, true);
+        (void)consul_end_and_filter_item(t, mark, true);
     }
     jsonw_object_end(&t->w);
 }
@@ -76,12 +76,12 @@ static void answer_agent_checks(struct telling *t)
     t->named = t->filters = true;
     jsonw_object(&t->w);
     if (a && may_read_node_itself(t, a))
-        element_write_agent_checks(t, a, false);
-    for (uint32_t i = 0; a && i < a->instances.n && element_within_budget(t); i++) {
+        consul_write_agent_checks(t, a, false);
+    for (uint32_t i = 0; a && i < a->instances.n && consul_response_within_budget(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
-        show(t, a->instances.items[i], &s);
-        element_write_instance_checks(t, &s);
+        consul_load_instance(t, a->instances.items[i], &s);
+        consul_write_instance_checks(t, &s);
     }
     jsonw_object_end(&t->w);
 }
@@ -91,11 +91,11 @@ static void answer_agent_checks(struct telling *t)
 static const struct catalog_instance *find_caller_instance(const struct telling *t)
 {
     const struct catalog_agent *a = caller_agent(t);
-    const struct catalog_instance *i = a ? catalog_instance(a, t->call->name) : NULL;
+    const struct catalog_instance *i = a ? catalog_find_instance(a, t->call->name) : NULL;
     return i && is_visible(t, i) ? i : NULL;
 }
 
-void answer_one_service(struct telling *t, const struct shown *s)
+void consul_respond_one_service(struct telling *t, const struct shown *s)
 {
     if (!s) {
         consul_format_response(t->arena, 404, t->out, "unknown service ID: %.*s",
@@ -104,7 +104,7 @@ void answer_one_service(struct telling *t, const struct shown *s)
     }
     size_t from = t->w.out->len;
     jsonw_object(&t->w);
-    element_write_service_fields(t, s, true);
+    consul_write_instance_fields(t, s, true);
     unsigned long long sum = hash_bytes(span_from(buf_all(t->w.out), from), 0);
     struct span hash = arena_format_span(t->arena, "%016llx", sum);
     jsonw_put_text(&t->w, "ContentHash", hash);
@@ -117,28 +117,28 @@ static void answer_agent_service(struct telling *t)
     struct shown s;
     const struct catalog_instance *i = find_caller_instance(t);
     if (i)
-        show(t, i, &s);
-    answer_one_service(t, i ? &s : NULL);
+        consul_load_instance(t, i, &s);
+    consul_respond_one_service(t, i ? &s : NULL);
 }
 
 static void write_instance_health(struct telling *t, const struct catalog_instance *i)
 {
     struct shown s;
-    show(t, i, &s);
+    consul_load_instance(t, i, &s);
     jsonw_object(&t->w);
     jsonw_put_text(&t->w, "AggregatedStatus",
                    span_text(catalog_status_text(catalog_instance_status(i))));
     jsonw_name(&t->w, "Service");
-    element_write_service(t, &s, true);
+    consul_write_service(t, &s, true);
     jsonw_put_array(&t->w, "Checks");
-    if (element_may_read_service(t, i->service->key) || may_read_node_itself(t, s.agent))
-        element_write_agent_checks(t, s.agent, false);
-    element_write_instance_checks(t, &s);
+    if (consul_may_read_service(t, i->service->key) || may_read_node_itself(t, s.agent))
+        consul_write_agent_checks(t, s.agent, false);
+    consul_write_instance_checks(t, &s);
     jsonw_array_end(&t->w);
     jsonw_object_end(&t->w);
 }
 
-void answer_health_status(struct telling *t, enum catalog_status status)
+void consul_respond_health_status(struct telling *t, enum catalog_status status)
 {
     static const int codes[CATALOG_STATUSES] = { 200, 429, 503, 503 };
     struct span reason = span_text(catalog_status_text(status));
@@ -151,7 +151,7 @@ void answer_health_status(struct telling *t, enum catalog_status status)
     buf_span(t->w.out, reason);
 }
 
-void answer_health_not_found(struct telling *t)
+void consul_respond_health_not_found(struct telling *t)
 {
     bool by_id = t->call->op == CONSUL_AGENT_HEALTH_ID;
     struct buf b;
@@ -181,23 +181,23 @@ static void answer_health_id(struct telling *t)
     const struct catalog_instance *i = find_caller_instance(t);
     t->untyped = true;
     if (!i) {
-        answer_health_not_found(t);
+        consul_respond_health_not_found(t);
         return;
     }
     write_instance_health(t, i);
-    answer_health_status(t, catalog_instance_status(i));
+    consul_respond_health_status(t, catalog_instance_status(i));
 }
 
 static void answer_health_name(struct telling *t)
 {
     const struct catalog_agent *a = caller_agent(t);
     const struct catalog_service *s =
-        catalog_service(t->view->catalog, t->call->name_space, t->call->name);
+        catalog_find_service(t->view->catalog, t->call->name_space, t->call->name);
     enum catalog_status worst = CATALOG_PASSING;
     size_t n = 0;
     t->untyped = true;
     jsonw_array(&t->w);
-    for (uint32_t i = 0; a && s && i < a->instances.n && element_within_budget(t); i++) {
+    for (uint32_t i = 0; a && s && i < a->instances.n && consul_response_within_budget(t); i++) {
         const struct catalog_instance *one = a->instances.items[i];
         if (one->service != s || !may_read_instance(t, one))
             continue;
@@ -207,9 +207,9 @@ static void answer_health_name(struct telling *t)
     }
     jsonw_array_end(&t->w);
     if (n)
-        answer_health_status(t, worst);
+        consul_respond_health_status(t, worst);
     else
-        answer_health_not_found(t);
+        consul_respond_health_not_found(t);
 }
 
 /* ---- services ---- */
@@ -224,16 +224,16 @@ struct instance_iterator {
 static struct instance_iterator each_instance(const struct telling *t)
 {
     const struct consul_call *c = t->call;
-    struct instance_iterator e = { .service =
-                                       catalog_service(t->view->catalog, c->name_space, c->name) };
-    if (e.service && !element_may_read_service(t, e.service->key))
+    struct instance_iterator e = { .service = catalog_find_service(t->view->catalog, c->name_space,
+                                                                   c->name) };
+    if (e.service && !consul_may_read_service(t, e.service->key))
         e.service = NULL;
     return e;
 }
 
 static bool matches_query(struct telling *t, const struct catalog_instance *i)
 {
-    bool has = element_node_meta_matches(t, i->agent);
+    bool has = consul_node_meta_matches(t, i->agent);
     for (size_t k = 0; has && k < t->call->n_tags; k++)
         has = catalog_has_tag(i, t->call->tags[k]);
     return has && (!t->call->passing || catalog_instance_status(i) == CATALOG_PASSING);
@@ -241,11 +241,11 @@ static bool matches_query(struct telling *t, const struct catalog_instance *i)
 
 static bool next_instance(struct telling *t, struct instance_iterator *e, struct shown *out)
 {
-    while (e->service && e->next < e->service->instances.n && element_within_budget(t)) {
+    while (e->service && e->next < e->service->instances.n && consul_response_within_budget(t)) {
         const struct catalog_instance *i = e->service->instances.items[e->next++];
         if (!matches_query(t, i))
             continue;
-        show(t, i, out);
+        consul_load_instance(t, i, out);
         return true;
     }
     return false;
@@ -255,10 +255,10 @@ static void write_health_entry(struct telling *t, const struct shown *s)
 {
     jsonw_object(&t->w);
     jsonw_name(&t->w, "Node");
-    element_write_node(t, s->agent);
+    consul_write_node(t, s->agent);
     jsonw_name(&t->w, "Service");
-    element_write_service(t, s, false);
-    element_write_all_checks(t, s);
+    consul_write_service(t, s, false);
+    consul_write_all_checks(t, s);
     jsonw_object_end(&t->w);
 }
 
@@ -268,9 +268,9 @@ static void answer_health_service(struct telling *t)
     struct instance_iterator e = each_instance(t);
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s)) {
-        struct mark mark = element_begin(t);
+        struct mark mark = consul_begin_list_item(t);
         write_health_entry(t, &s);
-        (void)element_end(t, mark, false);
+        (void)consul_end_and_filter_item(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -284,13 +284,13 @@ static void write_query_instances(struct telling *t, const struct catalog_servic
     struct shown s;
     for (uint32_t i = 0; i < left; i++)
         order[i] = i;
-    while (left && wanted && element_within_budget(t)) {
+    while (left && wanted && consul_response_within_budget(t)) {
         uint32_t *pick = &order[prng_below(&prng, left)];
         const struct catalog_instance *i = service->instances.items[*pick];
         *pick = order[--left];
-        if (!prepared_selects(t->call->query, i, &t->parse))
+        if (!prepared_query_matches_instance(t->call->query, i, &t->parse))
             continue;
-        show(t, i, &s);
+        consul_load_instance(t, i, &s);
         write_health_entry(t, &s);
         wanted--;
     }
@@ -300,11 +300,11 @@ static void answer_query_execute(struct telling *t)
 {
     const struct prepared_query *q = t->call->query;
     const struct catalog_service *s =
-        catalog_service(t->view->catalog, SPAN(CATALOG_NS), q->service);
+        catalog_find_service(t->view->catalog, SPAN(CATALOG_NS), q->service);
     jsonw_object(&t->w);
     jsonw_put_text(&t->w, "Service", q->service);
     jsonw_put_array(&t->w, "Nodes");
-    if (s && element_may_read_service(t, s->key))
+    if (s && consul_may_read_service(t, s->key))
         write_query_instances(t, s);
     jsonw_array_end(&t->w);
     jsonw_put_object(&t->w, "DNS");
@@ -319,19 +319,19 @@ static void write_catalog_service(struct telling *t, const struct shown *s)
 {
     const struct catalog_record *r = &s->record;
     jsonw_object(&t->w);
-    element_write_node_fields(t, s->agent, "NodeMeta");
+    consul_write_node_fields(t, s->agent, "NodeMeta");
     jsonw_put_text(&t->w, "ServiceKind", r->kind);
     jsonw_put_text(&t->w, "ServiceID", s->id);
     jsonw_put_text(&t->w, "ServiceName", r->name);
     jsonw_put_texts(&t->w, "ServiceTags", r->tags, r->n_tags);
     jsonw_put_text(&t->w, "ServiceAddress", r->address.len ? r->address : s->agent->text);
-    element_write_tagged_addresses(t, "ServiceTaggedAddresses", r);
-    element_write_weights(t, "ServiceWeights", r);
-    element_write_meta(t, "ServiceMeta", r);
+    consul_write_tagged_addresses(t, "ServiceTaggedAddresses", r);
+    consul_write_weights(t, "ServiceWeights", r);
+    consul_write_meta(t, "ServiceMeta", r);
     jsonw_put_number(&t->w, "ServicePort", r->port);
     jsonw_put_bool(&t->w, "ServiceEnableTagOverride", r->tag_override);
-    element_write_no_mesh(t, "ServiceProxy", "ServiceConnect");
-    element_write_indexes(t, s->created, s->modified);
+    consul_write_empty_mesh_fields(t, "ServiceProxy", "ServiceConnect");
+    consul_write_indexes(t, s->created, s->modified);
     jsonw_object_end(&t->w);
 }
 
@@ -341,9 +341,9 @@ static void answer_catalog_service(struct telling *t)
     struct instance_iterator e = each_instance(t);
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s)) {
-        struct mark mark = element_begin(t);
+        struct mark mark = consul_begin_list_item(t);
         write_catalog_service(t, &s);
-        (void)element_end(t, mark, false);
+        (void)consul_end_and_filter_item(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -355,7 +355,7 @@ static void answer_health_checks(struct telling *t)
     t->filters = true;
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s))
-        element_write_instance_checks(t, &s);
+        consul_write_instance_checks(t, &s);
     jsonw_array_end(&t->w);
 }
 
@@ -383,14 +383,14 @@ static bool first_seen(struct tag_set *s, struct span tag)
 static bool is_selected(struct telling *t, const struct catalog_instance *i)
 {
     struct shown one;
-    if (!element_node_meta_matches(t, i->agent))
+    if (!consul_node_meta_matches(t, i->agent))
         return false;
     if (!t->call->filter)
         return true;
-    show(t, i, &one);
-    struct mark mark = element_begin(t);
+    consul_load_instance(t, i, &one);
+    struct mark mark = consul_begin_list_item(t);
     write_catalog_service(t, &one);
-    bool fit = element_end(t, mark, false);
+    bool fit = consul_end_and_filter_item(t, mark, false);
     t->w.out->len = mark.at;
     t->w.comma = mark.comma;
     return fit;
@@ -443,8 +443,8 @@ static void answer_services(struct telling *t)
     const struct catalog_service *s;
     jsonw_object(&t->w);
     catalog_iterate_services(t->view->catalog, t->call->name_space, &walk);
-    while (element_within_budget(t) && (s = catalog_next_service(&walk)) != NULL)
-        if (element_may_read_service(t, s->key))
+    while (consul_response_within_budget(t) && (s = catalog_next_service(&walk)) != NULL)
+        if (consul_may_read_service(t, s->key))
             write_service_tags(t, s);
     jsonw_object_end(&t->w);
 }
@@ -458,7 +458,7 @@ static bool can_read_node(const struct telling *t, const struct catalog_agent *a
         return true;
     for (uint32_t i = 0; i < a->instances.n; i++) {
         const struct catalog_service *s = a->instances.items[i]->service;
-        if (s != last && element_may_read_service(t, s->key))
+        if (s != last && consul_may_read_service(t, s->key))
             return true;
         last = s;
     }
@@ -477,8 +477,8 @@ static const struct catalog_agent *next_node(struct telling *t, struct catalog_w
 {
     const struct catalog_agent *a;
     do
-        a = element_within_budget(t) ? catalog_next_agent(walk) : NULL;
-    while (a && !(node_has_content(a) && can_read_node(t, a) && element_node_meta_matches(t, a)));
+        a = consul_response_within_budget(t) ? catalog_next_agent(walk) : NULL;
+    while (a && !(node_has_content(a) && can_read_node(t, a) && consul_node_meta_matches(t, a)));
     return a;
 }
 
@@ -489,9 +489,9 @@ static void answer_nodes(struct telling *t)
     jsonw_array(&t->w);
     catalog_iterate_agents(t->view->catalog, t->call->name_space, &walk);
     while ((a = next_node(t, &walk)) != NULL) {
-        struct mark mark = element_begin(t);
-        element_write_node(t, a);
-        (void)element_end(t, mark, false);
+        struct mark mark = consul_begin_list_item(t);
+        consul_write_node(t, a);
+        (void)consul_end_and_filter_item(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -499,7 +499,7 @@ static void answer_nodes(struct telling *t)
 static const struct catalog_agent *find_node(struct telling *t)
 {
     const struct catalog_agent *a =
-        catalog_node(t->view->catalog, t->call->name_space, t->call->name);
+        catalog_find_node(t->view->catalog, t->call->name_space, t->call->name);
     return a && node_has_content(a) && can_read_node(t, a) ? a : NULL;
 }
 
@@ -514,19 +514,19 @@ static void answer_catalog_node(struct telling *t)
     }
     jsonw_object(&t->w);
     jsonw_name(&t->w, "Node");
-    element_write_node(t, a);
+    consul_write_node(t, a);
     jsonw_name(&t->w, "Services");
     (named ? jsonw_object : jsonw_array)(&t->w);
-    for (uint32_t i = 0; i < a->instances.n && element_within_budget(t); i++) {
+    for (uint32_t i = 0; i < a->instances.n && consul_response_within_budget(t); i++) {
         if (a->instances.items[i]->hidden ||
-            !element_may_read_service(t, a->instances.items[i]->service->key))
+            !consul_may_read_service(t, a->instances.items[i]->service->key))
             continue;
-        show(t, a->instances.items[i], &s);
-        struct mark mark = element_begin(t);
+        consul_load_instance(t, a->instances.items[i], &s);
+        struct mark mark = consul_begin_list_item(t);
         if (named)
             jsonw_key(&t->w, s.id);
-        element_write_service(t, &s, false);
-        (void)element_end(t, mark, named);
+        consul_write_service(t, &s, false);
+        (void)consul_end_and_filter_item(t, mark, named);
     }
     (named ? jsonw_object_end : jsonw_array_end)(&t->w);
     jsonw_object_end(&t->w);
@@ -535,13 +535,13 @@ static void answer_catalog_node(struct telling *t)
 static void write_node_checks(struct telling *t, const struct catalog_agent *a)
 {
     struct shown s;
-    element_write_agent_checks(t, a, true);
-    for (uint32_t i = 0; i < a->instances.n && element_within_budget(t); i++) {
+    consul_write_agent_checks(t, a, true);
+    for (uint32_t i = 0; i < a->instances.n && consul_response_within_budget(t); i++) {
         if (a->instances.items[i]->hidden ||
-            !element_may_read_service(t, a->instances.items[i]->service->key))
+            !consul_may_read_service(t, a->instances.items[i]->service->key))
             continue;
-        show(t, a->instances.items[i], &s);
-        element_write_instance_checks(t, &s);
+        consul_load_instance(t, a->instances.items[i], &s);
+        consul_write_instance_checks(t, &s);
     }
 }
 
@@ -615,7 +615,8 @@ static void write_member(struct telling *t, const struct consul_member *m, struc
     jsonw_put_text(&t->w, "role", server ? SPAN("consul") : SPAN("node"));
     jsonw_put_text(&t->w, "dc", t->view->datacenter);
     jsonw_put_text(&t->w, "build", SPAN(CONSUL_VERSION ":"));
-    element_write_node_id(t, "id", catalog_agent(t->view->catalog, SPAN(CATALOG_NS), agent), agent);
+    consul_write_node_id(t, "id", catalog_find_agent(t->view->catalog, SPAN(CATALOG_NS), agent),
+                         agent);
     jsonw_object_end(&t->w);
     jsonw_put_number(&t->w, "Status", m->alive ? 1 : 4); /* Serf status: alive or failed */
     for (int i = 0; i < 6; i++) {
@@ -639,8 +640,8 @@ struct span consul_node_name(const struct catalog *c, struct span agent, struct 
 {
     char name[CATALOG_NODE_NAME];
     struct catalog_agent unknown = { .text = agent };
-    const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), agent) : NULL;
-    unknown.named = !catalog_address_read(agent, &unknown.address);
+    const struct catalog_agent *a = c ? catalog_find_agent(c, SPAN(CATALOG_NS), agent) : NULL;
+    unknown.named = !catalog_parse_address(agent, &unknown.address);
     return arena_copy(arena, catalog_node_name(a ? a : &unknown, name));
 }
 
@@ -656,27 +657,27 @@ static void answer_self(struct telling *t)
         host.place = server ? v->members[i].place : host.place;
     }
     struct span agent = server ? host.place.address : v->agent;
-    const struct catalog_agent *a = catalog_agent(v->catalog, SPAN(CATALOG_NS), agent);
+    const struct catalog_agent *a = catalog_find_agent(v->catalog, SPAN(CATALOG_NS), agent);
     struct catalog_record node = { .address = agent };
     /* A caller that may read one of the host's instances, but not its node, gets the host's address
      * and state without Meta. */
     bool readable = a && can_read_node(t, a);
     if (readable || (a && may_read_any_instance(t, a)))
-        catalog_agent_read(a, t->arena, &node);
+        catalog_read_agent_record(a, t->arena, &node);
     if (!server) {
-        const struct catalog_check *heartbeat = element_find_host_check(&node);
+        const struct catalog_check *heartbeat = consul_find_heartbeat_check(&node);
         struct catalog_address ip;
         host.place.name = consul_node_name(v->catalog, agent, t->arena);
         host.place.address = node.address;
         host.alive =
-            heartbeat ? heartbeat->status != CATALOG_CRITICAL : catalog_address_read(agent, &ip);
+            heartbeat ? heartbeat->status != CATALOG_CRITICAL : catalog_parse_address(agent, &ip);
     }
     jsonw_object(&t->w);
     jsonw_put_object(&t->w, "Config");
     jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     jsonw_put_text(&t->w, "PrimaryDatacenter", t->view->datacenter);
     jsonw_put_text(&t->w, "NodeName", m->place.name);
-    element_write_node_id(t, "NodeID", a, agent);
+    consul_write_node_id(t, "NodeID", a, agent);
     jsonw_put_text(&t->w, "Revision", SPAN("confman"));
     jsonw_put_bool(&t->w, "Server", server);
     jsonw_put_text(&t->w, "Version", SPAN(CONSUL_VERSION));
@@ -687,8 +688,8 @@ static void answer_self(struct telling *t)
     jsonw_object_end(&t->w);
     jsonw_name(&t->w, "Member");
     write_member(t, m, agent, server);
-    element_write_empty_object(t, "Stats");
-    element_write_meta(t, "Meta", readable ? &node : &(struct catalog_record){ 0 });
+    consul_write_empty_object(t, "Stats");
+    consul_write_meta(t, "Meta", readable ? &node : &(struct catalog_record){ 0 });
     jsonw_object_end(&t->w);
 }
 
@@ -721,7 +722,7 @@ void consul_indent_json(struct span json, struct buf *out)
     jsonw_indent(json, 4, out);
 }
 
-bool consul_lists_all_services(const struct consul_call *c)
+bool consul_is_unfiltered_service_list(const struct consul_call *c)
 {
     return c->op == CONSUL_CATALOG_SERVICES && !c->filter && !c->n_node_meta;
 }
@@ -733,11 +734,11 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
     int64_t r;
     if (service)
         r = catalog_service_revision(catalog, c->name_space, c->name);
-    else if (consul_lists_all_services(c))
+    else if (consul_is_unfiltered_service_list(c))
         r = catalog_service_list_revision(catalog, c->name_space);
     else
         r = catalog_node_list_revision(catalog, c->name_space);
-    return catalog_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE, r);
+    return catalog_blocking_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE, r);
 }
 
 /* A client's index can be higher than this member's. It may come from provisional writes at another
@@ -746,19 +747,20 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
  * The index modulo INDEX_STEP still identifies the result, so members need no state per client. */
 #define INDEX_STEP UINT64_C(1000000000000)
 
-uint64_t consul_index_for_client(uint64_t index, uint64_t clients)
+uint64_t consul_keep_index_monotonic(uint64_t index, uint64_t clients)
 {
     if (clients <= index || clients > INT64_MAX - INDEX_STEP)
         return index;
     return index + (clients - index + INDEX_STEP - 1) / INDEX_STEP * INDEX_STEP;
 }
 
-bool consul_index_is_behind(uint64_t index, uint64_t clients)
+bool consul_index_is_behind_client(uint64_t index, uint64_t clients)
 {
     return index < clients || index % INDEX_STEP < clients % INDEX_STEP;
 }
 
-void answer_with(struct telling *t, void (*write)(struct telling *t), struct buf *body)
+void consul_run_response_writer(struct telling *t, void (*write)(struct telling *t),
+                                struct buf *body)
 {
     struct arena *arena = t->arena;
     struct http_answer *out = t->out;
@@ -766,7 +768,7 @@ void answer_with(struct telling *t, void (*write)(struct telling *t), struct buf
     arena_open(&t->own, arena->alloc);
     arena_open(&t->parse, arena->alloc);
     arena_open(&t->node_arena, arena->alloc);
-    filter_run_open(&t->run, arena->alloc);
+    consul_filter_state_init(&t->run, arena->alloc);
     jsonw_open(&t->w, body);
     *out = (struct http_answer){ .status = 200 };
     http_answer_add_header(t->out, "content-type", SPAN("application/json"));
@@ -781,7 +783,7 @@ void answer_with(struct telling *t, void (*write)(struct telling *t), struct buf
             out);
     else if (!out->body.len)
         out->body = buf_all(body);
-    filter_run_close(&t->run);
+    consul_filter_state_free(&t->run);
     arena_close(&t->node_arena);
     arena_close(&t->record);
     arena_close(&t->own);
@@ -793,5 +795,5 @@ void consul_write_read_response(const struct consul_call *c, const struct consul
 {
     struct telling t = { .call = c, .view = view, .arena = arena, .out = out };
     CHECK(c->kind == CONSUL_LOCAL || c->kind == CONSUL_STATE || c->query);
-    answer_with(&t, answers[c->op], body);
+    consul_run_response_writer(&t, answers[c->op], body);
 }

@@ -80,7 +80,7 @@ static struct span get(const char *target)
     struct http_request r = { .method = SPAN("GET") };
     http_target(span_text(target), &r.path, &r.query);
     buf_reset(&w.body);
-    if (!consul_call(&r, &w.arena, &w.call, &w.answer))
+    if (!consul_parse_request(&r, &w.arena, &w.call, &w.answer))
         return w.answer.body;
     consul_write_read_response(&w.call, &w.view, &w.body, &w.arena, &w.answer);
     return w.answer.body;

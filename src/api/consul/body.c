@@ -33,7 +33,7 @@ static bool read_meta(struct reading *r, const struct jdoc *v, void *into)
 static bool check_port(struct reading *r, int64_t port)
 {
     return (port >= 0 && port <= UINT16_MAX) ||
-           refuse(r, 400, "Invalid service port: it is a number from 0 to 65535");
+           consul_reject(r, 400, "Invalid service port: it is a number from 0 to 65535");
 }
 
 static const struct member address_members[] = {
@@ -47,7 +47,7 @@ static bool read_tagged_addresses(struct reading *r, const struct jdoc *v, void 
     struct given_service *s = into;
     struct catalog_tagged *list = NULL;
     if (v->type != JDOC_OBJECT)
-        return consul_type_error(r, v, "TaggedAddresses", "object");
+        return consul_reject_wrong_type(r, v, "TaggedAddresses", "object");
     if (v->n)
         list = ARENA_ARRAY(r->arena, struct catalog_tagged, v->n);
     for (uint32_t i = 0; i < v->n; i++) {
@@ -78,7 +78,7 @@ static bool read_weights(struct reading *r, const struct jdoc *v, void *into)
 static bool save_check(struct reading *r, const struct jdoc *v, void *into)
 {
     (void)r;
-    if (!is_empty(v))
+    if (!consul_is_zero_value(v))
         ((struct given_service *)into)->check = v;
     return true;
 }
@@ -92,12 +92,13 @@ static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
     bool sidecar = false;
     (void)into;
     for (uint32_t i = 0; i < v->n; i++)
-        sidecar = sidecar || (consul_name_matches(v->items[i].name, "SidecarService") &&
+        sidecar = sidecar || (consul_field_name_matches(v->items[i].name, "SidecarService") &&
                               v->items[i].type != JDOC_NULL);
-    return (is_empty(v) && !sidecar) ||
-           refuse(r, 400,
-                  "Invalid Connect: Consul's mesh is not supported; remove the connect settings, "
-                  "and see confman mesh --help");
+    return (consul_is_zero_value(v) && !sidecar) ||
+           consul_reject(
+               r, 400,
+               "Invalid Connect: Consul's mesh is not supported; remove the connect settings, "
+               "and see confman mesh --help");
 }
 
 static const struct member service_members[] = {
@@ -158,17 +159,17 @@ static const char *meta_error(struct span key, struct span value)
 static bool check_meta(struct reading *r, const struct given_service *s)
 {
     if (s->n_meta > CATALOG_META_MAX)
-        return refuse(r, 400,
-                      "Invalid Service Meta: Node metadata cannot contain more than %d "
-                      "key/value pairs",
-                      CATALOG_META_MAX);
+        return consul_reject(r, 400,
+                             "Invalid Service Meta: Node metadata cannot contain more than %d "
+                             "key/value pairs",
+                             CATALOG_META_MAX);
     for (size_t i = 0; i < s->n_meta; i++) {
         struct span key = s->meta[i].name, value = s->meta[i].value;
         const char *why = meta_error(key, value);
         if (why)
-            return refuse(r, 400,
-                          "Invalid Service Meta: Couldn't load metadata pair ('%.*s', '%.*s'): %s",
-                          SPAN_ARG(key), SPAN_ARG(value), why);
+            return consul_reject(
+                r, 400, "Invalid Service Meta: Couldn't load metadata pair ('%.*s', '%.*s'): %s",
+                SPAN_ARG(key), SPAN_ARG(value), why);
     }
     return true;
 }
@@ -176,11 +177,11 @@ static bool check_meta(struct reading *r, const struct given_service *s)
 static bool check_weights(struct reading *r, const struct given_service *s)
 {
     if (s->passing < 1)
-        return refuse(r, 400, "Invalid Weights: Passing must be greater than 0");
+        return consul_reject(r, 400, "Invalid Weights: Passing must be greater than 0");
     if (s->warning < 0)
-        return refuse(r, 400, "Invalid Weights: Warning must be greater or equal than 0");
+        return consul_reject(r, 400, "Invalid Weights: Warning must be greater or equal than 0");
     return (s->passing <= 65535 && s->warning <= 65535) ||
-           refuse(r, 400, "Invalid Weights: DNS Weight must be between 0 and 65535");
+           consul_reject(r, 400, "Invalid Weights: DNS Weight must be between 0 and 65535");
 }
 
 /* True for each spelling of the wildcard address. */
@@ -194,8 +195,8 @@ static bool read_checks(struct reading *r, const struct given_service *s, size_t
 {
     size_t single = s->check != NULL;
     for (size_t i = 0; i < n; i++)
-        if (!consul_read_check_fields(r, i < single ? s->check : &s->checks->items[i - single],
-                                      &list[i]))
+        if (!consul_decode_check_fields(r, i < single ? s->check : &s->checks->items[i - single],
+                                        &list[i]))
             return false;
     return true;
 }
@@ -206,8 +207,8 @@ static bool check_checks(struct reading *r, const struct parsed_check *list, siz
         if (!consul_validate_check(r, &list[i]) || !consul_validate_service_check_id(r, list[i].id))
             return false;
     for (size_t i = 0; i < n; i++)
-        if (!good_status(list[i].status))
-            return refuse(r, 400, "Status for checks must 'passing', 'warning', 'critical'");
+        if (!consul_is_valid_status(list[i].status))
+            return consul_reject(r, 400, "Status for checks must 'passing', 'warning', 'critical'");
     return true;
 }
 
@@ -221,7 +222,7 @@ static void name_checks(struct reading *r, const struct given_service *s,
     record->n_checks = n;
     for (size_t i = 0; i < n; i++) {
         struct catalog_check *c = &record->checks[i];
-        *c = check_taken(&list[i]);
+        *c = consul_check_to_catalog(&list[i]);
         if (!c->id.len)
             c->id = ARENA_JOIN(r->arena, SPAN("service:"), s->id,
                                n > 1 ? arena_format_span(r->arena, ":%zu", i + 1) : SPAN_NONE);
@@ -235,12 +236,12 @@ static void name_checks(struct reading *r, const struct given_service *s,
 static bool check_service(struct reading *r, const struct given_service *s)
 {
     if (!s->name.len)
-        return refuse(r, 400, "Missing service name");
+        return consul_reject(r, 400, "Missing service name");
     if (s->name.len > CATALOG_NAME_MAX || s->id.len > CATALOG_ID_MAX)
-        return refuse(r, 400, "Invalid service: a name has at most %d bytes, an ID %d",
-                      CATALOG_NAME_MAX, CATALOG_ID_MAX);
+        return consul_reject(r, 400, "Invalid service: a name has at most %d bytes, an ID %d",
+                             CATALOG_NAME_MAX, CATALOG_ID_MAX);
     if (is_wildcard_address(s->address))
-        return refuse(r, 400, "Invalid service address");
+        return consul_reject(r, 400, "Invalid service address");
     return check_port(r, s->port) && check_weights(r, s) && check_meta(r, s);
 }
 
@@ -254,7 +255,8 @@ bool consul_decode_service(struct reading *r, const struct jdoc *doc)
         s.passing = s.warning = 1; /* Go's client sends zeros when no weights were given. */
     size_t n = (s.checks ? s.checks->n : 0) + (s.check != NULL);
     if (n > CATALOG_CHECKS_MAX)
-        return refuse(r, 400, "Invalid check: a service has at most %d checks", CATALOG_CHECKS_MAX);
+        return consul_reject(r, 400, "Invalid check: a service has at most %d checks",
+                             CATALOG_CHECKS_MAX);
     if (n)
         checks = ARENA_ARRAY(r->arena, struct parsed_check, n);
     if (!read_checks(r, &s, n, checks) || !check_service(r, &s) || !check_checks(r, checks, n))
@@ -279,30 +281,30 @@ bool consul_decode_service(struct reading *r, const struct jdoc *doc)
     return true;
 }
 
-bool read_service(struct reading *r)
+bool consul_parse_service(struct reading *r)
 {
     const struct jdoc *doc = NULL;
-    return read_body(r, &doc) && consul_decode_service(r, doc);
+    return consul_parse_json_body(r, &doc) && consul_decode_service(r, doc);
 }
 
-bool read_check(struct reading *r)
+bool consul_parse_check(struct reading *r)
 {
     const struct jdoc *doc = NULL;
     struct parsed_check c;
-    if (!read_body(r, &doc) || !consul_read_check_fields(r, doc, &c))
+    if (!consul_parse_json_body(r, &doc) || !consul_decode_check_fields(r, doc, &c))
         return false;
     if (!c.name.len)
-        return refuse(r, 400, "Missing check name");
-    if (!good_status(c.status))
-        return refuse(r, 400, "Bad check status");
+        return consul_reject(r, 400, "Missing check name");
+    if (!consul_is_valid_status(c.status))
+        return consul_reject(r, 400, "Bad check status");
     if (!c.id.len)
         c.id = c.name;
     if (c.id.len > CATALOG_ID_MAX)
-        return refuse(r, 400, "Invalid check: an ID has at most %d bytes", CATALOG_ID_MAX);
+        return consul_reject(r, 400, "Invalid check: an ID has at most %d bytes", CATALOG_ID_MAX);
     if (!consul_validate_check(r, &c) ||
         (c.service_id.len && !consul_validate_service_check_id(r, c.id)))
         return false;
-    r->call->check = check_taken(&c);
+    r->call->check = consul_check_to_catalog(&c);
     r->call->service_id = c.service_id;
     return true;
 }
@@ -317,14 +319,15 @@ static const struct member update_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-bool consul_read_check_update(struct reading *r)
+bool consul_decode_check_update(struct reading *r)
 {
     const struct jdoc *doc = NULL;
     struct update u = { SPAN_NONE, SPAN_NONE };
-    if (!read_body(r, &doc) || !consul_decode_object(r, doc, "update", update_members, &u))
+    if (!consul_parse_json_body(r, &doc) ||
+        !consul_decode_object(r, doc, "update", update_members, &u))
         return false;
-    if (!u.status.len || !good_status(u.status))
-        return refuse(r, 400, "Invalid check status: '%.*s'", SPAN_ARG(u.status));
+    if (!u.status.len || !consul_is_valid_status(u.status))
+        return consul_reject(r, 400, "Invalid check status: '%.*s'", SPAN_ARG(u.status));
     r->call->status = u.status;
     r->call->output = u.output;
     return true;

@@ -8,7 +8,7 @@
 #include "base/number.h"
 #include "base/time.h"
 
-bool refuse(struct reading *r, int status, const char *format, ...)
+bool consul_reject(struct reading *r, int status, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -19,16 +19,16 @@ bool refuse(struct reading *r, int status, const char *format, ...)
 
 /* ---- numbers and durations ---- */
 
-bool read_whole(struct span s, uint64_t *out)
+bool consul_parse_uint(struct span s, uint64_t *out)
 {
     return s.len && number_digits(s, out) == s.len;
 }
 
-bool consul_duration_read(struct span s, int64_t *ns)
+bool consul_parse_duration(struct span s, int64_t *ns)
 {
     bool minus = s.len && s.data[0] == '-';
     s = span_from(s, s.len && (minus || s.data[0] == '+'));
-    if (!duration_read_ns(s, DURATION_GO, ns))
+    if (!duration_parse_ns(s, DURATION_GO, ns))
         return false;
     *ns = minus ? -*ns : *ns;
     return true;
@@ -179,13 +179,13 @@ static bool read_blocking_parameters(struct reading *r)
     struct consul_call *c = r->call;
     int64_t ns;
     c->wait_ms = CONSUL_WAIT_MS;
-    if (r->has_index && r->index.len && !read_whole(r->index, &c->index))
-        return refuse(r, 400, "Invalid index");
+    if (r->has_index && r->index.len && !consul_parse_uint(r->index, &c->index))
+        return consul_reject(r, 400, "Invalid index");
     c->blocks = c->index > 0;
     if (!r->wait.len)
         return true;
-    if (!consul_duration_read(r->wait, &ns))
-        return refuse(r, 400, "Invalid wait time");
+    if (!consul_parse_duration(r->wait, &ns))
+        return consul_reject(r, 400, "Invalid wait time");
     if (ns > 0)
         c->wait_ms = ns / 1000000 + (ns % 1000000 > 0);
     if (c->wait_ms > CONSUL_WAIT_MAX_MS)
@@ -204,19 +204,21 @@ static bool read_scope(struct reading *r)
                             ? header
                             : SPAN("default");
     if (http_header_find(r->http, "x-consul-partition", &header) && !is_default(header))
-        return refuse(r, 400,
-                      "Invalid header \"X-Consul-Partition\": partitions are not offered here");
+        return consul_reject(
+            r, 400, "Invalid header \"X-Consul-Partition\": partitions are not offered here");
     if (r->unsupported)
-        return refuse(r, 400, "Invalid query parameter: \"%s\" is not offered here",
-                      r->unsupported);
+        return consul_reject(r, 400, "Invalid query parameter: \"%s\" is not offered here",
+                             r->unsupported);
     if (c->kind == CONSUL_KEYS && !is_default(c->name_space))
-        return refuse(r, 400,
-                      "Invalid namespace: keys, sessions and events have only the namespace "
-                      "\"default\"; remove ?ns= and X-Consul-Namespace, and use a key prefix");
+        return consul_reject(
+            r, 400,
+            "Invalid namespace: keys, sessions and events have only the namespace "
+            "\"default\"; remove ?ns= and X-Consul-Namespace, and use a key prefix");
     if (c->kind == CONSUL_PREPARED && !is_default(c->name_space))
-        return refuse(r, 400, "Invalid namespace: prepared queries have only \"default\"");
+        return consul_reject(r, 400, "Invalid namespace: prepared queries have only \"default\"");
     return !span_is(c->name_space, "*") ||
-           refuse(r, 400, "Invalid namespace: \"*\" is not offered here; name one namespace");
+           consul_reject(r, 400,
+                         "Invalid namespace: \"*\" is not offered here; name one namespace");
 }
 
 static bool read_consistency(struct reading *r)
@@ -224,12 +226,13 @@ static bool read_consistency(struct reading *r)
     struct consul_call *c = r->call;
     int64_t ns = 0;
     if (r->stale && r->consistent)
-        return refuse(r, 400, "Cannot specify ?stale with ?consistent, conflicting semantics.");
+        return consul_reject(r, 400,
+                             "Cannot specify ?stale with ?consistent, conflicting semantics.");
     c->consistency = r->stale ? CONSUL_STALE : r->consistent ? CONSUL_CONSISTENT : CONSUL_DEFAULT;
     if (r->consistent || c->kind == CONSUL_LOCAL || c->kind == CONSUL_WRITE)
         return true;
-    if (r->max_stale.len && !consul_duration_read(r->max_stale, &ns))
-        return refuse(r, 400, "Invalid max_stale value \"%.*s\"", SPAN_ARG(r->max_stale));
+    if (r->max_stale.len && !consul_parse_duration(r->max_stale, &ns))
+        return consul_reject(r, 400, "Invalid max_stale value \"%.*s\"", SPAN_ARG(r->max_stale));
     if (ns > 0) {
         c->consistency = CONSUL_STALE;
         c->max_stale_ms = (ns - 1) / 1000000 + 1;
@@ -245,10 +248,10 @@ static bool read_query(struct reading *r)
     struct consul_call *c = r->call;
     enum err e = http_query_each(r->http->query, r->arena, read_parameter, r);
     if (e == ERR_TOO_MANY_OPS)
-        return refuse(r, 400, "a query has at most %d tag and %d node-meta parameters",
-                      CONSUL_TAGS_MAX, CONSUL_TAGS_MAX);
+        return consul_reject(r, 400, "a query has at most %d tag and %d node-meta parameters",
+                             CONSUL_TAGS_MAX, CONSUL_TAGS_MAX);
     if (e != ERR_OK)
-        return refuse(r, 400, "a percent escape in the query is not valid");
+        return consul_reject(r, 400, "a percent escape in the query is not valid");
     c->tags = c->n_tags ? ARENA_ARRAY(r->arena, struct span, c->n_tags) : NULL;
     for (size_t i = 0; i < c->n_tags; i++)
         ((struct span *)(uintptr_t)c->tags)[i] = r->tags[i];
@@ -264,7 +267,7 @@ static bool read_query(struct reading *r)
         return true;
     c->passing = true;
     return !r->passing.len || consul_parse_bool(r->passing, &c->passing) ||
-           refuse(r, 400, "Invalid value for ?passing");
+           consul_reject(r, 400, "Invalid value for ?passing");
 }
 
 /* Rejects a write that asks for a dry run. The method does not identify writes, because some routes
@@ -273,27 +276,27 @@ static bool check_dry_run(struct reading *r)
 {
     bool reads = r->call->kind != CONSUL_WRITE && http_method_in_list("GET", r->http->method);
     return reads || !http_wants_dry_run(r->http, r->arena) ||
-           refuse(r, 400, "Consul's API has no dry_run; remove it to make the change");
+           consul_reject(r, 400, "Consul's API has no dry_run; remove it to make the change");
 }
 
 /* ---- the read functions of route.def ---- */
 
-static bool read_nothing(struct reading *r)
+static bool consul_parse_nothing(struct reading *r)
 {
     (void)r;
     return true;
 }
 
-static bool read_id(struct reading *r)
+static bool consul_parse_id(struct reading *r)
 {
     return r->call->name.len > 0 ||
-           refuse(r, 400, "Missing %s ID",
-                  r->call->op == CONSUL_SERVICE_DEREGISTER ? "service" : "check");
+           consul_reject(r, 400, "Missing %s ID",
+                         r->call->op == CONSUL_SERVICE_DEREGISTER ? "service" : "check");
 }
 
 /* Reads the ID of a check to deregister. Maintenance is represented as a check, so deregistering
  * that check ends the maintenance. */
-static bool read_check_id(struct reading *r)
+static bool consul_parse_check_id(struct reading *r)
 {
     struct consul_call *c = r->call;
     struct span prefix = SPAN("_service_maintenance:"), id = c->name;
@@ -304,31 +307,31 @@ static bool read_check_id(struct reading *r)
         c->op = CONSUL_SERVICE_MAINTENANCE;
         c->name = span_from(c->name, prefix.len);
     } else {
-        return read_id(r);
+        return consul_parse_id(r);
     }
     c->enable = false;
     c->maintenance_check = id;
     return true;
 }
 
-static bool read_maintenance(struct reading *r)
+static bool consul_parse_maintenance(struct reading *r)
 {
     struct consul_call *c = r->call;
     if (c->op == CONSUL_SERVICE_MAINTENANCE && !c->name.len)
-        return refuse(r, 400, "Missing service ID");
+        return consul_reject(r, 400, "Missing service ID");
     if (!r->has_enable || !r->enable.len)
-        return refuse(r, 400, "Missing value for enable");
+        return consul_reject(r, 400, "Missing value for enable");
     return consul_parse_bool(r->enable, &c->enable) ||
-           refuse(r, 400, "Invalid value for enable: \"%.*s\"", SPAN_ARG(r->enable));
+           consul_reject(r, 400, "Invalid value for enable: \"%.*s\"", SPAN_ARG(r->enable));
 }
 
-static bool read_heartbeat(struct reading *r)
+static bool consul_parse_heartbeat(struct reading *r)
 {
     struct consul_call *c = r->call;
     c->status = c->op == CONSUL_CHECK_WARN   ? SPAN("warning")
                 : c->op == CONSUL_CHECK_FAIL ? SPAN("critical")
                                              : SPAN("passing");
-    return read_id(r) && (c->op != CONSUL_CHECK_UPDATE || consul_read_check_update(r));
+    return consul_parse_id(r) && (c->op != CONSUL_CHECK_UPDATE || consul_decode_check_update(r));
 }
 
 static bool read_filter(struct reading *r, const struct filter_field *fields)
@@ -336,21 +339,21 @@ static bool read_filter(struct reading *r, const struct filter_field *fields)
     const char *why;
     if (!r->filter.len)
         return true;
-    r->call->filter = filter_compile(r->filter, fields, r->arena, &why);
+    r->call->filter = consul_filter_compile(r->filter, fields, r->arena, &why);
     r->call->filter_text = r->filter;
     return r->call->filter ||
-           refuse(r, 500, "Failed to create boolean expression evaluator: %s", why);
+           consul_reject(r, 500, "Failed to create boolean expression evaluator: %s", why);
 }
 
 /* Rejects the request if the path lacks its final name. `what` describes that name for the error
  * message, or is NULL if no name is required. */
 static bool require_name(struct reading *r, const char *what)
 {
-    return !what || r->call->name.len > 0 || refuse(r, 400, "Missing %s", what);
+    return !what || r->call->name.len > 0 || consul_reject(r, 400, "Missing %s", what);
 }
 
 #define READ_FILTERED(name, missing, fields)                                                       \
-    static bool read_##name(struct reading *r)                                                     \
+    static bool consul_parse_##name(struct reading *r)                                             \
     {                                                                                              \
         return require_name(r, missing) && read_filter(r, fields);                                 \
     }
@@ -365,12 +368,12 @@ READ_FILTERED(health_node, "node name", consul_check_fields)
 READ_FILTERED(health_checks, "service name", consul_check_fields)
 READ_FILTERED(health_state, "check state", consul_check_fields)
 
-static bool read_health_id(struct reading *r)
+static bool consul_parse_health_id(struct reading *r)
 {
     return require_name(r, "serviceID");
 }
 
-static bool read_health_name(struct reading *r)
+static bool consul_parse_health_name(struct reading *r)
 {
     return require_name(r, "service Name");
 }
@@ -383,7 +386,7 @@ static const struct {
     bool (*read)(struct reading *r);
 } rows[] = {
 #define CONSUL(NAME, methods, path, kind, read, answer)                                            \
-    { methods, path, CONSUL_##kind, read_##read },
+    { methods, path, CONSUL_##kind, consul_parse_##read },
 #include "api/consul/route.def"
 #undef CONSUL
 };
@@ -416,7 +419,7 @@ static bool refuse_method(struct reading *r, const char *methods)
         buf_u8(&b, *c == ' ' ? ',' : (uint8_t)*c);
     }
     struct span allow = arena_take(r->arena, &b);
-    refuse(r, 405, "method %.*s not allowed", SPAN_ARG(r->http->method));
+    consul_reject(r, 405, "method %.*s not allowed", SPAN_ARG(r->http->method));
     http_answer_add_header(r->refusal, "allow", allow);
     return false;
 }
@@ -446,17 +449,17 @@ static bool read_path(struct reading *r)
     if (path.len > 1 && memmem(path.data, path.len, "//", 2))
         return redirect(r);
     if (!span_starts(path, SPAN("/v1/")))
-        return refuse(r, 404, "Invalid URL path: not a recognized HTTP API endpoint");
+        return consul_reject(r, 404, "Invalid URL path: not a recognized HTTP API endpoint");
     if (http_decode(span_from(path, 4), false, r->arena, &path) != ERR_OK)
-        return refuse(r, 400, "a percent escape in the path is not valid");
+        return consul_reject(r, 400, "a percent escape in the path is not valid");
     for (c->op = 0; c->op < CONSUL_OPS; c->op++)
         if (route_matches(rows[c->op].path, path, &c->name))
             break;
     if (c->op == CONSUL_OPS)
-        return refuse(r, 404, "Invalid URL path: not a recognized HTTP API endpoint");
+        return consul_reject(r, 404, "Invalid URL path: not a recognized HTTP API endpoint");
     c->kind = rows[c->op].kind;
     if (c->kind == CONSUL_ABSENT)
-        return refuse(r, 501, "/v1/%.*s is not offered by this server", SPAN_ARG(path));
+        return consul_reject(r, 501, "/v1/%.*s is not offered by this server", SPAN_ARG(path));
     const char *methods = rows[c->op].methods;
     return http_method_in_list(methods, r->http->method) || refuse_method(r, methods);
 }
@@ -477,16 +480,16 @@ void consul_append_cache_key(const struct consul_call *c, struct buf *out)
     }
 }
 
-bool consul_call(const struct http_request *http, struct arena *arena, struct consul_call *out,
-                 struct http_answer *refusal)
+bool consul_parse_request(const struct http_request *http, struct arena *arena,
+                          struct consul_call *out, struct http_answer *refusal)
 {
     struct reading r = { .http = http, .arena = arena, .call = out, .refusal = refusal };
     *out = (struct consul_call){ .op = 0 };
     return read_path(&r) && read_query(&r) && check_dry_run(&r) && rows[out->op].read(&r);
 }
 
-bool consul_read_target(const struct http_request *http, struct arena *arena,
-                        struct consul_call *out, struct http_answer *refusal)
+bool consul_parse_route_and_query(const struct http_request *http, struct arena *arena,
+                                  struct consul_call *out, struct http_answer *refusal)
 {
     struct reading r = { .http = http, .arena = arena, .call = out, .refusal = refusal };
     *out = (struct consul_call){ .op = 0 };

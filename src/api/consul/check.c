@@ -15,7 +15,7 @@ static bool read_headers(struct reading *r, const struct jdoc *v, void *into)
     struct texts *out = &((struct parsed_check *)into)->headers;
     size_t n = 0;
     if (v->type != JDOC_OBJECT)
-        return consul_type_error(r, v, "Header", "map[string][]string");
+        return consul_reject_wrong_type(r, v, "Header", "map[string][]string");
     for (uint32_t i = 0; i < v->n; i++)
         n += v->items[i].n;
     struct span *lines = ARENA_ARRAY(r->arena, struct span, n + 1);
@@ -24,7 +24,7 @@ static bool read_headers(struct reading *r, const struct jdoc *v, void *into)
         for (uint32_t k = 0; k < v->items[i].n; k++) {
             const struct jdoc *value = &v->items[i].items[k];
             if (v->items[i].type != JDOC_ARRAY || value->type != JDOC_STRING)
-                return consul_type_error(r, value, "Header", "string");
+                return consul_reject_wrong_type(r, value, "Header", "string");
             lines[n++] = ARENA_JOIN(r->arena, v->items[i].name, SPAN(": "), value->text);
         }
     *out = (struct texts){ lines, n, true };
@@ -35,7 +35,7 @@ static bool read_headers(struct reading *r, const struct jdoc *v, void *into)
 static bool read_h2ping_tls(struct reading *r, const struct jdoc *v, void *into)
 {
     if (v->type != JDOC_BOOL)
-        return consul_type_error(r, v, "H2PingUseTLS", "bool");
+        return consul_reject_wrong_type(r, v, "H2PingUseTLS", "bool");
     ((struct parsed_check *)into)->h2ping_tls = v->truth ? OPTIONAL_TRUE : OPTIONAL_FALSE;
     return true;
 }
@@ -100,7 +100,7 @@ static void keep_first_target(struct parsed_check *c)
     }
 }
 
-bool consul_read_check_fields(struct reading *r, const struct jdoc *v, struct parsed_check *c)
+bool consul_decode_check_fields(struct reading *r, const struct jdoc *v, struct parsed_check *c)
 {
     *c = (struct parsed_check){ .ttl_ms = 0 };
     if (!consul_decode_object(r, v, "Check", members, c))
@@ -113,7 +113,7 @@ bool consul_read_check_fields(struct reading *r, const struct jdoc *v, struct pa
     return true;
 }
 
-bool good_status(struct span s)
+bool consul_is_valid_status(struct span s)
 {
     return !s.len || span_is(s, "passing") || span_is(s, "warning") || span_is(s, "critical");
 }
@@ -185,8 +185,8 @@ static const char *unsupported_error(const struct reading *r, const struct parse
 bool consul_validate_service_check_id(struct reading *r, struct span id)
 {
     return !span_is(id, CONSUL_HOST_CHECK) ||
-           refuse(r, 400,
-                  "Invalid check: the ID \"" CONSUL_HOST_CHECK "\" is reserved for the node");
+           consul_reject(
+               r, 400, "Invalid check: the ID \"" CONSUL_HOST_CHECK "\" is reserved for the node");
 }
 
 /* Applies the rules of Consul's CheckType.Validate, then rejects unsupported features. */
@@ -206,12 +206,13 @@ bool consul_validate_check(struct reading *r, const struct parsed_check *c)
     else
         why = unsupported_error(r, c);
     if (why)
-        return refuse(r, 400, "Invalid check: %s", why);
+        return consul_reject(r, 400, "Invalid check: %s", why);
     return !c->foreign ||
-           refuse(r, 400, "Invalid check: %s checks are not offered here: use a TTL", c->foreign);
+           consul_reject(r, 400, "Invalid check: %s checks are not offered here: use a TTL",
+                         c->foreign);
 }
 
-struct catalog_check check_taken(const struct parsed_check *g)
+struct catalog_check consul_check_to_catalog(const struct parsed_check *g)
 {
     const char *type;
     struct span target = target_of(g, &type);
@@ -237,7 +238,7 @@ struct catalog_check check_taken(const struct parsed_check *g)
                                .hide_after_ms = g->hide_after_ms,
                                .initial = CATALOG_CRITICAL };
     if (g->status.len)
-        CHECK(catalog_status_read(g->status, &c.initial));
+        CHECK(catalog_parse_status(g->status, &c.initial));
     c.status = c.initial;
     return c;
 }

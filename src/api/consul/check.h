@@ -25,16 +25,16 @@ struct parsed_check {
 
 /* Reads the fields of a check definition. On error, stores the error response in r and returns
  * false. */
-bool consul_read_check_fields(struct reading *r, const struct jdoc *v,
-                              struct parsed_check *c) MUST_CHECK;
+bool consul_decode_check_fields(struct reading *r, const struct jdoc *v,
+                                struct parsed_check *c) MUST_CHECK;
 /* Validates a check definition. On error, stores the error response in r and returns false. */
 bool consul_validate_check(struct reading *r, const struct parsed_check *c) MUST_CHECK;
 /* Rejects "serfHealth" as the ID of a service's check, because it is reserved for the node. */
 bool consul_validate_service_check_id(struct reading *r, struct span id) MUST_CHECK;
 /* True if s is empty, "passing", "warning" or "critical". */
-bool good_status(struct span s);
+bool consul_is_valid_status(struct span s);
 /* Converts a validated check to the catalog's form. */
-struct catalog_check check_taken(const struct parsed_check *g);
+struct catalog_check consul_check_to_catalog(const struct parsed_check *g);
 /* Writes the field "Definition"; c is NULL for a built-in check. Unless `whole` is set, leaves out
  * what may hold credentials: headers, the body and parts of the URL. */
 void consul_write_check_definition(struct jsonw *w, const struct catalog_check *c, bool whole,

@@ -142,13 +142,13 @@ struct consul_call {
 
 /* Parses a request. On error, returns false and sets *refusal to the response that Consul would
  * send. */
-bool consul_call(const struct http_request *http, struct arena *arena, struct consul_call *out,
-                 struct http_answer *refusal) MUST_CHECK;
+bool consul_parse_request(const struct http_request *http, struct arena *arena,
+                          struct consul_call *out, struct http_answer *refusal) MUST_CHECK;
 
-/* Like consul_call, but parses only the method, the path and the common parameters. Even on error,
- * out->op is set if the path matches a route. */
-bool consul_read_target(const struct http_request *http, struct arena *arena,
-                        struct consul_call *out, struct http_answer *refusal) MUST_CHECK;
+/* Like consul_parse_request, but parses only the method, the path and the common parameters. Even
+ * on error, out->op is set if the path matches a route. */
+bool consul_parse_route_and_query(const struct http_request *http, struct arena *arena,
+                                  struct consul_call *out, struct http_answer *refusal) MUST_CHECK;
 
 /* ---- responses ---- */
 
@@ -181,10 +181,10 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
 /* Returns the X-Consul-Index for a client that sent the index `clients`. Adds the smallest multiple
  * of 10^12 to `index` that keeps the client's index from going backward. The result equals
  * `clients` if the data is unchanged. */
-uint64_t consul_index_for_client(uint64_t index, uint64_t clients);
+uint64_t consul_keep_index_monotonic(uint64_t index, uint64_t clients);
 /* True if the client has already seen newer data. `index` must come from
- * consul_index_for_client. */
-bool consul_index_is_behind(uint64_t index, uint64_t clients);
+ * consul_keep_index_monotonic. */
+bool consul_index_is_behind_client(uint64_t index, uint64_t clients);
 /* Writes the response to a read into body. *out points into body. */
 void consul_write_read_response(const struct consul_call *c, const struct consul_view *view,
                                 struct buf *body, struct arena *arena, struct http_answer *out);
@@ -201,8 +201,9 @@ void consul_build_kv_response(const struct consul_call *c, const struct coordina
 void consul_build_txn_response(const struct coordinate_plan *plan, int64_t revision,
                                struct arena *arena, struct http_answer *out);
 /* Builds a list of sessions. nodes[i] is the node name of sessions[i]. */
-void consul_sessions(const struct coordinate_session *sessions, const struct span *nodes, size_t n,
-                     struct arena *arena, struct http_answer *out);
+void consul_build_sessions_response(const struct coordinate_session *sessions,
+                                    const struct span *nodes, size_t n, struct arena *arena,
+                                    struct http_answer *out);
 void consul_json_response(struct span body,
                           struct http_answer *out); /* a 200 response with a JSON body */
 /* Encodes a user event. The same JSON is stored and returned to clients. */
@@ -220,7 +221,7 @@ struct span consul_encode_stored_query(struct span id, struct span definition, s
 void consul_write_query(const struct prepared_query *q, struct buf *out);
 
 /* Parses a Go duration, such as "1h30m", "1.5s" or "-2ms". Returns false if it is invalid. */
-bool consul_duration_read(struct span s, int64_t *ns) MUST_CHECK;
+bool consul_parse_duration(struct span s, int64_t *ns) MUST_CHECK;
 
 /* ---- responses that need no state ---- */
 
@@ -237,7 +238,7 @@ void consul_empty_response(struct http_answer *out); /* an empty 200 response */
 
 /* True for catalog/services without a filter. Its result changes only with the set of service names
  * and tags, whereas a filtered result can change with any instance or node. */
-bool consul_lists_all_services(const struct consul_call *c);
+bool consul_is_unfiltered_service_list(const struct consul_call *c);
 /* Returns the node name of an agent, even if the catalog does not have that agent. c may be
  * NULL. */
 struct span consul_node_name(const struct catalog *c, struct span agent, struct arena *arena);

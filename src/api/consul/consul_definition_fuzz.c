@@ -14,7 +14,7 @@ static void check_round_trip(const struct consul_definition *d, struct arena *ar
     CHECK(d->id.len && span_equal(copy.id, d->id) && span_equal(copy.token, d->token));
     buf_open(&b, arena->alloc);
     consul_write_definitions(&d, 1, &b);
-    if (consul_read_definitions(buf_all(&b), CONSUL_SAVED_FILE, SPAN_NONE, arena, &again))
+    if (consul_parse_definitions(buf_all(&b), CONSUL_SAVED_FILE, SPAN_NONE, arena, &again))
         CHECK(again.n == 1 && span_equal(again.items[0].id, d->id));
     buf_close(&b);
 }
@@ -30,7 +30,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     jsonr_use(&heap);
     arena_open(&arena, &heap);
     enum consul_source source = (enum consul_source)(data[0] % (CONSUL_CHECK_BODY + 1));
-    bool ok = consul_read_definitions(span_of(data + 1, size - 1), source, SPAN("t"), &arena, &all);
+    bool ok =
+        consul_parse_definitions(span_of(data + 1, size - 1), source, SPAN("t"), &arena, &all);
     CHECK(ok || (all.why.len && all.line));
     for (size_t i = 0; ok && i < all.n; i++)
         check_round_trip(&all.items[i], &arena);

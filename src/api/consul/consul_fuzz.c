@@ -44,9 +44,9 @@ static void check_call(const struct consul_call *c, struct arena *arena)
         return;
     CHECK(jdoc_read(span_text(element), arena, &doc, &fault) == ERR_OK);
     struct filter_run run;
-    filter_run_open(&run, arena->alloc);
-    (void)filter_matches(c->filter, doc, &run);
-    filter_run_close(&run);
+    consul_filter_state_init(&run, arena->alloc);
+    (void)consul_filter_matches(c->filter, doc, &run);
+    consul_filter_state_free(&run);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -67,7 +67,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const uint8_t *space = line.len ? memchr(line.data, ' ', line.len) : NULL;
     r.method = span_of(line.data, space ? (size_t)(space - line.data) : line.len);
     http_target(span_from(line, r.method.len + (space != NULL)), &r.path, &r.query);
-    if (consul_call(&r, &arena, &call, &refusal))
+    if (consul_parse_request(&r, &arena, &call, &refusal))
         check_call(&call, &arena);
     else
         CHECK(refusal.status >= 300 && refusal.status < 600 && refusal.body.len);

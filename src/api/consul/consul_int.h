@@ -28,38 +28,38 @@ struct reading {
     const struct jdoc *field; /* the field that could not be decoded, or NULL */
 };
 
-__attribute__((format(printf, 3, 4))) bool refuse(struct reading *r, int status, const char *format,
-                                                  ...);
+__attribute__((format(printf, 3, 4))) bool consul_reject(struct reading *r, int status,
+                                                         const char *format, ...);
 /* Accepts the same spellings as Go's strconv.ParseBool. */
 bool consul_parse_bool(struct span s, bool *out) MUST_CHECK;
 /* Parses an unsigned decimal integer. */
-bool read_whole(struct span s, uint64_t *out) MUST_CHECK;
+bool consul_parse_uint(struct span s, uint64_t *out) MUST_CHECK;
 
 /* ---- body.c: JSON bodies ---- */
 
-bool read_service(struct reading *r) MUST_CHECK;
+bool consul_parse_service(struct reading *r) MUST_CHECK;
 bool consul_decode_service(struct reading *r, const struct jdoc *doc) MUST_CHECK;
-bool read_check(struct reading *r) MUST_CHECK;
-bool consul_read_check_update(struct reading *r) MUST_CHECK;
+bool consul_parse_check(struct reading *r) MUST_CHECK;
+bool consul_decode_check_update(struct reading *r) MUST_CHECK;
 
 /* ---- keys.c, session.c, event.c ---- */
 
-bool read_kv(struct reading *r) MUST_CHECK;
-bool read_txn(struct reading *r) MUST_CHECK;
-bool read_session(struct reading *r) MUST_CHECK;
-bool read_session_id(struct reading *r) MUST_CHECK;
-bool read_session_node(struct reading *r) MUST_CHECK;
-bool read_event(struct reading *r) MUST_CHECK;
+bool consul_parse_kv(struct reading *r) MUST_CHECK;
+bool consul_parse_txn(struct reading *r) MUST_CHECK;
+bool consul_parse_session(struct reading *r) MUST_CHECK;
+bool consul_parse_session_id(struct reading *r) MUST_CHECK;
+bool consul_parse_session_node(struct reading *r) MUST_CHECK;
+bool consul_parse_event(struct reading *r) MUST_CHECK;
 
 /* ---- query.c ---- */
 
-bool read_query_definition(struct reading *r) MUST_CHECK;
-bool read_query_execute(struct reading *r) MUST_CHECK;
+bool consul_parse_query_definition(struct reading *r) MUST_CHECK;
+bool consul_parse_query_execute(struct reading *r) MUST_CHECK;
 
 /* ---- entry.c ---- */
 
-bool read_entry_register(struct reading *r) MUST_CHECK;
-bool read_entry_deregister(struct reading *r) MUST_CHECK;
+bool consul_parse_entry_register(struct reading *r) MUST_CHECK;
+bool consul_parse_entry_deregister(struct reading *r) MUST_CHECK;
 
 /* ---- fields.c ---- */
 

@@ -36,7 +36,8 @@ static int fits(const char *text, const char *refused)
     const char *why;
     struct jdoc *doc;
     struct jdoc_fault fault;
-    const struct filter *f = filter_compile(span_text(text), consul_entry_fields, &arena, &why);
+    const struct filter *f =
+        consul_filter_compile(span_text(text), consul_entry_fields, &arena, &why);
     if (!f && (!refused || strncmp(why, refused, strlen(refused)) != 0))
         printf("%s: %s\n", text, why);
     if (!f)
@@ -44,9 +45,9 @@ static int fits(const char *text, const char *refused)
     if (jdoc_read(span_text(entry), &arena, &doc, &fault) != ERR_OK)
         return -3;
     struct filter_run run;
-    filter_run_open(&run, &heap);
-    bool found = filter_matches(f, doc, &run);
-    filter_run_close(&run);
+    consul_filter_state_init(&run, &heap);
+    bool found = consul_filter_matches(f, doc, &run);
+    consul_filter_state_free(&run);
     return run.exhausted ? -4 : found;
 }
 
@@ -150,22 +151,22 @@ TEST(consul_filter_is_bounded)
     buf_open(&b, &heap);
     for (int i = 0; i <= FILTER_DEPTH_MAX; i++)
         buf_text(&b, "(");
-    EXPECT(!filter_compile(buf_all(&b), consul_entry_fields, &arena, &why));
+    EXPECT(!consul_filter_compile(buf_all(&b), consul_entry_fields, &arena, &why));
     EXPECT(strstr(why, "too deep"));
     buf_reset(&b);
     for (int i = 0; i < FILTER_MATCHES_MAX; i++)
         buf_text(&b, "Service.Port == 1 or ");
     buf_text(&b, "Service.Port == 1");
-    EXPECT(!filter_compile(buf_all(&b), consul_entry_fields, &arena, &why));
+    EXPECT(!consul_filter_compile(buf_all(&b), consul_entry_fields, &arena, &why));
     EXPECT(strstr(why, "too many conditions"));
-    EXPECT(filter_compile(span_from(buf_all(&b), 21), consul_entry_fields, &arena, &why));
+    EXPECT(consul_filter_compile(span_from(buf_all(&b), 21), consul_entry_fields, &arena, &why));
     while (b.len <= FILTER_BYTES_MAX)
         buf_text(&b, "        ");
-    EXPECT(!filter_compile(buf_all(&b), consul_entry_fields, &arena, &why));
+    EXPECT(!consul_filter_compile(buf_all(&b), consul_entry_fields, &arena, &why));
     EXPECT(strstr(why, "too long"));
     buf_reset(&b);
     buf_text(&b, "Service.Service matches `((abc){999}){999}`");
-    EXPECT(!filter_compile(buf_all(&b), consul_entry_fields, &arena, &why));
+    EXPECT(!consul_filter_compile(buf_all(&b), consul_entry_fields, &arena, &why));
     EXPECT(strstr(why, "Failed to compile"));
     buf_close(&b);
     EXPECT(teardown());
@@ -183,7 +184,7 @@ static bool parse_request(const char *line, const char *body)
     const char *space = strchr(line, ' ');
     r.method = span_of(line, (size_t)(space - line));
     http_target(span_text(space + 1), &r.path, &r.query);
-    return consul_call(&r, &arena, &call, &refusal);
+    return consul_parse_request(&r, &arena, &call, &refusal);
 }
 
 TEST(consul_call_reads_a_registration)
@@ -330,7 +331,7 @@ TEST(consul_durations_are_gos)
     static const char *const bad[] = { "", "10", "s", "1x", "1s ", "1.s.", "3000000h", "-" };
     int64_t ns;
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
-        EXPECT(consul_duration_read(span_text(rows[i].text), &ns) && ns == rows[i].ns);
+        EXPECT(consul_parse_duration(span_text(rows[i].text), &ns) && ns == rows[i].ns);
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++)
-        EXPECT(!consul_duration_read(span_text(bad[i]), &ns));
+        EXPECT(!consul_parse_duration(span_text(bad[i]), &ns));
 }

@@ -4,28 +4,29 @@
 
 enum { NS_PER_MS = 1000000 };
 
-bool consul_type_error(struct reading *r, const struct jdoc *v, const char *name, const char *type)
+bool consul_reject_wrong_type(struct reading *r, const struct jdoc *v, const char *name,
+                              const char *type)
 {
     static const char *const types[] = {
         [JDOC_NULL] = "null",     [JDOC_BOOL] = "bool",   [JDOC_NUMBER] = "number",
         [JDOC_STRING] = "string", [JDOC_ARRAY] = "array", [JDOC_OBJECT] = "object"
     };
-    return refuse(r, 400,
-                  "Request decode failed: json: cannot unmarshal %s into field %s of type %s",
-                  types[v->type], name, type);
+    return consul_reject(
+        r, 400, "Request decode failed: json: cannot unmarshal %s into field %s of type %s",
+        types[v->type], name, type);
 }
 
 /* ---- values ---- */
 
-bool take_whole(struct reading *r, const struct jdoc *v, const char *name, int64_t *out)
+bool consul_decode_int(struct reading *r, const struct jdoc *v, const char *name, int64_t *out)
 {
     if (v->type != JDOC_NUMBER)
-        return consul_type_error(r, v, name, "int");
+        return consul_reject_wrong_type(r, v, name, "int");
     struct jdoc_decimal d = jdoc_decimal(v->text);
     bool negative = d.negative;
     d.negative = false;
     if (!jdoc_decimal_whole(d) || !jdoc_decimal_count(d, out))
-        return consul_type_error(r, v, name, "int");
+        return consul_reject_wrong_type(r, v, name, "int");
     *out = negative ? -*out : *out;
     return true;
 }
@@ -37,10 +38,10 @@ static bool read_duration(struct reading *r, const struct jdoc *v, const char *n
         *ms = 0;
         return true;
     }
-    if (v->type == JDOC_STRING && !consul_duration_read(v->text, &ns))
-        return refuse(r, 400, "Request decode failed: time: invalid duration \"%.*s\"",
-                      SPAN_ARG(v->text));
-    if (v->type != JDOC_STRING && !take_whole(r, v, name, &ns))
+    if (v->type == JDOC_STRING && !consul_parse_duration(v->text, &ns))
+        return consul_reject(r, 400, "Request decode failed: time: invalid duration \"%.*s\"",
+                             SPAN_ARG(v->text));
+    if (v->type != JDOC_STRING && !consul_decode_int(r, v, name, &ns))
         return false;
     *ms = ns / NS_PER_MS + (ns % NS_PER_MS > 0);
     return true;
@@ -50,12 +51,12 @@ static bool read_texts(struct reading *r, const struct jdoc *v, const char *name
 {
     struct span *list = NULL;
     if (v->type != JDOC_ARRAY)
-        return consul_type_error(r, v, name, "[]string");
+        return consul_reject_wrong_type(r, v, name, "[]string");
     if (v->n)
         list = ARENA_ARRAY(r->arena, struct span, v->n);
     for (uint32_t i = 0; i < v->n; i++) {
         if (v->items[i].type != JDOC_STRING)
-            return consul_type_error(r, &v->items[i], name, "string");
+            return consul_reject_wrong_type(r, &v->items[i], name, "string");
         list[i] = v->items[i].text;
     }
     *out = (struct texts){ list, v->n, true };
@@ -66,11 +67,11 @@ bool consul_decode_pairs(struct reading *r, const struct jdoc *v, const char *na
                          const struct catalog_pair **out, size_t *n)
 {
     if (v->type != JDOC_OBJECT)
-        return consul_type_error(r, v, name, "map[string]string");
+        return consul_reject_wrong_type(r, v, name, "map[string]string");
     struct catalog_pair *pairs = ARENA_ARRAY(r->arena, struct catalog_pair, v->n + 1);
     for (uint32_t i = 0; i < v->n; i++) {
         if (v->items[i].type != JDOC_STRING)
-            return consul_type_error(r, &v->items[i], name, "string");
+            return consul_reject_wrong_type(r, &v->items[i], name, "string");
         pairs[i] = (struct catalog_pair){ v->items[i].name, v->items[i].text };
     }
     *out = pairs;
@@ -103,10 +104,11 @@ bool consul_check_body_token(struct reading *r, const struct jdoc *v, void *into
     (void)into;
     if (r->for_agent || v->type != JDOC_STRING || !v->text.len || is_request_token(r, v->text))
         return true;
-    return refuse(r, 400, "Invalid Token: it is not the request's; send it in X-Consul-Token");
+    return consul_reject(r, 400,
+                         "Invalid Token: it is not the request's; send it in X-Consul-Token");
 }
 
-bool is_empty(const struct jdoc *v)
+bool consul_is_zero_value(const struct jdoc *v)
 {
     if (v->type == JDOC_BOOL)
         return !v->truth;
@@ -115,7 +117,7 @@ bool is_empty(const struct jdoc *v)
     if (v->type == JDOC_STRING)
         return !v->text.len || span_is(v->text, "default");
     for (uint32_t i = 0; i < v->n; i++)
-        if (!is_empty(&v->items[i]))
+        if (!consul_is_zero_value(&v->items[i]))
             return false;
     return true;
 }
@@ -128,14 +130,14 @@ static bool read_field(struct reading *r, const struct member *m, const struct j
     switch (m->shape) {
     case SHAPE_TEXT:
         if (v->type != JDOC_STRING)
-            return consul_type_error(r, v, m->name, "string");
+            return consul_reject_wrong_type(r, v, m->name, "string");
         *(struct span *)at = v->text;
         return true;
     case SHAPE_INTEGER:
-        return take_whole(r, v, m->name, at);
+        return consul_decode_int(r, v, m->name, at);
     case SHAPE_BOOLEAN:
         if (v->type != JDOC_BOOL)
-            return consul_type_error(r, v, m->name, "bool");
+            return consul_reject_wrong_type(r, v, m->name, "bool");
         *(bool *)at = v->truth;
         return true;
     case SHAPE_TEXTS:
@@ -143,20 +145,21 @@ static bool read_field(struct reading *r, const struct member *m, const struct j
     case SHAPE_DURATION:
         return read_duration(r, v, m->name, at);
     case SHAPE_UINT64:
-        return (v->type == JDOC_NUMBER && read_whole(v->text, at)) ||
-               consul_type_error(r, v, m->name, "uint64");
+        return (v->type == JDOC_NUMBER && consul_parse_uint(v->text, at)) ||
+               consul_reject_wrong_type(r, v, m->name, "uint64");
     case SHAPE_ARRAY:
     case SHAPE_JSON:
         if (m->shape == SHAPE_ARRAY && v->type != JDOC_ARRAY)
-            return consul_type_error(r, v, m->name, "array");
+            return consul_reject_wrong_type(r, v, m->name, "array");
         *(const struct jdoc **)at = v;
         return true;
     case SHAPE_TARGET:
-        if (!is_empty(v))
+        if (!consul_is_zero_value(v))
             *(const char **)at = m->name;
         return true;
     case SHAPE_EMPTY:
-        return is_empty(v) || refuse(r, 400, "Invalid %s: it is not offered here", m->name);
+        return consul_is_zero_value(v) ||
+               consul_reject(r, 400, "Invalid %s: it is not offered here", m->name);
     case SHAPE_IGNORED:
         return true;
     case SHAPE_CUSTOM:
@@ -165,7 +168,7 @@ static bool read_field(struct reading *r, const struct member *m, const struct j
     return m->take(r, v, into);
 }
 
-bool consul_name_matches(struct span given, const char *name)
+bool consul_field_name_matches(struct span given, const char *name)
 {
     size_t i = 0;
     for (; *name; name++, i++) {
@@ -181,16 +184,16 @@ bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *n
                           const struct member *members, void *into)
 {
     if (v->type != JDOC_OBJECT)
-        return consul_type_error(r, v, name, "object");
+        return consul_reject_wrong_type(r, v, name, "object");
     for (uint32_t i = 0; i < v->n; i++) {
         const struct jdoc *item = &v->items[i];
         const struct member *m = members;
         r->field = item;
-        while (m->name && !consul_name_matches(item->name, m->name))
+        while (m->name && !consul_field_name_matches(item->name, m->name))
             m++;
         if (!m->name)
-            return refuse(r, 400, "Request decode failed: json: unknown field \"%.*s\"",
-                          SPAN_ARG(item->name));
+            return consul_reject(r, 400, "Request decode failed: json: unknown field \"%.*s\"",
+                                 SPAN_ARG(item->name));
         if (!read_field(r, m, item, into))
             return false;
     }
@@ -198,7 +201,7 @@ bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *n
     return true;
 }
 
-bool read_body(struct reading *r, const struct jdoc **out)
+bool consul_parse_json_body(struct reading *r, const struct jdoc **out)
 {
     struct jdoc_fault fault;
     struct jdoc *doc;
@@ -207,12 +210,13 @@ bool read_body(struct reading *r, const struct jdoc **out)
     if (span_starts(body, SPAN("\xef\xbb\xbf")))
         body = span_from(body, 3);
     if (!http_trim(body).len)
-        return refuse(r, 400, "Request decode failed: EOF");
+        return consul_reject(r, 400, "Request decode failed: EOF");
     enum err e = jdoc_read(body, r->arena, &doc, &fault);
     if (e == ERR_BODY_NOT_JSON)
-        return refuse(r, 400, "Request decode failed: %s at byte %zu", fault.why, fault.place);
+        return consul_reject(r, 400, "Request decode failed: %s at byte %zu", fault.why,
+                             fault.place);
     if (e != ERR_OK)
-        return refuse(r, 413, "Request decode failed: %s", err_text(e));
+        return consul_reject(r, 413, "Request decode failed: %s", err_text(e));
     *out = doc;
     return true;
 }

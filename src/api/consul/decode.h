@@ -40,19 +40,21 @@ struct member {
 bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *name,
                           const struct member *members, void *into) MUST_CHECK;
 /* Compares a field name, ignoring case and underscores. */
-bool consul_name_matches(struct span given, const char *name);
+bool consul_field_name_matches(struct span given, const char *name);
 /* Reads a signed integer. */
-bool take_whole(struct reading *r, const struct jdoc *v, const char *name, int64_t *out) MUST_CHECK;
+bool consul_decode_int(struct reading *r, const struct jdoc *v, const char *name,
+                       int64_t *out) MUST_CHECK;
 /* Reads an object whose values are strings. */
 bool consul_decode_pairs(struct reading *r, const struct jdoc *v, const char *name,
                          const struct catalog_pair **out, size_t *n) MUST_CHECK;
 /* Checks the field "Token", which takes effect only in an agent's definition files. Over HTTP only
  * the request's own token is used, so a different token in the body is rejected. */
 bool consul_check_body_token(struct reading *r, const struct jdoc *v, void *into);
-bool consul_type_error(struct reading *r, const struct jdoc *v, const char *name, const char *type);
+bool consul_reject_wrong_type(struct reading *r, const struct jdoc *v, const char *name,
+                              const char *type);
 /* True for null, false, 0, "" and "default", and for arrays and objects that hold only such
  * values. */
-bool is_empty(const struct jdoc *v);
+bool consul_is_zero_value(const struct jdoc *v);
 /* Session IDs are stored in lower case, and accepted in either case. */
-struct span consul_fold_session_id(struct span id, struct arena *arena);
-bool read_body(struct reading *r, const struct jdoc **out) MUST_CHECK;
+struct span consul_lowercase_session_id(struct span id, struct arena *arena);
+bool consul_parse_json_body(struct reading *r, const struct jdoc **out) MUST_CHECK;

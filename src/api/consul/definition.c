@@ -34,7 +34,8 @@ static void open_source(struct source *s, struct arena *arena)
 
 static bool is_named(const struct jdoc *v, const char *one, const char *other)
 {
-    return consul_name_matches(v->name, one) || (other && consul_name_matches(v->name, other));
+    return consul_field_name_matches(v->name, one) ||
+           (other && consul_field_name_matches(v->name, other));
 }
 
 /* Returns the value of the string field that has either of the two names. If several fields match,
@@ -48,7 +49,7 @@ static struct span text_of(const struct jdoc *object, const char *one, const cha
     return text;
 }
 
-bool consul_is_token(struct span text)
+bool consul_is_valid_token_text(struct span text)
 {
     for (size_t i = 0; i < text.len; i++)
         if (text.data[i] <= ' ' || text.data[i] >= 127)
@@ -61,24 +62,25 @@ bool consul_is_token(struct span text)
 static bool decode_check(struct reading *r, const struct jdoc *v, struct consul_definition *out)
 {
     struct parsed_check c;
-    if (!consul_read_check_fields(r, v, &c))
+    if (!consul_decode_check_fields(r, v, &c))
         return false;
     if (!c.name.len)
-        return refuse(r, 400, "Missing check name");
-    if (!good_status(c.status))
-        return refuse(r, 400, "Bad check status");
+        return consul_reject(r, 400, "Missing check name");
+    if (!consul_is_valid_status(c.status))
+        return consul_reject(r, 400, "Bad check status");
     if (c.id.len > CATALOG_ID_MAX)
-        return refuse(r, 400, "Invalid check: an ID has at most %d bytes", CATALOG_ID_MAX);
+        return consul_reject(r, 400, "Invalid check: an ID has at most %d bytes", CATALOG_ID_MAX);
     if (span_is(c.id, CONSUL_HOST_CHECK) || span_is(c.id, "_node_maintenance") ||
         span_starts(c.id, SPAN("_service_maintenance:")))
-        return refuse(r, 400, "Invalid check: the ID \"%.*s\" is reserved", SPAN_ARG(c.id));
+        return consul_reject(r, 400, "Invalid check: the ID \"%.*s\" is reserved", SPAN_ARG(c.id));
     if (c.ttl_ms < 0 || c.interval_ms < 0 || c.timeout_ms < 0 || c.hide_after_ms < 0)
-        return refuse(r, 400, "Invalid check: a time of a check is negative");
+        return consul_reject(r, 400, "Invalid check: a time of a check is negative");
     if (c.args.n && (!c.script.len || !span_equal(c.script, c.args.items[0])))
-        return refuse(r, 400, "Invalid check: Args must name a program, and excludes Script");
+        return consul_reject(r, 400,
+                             "Invalid check: Args must name a program, and excludes Script");
     if (!consul_validate_check(r, &c))
         return false;
-    out->check = check_taken(&c);
+    out->check = consul_check_to_catalog(&c);
     out->id = c.id;
     out->service_id = c.service_id;
     out->args = c.args.items;
@@ -89,8 +91,8 @@ static bool decode_check(struct reading *r, const struct jdoc *v, struct consul_
 static bool decode(struct reading *r, const struct jdoc *v, struct consul_definition *out)
 {
     out->token = text_of(v, "Token", NULL);
-    if (!consul_is_token(out->token))
-        return refuse(r, 400, "Invalid Token: it must be printable ASCII without spaces");
+    if (!consul_is_valid_token_text(out->token))
+        return consul_reject(r, 400, "Invalid Token: it must be printable ASCII without spaces");
     if (out->kind == CONSUL_IS_CHECK)
         return decode_check(r, v, out);
     if (out->kind == CONSUL_IS_MAINTENANCE) {
@@ -120,8 +122,8 @@ void consul_copy_definition(const struct consul_definition *d, struct arena *are
     CHECK(decode(&s.r, v, out));
 }
 
-void consul_define_maintenance(struct span service_id, struct span reason, struct span token,
-                               struct arena *arena, struct consul_definition *out)
+void consul_build_maintenance_entry(struct span service_id, struct span reason, struct span token,
+                                    struct arena *arena, struct consul_definition *out)
 {
     struct buf b;
     struct jsonw w;
@@ -208,8 +210,8 @@ static bool add(struct source *s, enum consul_definition_kind kind, const struct
                                               .text = extras[i].value };
     }
     if (out->n == CONSUL_DEFINITIONS_MAX)
-        return refuse(&s->r, 400, "a host has at most %d services and checks",
-                      CONSUL_DEFINITIONS_MAX);
+        return consul_reject(&s->r, 400, "a host has at most %d services and checks",
+                             CONSUL_DEFINITIONS_MAX);
     if (out->n == out->cap) {
         const struct consul_definition *old = out->items;
         out->cap = 2 * out->cap + 4;
@@ -229,7 +231,7 @@ static bool add(struct source *s, enum consul_definition_kind kind, const struct
 static bool begin_definition(struct source *s, const struct jdoc *v, const char *name)
 {
     s->place = v->mark ? v->mark : s->place;
-    return v->type == JDOC_OBJECT || consul_type_error(&s->r, v, name, "object");
+    return v->type == JDOC_OBJECT || consul_reject_wrong_type(&s->r, v, name, "object");
 }
 
 static struct span first_set(struct span one, struct span other)
@@ -291,7 +293,8 @@ static size_t collect_checks(const struct source *s, const struct jdoc *service,
             if (!is_named(field, single ? "Check" : "Checks", NULL))
                 continue;
             for (uint32_t k = 0; k < count_of(field) && n < max; k++)
-                if (!is_empty(item_of(field, k)) || (!single && field->type == JDOC_ARRAY))
+                if (!consul_is_zero_value(item_of(field, k)) ||
+                    (!single && field->type == JDOC_ARRAY))
                     out[n++] = item_of(field, k);
         }
     return n;
@@ -306,8 +309,8 @@ static bool add_service(struct source *s, const struct jdoc *v)
     struct consul_definition service = s->out->items[s->out->n - 1];
     size_t n = collect_checks(s, v, checks, CATALOG_CHECKS_MAX + 1);
     if (n > CATALOG_CHECKS_MAX)
-        return refuse(&s->r, 400, "Invalid check: a service has at most %d checks",
-                      CATALOG_CHECKS_MAX);
+        return consul_reject(&s->r, 400, "Invalid check: a service has at most %d checks",
+                             CATALOG_CHECKS_MAX);
     for (size_t i = 0; i < n; i++)
         if (!add_check(
                 s, checks[i], &service,
@@ -325,10 +328,11 @@ static bool add_setting(struct source *s, const struct jdoc *field)
     s->place = field->mark;
     if (!services && !checks &&
         !(s->kind == CONSUL_SAVED_FILE && is_named(field, "maintenance", NULL)))
-        return refuse(&s->r, 400,
-                      "\"%.*s\" is not supported: the files may have only service, services, "
-                      "check and checks, and the agent's settings are options",
-                      SPAN_ARG(field->name));
+        return consul_reject(
+            &s->r, 400,
+            "\"%.*s\" is not supported: the files may have only service, services, "
+            "check and checks, and the agent's settings are options",
+            SPAN_ARG(field->name));
     for (uint32_t i = 0; ok && i < count_of(field); i++) {
         const struct jdoc *v = item_of(field, i);
         ok = services ? add_service(s, v)
@@ -357,11 +361,11 @@ static void mark_json(struct jdoc *v, struct span text)
 static void mark_hcl(struct jdoc *v, const json_t *same, const json_t *places, struct arena *arena)
 {
     if (!v->mark)
-        v->mark = (uint32_t)hcl_find_place(places, same, "");
+        v->mark = (uint32_t)hcl_find_source_offset(places, same, "");
     for (uint32_t i = 0; i < v->n; i++) {
         const char *name = arena_text(arena, v->items[i].name);
         bool named = v->type == JDOC_OBJECT;
-        v->items[i].mark = named ? (uint32_t)hcl_find_place(places, same, name) : 0;
+        v->items[i].mark = named ? (uint32_t)hcl_find_source_offset(places, same, name) : 0;
         mark_hcl(&v->items[i], named ? json_object_get(same, name) : json_array_get(same, i),
                  places, arena);
     }
@@ -386,13 +390,14 @@ static bool parse_json(struct source *s, struct span text, struct jdoc **out)
     if (jdoc_read(text, s->r.arena, out, &fault) == ERR_OK)
         return true;
     s->place = text.data == s->text.data ? fault.place : 0;
-    return refuse(&s->r, 400, "Request decode failed: %s", fault.why);
+    return consul_reject(&s->r, 400, "Request decode failed: %s", fault.why);
 }
 
 static bool parse_hcl(struct source *s, struct jdoc **out)
 {
     char why[HCL_WHY_MAX];
-    json_t *places = json_object(), *root = hcl_parse_with_places(s->text, places, s->r.arena, why);
+    json_t *places = json_object(),
+           *root = hcl_parse_with_source_offsets(s->text, places, s->r.arena, why);
     struct buf b;
     int skip = 0;
     bool ok = root != NULL;
@@ -406,7 +411,7 @@ static bool parse_hcl(struct source *s, struct jdoc **out)
             skip = 5 + (int)number_digits(span_text(why + 5), &line);
         skip = skip && strncmp(why + skip, ": ", 2) == 0 ? skip + 2 : 0;
         s->out->line = (size_t)line;
-        refuse(&s->r, 400, "%s", why + skip);
+        consul_reject(&s->r, 400, "%s", why + skip);
     }
     if (ok)
         mark_hcl(*out, root, places, s->r.arena);
@@ -437,7 +442,7 @@ static bool read_source(struct source *s)
     if (s->kind != CONSUL_HCL_FILE)
         mark_json(root, s->text);
     if (root->type != JDOC_OBJECT)
-        return refuse(&s->r, 400, "the file must be an object such as {\"service\": {...}}");
+        return consul_reject(&s->r, 400, "the file must be an object such as {\"service\": {...}}");
     unwrap_blocks(root);
     for (uint32_t i = 0; i < root->n; i++)
         if (!add_setting(s, &root->items[i]))
@@ -450,8 +455,8 @@ static struct span without_prefix(struct span text, struct span prefix)
     return span_from(text, span_starts(text, prefix) ? prefix.len : 0);
 }
 
-bool consul_read_definitions(struct span text, enum consul_source source, struct span token,
-                             struct arena *arena, struct consul_definitions *out)
+bool consul_parse_definitions(struct span text, enum consul_source source, struct span token,
+                              struct arena *arena, struct consul_definitions *out)
 {
     struct source s;
     open_source(&s, arena);

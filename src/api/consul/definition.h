@@ -48,16 +48,16 @@ enum consul_source {
 
 /* Parses service and check definitions. Those in a request body get `token`; those in files specify
  * their own tokens. */
-bool consul_read_definitions(struct span text, enum consul_source source, struct span token,
-                             struct arena *arena, struct consul_definitions *out) MUST_CHECK;
+bool consul_parse_definitions(struct span text, enum consul_source source, struct span token,
+                              struct arena *arena, struct consul_definitions *out) MUST_CHECK;
 void consul_copy_definition(const struct consul_definition *d, struct arena *arena,
                             struct consul_definition *out);
-void consul_define_maintenance(struct span service_id, struct span reason, struct span token,
-                               struct arena *arena, struct consul_definition *out);
+void consul_build_maintenance_entry(struct span service_id, struct span reason, struct span token,
+                                    struct arena *arena, struct consul_definition *out);
 void consul_write_definitions(const struct consul_definition *const *list, size_t n,
                               struct buf *out);
 /* True if the text can be sent in a header as it is. */
-bool consul_is_token(struct span text);
+bool consul_is_valid_token_text(struct span text);
 
 /* `confman agent` registers each check at a member as a TTL check with this TTL, labeled with the
  * check's real type. */
@@ -89,8 +89,9 @@ struct consul_host {
     size_t n;
 };
 
-/* True for the reads that consul_write_host_response answers. */
-bool consul_is_host_read(const struct consul_call *c);
+/* True for the reads that consul_write_agent_local_response answers. */
+bool consul_is_agent_local_read(const struct consul_call *c);
 /* Writes the response into body. *out points into body. */
-void consul_write_host_response(const struct consul_call *c, const struct consul_host *host,
-                                struct buf *body, struct arena *arena, struct http_answer *out);
+void consul_write_agent_local_response(const struct consul_call *c, const struct consul_host *host,
+                                       struct buf *body, struct arena *arena,
+                                       struct http_answer *out);

@@ -28,14 +28,14 @@ static void grant_steps(struct telling *t, size_t stored)
     t->run.steps_left += (int64_t)(STEPS_PER_ELEMENT + STEPS_PER_STORED_BYTE * stored);
 }
 
-bool element_within_budget(struct telling *t)
+bool consul_response_within_budget(struct telling *t)
 {
     if (t->err == ERR_OK && t->view->charge)
         t->err = t->view->charge(t->view->context, t->w.out->len);
     return t->err == ERR_OK && !t->run.exhausted;
 }
 
-bool element_may_read_service(const struct telling *t, struct span service)
+bool consul_may_read_service(const struct telling *t, struct span service)
 {
     const struct consul_view *v = t->view;
     return !v->may_read || v->may_read(v->context, t->call->name_space, service);
@@ -53,16 +53,16 @@ static const struct catalog_record *node_record(struct telling *t, const struct 
      * left out, or the repeated reads would inflate the budget. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
-    (void)filter_charge_budget(&t->run, stored);
+    (void)consul_filter_charge_budget(&t->run, stored);
     arena_reset(&t->node_arena);
-    catalog_agent_read(a, &t->node_arena, &t->node_record);
+    catalog_read_agent_record(a, &t->node_arena, &t->node_record);
     t->node = a;
     return &t->node_record;
 }
 
 /* Without a registered ID, writes the first half of the address's SHA-256, formatted as a UUID. */
-void element_write_node_id(struct telling *t, const char *name, const struct catalog_agent *a,
-                           struct span address)
+void consul_write_node_id(struct telling *t, const char *name, const struct catalog_agent *a,
+                          struct span address)
 {
     uint8_t hash[EVP_MAX_MD_SIZE];
     char id[UUID_TEXT];
@@ -115,30 +115,30 @@ static void write_node_addresses(struct telling *t, const struct catalog_agent *
     jsonw_object_end(&t->w);
 }
 
-void element_write_empty_object(struct telling *t, const char *name)
+void consul_write_empty_object(struct telling *t, const char *name)
 {
     jsonw_put_object(&t->w, name);
     jsonw_object_end(&t->w);
 }
 
-void element_write_indexes(struct telling *t, int64_t create, int64_t modify)
+void consul_write_indexes(struct telling *t, int64_t create, int64_t modify)
 {
     jsonw_put_number(&t->w, "CreateIndex", create);
     jsonw_put_number(&t->w, "ModifyIndex", modify);
 }
 
-void element_write_node_fields(struct telling *t, const struct catalog_agent *a, const char *meta)
+void consul_write_node_fields(struct telling *t, const struct catalog_agent *a, const char *meta)
 {
     struct catalog_record r = *node_record(t, a);
-    element_write_node_id(t, "ID", a, a->text);
+    consul_write_node_id(t, "ID", a, a->text);
     write_node_name(t, a);
     jsonw_put_text(&t->w, "Address", r.address);
     jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     write_node_addresses(t, a, &r);
-    element_write_meta(t, meta, &r);
+    consul_write_meta(t, meta, &r);
 }
 
-bool element_node_meta_matches(struct telling *t, const struct catalog_agent *a)
+bool consul_node_meta_matches(struct telling *t, const struct catalog_agent *a)
 {
     size_t found = 0;
     if (!t->call->n_node_meta)
@@ -151,21 +151,21 @@ bool element_node_meta_matches(struct telling *t, const struct catalog_agent *a)
     return found == t->call->n_node_meta;
 }
 
-void element_write_node(struct telling *t, const struct catalog_agent *a)
+void consul_write_node(struct telling *t, const struct catalog_agent *a)
 {
     jsonw_object(&t->w);
-    element_write_node_fields(t, a, "Meta");
+    consul_write_node_fields(t, a, "Meta");
     if (a->itself)
-        element_write_indexes(t, catalog_create_revision(a->itself),
-                              catalog_mod_revision(a->itself));
+        consul_write_indexes(t, catalog_instance_create_revision(a->itself),
+                             catalog_instance_mod_revision(a->itself));
     else
-        element_write_indexes(t, 1, 1);
+        consul_write_indexes(t, 1, 1);
     jsonw_object_end(&t->w);
 }
 
 /* ---- filtering elements ---- */
 
-struct mark element_begin(const struct telling *t)
+struct mark consul_begin_list_item(const struct telling *t)
 {
     return (struct mark){ t->w.out->len, t->w.comma };
 }
@@ -176,7 +176,7 @@ static bool passes_filter(struct telling *t, struct span element, bool named)
     struct jdoc *doc;
     struct buf b;
     grant_steps(t, 0);
-    if (!filter_charge_budget(&t->run, element.len))
+    if (!consul_filter_charge_budget(&t->run, element.len))
         return false;
     buf_open(&b, t->parse.alloc);
     buf_text(&b, named ? "{" : "");
@@ -185,14 +185,14 @@ static bool passes_filter(struct telling *t, struct span element, bool named)
     arena_reset(&t->parse);
     enum err e = jdoc_read(buf_all(&b), &t->parse, &doc, &fault);
     t->run.exhausted = e == ERR_BODY_TOO_LARGE;
-    bool out =
-        e == ERR_OK && filter_matches(t->call->filter, named ? &doc->items[0] : doc, &t->run);
+    bool out = e == ERR_OK &&
+               consul_filter_matches(t->call->filter, named ? &doc->items[0] : doc, &t->run);
     buf_close(&b);
     return out;
 }
 
 /* The output since the mark is one array element or, if named is set, one field of an object. */
-bool element_end(struct telling *t, struct mark mark, bool named)
+bool consul_end_and_filter_item(struct telling *t, struct mark mark, bool named)
 {
     if (!t->call->filter ||
         passes_filter(t, span_from(buf_all(t->w.out), mark.at + mark.comma), named))
@@ -209,11 +209,11 @@ static void describe(const struct catalog_instance *i, struct shown *out)
     *out = (struct shown){ .instance = i,
                            .id = catalog_instance_id(i),
                            .agent = i->agent,
-                           .created = catalog_create_revision(i),
-                           .modified = catalog_mod_revision(i) };
+                           .created = catalog_instance_create_revision(i),
+                           .modified = catalog_instance_mod_revision(i) };
 }
 
-void show(struct telling *t, const struct catalog_instance *i, struct shown *out)
+void consul_load_instance(struct telling *t, const struct catalog_instance *i, struct shown *out)
 {
     grant_steps(t, stored_bytes(i));
     describe(i, out);
@@ -221,7 +221,7 @@ void show(struct telling *t, const struct catalog_instance *i, struct shown *out
     catalog_read_instance(i, &t->record, &out->record);
 }
 
-void element_write_meta(struct telling *t, const char *name, const struct catalog_record *r)
+void consul_write_meta(struct telling *t, const char *name, const struct catalog_record *r)
 {
     jsonw_put_object(&t->w, name);
     for (size_t i = 0; i < r->n_meta; i++) {
@@ -243,13 +243,13 @@ static void write_tagged_address(struct telling *t, struct span name, struct spa
 
 /* Consul adds "lan_ipv4" and "wan_ipv4" (or their IPv6 forms) to an instance that was registered
  * with an IP address. It omits the field if it is empty. */
-void element_write_tagged_addresses(struct telling *t, const char *name,
-                                    const struct catalog_record *r)
+void consul_write_tagged_addresses(struct telling *t, const char *name,
+                                   const struct catalog_record *r)
 {
     static const char *const added[][2] = { { "lan_ipv4", "wan_ipv4" },
                                             { "lan_ipv6", "wan_ipv6" } };
     struct catalog_address a;
-    bool known = catalog_address_read(r->address, &a);
+    bool known = catalog_parse_address(r->address, &a);
     if (!known && !r->n_tagged)
         return;
     jsonw_put_object(&t->w, name);
@@ -263,7 +263,7 @@ void element_write_tagged_addresses(struct telling *t, const char *name,
     jsonw_object_end(&t->w);
 }
 
-void element_write_weights(struct telling *t, const char *name, const struct catalog_record *r)
+void consul_write_weights(struct telling *t, const char *name, const struct catalog_record *r)
 {
     jsonw_put_object(&t->w, name);
     jsonw_put_number(&t->w, "Passing", r->passing);
@@ -273,38 +273,38 @@ void element_write_weights(struct telling *t, const char *name, const struct cat
 
 /* Writes the empty Proxy and Connect fields that Consul returns for an instance outside its service
  * mesh. */
-void element_write_no_mesh(struct telling *t, const char *proxy, const char *connect)
+void consul_write_empty_mesh_fields(struct telling *t, const char *proxy, const char *connect)
 {
     jsonw_put_raw(&t->w, proxy, SPAN("{\"MeshGateway\":{},\"Expose\":{}}"));
-    element_write_empty_object(t, connect);
+    consul_write_empty_object(t, connect);
 }
 
 /* Writes the fields of AgentService in Consul's api package. */
-void element_write_service_fields(struct telling *t, const struct shown *s, bool registered)
+void consul_write_instance_fields(struct telling *t, const struct shown *s, bool registered)
 {
     const struct catalog_record *r = &s->record;
     jsonw_put_text_if_set(&t->w, "Kind", r->kind);
     jsonw_put_text(&t->w, "ID", s->id);
     jsonw_put_text(&t->w, "Service", r->name);
     jsonw_put_texts(&t->w, "Tags", r->tags, r->n_tags);
-    element_write_meta(t, "Meta", r);
+    consul_write_meta(t, "Meta", r);
     jsonw_put_number(&t->w, "Port", r->port);
     jsonw_put_text(&t->w, "Address", r->address.len || registered ? r->address : s->agent->text);
-    element_write_tagged_addresses(t, "TaggedAddresses", r);
-    element_write_weights(t, "Weights", r);
+    consul_write_tagged_addresses(t, "TaggedAddresses", r);
+    consul_write_weights(t, "Weights", r);
     jsonw_put_bool(&t->w, "EnableTagOverride", r->tag_override);
     if (registered) {
         jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     } else {
-        element_write_no_mesh(t, "Proxy", "Connect");
-        element_write_indexes(t, s->created, s->modified);
+        consul_write_empty_mesh_fields(t, "Proxy", "Connect");
+        consul_write_indexes(t, s->created, s->modified);
     }
 }
 
-void element_write_service(struct telling *t, const struct shown *s, bool registered)
+void consul_write_service(struct telling *t, const struct shown *s, bool registered)
 {
     jsonw_object(&t->w);
-    element_write_service_fields(t, s, registered);
+    consul_write_instance_fields(t, s, registered);
     jsonw_object_end(&t->w);
 }
 
@@ -333,24 +333,24 @@ static void write_check_object(struct telling *t, const struct shown *s,
     /* As in Consul, readers see a check's full definition only if it was registered through
      * catalog/register, not by an agent. */
     consul_write_check_definition(&t->w, c->definition, s->agent->named, &t->own);
-    element_write_indexes(t, s->created, c->modified);
+    consul_write_indexes(t, s->created, c->modified);
     jsonw_object_end(&t->w);
 }
 
-void element_write_check(struct telling *t, const struct shown *s, const struct check_fields *c)
+void consul_write_check(struct telling *t, const struct shown *s, const struct check_fields *c)
 {
     if (t->state.len && !span_equal(t->state, status_text(c->status)))
         return;
-    struct mark mark = element_begin(t);
+    struct mark mark = consul_begin_list_item(t);
     if (t->named)
         jsonw_key(&t->w, c->id);
     write_check_object(t, s, c);
     if (t->filters)
-        (void)element_end(t, mark, t->named);
+        (void)consul_end_and_filter_item(t, mark, t->named);
 }
 
-void element_write_maintenance(struct telling *t, const struct shown *s, struct span reason,
-                               int64_t modified)
+void consul_write_maintenance_check(struct telling *t, const struct shown *s, struct span reason,
+                                    int64_t modified)
 {
     bool own = s->id.len > 0;
     struct check_fields c = { .id = SPAN("_node_maintenance"),
@@ -368,7 +368,7 @@ void element_write_maintenance(struct telling *t, const struct shown *s, struct 
         c.id = ARENA_JOIN(&t->own, SPAN("_service_maintenance:"), s->id);
         c.name = SPAN("Service Maintenance Mode");
     }
-    element_write_check(t, s, &c);
+    consul_write_check(t, s, &c);
 }
 
 static void write_checks(struct telling *t, const struct shown *s,
@@ -378,7 +378,7 @@ static void write_checks(struct telling *t, const struct shown *s,
     struct span reason;
     arena_reset(&t->own);
     if (catalog_in_maintenance(s->instance, &t->own, &reason))
-        element_write_maintenance(t, s, reason, s->instance->maintenance->mod_revision);
+        consul_write_maintenance_check(t, s, reason, s->instance->maintenance->mod_revision);
     for (size_t i = 0; i < s->record.n_checks; i++) {
         const struct catalog_check *from = &s->record.checks[i];
         struct check_fields c = { .id = from->id,
@@ -390,16 +390,16 @@ static void write_checks(struct telling *t, const struct shown *s,
                                   .definition = from,
                                   .modified = health ? health->mod_revision : s->modified };
         if (from != except)
-            element_write_check(t, s, &c);
+            consul_write_check(t, s, &c);
     }
 }
 
-void element_write_instance_checks(struct telling *t, const struct shown *s)
+void consul_write_instance_checks(struct telling *t, const struct shown *s)
 {
     write_checks(t, s, NULL);
 }
 
-const struct catalog_check *element_find_host_check(const struct catalog_record *node)
+const struct catalog_check *consul_find_heartbeat_check(const struct catalog_record *node)
 {
     for (size_t i = 0; i < node->n_checks; i++)
         if (span_is(node->checks[i].id, CONSUL_HOST_CHECK))
@@ -407,27 +407,27 @@ const struct catalog_check *element_find_host_check(const struct catalog_record 
     return NULL;
 }
 
-void element_write_agent_checks(struct telling *t, const struct catalog_agent *a, bool serf)
+void consul_write_agent_checks(struct telling *t, const struct catalog_agent *a, bool serf)
 {
     struct shown s = { .agent = a, .created = 1 };
     struct check_fields alive = { .id = SPAN(CONSUL_HOST_CHECK),
                                   .name = SPAN("Serf Health Status"),
                                   .output = SPAN("Agent alive and reachable"),
                                   .modified = 1 };
-    if (serf && !a->named && !(a->itself && element_find_host_check(node_record(t, a))))
-        element_write_check(t, &s, &alive);
+    if (serf && !a->named && !(a->itself && consul_find_heartbeat_check(node_record(t, a))))
+        consul_write_check(t, &s, &alive);
     if (!a->itself)
         return;
     describe(a->itself, &s);
     s.id = SPAN_NONE;
     s.record = *node_record(t, a);
-    write_checks(t, &s, serf ? NULL : element_find_host_check(&s.record));
+    write_checks(t, &s, serf ? NULL : consul_find_heartbeat_check(&s.record));
 }
 
-void element_write_all_checks(struct telling *t, const struct shown *s)
+void consul_write_all_checks(struct telling *t, const struct shown *s)
 {
     jsonw_put_array(&t->w, "Checks");
-    element_write_agent_checks(t, s->agent, true);
-    element_write_instance_checks(t, s);
+    consul_write_agent_checks(t, s->agent, true);
+    consul_write_instance_checks(t, s);
     jsonw_array_end(&t->w);
 }

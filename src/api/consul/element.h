@@ -44,39 +44,39 @@ struct shown {
 
 /* Returns false if the response is too large or its filter too expensive. The caller must then stop
  * its loop. */
-bool element_within_budget(struct telling *t);
+bool consul_response_within_budget(struct telling *t);
 
 /* ---- fields and elements ---- */
 
-void element_write_indexes(struct telling *t, int64_t create, int64_t modify);
+void consul_write_indexes(struct telling *t, int64_t create, int64_t modify);
 /* True if the caller is allowed to read the service. `service` is the name as escaped in keys; ""
  * stands for node checks. */
-bool element_may_read_service(const struct telling *t, struct span service);
-void element_write_node_id(struct telling *t, const char *name, const struct catalog_agent *a,
-                           struct span address);
-void element_write_empty_object(struct telling *t, const char *name);
+bool consul_may_read_service(const struct telling *t, struct span service);
+void consul_write_node_id(struct telling *t, const char *name, const struct catalog_agent *a,
+                          struct span address);
+void consul_write_empty_object(struct telling *t, const char *name);
 /* True if the node has all the metadata pairs in the query. */
-bool element_node_meta_matches(struct telling *t, const struct catalog_agent *a);
-void element_write_node_fields(struct telling *t, const struct catalog_agent *a, const char *meta);
-void element_write_node(struct telling *t, const struct catalog_agent *a);
-/* Marks the start of one array element or object field in the output, so that element_end can
- * remove it again. */
-struct mark element_begin(const struct telling *t);
+bool consul_node_meta_matches(struct telling *t, const struct catalog_agent *a);
+void consul_write_node_fields(struct telling *t, const struct catalog_agent *a, const char *meta);
+void consul_write_node(struct telling *t, const struct catalog_agent *a);
+/* Marks the start of one array element or object field in the output, so that
+ * consul_end_and_filter_item can remove it again. */
+struct mark consul_begin_list_item(const struct telling *t);
 /* Ends the array element or, if named is set, the object field that began at mark. If it fails the
  * request's filter, removes it from the output and returns false. */
-bool element_end(struct telling *t, struct mark mark, bool named);
+bool consul_end_and_filter_item(struct telling *t, struct mark mark, bool named);
 /* Parses an instance's record into *out. The record is valid until the next call. */
-void show(struct telling *t, const struct catalog_instance *i, struct shown *out);
-void element_write_meta(struct telling *t, const char *name, const struct catalog_record *r);
-void element_write_tagged_addresses(struct telling *t, const char *name,
-                                    const struct catalog_record *r);
-void element_write_no_mesh(struct telling *t, const char *proxy, const char *connect);
-void element_write_weights(struct telling *t, const char *name, const struct catalog_record *r);
-void element_write_service_fields(struct telling *t, const struct shown *s, bool as_registered);
+void consul_load_instance(struct telling *t, const struct catalog_instance *i, struct shown *out);
+void consul_write_meta(struct telling *t, const char *name, const struct catalog_record *r);
+void consul_write_tagged_addresses(struct telling *t, const char *name,
+                                   const struct catalog_record *r);
+void consul_write_empty_mesh_fields(struct telling *t, const char *proxy, const char *connect);
+void consul_write_weights(struct telling *t, const char *name, const struct catalog_record *r);
+void consul_write_instance_fields(struct telling *t, const struct shown *s, bool as_registered);
 /* Writes an instance. If as_registered is set, writes it exactly as it was registered, because
  * clients compare the result with their registration. Otherwise an empty address is replaced by the
  * agent's. */
-void element_write_service(struct telling *t, const struct shown *s, bool as_registered);
+void consul_write_service(struct telling *t, const struct shown *s, bool as_registered);
 
 struct check_fields {
     struct span id, name, notes, output, type;
@@ -85,27 +85,28 @@ struct check_fields {
     const struct catalog_check *definition; /* NULL for a built-in check */
 };
 /* Writes a check of the instance or node, if it passes the request's filter. */
-void element_write_check(struct telling *t, const struct shown *s, const struct check_fields *c);
+void consul_write_check(struct telling *t, const struct shown *s, const struct check_fields *c);
 /* Writes the check that shows the maintenance of the instance or node. */
-void element_write_maintenance(struct telling *t, const struct shown *s, struct span reason,
-                               int64_t modified);
+void consul_write_maintenance_check(struct telling *t, const struct shown *s, struct span reason,
+                                    int64_t modified);
 /* Writes the instance's own checks, and a maintenance check if it is in maintenance. */
-void element_write_instance_checks(struct telling *t, const struct shown *s);
+void consul_write_instance_checks(struct telling *t, const struct shown *s);
 /* Writes the host's checks, which apply to all its instances, and optionally Consul's "serfHealth"
  * check. */
-void element_write_agent_checks(struct telling *t, const struct catalog_agent *a,
-                                bool with_serf_health);
+void consul_write_agent_checks(struct telling *t, const struct catalog_agent *a,
+                               bool with_serf_health);
 /* Writes the field "Checks" with the host's and the instance's checks. */
-void element_write_all_checks(struct telling *t, const struct shown *s);
+void consul_write_all_checks(struct telling *t, const struct shown *s);
 /* Returns the check that an agent's heartbeats keep passing, or NULL if the node has none. */
-const struct catalog_check *element_find_host_check(const struct catalog_record *node);
+const struct catalog_check *consul_find_heartbeat_check(const struct catalog_record *node);
 
 /* ---- responses that a member and an agent both give (answer.c) ---- */
 
 /* Sets up the scratch arenas of `t` and calls `write`. The caller must set t->call, t->view,
  * t->arena and t->out. */
-void answer_with(struct telling *t, void (*write)(struct telling *t), struct buf *body);
+void consul_run_response_writer(struct telling *t, void (*write)(struct telling *t),
+                                struct buf *body);
 /* s is NULL if the service is unknown. */
-void answer_one_service(struct telling *t, const struct shown *s);
-void answer_health_status(struct telling *t, enum catalog_status status);
-void answer_health_not_found(struct telling *t);
+void consul_respond_one_service(struct telling *t, const struct shown *s);
+void consul_respond_health_status(struct telling *t, enum catalog_status status);
+void consul_respond_health_not_found(struct telling *t);

@@ -72,8 +72,8 @@ static bool check_same_node(struct reading *r, struct span given)
     for (size_t i = 0; same && i < node.len; i++)
         same = http_lower(given.data[i]) == http_lower(node.data[i]);
     return same || !given.len ||
-           refuse(r, 500, "check node \"%.*s\" does not match node \"%.*s\"", SPAN_ARG(given),
-                  SPAN_ARG(node));
+           consul_reject(r, 500, "check node \"%.*s\" does not match node \"%.*s\"",
+                         SPAN_ARG(given), SPAN_ARG(node));
 }
 
 /* Parses one check. If its Definition has a target, the cluster's members probe it. */
@@ -86,22 +86,22 @@ static bool read_external_check(struct reading *r, const struct jdoc *v,
         return false;
     c.is.id = c.is.id.len ? c.is.id : c.is.name;
     if (!c.is.id.len)
-        return refuse(r, 400, "Missing check name");
-    if (!good_status(c.is.status))
-        return refuse(r, 400, "Bad check status");
+        return consul_reject(r, 400, "Missing check name");
+    if (!consul_is_valid_status(c.is.status))
+        return consul_reject(r, 400, "Bad check status");
     if (c.is.service_id.len && !consul_validate_service_check_id(r, c.is.id))
         return false;
-    out->check = check_taken(&c.is);
+    out->check = consul_check_to_catalog(&c.is);
     out->check.type = SPAN_NONE;
     out->check.hide_after_ms = NEVER_HIDE_MS;
-    if (c.definition && !is_empty(c.definition)) {
-        if (!consul_read_check_fields(r, c.definition, &how))
+    if (c.definition && !consul_is_zero_value(c.definition)) {
+        if (!consul_decode_check_fields(r, c.definition, &how))
             return false;
         how.id = c.is.id;
         how.name = c.is.name;
         how.notes = c.is.notes;
         how.status = c.is.status;
-        out->check = check_taken(&how);
+        out->check = consul_check_to_catalog(&how);
         /* Without a target, the definition is stored but not run, as in Consul. */
         if (!out->check.target.len) {
             out->check.type = SPAN_NONE;
@@ -111,7 +111,7 @@ static bool read_external_check(struct reading *r, const struct jdoc *v,
         if ((out->check.target.len || how.foreign || how.args.n) && !consul_validate_check(r, &how))
             return false;
         if (how.interval_ms < 0 || how.timeout_ms < 0 || how.hide_after_ms < 0)
-            return refuse(r, 400, "Invalid check: a time of a check is negative");
+            return consul_reject(r, 400, "Invalid check: a time of a check is negative");
     }
     out->check.output = c.output;
     out->service_id = c.is.service_id;
@@ -122,7 +122,8 @@ static bool read_checks(struct reading *r, const struct given_entry *g, struct c
 {
     size_t many = g->checks ? g->checks->n : 0, n = many + (g->check != NULL);
     if (n > CATALOG_CHECKS_MAX)
-        return refuse(r, 400, "Invalid check: at most %d checks at once", CATALOG_CHECKS_MAX);
+        return consul_reject(r, 400, "Invalid check: at most %d checks at once",
+                             CATALOG_CHECKS_MAX);
     out->checks = ARENA_ARRAY(r->arena, struct consul_external_check, n + 1);
     out->n_checks = n;
     for (size_t i = 0; i < n; i++)
@@ -137,7 +138,7 @@ static bool read_datacenter(struct reading *r, const struct jdoc *v, void *into)
 {
     (void)into;
     if (v->type != JDOC_STRING)
-        return consul_type_error(r, v, "Datacenter", "string");
+        return consul_reject_wrong_type(r, v, "Datacenter", "string");
     /* Go's client always sends this field, even if empty; that must not override ?dc=. */
     if (v->text.len)
         r->call->datacenter = v->text;
@@ -177,16 +178,17 @@ bool consul_is_node_name(struct span name)
 static bool check_node_name(struct reading *r, struct span node)
 {
     if (!node.len)
-        return refuse(r, 500, "Must provide node");
+        return consul_reject(r, 500, "Must provide node");
     return consul_is_node_name(node) ||
-           refuse(r, 400, "Invalid node name: 1 to %d bytes without blanks and slashes",
-                  CATALOG_NAME_MAX);
+           consul_reject(r, 400, "Invalid node name: 1 to %d bytes without blanks and slashes",
+                         CATALOG_NAME_MAX);
 }
 
 static bool read_entry(struct reading *r, struct given_entry *g, struct consul_entry **out)
 {
     const struct jdoc *doc = NULL;
-    if (!read_body(r, &doc) || !consul_decode_object(r, doc, "registration", entry_members, g) ||
+    if (!consul_parse_json_body(r, &doc) ||
+        !consul_decode_object(r, doc, "registration", entry_members, g) ||
         !check_node_name(r, g->node))
         return false;
     *out = ARENA_NEW(r->arena, struct consul_entry);
@@ -198,7 +200,7 @@ static bool read_entry(struct reading *r, struct given_entry *g, struct consul_e
 static bool read_registration(struct reading *r, struct given_entry *g, struct consul_entry *out)
 {
     if (!g->address.len && !g->skips_node)
-        return refuse(r, 500, "Must provide address if SkipNodeUpdate is not set");
+        return consul_reject(r, 500, "Must provide address if SkipNodeUpdate is not set");
     out->skips_node = g->skips_node;
     out->facts = g->facts;
     out->facts.address = g->address;
@@ -211,12 +213,12 @@ static bool read_registration(struct reading *r, struct given_entry *g, struct c
     }
     const char *fault = catalog_validate_record(&out->facts, SPAN_NONE);
     if (fault)
-        return refuse(r, 400, "Invalid node: %s", fault);
+        return consul_reject(r, 400, "Invalid node: %s", fault);
     out->has_service = g->service && g->service->type != JDOC_NULL;
     return (!out->has_service || consul_decode_service(r, g->service)) && read_checks(r, g, out);
 }
 
-bool read_entry_register(struct reading *r)
+bool consul_parse_entry_register(struct reading *r)
 {
     struct given_entry g = { .skips_node = false };
     struct consul_entry *out;
@@ -228,20 +230,20 @@ bool read_entry_register(struct reading *r)
 static bool describes_part(const struct given_entry *g)
 {
     return g->id.len || (!g->address.len && (g->facts.n_meta || g->facts.n_tagged)) ||
-           (g->service && !is_empty(g->service)) || (g->check && !is_empty(g->check)) ||
-           (g->checks && g->checks->n);
+           (g->service && !consul_is_zero_value(g->service)) ||
+           (g->check && !consul_is_zero_value(g->check)) || (g->checks && g->checks->n);
 }
 
-bool read_entry_deregister(struct reading *r)
+bool consul_parse_entry_deregister(struct reading *r)
 {
     struct given_entry g = { .skips_node = false };
     struct consul_entry *out;
     if (!read_entry(r, &g, &out))
         return false;
     if (!g.service_id.len && !g.check_id.len && describes_part(&g))
-        return refuse(r, 400,
-                      "Request decode failed: the body has fields of a registration; give "
-                      "ServiceID or CheckID, or only Node to deregister the whole node");
+        return consul_reject(r, 400,
+                             "Request decode failed: the body has fields of a registration; give "
+                             "ServiceID or CheckID, or only Node to deregister the whole node");
     out->service_id = g.service_id;
     /* As in Consul, CheckID is ignored if ServiceID is set. */
     out->check_id = g.service_id.len ? SPAN_NONE : g.check_id;

@@ -5,15 +5,15 @@
 
 enum { UUID_DIGITS = 32 };
 
-bool read_event(struct reading *r)
+bool consul_parse_event(struct reading *r)
 {
     if (!r->call->name.len)
-        return refuse(r, 400, "Missing name");
+        return consul_reject(r, 400, "Missing name");
     if (memchr(r->call->name.data, '/', r->call->name.len))
-        return refuse(r, 400, "Invalid name: an event name cannot contain a slash");
+        return consul_reject(r, 400, "Invalid name: an event name cannot contain a slash");
     if (r->http->body.len > CONSUL_EVENT_MAX)
-        return refuse(r, 413, "Request body(%zu bytes) too large, max size: %d bytes.",
-                      r->http->body.len, CONSUL_EVENT_MAX);
+        return consul_reject(r, 413, "Request body(%zu bytes) too large, max size: %d bytes.",
+                             r->http->body.len, CONSUL_EVENT_MAX);
     return true;
 }
 

@@ -651,7 +651,7 @@ static bool check_match(struct type_checker *m, struct filter *f)
     return f->match != MATCH_PATTERN || compile_pattern(m, f);
 }
 
-/* Casts away const, which is safe until filter_compile returns the tree. */
+/* Casts away const, which is safe until consul_filter_compile returns the tree. */
 static struct filter *mutable_node(const struct filter *f)
 {
     return (struct filter *)(uintptr_t)f;
@@ -703,8 +703,8 @@ static const char *syntax_error(const struct parser *p)
                         wanted(p));
 }
 
-const struct filter *filter_compile(struct span text, const struct filter_field *fields,
-                                    struct arena *arena, const char **why)
+const struct filter *consul_filter_compile(struct span text, const struct filter_field *fields,
+                                           struct arena *arena, const char **why)
 {
     struct parser p = { .text = text, .arena = arena };
     struct type_checker m = { .fields = fields, .arena = arena };
@@ -746,7 +746,7 @@ struct filter_matcher {
     size_t item_steps, class_weight, position; /* state of the current match */
 };
 
-bool filter_charge_budget(struct filter_run *run, size_t steps)
+bool consul_filter_charge_budget(struct filter_run *run, size_t steps)
 {
     run->steps_left -= (int64_t)steps;
     run->exhausted = run->exhausted || run->steps_left < 0;
@@ -759,7 +759,8 @@ static int count_item(pcre2_callout_block *block, void *context)
     struct filter_matcher *m = run->matcher;
     size_t at = block->current_position, read = at > m->position ? at - m->position : 0;
     m->position = at;
-    return filter_charge_budget(run, (m->item_steps + read / SCAN_BYTES_PER_STEP) * m->class_weight)
+    return consul_filter_charge_budget(run, (m->item_steps + read / SCAN_BYTES_PER_STEP) *
+                                                m->class_weight)
                ? 0
                : PCRE2_ERROR_CALLOUT;
 }
@@ -789,12 +790,12 @@ static struct filter_matcher *matcher_of(struct filter_run *run)
     return m;
 }
 
-void filter_run_open(struct filter_run *run, struct alloc *alloc)
+void consul_filter_state_init(struct filter_run *run, struct alloc *alloc)
 {
     *run = (struct filter_run){ .alloc = alloc, .steps_left = FILTER_STEPS };
 }
 
-void filter_run_close(struct filter_run *run)
+void consul_filter_state_free(struct filter_run *run)
 {
     struct filter_matcher *m = run->matcher;
     if (!m)
@@ -812,7 +813,7 @@ static bool matches_pattern(const struct filter *f, struct span text, struct fil
     m->item_steps = f->item_steps + reach / SCAN_BYTES_PER_STEP;
     m->class_weight = f->class_weight;
     m->position = 0;
-    if (!filter_charge_budget(run, MATCH_STEPS))
+    if (!consul_filter_charge_budget(run, MATCH_STEPS))
         return false;
     int found = pcre2_match(f->pattern, text.len ? text.data : (const uint8_t *)"", text.len, 0, 0,
                             m->data, m->context);
@@ -853,7 +854,7 @@ static bool matches_value(const struct filter *f, const struct jdoc *v, struct f
     bool found = false;
     bool scans = f->match == MATCH_IN || f->match == MATCH_PATTERN;
     size_t size = v->type == JDOC_STRING ? v->text.len : v->n;
-    if (!filter_charge_budget(run, 1 + (scans ? size / SCAN_BYTES_PER_STEP : 0)))
+    if (!consul_filter_charge_budget(run, 1 + (scans ? size / SCAN_BYTES_PER_STEP : 0)))
         return false;
     switch (f->match) {
     case MATCH_EQUAL:
@@ -915,15 +916,18 @@ static bool matches_from(const struct filter *f, const struct jdoc *v, size_t pa
     return matches_value(f, v, run);
 }
 
-bool filter_matches(const struct filter *f, const struct jdoc *element, struct filter_run *run)
+bool consul_filter_matches(const struct filter *f, const struct jdoc *element,
+                           struct filter_run *run)
 {
     switch (f->kind) {
     case NODE_AND:
-        return filter_matches(f->left, element, run) && filter_matches(f->right, element, run);
+        return consul_filter_matches(f->left, element, run) &&
+               consul_filter_matches(f->right, element, run);
     case NODE_OR:
-        return filter_matches(f->left, element, run) || filter_matches(f->right, element, run);
+        return consul_filter_matches(f->left, element, run) ||
+               consul_filter_matches(f->right, element, run);
     case NODE_NOT:
-        return !filter_matches(f->right, element, run);
+        return !consul_filter_matches(f->right, element, run);
     case NODE_MATCH:
         break;
     }

@@ -41,8 +41,8 @@ enum {
 struct filter;
 
 /* Compiles a filter into the arena. On error, returns NULL and sets *why to Consul's message. */
-const struct filter *filter_compile(struct span text, const struct filter_field *fields,
-                                    struct arena *arena, const char **why);
+const struct filter *consul_filter_compile(struct span text, const struct filter_field *fields,
+                                           struct arena *arena, const char **why);
 
 /* The state of evaluating one request's filter over all its elements. A step takes about as long as
  * writing and parsing one byte of JSON. The caller may add to and subtract from steps_left. */
@@ -54,9 +54,10 @@ struct filter_run {
     struct filter_matcher *matcher;
 };
 
-void filter_run_open(struct filter_run *run, struct alloc *alloc);
-void filter_run_close(struct filter_run *run);
+void consul_filter_state_init(struct filter_run *run, struct alloc *alloc);
+void consul_filter_state_free(struct filter_run *run);
 /* Subtracts steps from the CPU budget for filtering this response. Returns false if the budget is
  * exhausted. */
-bool filter_charge_budget(struct filter_run *run, size_t steps);
-bool filter_matches(const struct filter *f, const struct jdoc *element, struct filter_run *run);
+bool consul_filter_charge_budget(struct filter_run *run, size_t steps);
+bool consul_filter_matches(const struct filter *f, const struct jdoc *element,
+                           struct filter_run *run);

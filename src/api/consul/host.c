@@ -54,15 +54,15 @@ static void write_checks(struct telling *t, const struct consul_host_item *servi
         if (!i->visible || !is_check_of(i, s.id))
             continue;
         if (i->is->kind == CONSUL_IS_MAINTENANCE)
-            element_write_maintenance(t, &s, c->notes, 0);
+            consul_write_maintenance_check(t, &s, c->notes, 0);
         else
-            element_write_check(t, &s,
-                                &(struct check_fields){ .id = i->is->id,
-                                                        .name = c->name,
-                                                        .notes = c->notes,
-                                                        .output = i->output,
-                                                        .type = c->type,
-                                                        .status = i->status });
+            consul_write_check(t, &s,
+                               &(struct check_fields){ .id = i->is->id,
+                                                       .name = c->name,
+                                                       .notes = c->notes,
+                                                       .output = i->output,
+                                                       .type = c->type,
+                                                       .status = i->status });
     }
 }
 
@@ -72,7 +72,7 @@ static void answer_checks(struct telling *t)
     t->named = t->filters = true;
     jsonw_object(&t->w);
     write_checks(t, NULL);
-    for (size_t i = 0; i < h->n && element_within_budget(t); i++)
+    for (size_t i = 0; i < h->n && consul_response_within_budget(t); i++)
         if (h->items[i].is->kind == CONSUL_IS_SERVICE)
             write_checks(t, &h->items[i]);
     jsonw_object_end(&t->w);
@@ -82,14 +82,14 @@ static void answer_services(struct telling *t)
 {
     const struct consul_host *h = view_of(t)->host;
     jsonw_object(&t->w);
-    for (size_t i = 0; i < h->n && element_within_budget(t); i++) {
+    for (size_t i = 0; i < h->n && consul_response_within_budget(t); i++) {
         if (!is_requested(t, &h->items[i]))
             continue;
         struct shown s = describe(t, &h->items[i]);
-        struct mark mark = element_begin(t);
+        struct mark mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
-        element_write_service(t, &s, true);
-        (void)element_end(t, mark, true);
+        consul_write_service(t, &s, true);
+        (void)consul_end_and_filter_item(t, mark, true);
     }
     jsonw_object_end(&t->w);
 }
@@ -101,7 +101,7 @@ static void answer_service(struct telling *t)
     while (i < h->n && !is_requested(t, &h->items[i]))
         i++;
     struct shown s = describe(t, i < h->n ? &h->items[i] : NULL);
-    answer_one_service(t, i < h->n ? &s : NULL);
+    consul_respond_one_service(t, i < h->n ? &s : NULL);
 }
 
 /* Returns the worst status of the service's checks and the node's. */
@@ -116,7 +116,7 @@ static enum catalog_status write_health(struct telling *t, const struct consul_h
     jsonw_object(&t->w);
     jsonw_put_string(&t->w, "AggregatedStatus", catalog_status_text(worst));
     jsonw_name(&t->w, "Service");
-    element_write_service(t, &s, true);
+    consul_write_service(t, &s, true);
     jsonw_put_array(&t->w, "Checks");
     write_checks(t, NULL);
     write_checks(t, service);
@@ -143,9 +143,9 @@ static void answer_health(struct telling *t)
     if (list)
         jsonw_array_end(&t->w);
     if (found)
-        answer_health_status(t, worst);
+        consul_respond_health_status(t, worst);
     else
-        answer_health_not_found(t);
+        consul_respond_health_not_found(t);
 }
 
 static void (*const answers[CONSUL_OPS])(struct telling *t) = {
@@ -155,19 +155,20 @@ static void (*const answers[CONSUL_OPS])(struct telling *t) = {
 };
 
 /* A request for agent/service with ?hash is a blocking query, so it is left to a member. */
-bool consul_is_host_read(const struct consul_call *c)
+bool consul_is_agent_local_read(const struct consul_call *c)
 {
     return answers[c->op] && span_is(c->name_space, CATALOG_NS) &&
            !(c->op == CONSUL_AGENT_SERVICE && c->hash.len);
 }
 
-void consul_write_host_response(const struct consul_call *c, const struct consul_host *host,
-                                struct buf *body, struct arena *arena, struct http_answer *out)
+void consul_write_agent_local_response(const struct consul_call *c, const struct consul_host *host,
+                                       struct buf *body, struct arena *arena,
+                                       struct http_answer *out)
 {
     struct host_view v = { .view = { .datacenter = host->datacenter, .context = &v },
                            .host = host,
                            .node = { .text = host->node, .named = true } };
     struct telling t = { .call = c, .view = &v.view, .arena = arena, .out = out };
-    CHECK(consul_is_host_read(c));
-    answer_with(&t, answers[c->op], body);
+    CHECK(consul_is_agent_local_read(c));
+    consul_run_response_writer(&t, answers[c->op], body);
 }

@@ -7,14 +7,15 @@
 
 static bool too_large(struct reading *r, size_t bytes)
 {
-    return refuse(r, 413, "Request body(%zu bytes) too large, max size: %d bytes.", bytes,
-                  CONSUL_VALUE_MAX);
+    return consul_reject(r, 413, "Request body(%zu bytes) too large, max size: %d bytes.", bytes,
+                         CONSUL_VALUE_MAX);
 }
 
 static bool read_number(struct reading *r, struct span text, uint64_t *out)
 {
-    return read_whole(text, out) ||
-           refuse(r, 500, "strconv.ParseUint: parsing \"%.*s\": invalid syntax", SPAN_ARG(text));
+    return consul_parse_uint(text, out) ||
+           consul_reject(r, 500, "strconv.ParseUint: parsing \"%.*s\": invalid syntax",
+                         SPAN_ARG(text));
 }
 
 static bool read_put(struct reading *r, struct coordinate_op *op)
@@ -25,16 +26,18 @@ static bool read_put(struct reading *r, struct coordinate_op *op)
     if (r->has_flags && !read_number(r, r->flags, &op->flags))
         return false;
     if (r->has_cas + r->has_acquire + r->has_release > 1)
-        return refuse(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
+        return consul_reject(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
     if (r->has_cas) {
         op->verb = COORDINATE_CAS;
         return read_number(r, r->cas, &op->index);
     }
     if (r->has_acquire || r->has_release) {
         op->verb = r->has_acquire ? COORDINATE_LOCK : COORDINATE_UNLOCK;
-        op->session = consul_fold_session_id(r->has_acquire ? r->acquire : r->release, r->arena);
-        return coordinate_is_uuid(op->session) ||
-               refuse(r, 500, "failed session lookup: index error: UUID must be 36 characters");
+        op->session =
+            consul_lowercase_session_id(r->has_acquire ? r->acquire : r->release, r->arena);
+        return consul_is_uuid(op->session) ||
+               consul_reject(r, 500,
+                             "failed session lookup: index error: UUID must be 36 characters");
     }
     op->verb = COORDINATE_SET;
     return true;
@@ -43,19 +46,19 @@ static bool read_put(struct reading *r, struct coordinate_op *op)
 static bool read_delete(struct reading *r, struct coordinate_op *op)
 {
     if (r->call->recurse && r->has_cas)
-        return refuse(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
+        return consul_reject(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
     op->verb = r->call->recurse ? COORDINATE_DELETE_TREE
                : r->has_cas     ? COORDINATE_DELETE_CAS
                                 : COORDINATE_DELETE;
     return !r->has_cas || read_number(r, r->cas, &op->index);
 }
 
-bool read_kv(struct reading *r)
+bool consul_parse_kv(struct reading *r)
 {
     struct consul_call *c = r->call;
     bool get = span_is(r->http->method, "GET"), put = span_is(r->http->method, "PUT");
     if (!c->name.len && (put || (!c->recurse && !c->keys)))
-        return refuse(r, 400, "Missing key name");
+        return consul_reject(r, 400, "Missing key name");
     if (get)
         return true;
     struct coordinate_op *op = ARENA_NEW(r->arena, struct coordinate_op);
@@ -104,7 +107,7 @@ static bool decode_value(struct reading *r, struct span text, struct span *out)
     bool good = base64_decode(text, false, &b);
     *out = arena_take(r->arena, &b);
     if (!good)
-        return refuse(r, 400, "Failed to parse body: illegal base64 data");
+        return consul_reject(r, 400, "Failed to parse body: illegal base64 data");
     return out->len <= CONSUL_VALUE_MAX || too_large(r, out->len);
 }
 
@@ -115,32 +118,34 @@ static bool read_op(struct reading *r, const struct jdoc *v, size_t place,
     if (!consul_decode_object(r, v, "operation", op_members, &g))
         return false;
     if (!g.kv)
-        return refuse(r, 400, "Operation %zu is not of KV: others are not offered here", place);
-    *out = (struct coordinate_op){ .verb = coordinate_verb_read(g.verb),
+        return consul_reject(r, 400, "Operation %zu is not of KV: others are not offered here",
+                             place);
+    *out = (struct coordinate_op){ .verb = consul_kv_parse_txn_verb(g.verb),
                                    .key = g.key,
-                                   .session = consul_fold_session_id(g.session, r->arena),
+                                   .session = consul_lowercase_session_id(g.session, r->arena),
                                    .flags = g.flags,
                                    .index = g.index };
     if (out->verb == COORDINATE_VERBS) {
-        refuse(r, 409,
-               "{\"Results\":null,\"Errors\":[{\"OpIndex\":%zu,\"What\":\"unknown KV verb\"}]}",
-               place);
+        consul_reject(
+            r, 409,
+            "{\"Results\":null,\"Errors\":[{\"OpIndex\":%zu,\"What\":\"unknown KV verb\"}]}",
+            place);
         r->refusal->headers[0].value = SPAN("application/json");
         return false;
     }
     return decode_value(r, g.value, &out->value);
 }
 
-bool read_txn(struct reading *r)
+bool consul_parse_txn(struct reading *r)
 {
     const struct jdoc *doc = NULL;
-    if (!read_body(r, &doc))
+    if (!consul_parse_json_body(r, &doc))
         return false;
     if (doc->type != JDOC_ARRAY)
-        return consul_type_error(r, doc, "operations", "api.TxnOps");
+        return consul_reject_wrong_type(r, doc, "operations", "api.TxnOps");
     if (doc->n > COORDINATE_OPS_MAX)
-        return refuse(r, 413, "Transaction contains too many operations (%u > %d)", doc->n,
-                      COORDINATE_OPS_MAX);
+        return consul_reject(r, 413, "Transaction contains too many operations (%u > %d)", doc->n,
+                             COORDINATE_OPS_MAX);
     struct coordinate_op *ops = ARENA_ARRAY(r->arena, struct coordinate_op, doc->n + 1);
     for (uint32_t i = 0; i < doc->n; i++)
         if (!read_op(r, &doc->items[i], i, &ops[i]))

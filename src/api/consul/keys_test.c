@@ -25,7 +25,7 @@ static bool parse_request(const char *line, const char *body)
     const char *space = strchr(line, ' ');
     r.method = span_of(line, (size_t)(space - line));
     http_target(span_text(space + 1), &r.path, &r.query);
-    return consul_call(&r, &arena, &call, &answer);
+    return consul_parse_request(&r, &arena, &call, &answer);
 }
 
 #define UUID "aaaaaaaa-0000-0000-0000-000000000000"

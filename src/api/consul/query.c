@@ -175,15 +175,15 @@ static const char *find_fault(const struct given_query *g)
         return "Bad Template.Type: it must be " PREPARED_TEMPLATE_TYPE;
     if (!q->name.len && !q->is_template)
         return "Must provide a Name";
-    if (q->name.len > PREPARED_NAME_MAX || prepared_is_id(q->name))
+    if (q->name.len > PREPARED_NAME_MAX || prepared_query_is_id(q->name))
         return "Bad Name: it has at most 253 bytes, and is not a UUID";
-    if (q->id.len && !prepared_is_id(q->id))
+    if (q->id.len && !prepared_query_is_id(q->id))
         return "Bad ID: it must be a UUID";
     if (!q->service.len)
         return "Must provide a Service name to query";
     if (q->nearest < 0)
         return "Bad NearestN, must be >= 0";
-    if (q->ttl.len && (q->ttl.data[0] == '+' || !consul_duration_read(q->ttl, &ns) || ns < 0))
+    if (q->ttl.len && (q->ttl.data[0] == '+' || !consul_parse_duration(q->ttl, &ns) || ns < 0))
         return "Bad DNS TTL, must be a duration >= 0";
     if (q->tags.n > PREPARED_ITEMS_MAX || q->datacenters.n > PREPARED_ITEMS_MAX ||
         q->node_meta.n > PREPARED_ITEMS_MAX || q->service_meta.n > PREPARED_ITEMS_MAX)
@@ -198,15 +198,16 @@ static bool read_definition(struct reading *r)
     const struct jdoc *doc = NULL;
     struct jsonw w;
     struct buf b;
-    if (!read_body(r, &doc) || !consul_decode_object(r, doc, "query", query_members, &g))
+    if (!consul_parse_json_body(r, &doc) ||
+        !consul_decode_object(r, doc, "query", query_members, &g))
         return false;
     g.is.is_template = g.type.len > 0;
     g.is.tags = (struct prepared_texts){ g.tags.items, g.tags.n };
     g.is.datacenters = (struct prepared_texts){ g.datacenters.items, g.datacenters.n };
     if (unsupported_field(&g))
-        return refuse(r, 400, "Invalid %s: it is not offered here", unsupported_field(&g));
+        return consul_reject(r, 400, "Invalid %s: it is not offered here", unsupported_field(&g));
     if (find_fault(&g))
-        return refuse(r, 400, "Invalid prepared query: %s", find_fault(&g));
+        return consul_reject(r, 400, "Invalid prepared query: %s", find_fault(&g));
     buf_open(&b, r->arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
@@ -216,26 +217,27 @@ static bool read_definition(struct reading *r)
     c->query_name = g.is.name;
     c->id = catalog_escape_name(g.is.id, r->arena); /* stores the ID in lower case */
     if (c->definition.len > PREPARED_BYTES_MAX)
-        return refuse(r, 413, "Invalid prepared query: it has more than %d bytes",
-                      PREPARED_BYTES_MAX);
-    return !g.is.is_template || prepared_has_known_variables(c->definition) ||
-           refuse(r, 400,
-                  "Invalid prepared query: a template can use only ${name.full}, ${name.prefix} "
-                  "and ${name.suffix}");
+        return consul_reject(r, 413, "Invalid prepared query: it has more than %d bytes",
+                             PREPARED_BYTES_MAX);
+    return !g.is.is_template || prepared_query_template_is_valid(c->definition) ||
+           consul_reject(
+               r, 400,
+               "Invalid prepared query: a template can use only ${name.full}, ${name.prefix} "
+               "and ${name.suffix}");
 }
 
-bool read_query_definition(struct reading *r)
+bool consul_parse_query_definition(struct reading *r)
 {
-    if (r->call->op == CONSUL_QUERY && !prepared_is_id(r->call->name))
-        return refuse(r, 400, "Invalid prepared query ID: it must be a UUID");
+    if (r->call->op == CONSUL_QUERY && !prepared_query_is_id(r->call->name))
+        return consul_reject(r, 400, "Invalid prepared query ID: it must be a UUID");
     return !http_method_in_list("POST PUT", r->http->method) || read_definition(r);
 }
 
-bool read_query_execute(struct reading *r)
+bool consul_parse_query_execute(struct reading *r)
 {
     bool connect = false;
     if (r->connect.len && (!consul_parse_bool(r->connect, &connect) || connect))
-        return refuse(r, 400, "Invalid query parameter: \"connect\" is not offered here");
-    return !r->limit.len || read_whole(r->limit, &r->call->limit) ||
-           refuse(r, 400, "Bad limit: it must be a number");
+        return consul_reject(r, 400, "Invalid query parameter: \"connect\" is not offered here");
+    return !r->limit.len || consul_parse_uint(r->limit, &r->call->limit) ||
+           consul_reject(r, 400, "Bad limit: it must be a number");
 }

@@ -16,10 +16,10 @@ struct given_session {
 static bool read_lock_delay(struct reading *r, const struct jdoc *v, void *into)
 {
     int64_t ns = 0;
-    if (v->type == JDOC_STRING && v->text.len && !consul_duration_read(v->text, &ns))
-        return refuse(r, 400, "Request decode failed: time: invalid duration \"%.*s\"",
-                      SPAN_ARG(v->text));
-    if (v->type != JDOC_STRING && !take_whole(r, v, "LockDelay", &ns))
+    if (v->type == JDOC_STRING && v->text.len && !consul_parse_duration(v->text, &ns))
+        return consul_reject(r, 400, "Request decode failed: time: invalid duration \"%.*s\"",
+                             SPAN_ARG(v->text));
+    if (v->type != JDOC_STRING && !consul_decode_int(r, v, "LockDelay", &ns))
         return false;
     ns = ns < 0 ? 0 : ns;
     if (v->type != JDOC_STRING && ns < SMALL_DELAY)
@@ -60,7 +60,7 @@ static bool read_service_checks(struct reading *r, const struct jdoc *v,
                                   &list[i]))
             return false;
         if (!list[i].len)
-            return refuse(r, 400, "Request decode failed: ServiceChecks: an ID is missing");
+            return consul_reject(r, 400, "Request decode failed: ServiceChecks: an ID is missing");
     }
     s->service_checks = list;
     s->n_service_checks = v ? v->n : 0;
@@ -72,14 +72,14 @@ static bool check_ttl(struct reading *r, struct span ttl)
     int64_t ns;
     if (!ttl.len)
         return true;
-    if (!consul_duration_read(ttl, &ns))
-        return refuse(r, 500, "Session TTL '%.*s' invalid: time: invalid duration \"%.*s\"",
-                      SPAN_ARG(ttl), SPAN_ARG(ttl));
+    if (!consul_parse_duration(ttl, &ns))
+        return consul_reject(r, 500, "Session TTL '%.*s' invalid: time: invalid duration \"%.*s\"",
+                             SPAN_ARG(ttl), SPAN_ARG(ttl));
     if (ns == 0)
         return true;
     return (ns / NS_PER_MS >= CONSUL_TTL_MIN_MS && ns / NS_PER_MS <= CONSUL_TTL_MAX_MS) ||
-           refuse(r, 500, "Invalid Session TTL '%lld', must be between [10s=24h0m0s]",
-                  (long long)ns);
+           consul_reject(r, 500, "Invalid Session TTL '%lld', must be between [10s=24h0m0s]",
+                         (long long)ns);
 }
 
 /* True if Checks or NodeChecks is null, as Ansible sends it. In Consul, null removes the default
@@ -88,8 +88,8 @@ static bool has_null_checks(const struct jdoc *doc)
 {
     for (uint32_t i = 0; doc && i < doc->n; i++) {
         const struct jdoc *v = &doc->items[i];
-        if (v->type == JDOC_NULL &&
-            (consul_name_matches(v->name, "Checks") || consul_name_matches(v->name, "NodeChecks")))
+        if (v->type == JDOC_NULL && (consul_field_name_matches(v->name, "Checks") ||
+                                     consul_field_name_matches(v->name, "NodeChecks")))
             return true;
     }
     return false;
@@ -107,16 +107,17 @@ static struct texts with_host_check(struct texts checks, struct arena *arena)
     return (struct texts){ list, checks.n + 1, true };
 }
 
-bool read_session(struct reading *r)
+bool consul_parse_session(struct reading *r)
 {
     const struct jdoc *doc = NULL;
     struct given_session g = { .delay_ms = CONSUL_LOCK_DELAY_MS };
     if (http_trim(r->http->body).len &&
-        (!read_body(r, &doc) || !consul_decode_object(r, doc, "session", session_members, &g)))
+        (!consul_parse_json_body(r, &doc) ||
+         !consul_decode_object(r, doc, "session", session_members, &g)))
         return false;
     bool deletes = span_is(g.behavior, "delete");
     if (g.behavior.len && !deletes && !span_is(g.behavior, "release"))
-        return refuse(r, 500, "Invalid Behavior setting '%.*s'", SPAN_ARG(g.behavior));
+        return consul_reject(r, 500, "Invalid Behavior setting '%.*s'", SPAN_ARG(g.behavior));
     if (!check_ttl(r, g.ttl))
         return false;
     struct texts checks = g.node_checks.given ? g.node_checks : g.checks;
@@ -127,7 +128,7 @@ bool read_session(struct reading *r)
     if (!g.node_checks.given && (!checks.given || adds) && !has_null_checks(doc))
         checks = with_host_check(checks, r->arena);
     if (checks.n + n_service_checks > COORDINATE_CHECKS_MAX)
-        return refuse(r, 400, "a session names at most %d checks", COORDINATE_CHECKS_MAX);
+        return consul_reject(r, 400, "a session names at most %d checks", COORDINATE_CHECKS_MAX);
     r->call->session = (struct coordinate_session){ .name = g.name,
                                                     .deletes = deletes,
                                                     .lock_delay_ms = g.delay_ms,
@@ -138,9 +139,9 @@ bool read_session(struct reading *r)
     return read_service_checks(r, g.service_checks, &r->call->session);
 }
 
-struct span consul_fold_session_id(struct span id, struct arena *arena)
+struct span consul_lowercase_session_id(struct span id, struct arena *arena)
 {
-    if (!coordinate_is_uuid(id))
+    if (!consul_is_uuid(id))
         return id;
     uint8_t *lower = ARENA_ARRAY(arena, uint8_t, id.len);
     for (size_t i = 0; i < id.len; i++)
@@ -148,18 +149,18 @@ struct span consul_fold_session_id(struct span id, struct arena *arena)
     return span_of(lower, id.len);
 }
 
-bool read_session_id(struct reading *r)
+bool consul_parse_session_id(struct reading *r)
 {
-    r->call->name = consul_fold_session_id(r->call->name, r->arena);
+    r->call->name = consul_lowercase_session_id(r->call->name, r->arena);
     if (!r->call->name.len)
-        return refuse(r, 400, "Missing session");
-    return coordinate_is_uuid(r->call->name) ||
-           refuse(r, 500, "failed session lookup: index error: UUID must be 36 characters");
+        return consul_reject(r, 400, "Missing session");
+    return consul_is_uuid(r->call->name) ||
+           consul_reject(r, 500, "failed session lookup: index error: UUID must be 36 characters");
 }
 
-bool read_session_node(struct reading *r)
+bool consul_parse_session_node(struct reading *r)
 {
-    return r->call->name.len > 0 || refuse(r, 400, "Missing node name");
+    return r->call->name.len > 0 || consul_reject(r, 400, "Missing node name");
 }
 
 /* ---- responses ---- */
@@ -192,8 +193,9 @@ static void write_session(struct jsonw *w, const struct coordinate_session *s, s
     jsonw_object_end(w);
 }
 
-void consul_sessions(const struct coordinate_session *sessions, const struct span *nodes, size_t n,
-                     struct arena *arena, struct http_answer *out)
+void consul_build_sessions_response(const struct coordinate_session *sessions,
+                                    const struct span *nodes, size_t n, struct arena *arena,
+                                    struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;

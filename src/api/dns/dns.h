@@ -103,13 +103,13 @@ struct zone_outcome { /* the outcome of a query, for metrics */
 /* Writes the response to a DNS query into out, which holds out_size bytes. Over UDP the size is
  * also limited to what the client accepts. Returns the length, or 0 if no response should be sent.
  * If outcome->forward.name_len is not 0, the response is incomplete: query a recursor, and then
- * call zone_complete_response. */
+ * call zone_merge_recursor_reply. */
 size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct span message,
                          bool udp, uint8_t *out, size_t out_size, struct zone_outcome *outcome);
 
 /* Completes a response with a recursor's reply. `out` must start with the outcome->forward.len
  * bytes that zone_answer_query wrote for the same message. `reply` must have passed
  * dns_check_reply, or be empty if no recursor answered. Updates *outcome and returns the length. */
-size_t zone_complete_response(const struct zone_settings *settings, struct span message,
-                              struct span reply, bool udp, uint8_t *out, size_t out_size,
-                              struct zone_outcome *outcome);
+size_t zone_merge_recursor_reply(const struct zone_settings *settings, struct span message,
+                                 struct span reply, bool udp, uint8_t *out, size_t out_size,
+                                 struct zone_outcome *outcome);

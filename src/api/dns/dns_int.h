@@ -63,7 +63,7 @@ enum dns_code zone_lookup_service(struct lookup *l, size_t n);
 enum dns_code zone_lookup_geo(struct lookup *l, size_t n);
 
 /* Executes the prepared query that the first n labels name. */
-enum dns_code zone_lookup_query(struct lookup *l, size_t n);
+enum dns_code zone_lookup_prepared_query(struct lookup *l, size_t n);
 
 /* record.c */
 bool zone_put_address(const struct lookup *l, struct dns_ref owner,

@@ -38,7 +38,7 @@ bool zone_find_tagged_address(const struct lookup *l, const struct catalog_insta
     catalog_read_instance(i, l->view->arena, &r);
     for (size_t k = 0; k < r.n_tagged && !found; k++)
         found = span_equal(r.tagged[k].name, name) &&
-                catalog_address_read(r.tagged[k].address, out) && out->host != primary->host;
+                catalog_parse_address(r.tagged[k].address, out) && out->host != primary->host;
     arena_reset(l->view->arena);
     return found;
 }
@@ -89,7 +89,7 @@ static void put_node_metadata(const struct lookup *l, const struct catalog_agent
     struct catalog_record r;
     if (!zone_may_read_host(l, a))
         return;
-    catalog_agent_read(a, arena, &r);
+    catalog_read_agent_record(a, arena, &r);
     for (size_t k = 0; k < r.n_meta; k++) {
         struct span text = r.meta[k].value;
         if (!span_starts(r.meta[k].name, SPAN("rfc1035-"))) {
@@ -212,14 +212,14 @@ void zone_put_soa(const struct lookup *l)
                            .retry_s = RETRY_S,
                            .expire_s = EXPIRE_S };
     if (l->n || (l->type != DNS_SOA && l->type != DNS_ANY))
-        dns_section(l->answer, DNS_AUTHORITIES);
+        dns_begin_section(l->answer, DNS_AUTHORITIES);
     dns_put_soa(l->answer, owner, &soa);
 }
 
 void zone_put_ns_records(const struct lookup *l, enum dns_section section)
 {
     const struct catalog_service *s =
-        catalog_service(l->view->catalog, SPAN(CATALOG_NS), SPAN(CATALOG_MEMBERS));
+        catalog_find_service(l->view->catalog, SPAN(CATALOG_NS), SPAN(CATALOG_MEMBERS));
     uint8_t bytes[ZONE_SERVERS_MAX][TARGET_BYTES];
     struct span names[ZONE_SERVERS_MAX];
     size_t places[ZONE_SERVERS_MAX] = { 0 };
@@ -227,7 +227,7 @@ void zone_put_ns_records(const struct lookup *l, enum dns_section section)
     n = n < ZONE_SERVERS_MAX ? n : ZONE_SERVERS_MAX;
     if (!n)
         return;
-    dns_section(l->answer, section);
+    dns_begin_section(l->answer, section);
     for (uint32_t i = 0; i < n; i++) {
         const struct catalog_agent *a = s->instances.items[i]->agent;
         char text[CATALOG_NODE_NAME];
@@ -240,7 +240,7 @@ void zone_put_ns_records(const struct lookup *l, enum dns_section section)
         places[i] =
             dns_put_name_record(l->answer, domain_of(l), DNS_NS, uncompressed_name(names[i]));
     }
-    dns_section(l->answer, DNS_ADDITIONALS);
+    dns_begin_section(l->answer, DNS_ADDITIONALS);
     for (uint32_t i = 0; i < n; i++) {
         const struct catalog_address *a = &s->instances.items[i]->agent->address;
         if (places[i])
@@ -295,8 +295,8 @@ enum dns_code zone_lookup_reverse(struct lookup *l)
     struct catalog_address a;
     if (!zone_query_wants_type(l, DNS_PTR) || !read_reverse(&l->name, &a))
         return DNS_REFUSED;
-    const struct catalog_agent *agent = catalog_agent(
-        l->view->catalog, SPAN(CATALOG_NS), span_of(text, catalog_address_text(&a, text)));
+    const struct catalog_agent *agent = catalog_find_agent(
+        l->view->catalog, SPAN(CATALOG_NS), span_of(text, catalog_format_address(&a, text)));
     const struct catalog_instance *i =
         agent ? NULL : catalog_find_by_address(l->view->catalog, SPAN(CATALOG_NS), &a);
     if (i && (!i->service || zone_same_address(&i->agent->address, &a)))

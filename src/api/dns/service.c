@@ -48,7 +48,7 @@ static const struct catalog_instance *walk_next(struct walk *w)
         w->at += w->step;
         w->at -= w->at >= w->list->n ? w->list->n : 0;
         if (catalog_instance_status(i) <= w->worst && (!w->tag.len || catalog_has_tag(i, w->tag)) &&
-            (!w->query || prepared_selects(w->query, i, w->scratch)))
+            (!w->query || prepared_query_matches_instance(w->query, i, w->scratch)))
             return i;
     }
     return NULL;
@@ -257,7 +257,7 @@ static void put_srv_records(struct lookup *l, struct walk *w)
     if (!n && !n_targets)
         return;
     uint32_t slots = clear_seen(l->zone, (uint32_t)n);
-    dns_section(a, DNS_ADDITIONALS);
+    dns_begin_section(a, DNS_ADDITIONALS);
     for (size_t k = 0; k < n; k++) {
         const struct catalog_address *address = l->zone->srv[k].address;
         struct span data = span_of(address->bytes, address_bytes(address));
@@ -377,12 +377,12 @@ static const struct catalog_service *find_service(const struct lookup *l, struct
                                                   struct span tag, enum catalog_status worst)
 {
     const struct catalog_regions *regions = l->pinned ? NULL : l->view->regions;
-    const struct catalog_service *here = catalog_service(l->catalog, SPAN(CATALOG_NS), name);
+    const struct catalog_service *here = catalog_find_service(l->catalog, SPAN(CATALOG_NS), name);
     if (!regions || has_instance(here, tag, worst))
         return here;
     for (size_t i = 0; i < regions->n; i++) {
         const struct catalog_service *s =
-            catalog_service(regions->items[i].catalog, SPAN(CATALOG_NS), name);
+            catalog_find_service(regions->items[i].catalog, SPAN(CATALOG_NS), name);
         if (has_instance(s, tag, worst))
             return s;
     }
@@ -426,7 +426,7 @@ static enum dns_code execute_query(struct lookup *l, const struct prepared_query
                                    struct arena *scratch)
 {
     const struct zone_view *v = l->view;
-    struct prepared_result found = prepared_choose_region(q, v->catalog, v->regions, scratch);
+    struct prepared_result found = prepared_query_choose_region(q, v->catalog, v->regions, scratch);
     struct walk w;
     l->zone->query = true;
     l->zone->scanned += found.scanned;
@@ -442,7 +442,7 @@ static enum dns_code execute_query(struct lookup *l, const struct prepared_query
     return DNS_OK;
 }
 
-enum dns_code zone_lookup_query(struct lookup *l, size_t n)
+enum dns_code zone_lookup_prepared_query(struct lookup *l, size_t n)
 {
     char room[DNS_NAME_MAX];
     struct span name = zone_join_labels(l, n, room), first = dns_name_label_at(&l->name, 0);
@@ -456,7 +456,8 @@ enum dns_code zone_lookup_query(struct lookup *l, size_t n)
         name = span_from(zone_join_labels(l, n - 1, room), 1); /* _NAME._PROTOCOL (RFC 2782) */
     arena_open(&arena, l->zone->alloc);
     arena_open(&scratch, l->zone->alloc);
-    if (here && l->view->kv && !is_protocol && prepared_resolve(l->view->kv, name, &arena, &q))
+    if (here && l->view->kv && !is_protocol &&
+        prepared_query_resolve(l->view->kv, name, &arena, &q))
         code = execute_query(l, &q, &scratch);
     else if (l->domain->brief) /* read the name as TAG.query, for a service named "query" */
         code = is_protocol ? DNS_OK : zone_lookup_service(l, n + 1);

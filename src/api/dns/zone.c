@@ -121,7 +121,7 @@ static enum dns_code lookup_node(struct lookup *l, size_t n)
 {
     char text[DNS_NAME_MAX];
     const struct catalog_agent *a =
-        catalog_node_ignoring_case(l->catalog, SPAN(CATALOG_NS), zone_join_labels(l, n, text));
+        catalog_find_node_ignoring_case(l->catalog, SPAN(CATALOG_NS), zone_join_labels(l, n, text));
     /* For an unknown node of another region, answer SERVFAIL instead of NXDOMAIN, because the local
      * copy of that region's catalog lacks some nodes. */
     bool remote = l->catalog != l->view->catalog;
@@ -148,7 +148,7 @@ static const struct kind {
     const char *label;
     enum dns_code (*look)(struct lookup *l, size_t n);
 } kinds[] = { { "service", zone_lookup_service },
-              { "query", zone_lookup_query },
+              { "query", zone_lookup_prepared_query },
               { "node", lookup_node },
               { "addr", lookup_address } };
 
@@ -291,9 +291,9 @@ size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct sp
     return finish(&a, code, udp, asked);
 }
 
-size_t zone_complete_response(const struct zone_settings *settings, struct span message,
-                              struct span reply, bool udp, uint8_t *room, size_t most,
-                              struct zone_outcome *asked)
+size_t zone_merge_recursor_reply(const struct zone_settings *settings, struct span message,
+                                 struct span reply, bool udp, uint8_t *room, size_t most,
+                                 struct zone_outcome *asked)
 {
     const struct zone_forward *f = &asked->forward;
     struct dns_question q;

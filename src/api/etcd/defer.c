@@ -55,9 +55,10 @@ static void write_reply(const struct deferred *d, struct arena *scratch, struct 
     etcd_encode(x->method, &x->header, &reply, scratch, out);
 }
 
-const struct deferred *etcd_defer(const struct grpc_method *method,
-                                  const struct etcd_header *header, const struct reply *reply,
-                                  size_t pairs_bytes, struct arena *arena)
+const struct deferred *etcd_defer_reply_encoding(const struct grpc_method *method,
+                                                 const struct etcd_header *header,
+                                                 const struct reply *reply, size_t pairs_bytes,
+                                                 struct arena *arena)
 {
     enum request_type type = etcd_type(method);
     struct kv_op_result r = { .revision = reply->revision };
@@ -101,7 +102,7 @@ static void write_pairs(const struct deferred *d, struct arena *scratch, struct 
 {
     const struct etcd_range_piece *p = &((const struct deferred_piece *)d)->piece;
     (void)scratch;
-    etcd_pairs(p->items, p->n, p->keys_only, out);
+    etcd_encode_kvs(p->items, p->n, p->keys_only, out);
 }
 
 static struct deferred_piece *new_deferred_piece(const struct etcd_range_piece *piece,
@@ -113,15 +114,15 @@ static struct deferred_piece *new_deferred_piece(const struct etcd_range_piece *
     return x;
 }
 
-const struct deferred *etcd_defer_pairs(const struct etcd_range_piece *piece, size_t pairs_bytes,
-                                        struct arena *arena)
+const struct deferred *etcd_defer_kvs_encoding(const struct etcd_range_piece *piece,
+                                               size_t pairs_bytes, struct arena *arena)
 {
     return &new_deferred_piece(piece, pairs_bytes, arena)->deferred;
 }
 
-const struct deferred *etcd_defer_piece(const struct etcd_header *header,
-                                        const struct etcd_range_piece *piece, size_t pairs_bytes,
-                                        struct arena *arena)
+const struct deferred *etcd_defer_range_chunk_encoding(const struct etcd_header *header,
+                                                       const struct etcd_range_piece *piece,
+                                                       size_t pairs_bytes, struct arena *arena)
 {
     struct deferred_piece *x = new_deferred_piece(piece, FRAME_BYTES + pairs_bytes, arena);
     x->deferred.write = write_piece;
@@ -152,9 +153,9 @@ static void write_events(const struct deferred *d, struct arena *scratch, struct
                       &next, SIZE_MAX, NULL, out);
 }
 
-const struct deferred *etcd_defer_events(const struct etcd_header *header, int64_t revision,
-                                         const struct watch_batch *batch, size_t pairs_bytes,
-                                         struct arena *arena)
+const struct deferred *etcd_defer_event_encoding(const struct etcd_header *header, int64_t revision,
+                                                 const struct watch_batch *batch,
+                                                 size_t pairs_bytes, struct arena *arena)
 {
     struct deferred_events *x = arena_alloc(arena, sizeof(*x) + batch->n * sizeof(x->changes[0]));
     *x = (struct deferred_events){ .deferred = { write_events, FRAME_BYTES + pairs_bytes },

@@ -100,7 +100,7 @@ static inline void drive_tell(struct drive *d, const struct kv_change *changes, 
     struct etcd_events alike = { .arena = &d->arena };
     if (!n)
         return;
-    watch_match(d->hub, changes, n, &d->arena, &batches, &count);
+    watch_match_changes(d->hub, changes, n, &d->arena, &batches, &count);
     for (size_t i = 0; i < count; i++)
         drive_batch(d, &batches[i], &alike);
 }

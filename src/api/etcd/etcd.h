@@ -50,14 +50,15 @@ void etcd_range_piece(const struct etcd_header *header, const struct etcd_range_
  *
  * Head, pairs in order, tail: together they are the bytes that etcd_encode gives. In a transaction,
  * its own head comes first, and each range has another one, which tells how long it is. */
-size_t etcd_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only);
-void etcd_pairs(const struct kv_version *const *items, size_t n, bool keys_only, struct buf *out);
-void etcd_range_head(const struct etcd_header *header, int64_t revision, struct buf *out);
-void etcd_range_tail(const struct kv_range_result *r, struct buf *out);
-void etcd_txn_head(const struct etcd_header *header, int64_t revision, bool succeeded,
-                   struct buf *out);
-void etcd_txn_range_head(int64_t revision, const struct kv_range_result *r, size_t pairs,
-                         struct buf *out);
+size_t etcd_kvs_encoded_size(const struct kv_version *const *items, size_t n, bool keys_only);
+void etcd_encode_kvs(const struct kv_version *const *items, size_t n, bool keys_only,
+                     struct buf *out);
+void etcd_encode_range_header(const struct etcd_header *header, int64_t revision, struct buf *out);
+void etcd_encode_range_trailer(const struct kv_range_result *r, struct buf *out);
+void etcd_encode_txn_header(const struct etcd_header *header, int64_t revision, bool succeeded,
+                            struct buf *out);
+void etcd_encode_txn_range_header(int64_t revision, const struct kv_range_result *r, size_t pairs,
+                                  struct buf *out);
 
 /* The answer to one message of an GRPC_REFLECTION. ERR_MESSAGE_MALFORMED. */
 enum err etcd_reflect(struct span message, struct arena *arena, struct buf *out) MUST_CHECK;
@@ -109,19 +110,20 @@ const char *etcd_watch_denied(enum err e);
  * about what those will take. */
 
 /* As etcd_encode. NULL: the method is not Range, Put, DeleteRange or Txn. */
-const struct deferred *etcd_defer(const struct grpc_method *method,
-                                  const struct etcd_header *header, const struct reply *reply,
-                                  size_t pairs_bytes, struct arena *arena);
-/* As etcd_pairs of the piece's items, and as etcd_range_piece. */
-const struct deferred *etcd_defer_pairs(const struct etcd_range_piece *piece, size_t pairs_bytes,
-                                        struct arena *arena);
-const struct deferred *etcd_defer_piece(const struct etcd_header *header,
-                                        const struct etcd_range_piece *piece, size_t pairs_bytes,
-                                        struct arena *arena);
+const struct deferred *etcd_defer_reply_encoding(const struct grpc_method *method,
+                                                 const struct etcd_header *header,
+                                                 const struct reply *reply, size_t pairs_bytes,
+                                                 struct arena *arena);
+/* As etcd_encode_kvs of the piece's items, and as etcd_range_piece. */
+const struct deferred *etcd_defer_kvs_encoding(const struct etcd_range_piece *piece,
+                                               size_t pairs_bytes, struct arena *arena);
+const struct deferred *etcd_defer_range_chunk_encoding(const struct etcd_header *header,
+                                                       const struct etcd_range_piece *piece,
+                                                       size_t pairs_bytes, struct arena *arena);
 /* As etcd_watch_events of a whole batch, without fragments. */
-const struct deferred *etcd_defer_events(const struct etcd_header *header, int64_t revision,
-                                         const struct watch_batch *batch, size_t pairs_bytes,
-                                         struct arena *arena);
+const struct deferred *etcd_defer_event_encoding(const struct etcd_header *header, int64_t revision,
+                                                 const struct watch_batch *batch,
+                                                 size_t pairs_bytes, struct arena *arena);
 
 /* A part of the database that Maintenance.Snapshot sends; left: how many bytes are behind it. */
 void etcd_snapshot(const char *version, uint64_t left, struct span blob, struct buf *out);

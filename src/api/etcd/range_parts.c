@@ -8,7 +8,7 @@ enum {
     TAG_RESPONSES = 3 << 3 | PB_BYTES
 };
 
-size_t etcd_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only)
+size_t etcd_kvs_encoded_size(const struct kv_version *const *items, size_t n, bool keys_only)
 {
     size_t size = 0;
     for (size_t i = 0; i < n; i++) {
@@ -18,7 +18,8 @@ size_t etcd_pairs_size(const struct kv_version *const *items, size_t n, bool key
     return size;
 }
 
-void etcd_pairs(const struct kv_version *const *items, size_t n, bool keys_only, struct buf *out)
+void etcd_encode_kvs(const struct kv_version *const *items, size_t n, bool keys_only,
+                     struct buf *out)
 {
     for (size_t i = 0; i < n; i++) {
         struct pb_key_value m = etcd_pair_of(items[i], keys_only);
@@ -30,29 +31,29 @@ void etcd_pairs(const struct kv_version *const *items, size_t n, bool keys_only,
     }
 }
 
-void etcd_range_head(const struct etcd_header *header, int64_t revision, struct buf *out)
+void etcd_encode_range_header(const struct etcd_header *header, int64_t revision, struct buf *out)
 {
     struct pb_response_header h = { header->cluster_id, header->member_id, revision, header->term };
     struct pb_range_response m = { .header = &h };
     pb_range_response_encode(&m, out);
 }
 
-void etcd_range_tail(const struct kv_range_result *r, struct buf *out)
+void etcd_encode_range_trailer(const struct kv_range_result *r, struct buf *out)
 {
     struct pb_range_response m = { .more = r->more, .count = r->count };
     pb_range_response_encode(&m, out);
 }
 
-void etcd_txn_head(const struct etcd_header *header, int64_t revision, bool succeeded,
-                   struct buf *out)
+void etcd_encode_txn_header(const struct etcd_header *header, int64_t revision, bool succeeded,
+                            struct buf *out)
 {
     struct pb_response_header h = { header->cluster_id, header->member_id, revision, header->term };
     struct pb_txn_response m = { .header = &h, .succeeded = succeeded };
     pb_txn_response_encode(&m, out);
 }
 
-void etcd_txn_range_head(int64_t revision, const struct kv_range_result *r, size_t pairs,
-                         struct buf *out)
+void etcd_encode_txn_range_header(int64_t revision, const struct kv_range_result *r, size_t pairs,
+                                  struct buf *out)
 {
     struct pb_response_header h = { .revision = revision };
     struct pb_range_response head = { .header = &h }, tail = { .more = r->more, .count = r->count };

@@ -250,7 +250,7 @@ static void add_owners(struct response_writer *t, const struct catalog_instance 
                        struct arena *scratch)
 {
     struct eureka_info info;
-    eureka_info(i, scratch, &info);
+    eureka_info_from_instance(i, scratch, &info);
     struct span all =
         ARENA_JOIN(scratch, info.texts[EUREKA_VIP_NAME], SPAN(","), info.texts[EUREKA_SVIP_NAME]);
     for (struct span vip; eureka_next_vip(&all, &vip);)
@@ -285,7 +285,7 @@ static bool is_foreign_vip(struct response_writer *t, const struct catalog_insta
     struct span key = catalog_escape_name(vip, &t->scratch);
     if (!vip.len || span_equal(key, i->service->key) || view->may_join(view->context, i, key))
         return false;
-    if (catalog_service(view->catalog, SPAN(CATALOG_NS), vip))
+    if (catalog_find_service(view->catalog, SPAN(CATALOG_NS), vip))
         return true;
     if (!t->owners_found && t->call->op != EUREKA_APP)
         find_owners(t);
@@ -330,10 +330,10 @@ static bool read_info(struct response_writer *t, const struct catalog_instance *
     struct span *plain = &out->texts[EUREKA_VIP_NAME], *secure = &out->texts[EUREKA_SVIP_NAME];
     if (by_vip && !eureka_may_have_vip(i, c->id))
         return false;
-    eureka_info(i, &t->scratch, out);
+    eureka_info_from_instance(i, &t->scratch, out);
     *plain = without_foreign_vips(t, i, *plain);
     *secure = without_foreign_vips(t, i, *secure);
-    return !by_vip || eureka_lists_vip(c->op == EUREKA_VIP ? *plain : *secure, c->id);
+    return !by_vip || eureka_vip_list_contains(c->op == EUREKA_VIP ? *plain : *secure, c->id);
 }
 
 static int64_t last_revision(const struct catalog_instance *i)
@@ -464,7 +464,7 @@ static void visit_tombstone(void *context, const struct catalog_key_parts *p,
     arena_reset(&t->scratch);
     const struct kv_version *before =
         kv_get(t->view->kv, kv_key(tombstone), tombstone->mod_revision - 1);
-    if (!before || !catalog_record_read(kv_value(before), &t->scratch, &last)) {
+    if (!before || !catalog_decode_record(kv_value(before), &t->scratch, &last)) {
         write_deleted_from_key(t, p);
         return;
     }
@@ -518,7 +518,7 @@ static void write_apps(struct response_writer *t)
 static bool write_app(struct response_writer *t)
 {
     const struct catalog_service *s =
-        catalog_service(t->view->catalog, SPAN(CATALOG_NS), t->call->app);
+        catalog_find_service(t->view->catalog, SPAN(CATALOG_NS), t->call->app);
     size_t n = 0;
     object(t, "application");
     if (s)
@@ -555,7 +555,7 @@ static bool write_single_instance(struct response_writer *t)
     enum eureka_status status;
     if (!i || !eureka_get_effective_status(i, t->arena, &status))
         return false;
-    eureka_info(i, t->arena, &info);
+    eureka_info_from_instance(i, t->arena, &info);
     object(t, "instance");
     write_fields(t, &info);
     object_end(t, "instance");

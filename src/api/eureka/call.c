@@ -146,7 +146,7 @@ static enum err read_parameter(void *context, struct span name, struct span valu
         return read_number(value, &c->dirty_ms) ? ERR_OK : ERR_BAD_REQUEST;
     } else if (span_is(name, "value") && c->op == EUREKA_OVERRIDE) {
         *q->detail = "value must be UP, DOWN, STARTING, OUT_OF_SERVICE or UNKNOWN";
-        q->has_status = eureka_status_read(value, &c->status);
+        q->has_status = eureka_parse_status(value, &c->status);
         return q->has_status ? ERR_OK : ERR_BAD_REQUEST;
     }
     return ERR_OK; /* Other parameters, such as "regions", concern unsupported features. */
@@ -174,8 +174,8 @@ static bool has_word(struct span s, const char *word)
     return s.len && memmem(s.data, s.len, word, strlen(word)) != NULL;
 }
 
-enum err eureka_call(const struct http_request *http, struct arena *arena, struct eureka_call *out,
-                     const char **detail)
+enum err eureka_parse_request(const struct http_request *http, struct arena *arena,
+                              struct eureka_call *out, const char **detail)
 {
     struct span accept, eureka;
     *out = (struct eureka_call){ .op = EUREKA_APPS };

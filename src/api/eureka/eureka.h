@@ -45,7 +45,7 @@ enum eureka_status {
     EUREKA_STATUSES,
 };
 const char *eureka_status_text(enum eureka_status s);
-bool eureka_status_read(struct span text, enum eureka_status *out); /* case-insensitive */
+bool eureka_parse_status(struct span text, enum eureka_status *out); /* case-insensitive */
 
 /* The string fields of an InstanceInfo. eureka_text_names has their names. */
 enum eureka_text {
@@ -101,8 +101,8 @@ bool eureka_handles_path(struct span path);
 /* Parses a request. Returns ERR_NOT_FOUND, ERR_METHOD_NOT_ALLOWED, ERR_BAD_REQUEST,
  * ERR_BODY_NOT_JSON, ERR_MEDIA_TYPE or ERR_BODY_TOO_LARGE on error, and sets *detail to a message
  * or NULL. */
-enum err eureka_call(const struct http_request *http, struct arena *arena, struct eureka_call *out,
-                     const char **detail) MUST_CHECK;
+enum err eureka_parse_request(const struct http_request *http, struct arena *arena,
+                              struct eureka_call *out, const char **detail) MUST_CHECK;
 
 /* ---- instances ---- */
 
@@ -110,7 +110,8 @@ enum err eureka_call(const struct http_request *http, struct arena *arena, struc
  * *id to its catalog ID. Returns an error message, or NULL. */
 const char *eureka_info_to_catalog_record(const struct eureka_info *info, struct arena *arena,
                                           struct catalog_record *out, struct span *id);
-void eureka_info(const struct catalog_instance *i, struct arena *arena, struct eureka_info *out);
+void eureka_info_from_instance(const struct catalog_instance *i, struct arena *arena,
+                               struct eureka_info *out);
 /* Returns the ID by which Eureka clients know the instance. */
 struct span eureka_instance_id(const struct eureka_info *info);
 /* Returns the status that the instance's client reported, ignoring overrides and checks. */
@@ -158,7 +159,7 @@ struct eureka_view {
 
 /* Takes the next address from a comma-separated list of VIP addresses. */
 bool eureka_next_vip(struct span *list, struct span *vip);
-bool eureka_lists_vip(struct span list, struct span vip);
+bool eureka_vip_list_contains(struct span list, struct span vip);
 /* A cheap test on the raw record, so that most records without the VIP address need not be
  * parsed. */
 bool eureka_may_have_vip(const struct catalog_instance *i, struct span vip);

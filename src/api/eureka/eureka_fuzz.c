@@ -101,8 +101,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     r.headers = &type;
     r.header_count = 1;
     http_target(span_from(line, r.method.len + (space != NULL)), &r.path, &r.query);
-    if (eureka_handles_path(r.path) && eureka_call(&r, &w.arena, &call, &detail) == ERR_OK &&
-        call.op == EUREKA_REGISTER)
+    if (eureka_handles_path(r.path) &&
+        eureka_parse_request(&r, &w.arena, &call, &detail) == ERR_OK && call.op == EUREKA_REGISTER)
         check_registration(&w, &call);
     catalog_close(w.c);
     kv_close(w.kv);

@@ -30,7 +30,7 @@ static enum err parse_request(struct fixture *w, const char *method, const char 
         .method = span_text(method), .headers = &type, .header_count = 1, .body = span_text(body)
     };
     http_target(span_text(target), &r.path, &r.query);
-    return eureka_call(&r, &w->arena, &w->call, &w->detail);
+    return eureka_parse_request(&r, &w->arena, &w->call, &w->detail);
 }
 
 TEST(eureka_paths)

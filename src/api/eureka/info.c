@@ -20,7 +20,7 @@ bool eureka_equal_ignoring_case(struct span a, struct span b)
     return same;
 }
 
-bool eureka_status_read(struct span text, enum eureka_status *out)
+bool eureka_parse_status(struct span text, enum eureka_status *out)
 {
     for (int i = 0; i < EUREKA_STATUSES; i++)
         if (eureka_equal_ignoring_case(text, span_text(statuses[i]))) {
@@ -167,7 +167,7 @@ static const char *validate_record(const struct eureka_info *info, const struct 
     struct span host = info->texts[EUREKA_IP];
     struct catalog_address a;
     plain.n_meta = 0; /* Skip metadata validation: Java clients use dotted names and long values. */
-    for (size_t i = 0; i < host.len && !catalog_address_read(host, &a); i++)
+    for (size_t i = 0; i < host.len && !catalog_parse_address(host, &a); i++)
         if (host.data[i] <= ' ' || strchr(":/@\x7f", host.data[i]))
             return "ipAddr must be an IP address, or a host name";
     return catalog_validate_record(&plain, id);
@@ -291,7 +291,7 @@ static void load_times(const struct catalog_instance *i, struct eureka_info *out
 static void read_record_copy(const struct catalog_instance *i, struct arena *arena,
                              struct catalog_record *out)
 {
-    CHECK(catalog_record_read(arena_copy(arena, kv_value(i->record)), arena, out));
+    CHECK(catalog_decode_record(arena_copy(arena, kv_value(i->record)), arena, out));
 }
 
 /* Returns the status override that an operator or a client has set, or UNKNOWN if there is none. */
@@ -301,7 +301,7 @@ static enum eureka_status overridden(const struct catalog_instance *i,
     enum eureka_status s = EUREKA_OUT_OF_SERVICE;
     struct span reason;
     if (catalog_in_maintenance(i, arena, &reason)) {
-        (void)eureka_status_read(reason, &s);
+        (void)eureka_parse_status(reason, &s);
         return s;
     }
     return find_pair(r->more, r->n_more, "overriddenStatus").len ? EUREKA_UP : EUREKA_UNKNOWN;
@@ -333,7 +333,7 @@ static enum eureka_status status_of(const struct catalog_instance *i,
     enum eureka_status own = EUREKA_UP, over = overridden(i, r, arena);
     enum catalog_status now = catalog_instance_status(i);
     struct span reason;
-    (void)eureka_status_read(find_pair(r->more, r->n_more, "status"), &own);
+    (void)eureka_parse_status(find_pair(r->more, r->n_more, "status"), &own);
     if (own != EUREKA_UP && own != EUREKA_OUT_OF_SERVICE && has_status_check(r))
         return own;
     if (catalog_in_maintenance(i, arena, &reason))
@@ -377,7 +377,8 @@ void eureka_info_from_record(const struct catalog_record *r, struct span agent, 
             out->ttl_s = r->checks[k].ttl_ms / 1000;
 }
 
-void eureka_info(const struct catalog_instance *i, struct arena *arena, struct eureka_info *out)
+void eureka_info_from_instance(const struct catalog_instance *i, struct arena *arena,
+                               struct eureka_info *out)
 {
     struct catalog_record r;
     read_record_copy(i, arena, &r);
@@ -394,7 +395,7 @@ enum eureka_status eureka_reported_status(const struct catalog_instance *i, stru
     enum eureka_status s = EUREKA_UP;
     struct catalog_record r;
     catalog_read_instance(i, arena, &r);
-    (void)eureka_status_read(find_pair(r.more, r.n_more, "status"), &s);
+    (void)eureka_parse_status(find_pair(r.more, r.n_more, "status"), &s);
     return s;
 }
 
@@ -453,9 +454,9 @@ static void find_in_list(struct catalog_list l, struct span id, struct arena *ar
         const struct catalog_instance *i = l.items[k];
         if (!has_name(i, id, arena, &r))
             continue;
-        if (*best &&
-            (i->hidden == (*best)->hidden ? catalog_mod_revision(*best) > catalog_mod_revision(i)
-                                          : i->hidden))
+        if (*best && (i->hidden == (*best)->hidden
+                          ? catalog_instance_mod_revision(*best) > catalog_instance_mod_revision(i)
+                          : i->hidden))
             continue;
         *best = i;
         *out = r;
@@ -468,22 +469,23 @@ const struct catalog_instance *eureka_find_instance(const struct catalog *c, str
                                                     struct catalog_record *record)
 {
     struct span ns = SPAN(CATALOG_NS), key = catalog_escape_name(app, arena);
-    const struct catalog_agent *a = agent.len ? catalog_agent(c, ns, agent) : NULL;
+    const struct catalog_agent *a = agent.len ? catalog_find_agent(c, ns, agent) : NULL;
     const struct catalog_instance *i =
-        a ? catalog_instance(a, catalog_id_of(app, id, arena)) : NULL;
+        a ? catalog_find_instance(a, catalog_id_of(app, id, arena)) : NULL;
     if (i && i->record && span_equal(i->service->key, key) && has_name(i, id, arena, record))
         return i;
-    const struct catalog_service *s = catalog_service(c, ns, app);
+    const struct catalog_service *s = catalog_find_service(c, ns, app);
     if (!s)
         return NULL;
     /* Clients know an instance by its own ID, by that ID without "app:", or as "agent:ID". */
     i = NULL;
-    find_in_list(catalog_service_find_id(s, id, SPAN_NONE), id, arena, &i, record);
-    find_in_list(catalog_service_find_id(s, joined(key, id, arena), SPAN_NONE), id, arena, &i,
-                 record);
+    find_in_list(catalog_service_instances_with_id(s, id, SPAN_NONE), id, arena, &i, record);
+    find_in_list(catalog_service_instances_with_id(s, joined(key, id, arena), SPAN_NONE), id, arena,
+                 &i, record);
     for (size_t k = 1; k < id.len; k++)
         if (id.data[k] == ':')
-            find_in_list(catalog_service_find_id(s, span_from(id, k + 1), span_of(id.data, k)), id,
-                         arena, &i, record);
+            find_in_list(
+                catalog_service_instances_with_id(s, span_from(id, k + 1), span_of(id.data, k)), id,
+                arena, &i, record);
     return i;
 }

@@ -126,7 +126,7 @@ static void read_status(struct info_reader *r, const struct jdoc *v)
     bool over = span_is(v->name, "overriddenstatus") || span_is(v->name, "overriddenStatus");
     enum eureka_status *to = own ? &r->info->status : &r->info->overridden;
     struct span text;
-    if ((own || over) && text_of(v, &text) && text.len && !eureka_status_read(text, to))
+    if ((own || over) && text_of(v, &text) && text.len && !eureka_parse_status(text, to))
         *to = EUREKA_UNKNOWN;
 }
 

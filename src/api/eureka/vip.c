@@ -13,7 +13,7 @@ bool eureka_next_vip(struct span *list, struct span *vip)
     return true;
 }
 
-bool eureka_lists_vip(struct span list, struct span vip)
+bool eureka_vip_list_contains(struct span list, struct span vip)
 {
     for (struct span one; eureka_next_vip(&list, &one);)
         if (span_equal(one, vip))
@@ -53,9 +53,9 @@ bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip, 
     vip = lower_case(vip, arena);
     if (!json_may_escape(vip) && !memmem(record.data, record.len, vip.data, vip.len))
         return false;
-    eureka_info(i, arena, &info);
-    return eureka_lists_vip(lower_case(info.texts[EUREKA_VIP_NAME], arena), vip) ||
-           eureka_lists_vip(lower_case(info.texts[EUREKA_SVIP_NAME], arena), vip);
+    eureka_info_from_instance(i, arena, &info);
+    return eureka_vip_list_contains(lower_case(info.texts[EUREKA_VIP_NAME], arena), vip) ||
+           eureka_vip_list_contains(lower_case(info.texts[EUREKA_SVIP_NAME], arena), vip);
 }
 
 bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, struct alloc *alloc)

@@ -93,8 +93,8 @@ void http_build_error(enum err e, const char *detail, struct arena *arena, struc
     http_build_error_end(&w, &b, e, detail, arena, out);
 }
 
-void http_build_compatible_error(enum err e, const char *detail, struct arena *arena,
-                                 struct http_answer *out)
+void http_build_eureka_error(enum err e, const char *detail, struct arena *arena,
+                             struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;

@@ -44,8 +44,8 @@ void http_answer_set_deferred(struct http_answer *a, int status, const char *typ
 void http_build_error(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
 /* Like http_build_error, but the default message comes from err_text instead of the REST API's own
  * wording. Eureka's API uses it. */
-void http_build_compatible_error(enum err e, const char *detail, struct arena *arena,
-                                 struct http_answer *out);
+void http_build_eureka_error(enum err e, const char *detail, struct arena *arena,
+                             struct http_answer *out);
 /* Writes the field "detail" of a REST error. It uses confman's own wording, never etcd's. */
 void http_put_error_detail(struct jsonw *w, enum err e, const char *detail);
 /* Builds an error response that also contains the resource's current version. */

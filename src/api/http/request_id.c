@@ -32,7 +32,7 @@ static struct span trace_id_of(struct span value)
     return span_is(id, "00000000000000000000000000000000") ? SPAN_NONE : id;
 }
 
-struct span request_id_of_caller(const struct http_request *r)
+struct span request_id_from_headers(const struct http_request *r)
 {
     struct span value;
     if (http_header_find(r, REQUEST_ID_HEADER, &value) && is_safe(value))

@@ -9,7 +9,7 @@ enum { REQUEST_ID_MAX = 128 };
 
 /* Returns the value of X-Request-Id, or else the trace ID of traceparent (W3C Trace Context 3.2).
  * Returns an empty span if the request has neither in a form that is safe in headers and logs. */
-struct span request_id_of_caller(const struct http_request *r);
+struct span request_id_from_headers(const struct http_request *r);
 
 /* Formats 128 random bits as hexadecimal digits, like a trace ID. */
 enum { REQUEST_ID_DIGITS = 32 };

@@ -38,7 +38,7 @@ static inline void drive_open(struct drive *d)
     machine_open(&d->m, &d->heap);
     d->hub = watch_open(&d->heap);
     struct flagset_counts counts = { &d->counted, &d->counted, &d->counted };
-    d->flags = flagsets_open(&d->heap, 1 << 20, counts, environment_load_current_chain);
+    d->flags = flagsets_open(&d->heap, 1 << 20, counts, environment_load_current_ancestry);
     d->world.schemas = schema_cache_open(&d->heap);
     d->links = links_open(&d->heap);
     d->world.links = d->links;
@@ -164,7 +164,7 @@ static inline void drive_apply(struct drive *d, const struct request *r, struct 
         return;
     flagsets_changed(d->flags, changes, n);
     links_apply_changes(d->links, changes, n);
-    watch_match(d->hub, changes, n, &d->arena, &batches, &count);
+    watch_match_changes(d->hub, changes, n, &d->arena, &batches, &count);
     for (size_t i = 0; i < count; i++)
         drive_batch(d, &batches[i]);
 }
@@ -204,12 +204,12 @@ static inline int drive_request(struct drive *d, const struct http_request *http
     const char *detail = NULL;
     struct reply reply;
     buf_reset(&d->events);
-    CHECK(rest_takes(http->path));
-    enum err e = rest_call(http, &d->arena, &d->call, &detail);
+    CHECK(rest_handles_path(http->path));
+    enum err e = rest_parse_request(http, &d->arena, &d->call, &detail);
     d->call.flags = d->flags;
     d->call.world = &d->world;
     if (e == ERR_OK)
-        e = rest_plan(&d->call, d->m.kv, &d->arena, &detail);
+        e = rest_plan_store_request(&d->call, d->m.kv, &d->arena, &detail);
     if (e == ERR_OK && !drive_has_handler(d, "store, transaction, watch, secrets"))
         return 0; /* the node answers */
     if (e == ERR_OK)
@@ -237,8 +237,8 @@ static inline int drive_request(struct drive *d, const struct http_request *http
         if (d->call.change && reply.err == ERR_OK)
             drive_change(d);
         else
-            rest_answer(&d->call, d->m.kv, &reply, &d->arena, &d->answer);
-        d->answer = *rest_translate_list(&d->call, &d->answer, &d->arena);
+            rest_encode_response(&d->call, d->m.kv, &reply, &d->arena, &d->answer);
+        d->answer = *rest_convert_to_paged_response(&d->call, &d->answer, &d->arena);
     }
     drive_check_answer(&d->answer);
     return d->answer.status;

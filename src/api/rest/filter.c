@@ -3,7 +3,7 @@
  * state. */
 #include "api/rest/rest_int.h"
 
-bool filter_is_application(const struct http_request *http)
+bool rest_is_client_library_request(const struct http_request *http)
 {
     struct span labels;
     return http_header_find(http, ROLLOUT_HEADER, &labels);
@@ -32,7 +32,7 @@ bool filter_allows_name(const struct rest_call *call, const struct kv *kv,
         buf_span(&key, call->chain[i]);
         buf_u8(&key, '/');
         buf_span(&key, name);
-        exists = kv_get_kept(kv, buf_all(&key), call->revision, &v) != ERR_OK ||
+        exists = kv_get_from_retained_history(kv, buf_all(&key), call->revision, &v) != ERR_OK ||
                  rollout_select_version(view, buf_all(&key), v);
         /* A flag that exists only in a rollout is authorized in the first environment of the
          * chain. */
@@ -43,7 +43,7 @@ bool filter_allows_name(const struct rest_call *call, const struct kv *kv,
     return allowed;
 }
 
-void filter_write_mark(struct jsonw *w, const struct rest_call *call)
+void rest_write_filtered_field(struct jsonw *w, const struct rest_call *call)
 {
     if (call->filter)
         jsonw_put_bool(w, "filtered", true);

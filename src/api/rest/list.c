@@ -64,8 +64,8 @@ static struct span translate_query(struct span query, const struct rest_page *p,
     return arena_take(arena, &b);
 }
 
-enum err list_translate_request(struct http_request *http, struct arena *arena,
-                                struct rest_call *call, const char **detail)
+enum err rest_translate_paging_params(struct http_request *http, struct arena *arena,
+                                      struct rest_call *call, const char **detail)
 {
     const struct list *l = &lists[call->route];
     struct span size, token = SPAN_NONE, unused;
@@ -77,7 +77,7 @@ enum err list_translate_request(struct http_request *http, struct arena *arena,
         !has_own_tokens(l) && query_remove_param(&http->query, "page_token", arena, &token);
     if (!sized && !continues)
         return ERR_OK;
-    if (sized && query_number(size, 1, REST_PAGE_MAX, &n) != ERR_OK)
+    if (sized && query_parse_int(size, 1, REST_PAGE_MAX, &n) != ERR_OK)
         return http_refuse(detail, ERR_BAD_REQUEST, "page_size must be a number from 1 to 1000");
     if (query_remove_param(&http->query, "limit", arena, &unused))
         return http_refuse(detail, ERR_BAD_REQUEST, "use page_size instead of limit");
@@ -220,8 +220,9 @@ static struct span write_items(struct jsonw *w, const struct rest_page *page, st
     return n > page->size ? encode_token(items[page->size - 1].key, arena) : SPAN_NONE;
 }
 
-const struct http_answer *rest_translate_list(const struct rest_call *call,
-                                              const struct http_answer *a, struct arena *arena)
+const struct http_answer *rest_convert_to_paged_response(const struct rest_call *call,
+                                                         const struct http_answer *a,
+                                                         struct arena *arena)
 {
     if (!call->page || a->status != 200)
         return a;

@@ -17,12 +17,12 @@ static const char *const known_params[] = { "prefix",      "key",        "enviro
                                             "force",       "change_log", "lease",       "stable",
                                             "now" };
 
-enum err query_number(struct span value, int64_t low, int64_t high, int64_t *out)
+enum err query_parse_int(struct span value, int64_t low, int64_t high, int64_t *out)
 {
     return number_read(value, out) && *out >= low && *out <= high ? ERR_OK : ERR_BAD_REQUEST;
 }
 
-enum err query_bool(struct span value, bool *out)
+enum err query_parse_bool(struct span value, bool *out)
 {
     *out = span_is(value, "true");
     return *out || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
@@ -65,7 +65,7 @@ static enum err parse_revision(struct query_parser *r, struct span value)
     struct query *q = r->query;
     q->has_revision = true;
     if (r->call->route == ROUTE_WATCH &&
-        watch_token_read(value, &r->call->token_region, &q->revision))
+        watch_parse_resume_token(value, &r->call->token_region, &q->revision))
         return ERR_OK;
     return parse_number(r, value, 0, INT64_MAX - 1, &q->revision,
                         "revision must be a whole number, 0 or more");
@@ -141,8 +141,8 @@ static enum err check_write(const struct rest_call *c, const struct query *q, co
     return ERR_OK;
 }
 
-enum err query_read(const struct http_request *http, struct arena *arena, struct rest_call *call,
-                    struct query *out, const char **detail)
+enum err rest_parse_query(const struct http_request *http, struct arena *arena,
+                          struct rest_call *call, struct query *out, const char **detail)
 {
     struct query_parser r = { .arena = arena, .call = call, .query = out, .detail = detail };
     *out = (struct query){ .limit = 0 };
@@ -164,15 +164,15 @@ enum err query_read(const struct http_request *http, struct arena *arena, struct
     return ERR_OK;
 }
 
-enum err json_query_read(const struct http_request *http, struct arena *arena,
-                         struct rest_call *call, struct query *out, const char **detail)
+enum err rest_parse_json_route_query(const struct http_request *http, struct arena *arena,
+                                     struct rest_call *call, struct query *out, const char **detail)
 {
-    enum err e = query_read(http, arena, call, out, detail);
+    enum err e = rest_parse_query(http, arena, call, out, detail);
     return e == ERR_OK && !http_body_is_json(http) ? ERR_MEDIA_TYPE : e;
 }
 
-enum err part_read(const struct rest_call *call, struct arena *arena, struct span *out,
-                   const char **detail)
+enum err rest_decode_path_param(const struct rest_call *call, struct arena *arena, struct span *out,
+                                const char **detail)
 {
     *detail = "a percent escape in the path is not valid";
     enum err e = http_decode(call->part, false, arena, out);
@@ -183,7 +183,8 @@ enum err part_read(const struct rest_call *call, struct arena *arena, struct spa
 
 /* ---- preconditions: they become compares, so they are atomic with the write ---- */
 
-enum err conditions_read(const struct http_request *http, struct rest_call *c, const char **detail)
+enum err rest_parse_preconditions(const struct http_request *http, struct rest_call *c,
+                                  const char **detail)
 {
     struct span match, none;
     if (http_header_find(http, "if-match", &match)) {
@@ -218,7 +219,8 @@ static size_t add_compare(struct kv_compare *out, size_t n, struct span key, int
     return n + 1;
 }
 
-void conditions_txn(struct rest_call *c, struct span key, struct kv_op write, struct arena *arena)
+void rest_build_conditional_txn(struct rest_call *c, struct span key, struct kv_op write,
+                                struct arena *arena)
 {
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, 3);
     struct kv_op *success = ARENA_ARRAY(arena, struct kv_op, 3);

@@ -70,7 +70,8 @@ struct rest_call {
         struct timeline_query *timeline;
     };
 
-    const struct rest_page *page; /* NULL unless rest_translate_list has to change the response */
+    /* NULL unless rest_convert_to_paged_response has to change the response */
+    const struct rest_page *page;
 
     bool filterable; /* A list that is filtered, not refused, if only a part is readable. */
     const struct rest_filter *filter; /* Set by the node if it has filtered the list, else NULL. */
@@ -85,7 +86,8 @@ struct rest_call {
     struct span override_region; /* likewise: set if flags are switched off in this region only */
     bool home_was_silent;        /* the home got that request first, and may have applied it */
     const struct config_callbacks *world; /* so is this */
-    /* So are these, for rest_answer: it may defer a body up to that size, in that arena. */
+    /* So are these, for rest_encode_response: it may defer a body up to that size, in that
+     * arena. */
     struct arena *outbound;
     size_t outbound_bytes_max;
     size_t answer_bytes_max; /* A body is refused as soon as it grows beyond this size. */
@@ -116,7 +118,7 @@ struct rest_call {
     int64_t staleness_ms;
     int64_t revision;   /* to read at; 0: newest */
     struct span after;  /* of a list: the page before ended so */
-    struct span why;    /* a config is changed: see change_log_of_version */
+    struct span why;    /* a config is changed: see change_log_for_version */
     struct span parent; /* PUT of an environment */
     int64_t limit;
     bool head;                                 /* HEAD: no body */
@@ -134,27 +136,27 @@ enum { REST_LARGE_BYTES_MAX = BATCH_FILE_MAX };
 
 /* Whether the path belongs to this door: "/v1" or below, OFREP's "/ofrep/v1", Prometheus', Spring's
  * "/spring/". */
-bool rest_takes(struct span path);
+bool rest_handles_path(struct span path);
 
 /* ERR_NOT_FOUND, ERR_METHOD_NOT_ALLOWED, ERR_BAD_REQUEST (bad escape, number, header),
  * ERR_NOT_BUILT, ERR_BODY_NOT_JSON, ERR_MEDIA_TYPE; then *detail (may be NULL) says what and
  * where, for people. The preconditions become compares of a transaction, so they hold at the
  * moment of the write. */
-enum err rest_call(const struct http_request *http, struct arena *arena, struct rest_call *out,
-                   const char **detail) MUST_CHECK;
+enum err rest_parse_request(const struct http_request *http, struct arena *arena,
+                            struct rest_call *out, const char **detail) MUST_CHECK;
 
-/* Whether rest_call may read this request on any thread, and whether that pays: the routes that
- * programs ask at high rates. */
-bool rest_is_frequent(struct span path);
+/* Whether rest_parse_request may read this request on any thread, and whether that pays: the routes
+ * that programs ask at high rates. */
+bool rest_is_hot_route(struct span path);
 
 /* True if the response is a stream of events. `call` may be NULL. */
-bool rest_streams_events(const struct rest_call *call);
+bool rest_is_event_stream(const struct rest_call *call);
 
 /* What depends on the state: from which environment a config is read, what else must hold. To be
  * asked before the core is, and once more if the call had to wait for a read index: the request is
- * then for the state as it is. ERR_CYCLE, ERR_ENVIRONMENTS; *detail as of rest_call. */
-enum err rest_plan(struct rest_call *call, const struct kv *kv, struct arena *arena,
-                   const char **detail) MUST_CHECK;
+ * then for the state as it is. ERR_CYCLE, ERR_ENVIRONMENTS; *detail as of rest_parse_request. */
+enum err rest_plan_store_request(struct rest_call *call, const struct kv *kv, struct arena *arena,
+                                 const char **detail) MUST_CHECK;
 
 /* What is about to be proposed: checks it, and adds guards to it. False: it must not be, and why
  * is the answer. */
@@ -165,18 +167,19 @@ bool rest_check(struct rest_call *call, const struct kv *kv, struct arena *arena
 bool rest_again(struct rest_call *call, const struct kv *kv, const struct reply *reply);
 
 /* Whether author may be written beside a config. ERR_AUTHOR_LONG. */
-enum err rest_author(const struct rest_call *call, struct span author) MUST_CHECK;
+enum err rest_validate_author(const struct rest_call *call, struct span author) MUST_CHECK;
 
 /* The answer to a unary call. */
-void rest_answer(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                 struct arena *arena, struct http_answer *out);
+void rest_encode_response(const struct rest_call *call, const struct kv *kv,
+                          const struct reply *reply, struct arena *arena, struct http_answer *out);
 
 /* Returns the response in the common shape of lists if the request has asked for that (list.def),
  * and otherwise `a` itself. Every response passes through here once. */
-const struct http_answer *rest_translate_list(const struct rest_call *call,
-                                              const struct http_answer *a, struct arena *arena);
+const struct http_answer *rest_convert_to_paged_response(const struct rest_call *call,
+                                                         const struct http_answer *a,
+                                                         struct arena *arena);
 
-/* What rest_call refused: with all that is wrong with the body. */
+/* What rest_parse_request refused: with all that is wrong with the body. */
 void rest_refusal(const struct rest_call *call, enum err e, const char *detail, struct arena *arena,
                   struct http_answer *out);
 

@@ -44,7 +44,7 @@ static void ask(struct drive *d, struct span s)
     r.body = s;
     if (span_is(r.method, "RAW"))
         drive_put_bytes(d, r.path, r.body);
-    else if (rest_takes(r.path))
+    else if (rest_handles_path(r.path))
         drive_request(d, &r);
 }
 

@@ -9,7 +9,8 @@
 #include "core/schema/schema.h"
 #include "wire/json/json.h"
 
-/* The functions that the rows name. Errors of reading: as rest_call, of planning: as rest_plan. */
+/* The functions that the rows name. Errors of reading: as rest_parse_request, of planning: as
+ * rest_plan_store_request. */
 #define ROUTE(NAME, methods, path, options, handler, read, plan, answer)                           \
     enum err rest_read_##read(const struct http_request *http, struct arena *arena,                \
                               struct rest_call *call, const char **detail) MUST_CHECK;             \
@@ -30,40 +31,42 @@ struct query {
     int64_t revision, limit; /* limit 0: not given */
 };
 /* ERR_BAD_REQUEST. */
-enum err query_read(const struct http_request *http, struct arena *arena, struct rest_call *call,
-                    struct query *out, const char **detail) MUST_CHECK;
+enum err rest_parse_query(const struct http_request *http, struct arena *arena,
+                          struct rest_call *call, struct query *out,
+                          const char **detail) MUST_CHECK;
 /* The same of a route whose bodies are JSON: also ERR_MEDIA_TYPE. */
-enum err json_query_read(const struct http_request *http, struct arena *arena,
-                         struct rest_call *call, struct query *out, const char **detail) MUST_CHECK;
+enum err rest_parse_json_route_query(const struct http_request *http, struct arena *arena,
+                                     struct rest_call *call, struct query *out,
+                                     const char **detail) MUST_CHECK;
 /* Parse a parameter's value: a number from low to high, or "true" or "false". Both return
  * ERR_BAD_REQUEST for anything else, and leave the error message to the caller. */
-enum err query_number(struct span value, int64_t low, int64_t high, int64_t *out) MUST_CHECK;
-enum err query_bool(struct span value, bool *out) MUST_CHECK;
+enum err query_parse_int(struct span value, int64_t low, int64_t high, int64_t *out) MUST_CHECK;
+enum err query_parse_bool(struct span value, bool *out) MUST_CHECK;
 /* Reads "REVISION" or "REGION:REVISION". */
-bool watch_token_read(struct span text, struct span *region, int64_t *revision);
+bool watch_parse_resume_token(struct span text, struct span *region, int64_t *revision);
 /* The variable part of the path, decoded. ERR_BAD_REQUEST. */
-enum err part_read(const struct rest_call *call, struct arena *arena, struct span *out,
-                   const char **detail) MUST_CHECK;
+enum err rest_decode_path_param(const struct rest_call *call, struct arena *arena, struct span *out,
+                                const char **detail) MUST_CHECK;
 /* Of a write: if-match, if-none-match. ERR_BAD_REQUEST. */
-enum err conditions_read(const struct http_request *http, struct rest_call *call,
-                         const char **detail) MUST_CHECK;
+enum err rest_parse_preconditions(const struct http_request *http, struct rest_call *call,
+                                  const char **detail) MUST_CHECK;
 /* If <conditions> Then <write, get, and the reason if there is one> Else get. */
-void conditions_txn(struct rest_call *call, struct span key, struct kv_op write,
-                    struct arena *arena);
+void rest_build_conditional_txn(struct rest_call *call, struct span key, struct kv_op write,
+                                struct arena *arena);
 
 /* ---- list.c ---- */
 
 /* Replaces page_size and page_token in the query of a list with the route's own parameters, and
  * sets call->page. ERR_BAD_REQUEST. */
-enum err list_translate_request(struct http_request *http, struct arena *arena,
-                                struct rest_call *call, const char **detail) MUST_CHECK;
+enum err rest_translate_paging_params(struct http_request *http, struct arena *arena,
+                                      struct rest_call *call, const char **detail) MUST_CHECK;
 
 /* ---- filter.c: lists of which the caller may read only a part ---- */
 
 /* True if the request has an X-Confman-Client header, as every request of every release of the
  * client library has. Such a caller loads its configuration from the lists of configs and flags,
  * and relies on a refusal if it may not read all of it. */
-bool filter_is_application(const struct http_request *http);
+bool rest_is_client_library_request(const struct http_request *http);
 /* True if the list is not filtered, or if the caller may read this store key. */
 bool filter_allows_key(const struct rest_call *call, struct span key);
 /* The same for the config or flag (`kind`) that a name stands for in the environments of
@@ -72,33 +75,37 @@ bool filter_allows_name(const struct rest_call *call, const struct kv *kv,
                         const struct rollout_view *view, enum keys_name kind, struct span name,
                         struct alloc *alloc);
 /* Writes "filtered": true if the list is filtered. */
-void filter_write_mark(struct jsonw *w, const struct rest_call *call);
+void rest_write_filtered_field(struct jsonw *w, const struct rest_call *call);
 
 /* ---- rollout_read.c ---- */
 
 /* X-Confman-Client, into call->labels. ERR_BAD_REQUEST. */
-enum err labels_read(const struct http_request *http, struct arena *arena, struct rest_call *call,
-                     const char **detail) MUST_CHECK;
+enum err rest_parse_client_labels(const struct http_request *http, struct arena *arena,
+                                  struct rest_call *call, const char **detail) MUST_CHECK;
 /* What rollouts give this caller, until the next change; NULL: none is under way. */
-const struct rollout_view *view_of_call(const struct rest_call *call, const struct kv *kv,
-                                        struct arena *arena);
+const struct rollout_view *rest_get_rollout_view(const struct rest_call *call, const struct kv *kv,
+                                                 struct arena *arena);
 
 /* ---- config.c, configs.c ---- */
 
 /* The config that the path names. ERR_BAD_REQUEST. */
-enum err config_key_read(struct rest_call *call, struct arena *arena,
-                         const char **detail) MUST_CHECK;
+enum err rest_parse_config_key(struct rest_call *call, struct arena *arena,
+                               const char **detail) MUST_CHECK;
 /* The environments that are looked through, into call->chain; how many. */
-size_t config_levels(struct rest_call *call, const struct kv *kv, struct arena *arena);
+size_t rest_load_environment_chain(struct rest_call *call, const struct kv *kv,
+                                   struct arena *arena);
 /* Merges sorted lists, the nearest environment first: its configs hide those of its parents. */
-void configs_merge(const struct kv_txn_result *t, size_t limit, struct arena *arena,
-                   struct kv_range_result *out);
+void configs_merge_inherited(const struct kv_txn_result *t, size_t limit, struct arena *arena,
+                             struct kv_range_result *out);
 /* What was found by the ranges of the call's transaction, as the view has it. */
-struct kv_txn_result configs_served(const struct rest_call *call, const struct rollout_view *view,
-                                    const struct kv_txn_result *found, struct arena *arena);
+struct kv_txn_result configs_apply_rollout_view(const struct rest_call *call,
+                                                const struct rollout_view *view,
+                                                const struct kv_txn_result *found,
+                                                struct arena *arena);
 /* The configs that a list's reply has, those of several environments merged. */
-const struct kv_range_result *configs_found(const struct rest_call *call, const struct reply *reply,
-                                            struct arena *arena);
+const struct kv_range_result *configs_from_list_reply(const struct rest_call *call,
+                                                      const struct reply *reply,
+                                                      struct arena *arena);
 
 /* The body of a PUT: the bytes to store, their type, and why. ERR_BODY_NOT_JSON, ERR_BAD_REQUEST;
  * then faults has all that is wrong. */
@@ -149,7 +156,7 @@ struct span version_tag(int64_t version, struct span from, struct arena *arena);
 struct span served_tag(struct rollout_mark mark, struct span from, struct arena *arena);
 #define STAGED_TAG "if-match has the ETag of a rollout's new value; read it with stable=true"
 /* The members version, rollout and staged. */
-void mark_write(struct jsonw *w, struct rollout_mark mark);
+void rest_write_rollout_fields(struct jsonw *w, struct rollout_mark mark);
 /* That something is deleted now. */
 void deletion_answer(struct span key, int64_t revision, struct arena *arena,
                      struct http_answer *out);
@@ -165,7 +172,7 @@ void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct ro
 /* The fields local_override and warning, if the call has written a local override. */
 void flag_override_write_warning(struct jsonw *w, const struct rest_call *call,
                                  struct arena *arena);
-void write_id(struct jsonw *w, const char *name, uint64_t id); /* hexadecimal; 0: null */
+void rest_write_id_field(struct jsonw *w, const char *name, uint64_t id); /* hexadecimal; 0: null */
 
 /* ---- flag_result.c ---- */
 
@@ -173,8 +180,8 @@ struct flag_result;
 /* OFREP's members; the native answers have the same ones and more. */
 void flag_result_write(struct jsonw *w, struct span name, const struct flag_result *r);
 /* OFREP's answer, for a network thread to write. False: the caller has to. */
-bool flag_result_defer(const struct rest_call *call, struct span name, const struct flag_result *r,
-                       struct http_answer *out);
+bool flag_result_defer_encoding(const struct rest_call *call, struct span name,
+                                const struct flag_result *r, struct http_answer *out);
 
 /* ---- account.c ---- */
 
@@ -185,10 +192,10 @@ void account_request(const struct access_request *a, struct arena *arena, struct
 /* ---- service_answer.c ---- */
 
 /* The members of an instance, as GET /v1/services/NAME has them; the object is the caller's. */
-void service_instance_write(struct jsonw *w, const struct catalog_instance *i, struct span region,
-                            struct arena *arena); /* region "": this one */
+void service_write_instance_json(struct jsonw *w, const struct catalog_instance *i,
+                                 struct span region, struct arena *arena); /* region "": this one */
 /* What the IDs of a region's instances begin with: "eu:", or nothing for this region. */
-const char *service_id_prefix(struct span region, struct arena *arena);
+const char *service_region_id_prefix(struct span region, struct arena *arena);
 
 /* ---- grant.c: rights as people say them ---- */
 

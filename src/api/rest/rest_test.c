@@ -78,8 +78,10 @@ TEST(rest_routes)
         EXPECT(ask(&d, table[i].method, table[i].target, "") == table[i].status);
         EXPECT(!table[i].allow || has_header(&d, "allow", table[i].allow));
     }
-    EXPECT(rest_takes(SPAN("/v1")) && rest_takes(SPAN("/v1/")) && rest_takes(SPAN("/v1/x")));
-    EXPECT(!rest_takes(SPAN("/v1x")) && !rest_takes(SPAN("/v")) && !rest_takes(SPAN("/v10/x")));
+    EXPECT(rest_handles_path(SPAN("/v1")) && rest_handles_path(SPAN("/v1/")) &&
+           rest_handles_path(SPAN("/v1/x")));
+    EXPECT(!rest_handles_path(SPAN("/v1x")) && !rest_handles_path(SPAN("/v")) &&
+           !rest_handles_path(SPAN("/v10/x")));
     EXPECT(drive_close(&d));
 }
 
@@ -215,8 +217,8 @@ TEST(rest_environments_of_configs)
     EXPECT(ask(&d, "GET", "/v1/config/a?environment=prod", "") == 200 && told(&d, "\"base\""));
     ask(&d, "PUT", "/v1/config/a", "{\"value\":1}");
     uint8_t author[CONFIG_AUTHOR_MAX + 1] = { 0 };
-    EXPECT(rest_author(&d.call, span_of(author, CONFIG_AUTHOR_MAX)) == ERR_OK);
-    EXPECT(rest_author(&d.call, span_of(author, sizeof(author))) == ERR_AUTHOR_LONG);
+    EXPECT(rest_validate_author(&d.call, span_of(author, CONFIG_AUTHOR_MAX)) == ERR_OK);
+    EXPECT(rest_validate_author(&d.call, span_of(author, sizeof(author))) == ERR_AUTHOR_LONG);
     EXPECT(ask(&d, "DELETE", "/v1/environments/prod", "") == 200);
     EXPECT(ask(&d, "DELETE", "/v1/environments/prod", "") == 404);
     EXPECT(ask(&d, "GET", "/v1/environments", "") == 200 && told(&d, "\"prod\",\"parent\":null"));
@@ -734,12 +736,12 @@ TEST(rest_status)
     reply.status.leader = 9;
     reply.status.nospace = true;
     reply.status.applied_index = 7;
-    rest_answer(&d.call, d.m.kv, &reply, &d.arena, &a);
+    rest_encode_response(&d.call, d.m.kv, &reply, &d.arena, &a);
     drive_check_answer(&a);
     EXPECT(contains(a.body, "\"revision\":4") && contains(a.body, "\"applied_index\":7"));
     EXPECT(contains(a.body, "\"has_leader\":true") && contains(a.body, "\"nospace\":true"));
     reply.err = ERR_NO_LEADER;
-    rest_answer(&d.call, d.m.kv, &reply, &d.arena, &a);
+    rest_encode_response(&d.call, d.m.kv, &reply, &d.arena, &a);
     EXPECT(a.status == 503 && contains(a.body, "no leader"));
     EXPECT(drive_close(&d));
 }

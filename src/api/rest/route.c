@@ -41,7 +41,7 @@ __attribute__((constructor)) static void init_forms(void)
     }
 }
 
-bool rest_takes(struct span path)
+bool rest_handles_path(struct span path)
 {
     return span_is(path, "/v1") || span_starts(path, SPAN("/v1/")) ||
            span_starts(path, SPAN("/ofrep/v1/")) || span_is(path, "/sd/prometheus") ||
@@ -67,14 +67,14 @@ static int route_of(struct span path, struct span *part)
     return found;
 }
 
-bool rest_is_frequent(struct span path)
+bool rest_is_hot_route(struct span path)
 {
     struct span part;
     int route = route_of(path, &part);
     return route >= 0 && routes[route].options & HOT;
 }
 
-bool rest_streams_events(const struct rest_call *call)
+bool rest_is_event_stream(const struct rest_call *call)
 {
     return call && call->route >= 0 && routes[call->route].options & EVENTS;
 }
@@ -275,7 +275,7 @@ static bool writes_default(const struct rest_call *c)
         return !set->undoes && !c->consent.restores_all;
     for (uint32_t i = 0; jdoc_is(set->list, JDOC_ARRAY) && i < set->list->n; i++) {
         const struct jdoc *item = &set->list->items[i];
-        if (!change_is_service(item) && !jdoc_get_text(item, "environment").len)
+        if (!change_item_targets_service(item) && !jdoc_get_text(item, "environment").len)
             return true;
     }
     return false;
@@ -306,8 +306,8 @@ static enum err check_headers(const struct http_request *http, const struct rest
     return e == ERR_OK ? check_header_dry_run(http, c, arena, detail) : e;
 }
 
-enum err rest_call(const struct http_request *http, struct arena *arena, struct rest_call *out,
-                   const char **detail)
+enum err rest_parse_request(const struct http_request *http, struct arena *arena,
+                            struct rest_call *out, const char **detail)
 {
     struct span part = SPAN_NONE;
     *out =
@@ -332,7 +332,7 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
     struct http_request asked = *http;
     e = asked.query.len ? extract_common_params(&asked, arena, out, detail) : ERR_OK;
     if (e == ERR_OK && reads && asked.query.len)
-        e = list_translate_request(&asked, arena, out, detail);
+        e = rest_translate_paging_params(&asked, arena, out, detail);
     if (e != ERR_OK)
         return e;
     *detail = NULL;
@@ -344,12 +344,12 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
     return e == ERR_OK && out->bounded ? check_staleness(out, reads || evaluates, detail) : e;
 }
 
-/* REST clients compare confman's version numbers (kv_number), because etcd's versions restart at 1
- * when a key is deleted and recreated. */
+/* REST clients compare confman's version numbers (kv_cumulative_version), because etcd's versions
+ * restart at 1 when a key is deleted and recreated. */
 static void plan_versions(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     struct kv_txn *t = &c->request.txn;
-    if (c->request.type != REQUEST_TXN || !t->n_compares || !kv_keeps(kv))
+    if (c->request.type != REQUEST_TXN || !t->n_compares || !kv_is_retention_enabled(kv))
         return;
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, t->n_compares);
     memcpy(compares, t->compares, t->n_compares * sizeof(*compares));
@@ -360,8 +360,8 @@ static void plan_versions(struct rest_call *c, const struct kv *kv, struct arena
     t->compares = compares;
 }
 
-enum err rest_plan(struct rest_call *c, const struct kv *kv, struct arena *arena,
-                   const char **detail)
+enum err rest_plan_store_request(struct rest_call *c, const struct kv *kv, struct arena *arena,
+                                 const char **detail)
 {
     *detail = NULL;
     if (c->writes || c->deletes)
@@ -369,8 +369,8 @@ enum err rest_plan(struct rest_call *c, const struct kv *kv, struct arena *arena
     return c->route < 0 ? ERR_OK : routes[c->route].plan(c, kv, arena, detail);
 }
 
-void rest_answer(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                 struct arena *arena, struct http_answer *out)
+void rest_encode_response(const struct rest_call *call, const struct kv *kv,
+                          const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
     CHECK(call->route >= 0);
     if (reply->err != ERR_OK)

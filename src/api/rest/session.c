@@ -34,7 +34,7 @@ enum err consistency_parse_level(struct span word, bool has_bound, uint8_t *leve
     return ERR_CONSISTENCY;
 }
 
-bool watch_token_read(struct span text, struct span *region, int64_t *revision)
+bool watch_parse_resume_token(struct span text, struct span *region, int64_t *revision)
 {
     const uint8_t *colon = text.len ? memchr(text.data, ':', text.len) : NULL;
     *region = span_of(text.data, colon ? (size_t)(colon - text.data) : 0);
@@ -89,12 +89,12 @@ static bool token_read(struct span text, struct arena *arena, struct session_tok
     bool good = base64_decode(text, true, &b);
     struct span bytes = arena_take(arena, &b);
     struct take f = { .rest = bytes };
-    good = good && take_byte(&f, TOKEN_VERSION) == TOKEN_VERSION;
-    out->region = take_bytes(&f, REGION_NAME_MAX);
-    out->revision = take_number(&f);
-    uint64_t group = take_number(&f);
+    good = good && decoder_read_byte(&f, TOKEN_VERSION) == TOKEN_VERSION;
+    out->region = decoder_read_bytes(&f, REGION_NAME_MAX);
+    out->revision = decoder_read_varint(&f);
+    uint64_t group = decoder_read_varint(&f);
     out->group = (uint32_t)group;
-    out->epoch = take_number(&f);
+    out->epoch = decoder_read_varint(&f);
     return good && !f.bad && group <= UINT32_MAX && region_name_is_valid(out->region) &&
            region_vector_decode(&f.rest, arena, &out->seen) && span_u32(&f.rest, &crc) &&
            !f.rest.len && crc == crc32c(0, bytes.data, bytes.len - sizeof(crc));

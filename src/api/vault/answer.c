@@ -4,7 +4,7 @@
 static void finish(int status, struct buf *b, struct arena *arena, struct http_answer *out)
 {
     buf_u8(b, '\n');
-    *out = (struct http_answer){ .status = status, .body = vault_keep(arena, b) };
+    *out = (struct http_answer){ .status = status, .body = vault_move_buf_to_arena(arena, b) };
     http_answer_add_header(out, "content-type", SPAN("application/json"));
     http_answer_add_header(out, "cache-control", SPAN("no-store"));
 }

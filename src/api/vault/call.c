@@ -83,7 +83,7 @@ enum err vault_route_find(enum vault_engine engine, enum vault_method method, co
         if (!http_method_in_list(r->methods, span_text(methods[method])))
             continue;
         char *name = arena_text(arena, found[0]);
-        *names = (struct vault_names){ r->access & VAULT_FOLDS ? vault_lower(name) : name,
+        *names = (struct vault_names){ r->access & VAULT_FOLDS ? vault_lowercase(name) : name,
                                        arena_text(arena, found[1]), arena_text(arena, found[2]) };
         *out = r;
         return ERR_OK;
@@ -129,7 +129,7 @@ static enum err read_headers(const struct http_request *http, struct arena *aren
     out->reason = header(http, "x-confman-reason");
     if (out->reason.len > SECRET_REASON_MAX)
         out->reason.len = SECRET_REASON_MAX;
-    if (!policy_duration_read(ttl, &out->wrap_ttl_s)) {
+    if (!policy_parse_duration(ttl, &out->wrap_ttl_s)) {
         *detail = arena_format(arena,
                                "error parsing X-Vault-Wrap-TTL header: time: invalid "
                                "duration \"%.100s\"",

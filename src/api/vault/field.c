@@ -37,7 +37,7 @@ static bool find_field(const char *fields, struct span name, struct field *out)
     return false;
 }
 
-bool vault_asks_nothing(json_t *value)
+bool vault_is_empty_value(json_t *value)
 {
     const char *name, *text = json_string_value(value);
     json_t *inner;
@@ -45,7 +45,7 @@ bool vault_asks_nothing(json_t *value)
         return !text[0] || !strcmp(text, "0") || !strcmp(text, "0s") || !strcmp(text, "false");
     json_object_foreach(value, name, inner)
     {
-        if (!vault_asks_nothing(inner))
+        if (!vault_is_empty_value(inner))
             return false;
     }
     /* Check the items too, because Terraform sends [""] for a list that the user omitted. */
@@ -77,7 +77,7 @@ static const char *scalar_text(struct field_parser *r, json_t *value)
         return NULL;
     buf_open(&b, r->arena->alloc);
     jsonr_write(value, &b);
-    return (const char *)vault_keep(r->arena, &b).data;
+    return (const char *)vault_move_buf_to_arena(r->arena, &b).data;
 }
 
 static json_t *read_bool(struct field_parser *r, struct span s)
@@ -93,7 +93,7 @@ static json_t *read_duration(struct field_parser *r, const char *text, bool may_
 {
     bool negative = text[0] == '-';
     int64_t s = 0;
-    if (strcmp(text, "system") != 0 && !policy_duration_read(span_text(text + negative), &s))
+    if (strcmp(text, "system") != 0 && !policy_parse_duration(span_text(text + negative), &s))
         return fail(r, NULL, arena_format(r->arena, "time: invalid duration \"%.100s\"", text));
     if (negative && !may_be_negative)
         return fail(r, NULL,
@@ -115,12 +115,12 @@ static json_t *read_scalar(struct field_parser *r, const struct field *f, const 
         return !s.len || number_read(s, &n) ? json_integer(n)
                                             : fail(r, NULL, "expected a whole number from 0");
     if (!choices.len)
-        return vault_json(s);
+        return vault_json_string(s);
     if (!s.len && choices.data[0] != '|')
         return json_null();
     while (choices.len)
         if (span_equal(span_cut(&choices, '|'), s))
-            return vault_json(s);
+            return vault_json_string(s);
     return fail(r, NULL,
                 arena_format(r->arena, "offered here only as %s",
                              arena_text(r->arena, span_from(f->values, f->values.data[0] == '|'))));
@@ -138,9 +138,9 @@ static void add_item(struct field_parser *r, uint8_t type, json_t *list, struct 
     else if (type == 'p' && (memchr(item.data, ',', item.len) || item.len > BEARER_NAME_MAX))
         fail(r, NULL, "a policy name has at most 128 bytes and no comma");
     else if (type == 'p')
-        vault_insert(list, span_text(vault_lower(arena_text(r->arena, item))));
+        vault_list_insert_sorted(list, span_text(vault_lowercase(arena_text(r->arena, item))));
     else
-        json_array_append_new(list, vault_json(item));
+        json_array_append_new(list, vault_json_string(item));
 }
 
 static json_t *read_list(struct field_parser *r, uint8_t type, json_t *value)
@@ -168,7 +168,7 @@ static void add_pair(struct field_parser *r, json_t *map, const char *key, const
              "expected at most 64 keys of 1 to 128 bytes, each with a string of at most "
              "512 bytes");
     else
-        vault_set(map, key, text);
+        vault_set_string(map, key, text);
 }
 
 /* Accepts an object, a string that contains a JSON object, or key=value pairs. */
@@ -188,7 +188,7 @@ static json_t *read_map(struct field_parser *r, json_t *value)
         add_pair(r, map, key, json_is_null(one) ? "" : scalar_text(r, one));
     }
     for (size_t i = 0; i < json_array_size(from); i++) {
-        struct span pair = span_text(vault_item(from, i)), name = span_cut(&pair, '=');
+        struct span pair = span_text(vault_string_at(from, i)), name = span_cut(&pair, '=');
         add_pair(r, map, arena_text(r->arena, name), pair.len ? (const char *)pair.data : NULL);
     }
     json_decref(from);
@@ -224,14 +224,16 @@ static void set_field(json_t *out, const struct field *f, const char *name, json
     bool is_current = span_is(f->name, name);
     if (json_is_null(value))
         return;
-    bool wins = !before || vault_asks_nothing(before) || (is_current && !vault_asks_nothing(value));
+    bool wins =
+        !before || vault_is_empty_value(before) || (is_current && !vault_is_empty_value(value));
     if (current && !json_is_null(current) && span_starts(f->name, SPAN("token_")))
         wins = is_current;
     if (wins)
         json_object_setn_nocheck(out, key, f->name.len, value);
 }
 
-json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena, const char **why)
+json_t *vault_normalize_params(const char *fields, json_t *parameters, struct arena *arena,
+                               const char **why)
 {
     struct field_parser r = { arena, NULL };
     const char *name;
@@ -243,7 +245,7 @@ json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena
     {
         struct field f;
         bool known = find_field(fields, span_text(name), &f);
-        if (!known && vault_asks_nothing(given))
+        if (!known && vault_is_empty_value(given))
             continue;
         json_t *value = known ? read_value(&r, &f, given) : NULL;
         if (!value) {
@@ -264,7 +266,7 @@ static json_t *default_of(struct field f)
 {
     if (span_is(f.values, "null") || f.type == 'o' || f.type == 'a')
         return json_null();
-    return f.type == 's'            ? vault_json(span_cut(&f.values, '|'))
+    return f.type == 's'            ? vault_json_string(span_cut(&f.values, '|'))
            : f.type == 'b'          ? json_boolean(f.values.len)
            : f.type == 'm'          ? json_object()
            : strchr("idtw", f.type) ? json_integer(0)
@@ -311,7 +313,7 @@ void vault_reset_null_settings(const struct vault_route *route, enum vault_metho
 
 #define OLD_NAMES "old_names"
 
-void vault_note_old_names(const char *fields, json_t *parameters, json_t *record)
+void vault_record_deprecated_names(const char *fields, json_t *parameters, json_t *record)
 {
     json_t *names = json_copy(json_object_get(record, OLD_NAMES));
     names = names ? names : json_object();
@@ -320,7 +322,7 @@ void vault_note_old_names(const char *fields, json_t *parameters, json_t *record
         const char *old = (const char *)f.name.data;
         if (!f.alias_of.len)
             continue;
-        if (!vault_asks_nothing(json_object_getn(parameters, old, f.name.len)))
+        if (!vault_is_empty_value(json_object_getn(parameters, old, f.name.len)))
             json_object_setn_new(names, old, f.name.len, json_true());
         else if (json_object_getn(parameters, (const char *)f.alias_of.data, f.alias_of.len))
             json_object_deln(names, old, f.name.len);
@@ -331,7 +333,7 @@ void vault_note_old_names(const char *fields, json_t *parameters, json_t *record
     json_decref(names);
 }
 
-json_t *vault_fields_show(const char *fields, json_t *record)
+json_t *vault_fields_with_defaults(const char *fields, json_t *record)
 {
     json_t *out = json_object();
     for (struct span rest = span_text(fields); rest.len;) {
@@ -342,7 +344,7 @@ json_t *vault_fields_show(const char *fields, json_t *record)
         if (f.type)
             json_object_setn_new(out, name, f.name.len, value ? json_incref(value) : default_of(f));
         else if (json_object_getn(json_object_get(record, OLD_NAMES), name, f.name.len) &&
-                 !vault_asks_nothing(value))
+                 !vault_is_empty_value(value))
             json_object_setn(out, name, f.name.len, value);
     }
     return out;
@@ -360,12 +362,12 @@ static enum err add_query_param(void *context, struct span name, struct span val
     struct query *q = context;
     struct field f;
     if (find_field(q->fields, name, &f))
-        json_object_setn_new(q->out, (const char *)name.data, name.len, vault_json(value));
+        json_object_setn_new(q->out, (const char *)name.data, name.len, vault_json_string(value));
     return ERR_OK;
 }
 
-json_t *vault_parameters(const struct http_request *http, enum vault_method method,
-                         const struct vault_route *route, struct arena *arena, const char **why)
+json_t *vault_parse_params(const struct http_request *http, enum vault_method method,
+                           const struct vault_route *route, struct arena *arena, const char **why)
 {
     char unused[JSONR_WHY_MAX]; /* never shown, because the message could quote a secret */
     struct span text = http_trim(http->body);
@@ -377,7 +379,7 @@ json_t *vault_parameters(const struct http_request *http, enum vault_method meth
         q.out = json_object();
         e = http_query_each(http->query, arena, add_query_param, &q);
     } else if (text.len) {
-        e = (exact ? jsonr_read_exact : jsonr_read)(text, &q.out, unused);
+        e = (exact ? jsonr_read_lossless : jsonr_read)(text, &q.out, unused);
     }
     if (e == ERR_OK && (!q.out || json_is_null(q.out))) /* `vault write -f` sends null */
         return json_object();
@@ -390,15 +392,15 @@ json_t *vault_parameters(const struct http_request *http, enum vault_method meth
 
 static bool repeats(const struct vault_route *route, json_t *given, const char *part)
 {
-    struct span value = jsonr_span(given);
+    struct span value = jsonr_string_to_span(given);
     if (value.len && value.data[value.len - 1] == '/')
         value.len--;
     return value.len &&
            (route->access & VAULT_FOLDS ? http_is_word(value, part) : span_is(value, part));
 }
 
-void vault_drop_path_names(json_t *parameters, const struct vault_route *route, const char *mount,
-                           const char *name)
+void vault_drop_params_repeating_path(json_t *parameters, const struct vault_route *route,
+                                      const char *mount, const char *name)
 {
     static const char *const members[] = { "mount_point", "name", "role_name", "username", "path" };
     if (route->fields[0] == '*')

@@ -12,7 +12,8 @@ static const char *parse_versions(json_t *list, struct secret_ask *a)
                                          : "No version number provided";
     for (; a->n_numbers < json_array_size(list); a->n_numbers++)
         if (a->n_numbers == SECRET_VERSIONS_MAX ||
-            !number_read(span_text(vault_item(list, a->n_numbers)), &a->numbers[a->n_numbers]) ||
+            !number_read(span_text(vault_string_at(list, a->n_numbers)),
+                         &a->numbers[a->n_numbers]) ||
             !a->numbers[a->n_numbers])
             return "versions are at most 100 numbers, from 1";
     return NULL;
@@ -21,12 +22,12 @@ static const char *parse_versions(json_t *list, struct secret_ask *a)
 static const char *parse_options(json_t *given, struct arena *arena, struct secret_ask *a)
 {
     const char *why = NULL;
-    json_t *options = vault_fields("cas:s", given, arena, &why);
+    json_t *options = vault_normalize_params("cas:s", given, arena, &why);
     const char *cas = jsonr_get_string(options, "cas");
     if (!options)
         return arena_format(arena, "options.%s", why);
     /* A null "cas" means no check, because existing clients may send it. */
-    a->has_check = vault_has(options, "cas");
+    a->has_check = vault_has_field(options, "cas");
     if (a->has_check && !number_read(span_text(cas + (cas[0] == '-')), &a->check))
         why = "error parsing check-and-set parameter";
     a->check = cas[0] == '-' ? -a->check : a->check;
@@ -40,8 +41,8 @@ static const char *parse_data(json_t *data, struct arena *arena, struct secret_a
     if (!data)
         return "no data provided";
     buf_open(&b, arena->alloc);
-    jsonr_write_exact(data, &b);
-    a->data = vault_keep(arena, &b);
+    jsonr_write_lossless(data, &b);
+    a->data = vault_move_buf_to_arena(arena, &b);
     return NULL;
 }
 
@@ -50,7 +51,7 @@ static const char *parse_custom_metadata(json_t *custom, struct arena *arena, st
 {
     const char *why = NULL, *name;
     json_t *given = json_pack("{sO}", "custom_metadata", custom), *value;
-    json_t *read = vault_fields("custom_metadata:m", given, arena, &why);
+    json_t *read = vault_normalize_params("custom_metadata:m", given, arena, &why);
     json_t *map = json_object_get(read, "custom_metadata");
     struct buf b;
     a->custom_merges = a->custom_merges && !json_is_null(custom);
@@ -62,7 +63,7 @@ static const char *parse_custom_metadata(json_t *custom, struct arena *arena, st
     buf_open(&b, arena->alloc);
     if (map)
         jsonr_write(map, &b);
-    a->custom = vault_keep(arena, &b);
+    a->custom = vault_move_buf_to_arena(arena, &b);
     json_decref(given);
     json_decref(read);
     return a->custom.len > SECRET_CUSTOM_MAX ? "custom_metadata has at most 16384 bytes" : why;
@@ -71,19 +72,19 @@ static const char *parse_custom_metadata(json_t *custom, struct arena *arena, st
 static const char *parse_settings(json_t *in, struct arena *arena, struct secret_ask *a)
 {
     json_t *custom = json_object_get(in, "custom_metadata");
-    if (vault_has(in, "max_versions"))
+    if (vault_has_field(in, "max_versions"))
         a->versions_max = jsonr_get_integer(in, "max_versions");
-    if (vault_has(in, "delete_version_after"))
+    if (vault_has_field(in, "delete_version_after"))
         a->delete_after_ms = jsonr_get_integer(in, "delete_version_after") * 1000;
-    if (vault_has(in, "cas_required"))
+    if (vault_has_field(in, "cas_required"))
         a->check_required = jsonr_get_bool(in, "cas_required");
     if (a->versions_max > SECRET_VERSIONS_MAX)
         return "max_versions is at most 100 here";
     return custom ? parse_custom_metadata(custom, arena, a) : NULL;
 }
 
-const char *vault_kv_ask(enum vault_op op, enum vault_method method, json_t *in,
-                         struct arena *arena, struct secret_ask *a)
+const char *vault_kv_parse_request(enum vault_op op, enum vault_method method, json_t *in,
+                                   struct arena *arena, struct secret_ask *a)
 {
     static const struct {
         enum vault_op op;
@@ -204,17 +205,17 @@ static void write_subkeys(struct jsonw *w, const struct secret_answer *a)
     json_t *data;
     struct buf b;
     buf_open(&b, w->out->alloc);
-    enum err e = jsonr_read_exact(a->data.len ? a->data : SPAN("{}"), &data, why);
+    enum err e = jsonr_read_lossless(a->data.len ? a->data : SPAN("{}"), &data, why);
     CHECK(e == ERR_OK); /* it was valid JSON when it was encrypted */
     json_t *keys = keys_of(data, a->ask->depth ? a->ask->depth : JSONR_DEPTH_MAX);
-    jsonr_write_exact(keys, &b);
+    jsonr_write_lossless(keys, &b);
     jsonw_put_raw(w, "subkeys", a->data.len ? buf_all(&b) : SPAN("null"));
     json_decref(keys);
     json_decref(data);
     buf_close(&b);
 }
 
-void vault_kv_data(const struct secret_answer *a, struct arena *arena, struct buf *out)
+void vault_kv_encode_data(const struct secret_answer *a, struct arena *arena, struct buf *out)
 {
     enum secret_verb verb = a->ask->verb;
     struct jsonw w;

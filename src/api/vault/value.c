@@ -1,28 +1,28 @@
 /* JSON and string helpers for the Vault API. */
 #include "api/vault/vault.h"
 
-const char *vault_item(json_t *list, size_t i)
+const char *vault_string_at(json_t *list, size_t i)
 {
     const char *text = json_string_value(json_array_get(list, i));
     return text ? text : "";
 }
 
-bool vault_has(json_t *object, const char *name)
+bool vault_has_field(json_t *object, const char *name)
 {
     return json_object_get(object, name) != NULL;
 }
 
-bool vault_is(json_t *object, const char *name, const char *text)
+bool vault_field_equals(json_t *object, const char *name, const char *text)
 {
     return strcmp(jsonr_get_string(object, name), text) == 0;
 }
 
-json_t *vault_json(struct span text)
+json_t *vault_json_string(struct span text)
 {
     return json_stringn_nocheck(text.len ? (const char *)text.data : "", text.len);
 }
 
-void vault_set(json_t *object, const char *name, const char *text)
+void vault_set_string(json_t *object, const char *name, const char *text)
 {
     json_object_set_new_nocheck(object, name, json_string_nocheck(text));
 }
@@ -32,32 +32,32 @@ void vault_set_number(json_t *object, const char *name, int64_t number)
     json_object_set_new_nocheck(object, name, json_integer(number));
 }
 
-bool vault_lists(json_t *list, const char *text)
+bool vault_list_contains(json_t *list, const char *text)
 {
     for (size_t i = 0; i < json_array_size(list); i++)
-        if (strcmp(vault_item(list, i), text) == 0)
+        if (strcmp(vault_string_at(list, i), text) == 0)
             return true;
     return false;
 }
 
-void vault_insert(json_t *list, struct span text)
+void vault_list_insert_sorted(json_t *list, struct span text)
 {
     size_t at = json_array_size(list);
     int order = 1;
-    while (at && (order = span_compare(text, span_text(vault_item(list, at - 1)))) < 0)
+    while (at && (order = span_compare(text, span_text(vault_string_at(list, at - 1)))) < 0)
         at--;
     if (order)
-        json_array_insert_new(list, at, vault_json(text));
+        json_array_insert_new(list, at, vault_json_string(text));
 }
 
-char *vault_lower(char *text)
+char *vault_lowercase(char *text)
 {
     for (char *c = text; *c; c++)
         *c = (char)http_lower((uint8_t)*c);
     return text;
 }
 
-struct span vault_keep(struct arena *arena, struct buf *b)
+struct span vault_move_buf_to_arena(struct arena *arena, struct buf *b)
 {
     struct span out = span_of(arena_text(arena, buf_all(b)), b->len);
     if (b->len)

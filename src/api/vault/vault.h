@@ -123,13 +123,13 @@ enum err vault_route_find(enum vault_engine engine, enum vault_method method, co
 /* ---- fields; every json_t that is returned is the caller's ---- */
 
 /* The body as an object; of requests without one, the query parameters that the route knows.
- * Secrets are read with jsonr_read_exact. NULL: *why. */
-json_t *vault_parameters(const struct http_request *http, enum vault_method method,
-                         const struct vault_route *route, struct arena *arena, const char **why);
+ * Secrets are read with jsonr_read_lossless. NULL: *why. */
+json_t *vault_parse_params(const struct http_request *http, enum vault_method method,
+                           const struct vault_route *route, struct arena *arena, const char **why);
 /* Removes the members that only repeat the mount or the name in the request's path: node-vault
  * sends all arguments of a call in the body too. parameters may be NULL. */
-void vault_drop_path_names(json_t *parameters, const struct vault_route *route, const char *mount,
-                           const char *name);
+void vault_drop_params_repeating_path(json_t *parameters, const struct vault_route *route,
+                                      const char *mount, const char *name);
 
 /* Checks parameters against a list of "name:type", "name:type=default" and "old>name", and returns
  * them in one canonical form, since clients send numbers, lists and truth values as text too.
@@ -138,40 +138,43 @@ void vault_drop_path_names(json_t *parameters, const struct vault_route *route, 
  *   m map of strings                  o object          a anything
  *   t duration, or "" to keep it as it is: Vault's Go client sends that for each TTL it leaves out
  * Nulls are left out. An unknown field is refused unless its value asks for nothing. NULL: *why. */
-json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena, const char **why);
+json_t *vault_normalize_params(const char *fields, json_t *parameters, struct arena *arena,
+                               const char **why);
 /* If the route updates stored settings, adds to `in` the default of each parameter that
- * vault_fields left out: a null, or "" for a choice. Go clients encode an empty list as null.
- * Durations keep their values, as in Vault. Except in a patch, null resets only fields that grant
- * access: existing clients send it for "unchanged", and must not lose a restriction or data. */
+ * vault_normalize_params left out: a null, or "" for a choice. Go clients encode an empty list as
+ * null. Durations keep their values, as in Vault. Except in a patch, null resets only fields that
+ * grant access: existing clients send it for "unchanged", and must not lose a restriction or
+ * data. */
 void vault_reset_null_settings(const struct vault_route *route, enum vault_method method,
                                json_t *parameters, json_t *in);
 /* Those fields of a record, with defaults for what it lacks. */
-json_t *vault_fields_show(const char *fields, json_t *record);
+json_t *vault_fields_with_defaults(const char *fields, json_t *record);
 /* As in Vault, a field that was written by its old name is shown by both names from then on. */
-void vault_note_old_names(const char *fields, json_t *parameters, json_t *record);
-bool vault_asks_nothing(json_t *value); /* null, false, 0, "", [], [""], {} */
+void vault_record_deprecated_names(const char *fields, json_t *parameters, json_t *record);
+bool vault_is_empty_value(json_t *value); /* null, false, 0, "", [], [""], {} */
 
-bool vault_has(json_t *object, const char *name);
-bool vault_is(json_t *object, const char *name, const char *text);
-const char *vault_item(json_t *list, size_t i); /* "": no string */
-json_t *vault_json(struct span text);
-void vault_set(json_t *object, const char *name, const char *text);
+bool vault_has_field(json_t *object, const char *name);
+bool vault_field_equals(json_t *object, const char *name, const char *text);
+const char *vault_string_at(json_t *list, size_t i); /* "": no string */
+json_t *vault_json_string(struct span text);
+void vault_set_string(json_t *object, const char *name, const char *text);
 void vault_set_number(json_t *object, const char *name, int64_t number);
-bool vault_lists(json_t *list, const char *text);
-void vault_insert(json_t *list, struct span text); /* keeps a list sorted and without repeats */
-char *vault_lower(char *text);                     /* in place */
+bool vault_list_contains(json_t *list, const char *text);
+/* keeps a list sorted and without repeats */
+void vault_list_insert_sorted(json_t *list, struct span text);
+char *vault_lowercase(char *text); /* in place */
 /* A copy of the bytes with a NUL behind them; wipes and closes b. */
-struct span vault_keep(struct arena *arena, struct buf *b);
+struct span vault_move_buf_to_arena(struct arena *arena, struct buf *b);
 /* "1h0m0s"; brief: "1h". */
 const char *vault_duration_text(int64_t seconds, bool brief, struct arena *arena);
 
 /* ---- key-value secrets ---- */
 
 /* Fills in verb and arguments. Returns NULL, or what is wrong. */
-const char *vault_kv_ask(enum vault_op op, enum vault_method method, json_t *in,
-                         struct arena *arena, struct secret_ask *out);
+const char *vault_kv_parse_request(enum vault_op op, enum vault_method method, json_t *in,
+                                   struct arena *arena, struct secret_ask *out);
 /* The "data" of the answer as JSON text; nothing when it has none. */
-void vault_kv_data(const struct secret_answer *a, struct arena *arena, struct buf *out);
+void vault_kv_encode_data(const struct secret_answer *a, struct arena *arena, struct buf *out);
 
 /* ---- answers ---- */
 

@@ -60,14 +60,14 @@ static void asked(const struct http_request *http, const struct vault_request *r
     const char *below = r->path + strlen(mounts[engine]);
     if (vault_route_find(engine, r->method, below, arena, &route, &names) != ERR_OK)
         return;
-    json_t *given = vault_parameters(http, r->method, route, arena, &why);
-    json_t *in = given ? vault_fields(route->fields, given, arena, &why) : NULL;
+    json_t *given = vault_parse_params(http, r->method, route, arena, &why);
+    json_t *in = given ? vault_normalize_params(route->fields, given, arena, &why) : NULL;
     CHECK(in || why);
     if (in && (engine == VAULT_ENGINE_KV1 || engine == VAULT_ENGINE_KV2))
-        why = vault_kv_ask(route->op, r->method, in, arena, &a);
+        why = vault_kv_parse_request(route->op, r->method, in, arena, &a);
     CHECK(why || (a.n_numbers <= SECRET_VERSIONS_MAX && a.custom.len <= SECRET_CUSTOM_MAX));
     refused(ERR_BAD_REQUEST, why, arena);
-    struct vault_answer answer = { .data = vault_fields_show(route->fields, NULL),
+    struct vault_answer answer = { .data = vault_fields_with_defaults(route->fields, NULL),
                                    .request_id = "",
                                    .mount_type = names.name,
                                    .repeated = true };

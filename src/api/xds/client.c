@@ -17,8 +17,8 @@ struct span xds_encode_address(struct arena *a, struct span text)
         return SPAN_NONE;
     if (host.len > 2 && host.data[0] == '[' && colon[-1] == ']')
         host = span_of(host.data + 1, host.len - 2);
-    return WHEN(catalog_address_read(host, &ip), MSG(socket_address, 1, BYTES(address, 2, host),
-                                                     INT(port_value, 3, (uint64_t)port)));
+    return WHEN(catalog_parse_address(host, &ip), MSG(socket_address, 1, BYTES(address, 2, host),
+                                                      INT(port_value, 3, (uint64_t)port)));
 }
 
 /* Reads the next field of a google.protobuf.Struct and advances *object. */
@@ -41,7 +41,7 @@ static const char *read_upstreams(struct span object, struct arena *arena, struc
     for (struct span name, value; next_field(&object, &name, &value);) {
         struct xds_upstream u = { .address =
                                       arena_copy(arena, xds_find_field(value, VALUE_STRING)) };
-        if (!mesh_name_read(name, c->name.ns, arena, &u.name) ||
+        if (!mesh_parse_service_name(name, c->name.ns, arena, &u.name) ||
             !xds_encode_address(arena, u.address).len)
             return "node.metadata.confman.upstreams must map [NAMESPACE/]SERVICE to \"IP:PORT\"";
         for (size_t i = 0; i < c->n_upstreams; i++)
@@ -99,8 +99,8 @@ const char *xds_parse_client_node(struct span node, struct arena *arena, struct 
     out->zone = copy_truncated(arena, xds_find_field(xds_find_field(node, 4), 2));
     out->agent = copy_truncated(arena, xds_find_field(node, 6));
     out->grpc = span_starts(out->agent, SPAN("gRPC"));
-    bool named = mesh_name_read(copy_truncated(arena, xds_find_field(node, 2)), SPAN_NONE, arena,
-                                &out->name);
+    bool named = mesh_parse_service_name(copy_truncated(arena, xds_find_field(node, 2)), SPAN_NONE,
+                                         arena, &out->name);
     if (!named)
         out->name = (struct mesh_name){ SPAN("default"), SPAN("unnamed") };
     while (next_field(&metadata, &name, &value))

@@ -107,7 +107,7 @@ static struct span endpoint(struct arena *a, const struct selection *c,
                             const struct xds_instance *i)
 {
     char text[CATALOG_ADDRESS_TEXT];
-    struct span ip = span_of(text, catalog_address_text(&i->address, text));
+    struct span ip = span_of(text, catalog_format_address(&i->address, text));
     struct span socket =
         MSG(socket_address, 1, BYTES(address, 2, ip), INT(port_value, 3, port_of(c, i)));
     struct span mark = SPAN_NONE;

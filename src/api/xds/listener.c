@@ -248,7 +248,7 @@ static struct span grpc_listener(struct xds_builder *m, struct span name)
     if (span_starts(name, SPAN(XDS_SERVER_LISTENER)) && m->client->identity)
         return listener(a, name, span_from(name, strlen(XDS_SERVER_LISTENER)), INBOUND,
                         inbound_chain(m));
-    if (!mesh_name_read(host, m->client->name.ns, a, &to))
+    if (!mesh_parse_service_name(host, m->client->name.ns, a, &to))
         return SPAN_NONE;
     xds_lookup_service(m, to, true);
     return ALL(BYTES(name, 1, name), MSG(api_listener, 19,

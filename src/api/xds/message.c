@@ -98,7 +98,8 @@ static bool read_list(struct span message, uint32_t number, size_t bytes_max, st
     return true;
 }
 
-bool xds_request_read(struct span message, bool delta, struct arena *arena, struct xds_request *out)
+bool xds_decode_request(struct span message, bool delta, struct arena *arena,
+                        struct xds_request *out)
 {
     struct span status = xds_find_field(message, delta ? 7 : 6);
     *out = (struct xds_request){ .type = type_of(xds_find_field(message, delta ? 2 : 4)),
@@ -119,14 +120,14 @@ static struct span repeated(struct arena *a, uint32_t number, const struct xds_l
     return LIST(fields);
 }
 
-struct span xds_request_write(const struct xds_request *r, struct arena *a)
+struct span xds_encode_request(const struct xds_request *r, struct arena *a)
 {
     return ALL(WHEN(r->node.len, BYTES(node, 2, r->node)), repeated(a, 3, &r->names),
                TEXT(type_url, 4, xds_type_url(r->type)), BYTES(response_nonce, 5, r->nonce),
                WHEN(r->rejects, MSG(error_detail, 6, BYTES(message, 2, r->reason))));
 }
 
-bool xds_response_read(struct span message, struct arena *arena, struct xds_response *out)
+bool xds_decode_response(struct span message, struct arena *arena, struct xds_response *out)
 {
     *out = (struct xds_response){ .type = type_of(xds_find_field(message, 4)),
                                   .version = xds_find_field(message, 1),
@@ -134,7 +135,7 @@ bool xds_response_read(struct span message, struct arena *arena, struct xds_resp
     return read_list(message, 2, SIZE_MAX, arena, &out->resources) && out->type < XDS_TYPES;
 }
 
-struct span xds_response_write(const struct xds_response *r, struct arena *a)
+struct span xds_encode_response(const struct xds_response *r, struct arena *a)
 {
     return ALL(BYTES(version_info, 1, r->version), repeated(a, 2, &r->resources),
                TEXT(type_url, 4, xds_type_url(r->type)), BYTES(nonce, 5, r->nonce));

@@ -46,10 +46,10 @@ struct xds_request {
 };
 /* Returns false if the request is malformed or exceeds XDS_NAMES_MAX or XDS_NAME_MAX. The spans
  * point into the message. */
-bool xds_request_read(struct span message, bool delta, struct arena *arena,
-                      struct xds_request *out);
+bool xds_decode_request(struct span message, bool delta, struct arena *arena,
+                        struct xds_request *out);
 /* Encodes a state-of-the-world request. */
-struct span xds_request_write(const struct xds_request *r, struct arena *a);
+struct span xds_encode_request(const struct xds_request *r, struct arena *a);
 
 struct xds_response {
     enum xds_type type;
@@ -57,8 +57,8 @@ struct xds_response {
     struct xds_list resources; /* each a google.protobuf.Any */
 };
 /* Decodes a state-of-the-world DiscoveryResponse. Delta responses are not supported. */
-bool xds_response_read(struct span message, struct arena *arena, struct xds_response *out);
-struct span xds_response_write(const struct xds_response *r, struct arena *a);
+bool xds_decode_response(struct span message, struct arena *arena, struct xds_response *out);
+struct span xds_encode_response(const struct xds_response *r, struct arena *a);
 struct span xds_resource_name(struct span any);
 /* True if a response of this type lists all resources, so that omitting a resource deletes it. */
 bool xds_type_is_full_state(enum xds_type type);

@@ -131,7 +131,7 @@ static bool load_rules(struct xds_builder *m, struct mesh_callers *out,
     xds_lookup_service(m, m->client->name, false);
     if (!m->use || !m->use->permitted_rules)
         return false;
-    xds_load_caller_rules(m->world->kv, m->client->name, m->arena, out, sources);
+    xds_load_authorization_rules(m->world->kv, m->client->name, m->arena, out, sources);
     return true;
 }
 

@@ -45,7 +45,7 @@ void xds_close(struct xds *x)
     mem_free(x->alloc, x, sizeof(*x));
 }
 
-uint64_t xds_session_status_version(const struct xds *x)
+uint64_t xds_status_change_counter(const struct xds *x)
 {
     return x->facts;
 }
@@ -158,7 +158,7 @@ static bool resolve_address(struct xds_service *v, const struct xds_view *world,
         return true;
     catalog_read_instance(i, scratch, &record);
     if (!record.address.len)
-        catalog_agent_read(i->agent, scratch, &record);
+        catalog_read_agent_record(i->agent, scratch, &record);
     if (!record.address.len || !world->resolve)
         return false;
     enum xds_host found = world->resolve(world->context, record.address, out);
@@ -187,7 +187,7 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
                                                .port = v->traffic.tls_only ? 0 : i->port,
                                                .healthy = healthy,
                                                .weight = healthy ? catalog_instance_weight(i) : 1,
-                                               .modified = catalog_mod_revision(i) };
+                                               .modified = catalog_instance_mod_revision(i) };
         read_record(i, &before, &x->scratch, &one->instance);
         for (size_t s = 0; s < v->traffic.n_subsets; s++)
             if (catalog_has_tag(i, v->traffic.subsets[s].value))
@@ -206,7 +206,7 @@ static void read_instances(struct xds *x, struct xds_service *v, const struct xd
     const struct catalog_region *other = catalog_find_failover_region(
         world->catalog, world->regions, v->name.ns, v->name.service, NULL, 0);
     const struct catalog_service *found =
-        catalog_service(other ? other->catalog : world->catalog, v->name.ns, v->name.service);
+        catalog_find_service(other ? other->catalog : world->catalog, v->name.ns, v->name.service);
     struct tree sorted = { .type = &by_locality };
     struct tree_path path;
     struct arena old = v->memory;

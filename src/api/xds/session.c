@@ -20,7 +20,7 @@ struct xds_session *xds_session_open(struct xds *x, bool delta, uint64_t seed,
     return s;
 }
 
-void xds_free_service_use(struct xds_session *s, struct xds_use *u)
+void xds_free_service_reference(struct xds_session *s, struct xds_use *u)
 {
     map_remove(&s->use_of, (uintptr_t)u->service);
     xds_release_service(s->xds, u->service);
@@ -38,7 +38,7 @@ void xds_session_close(struct xds_session *s)
         buf_close(&w->reason);
     }
     for (size_t i = 0; i < s->uses.n; i++)
-        xds_free_service_use(s, s->uses.items[i]);
+        xds_free_service_reference(s, s->uses.items[i]);
     VEC_CLOSE(&s->uses, alloc);
     map_close(&s->use_of);
     buf_close(&s->callers);
@@ -221,7 +221,7 @@ const char *xds_session_on_request(struct xds_session *s, struct span message,
     struct xds_request r;
     *rejected = XDS_TYPES;
     const char *why =
-        xds_request_read(message, s->delta, &s->xds->scratch, &r)
+        xds_decode_request(message, s->delta, &s->xds->scratch, &r)
             ? handle_request(s, &r, rejected)
             : "the request is malformed, or has over 8192 names or a name over 512 bytes";
     arena_reset(&s->xds->scratch);

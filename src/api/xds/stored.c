@@ -18,7 +18,8 @@ static const struct kv_version *last_valid(const struct kv *kv, struct span key,
         struct mesh_reader r = { .arena = &scratch };
         if (mesh_validate_config(&r, key, kv_value(v), false))
             break;
-        if (tries == XDS_HISTORY_MAX || kv_get_kept(kv, full, v->mod_revision - 1, &v) != ERR_OK)
+        if (tries == XDS_HISTORY_MAX ||
+            kv_get_from_retained_history(kv, full, v->mod_revision - 1, &v) != ERR_OK)
             v = NULL;
     }
     arena_close(&scratch);
@@ -34,13 +35,13 @@ void xds_load_traffic_config(const struct kv *kv, struct mesh_name of, struct ar
     const struct kv_version *v = last_valid(kv, key, arena->alloc, &exists);
     *source = (struct xds_source){ 0 };
     if (v && mesh_parse_traffic_config(&r, arena_copy(arena, kv_value(v)), of, out))
-        *source = (struct xds_source){ key, kv_number(v), kv_value(v) };
+        *source = (struct xds_source){ key, kv_cumulative_version(v), kv_value(v) };
     else
         mesh_default_traffic_config(of, arena, out);
 }
 
-void xds_load_caller_rules(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                           struct mesh_callers *out, struct xds_source sources[MESH_LISTS])
+void xds_load_authorization_rules(const struct kv *kv, struct mesh_name of, struct arena *arena,
+                                  struct mesh_callers *out, struct xds_source sources[MESH_LISTS])
 {
     memset(out, 0, sizeof(*out));
     memset(sources, 0, MESH_LISTS * sizeof(*sources));
@@ -55,7 +56,8 @@ void xds_load_caller_rules(const struct kv *kv, struct mesh_name of, struct aren
         for (int k = 0; k < MESH_LISTS; k++)
             if (one.lists[k].given && !out->lists[k].given) {
                 out->lists[k] = one.lists[k];
-                sources[k] = (struct xds_source){ key, v ? kv_number(v) : 0, WHEN(v, kv_value(v)) };
+                sources[k] = (struct xds_source){ key, v ? kv_cumulative_version(v) : 0,
+                                                  WHEN(v, kv_value(v)) };
             }
     }
 }

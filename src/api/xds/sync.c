@@ -85,7 +85,7 @@ static void drop_unused(struct xds_session *s)
         if (s->uses.items[i]->types)
             s->uses.items[kept++] = s->uses.items[i];
         else
-            xds_free_service_use(s, s->uses.items[i]);
+            xds_free_service_reference(s, s->uses.items[i]);
     s->uses.n = kept;
 }
 

@@ -35,8 +35,8 @@ void xds_load_traffic_config(const struct kv *kv, struct mesh_name of, struct ar
                              struct mesh_traffic *out, struct xds_source *source);
 /* Loads the service's effective caller rules. If the stored config is invalid, its last valid
  * version is used; without one, all callers are denied. */
-void xds_load_caller_rules(const struct kv *kv, struct mesh_name of, struct arena *arena,
-                           struct mesh_callers *out, struct xds_source sources[MESH_LISTS]);
+void xds_load_authorization_rules(const struct kv *kv, struct mesh_name of, struct arena *arena,
+                                  struct mesh_callers *out, struct xds_source sources[MESH_LISTS]);
 
 /* ---- the server ---- */
 
@@ -122,4 +122,4 @@ typedef void xds_visit(void *context, const struct xds_client *client, const str
 void xds_session_visit_status(const struct xds_session *s, xds_visit *visit, void *context);
 /* Returns a counter that changes whenever any session's reported status (the services that it uses,
  * its callers, its rejected configs) may have changed. */
-uint64_t xds_session_status_version(const struct xds *x);
+uint64_t xds_status_change_counter(const struct xds *x);

@@ -8,7 +8,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static void send(void *context, struct span message)
 {
     struct xds_response r;
-    CHECK(xds_response_read(message, context, &r) && r.nonce.len);
+    CHECK(xds_decode_response(message, context, &r) && r.nonce.len);
 }
 
 static bool is_allowed(void *context, struct mesh_name name, bool rules)
@@ -22,7 +22,7 @@ static enum xds_host resolve(void *context, struct span name, struct catalog_add
     (void)context;
     if (name.len % 3)
         return name.len % 3 == 1 ? XDS_HOST_PENDING : XDS_HOST_UNKNOWN;
-    CHECK(catalog_address_read(SPAN("10.0.0.9"), out));
+    CHECK(catalog_parse_address(SPAN("10.0.0.9"), out));
     return XDS_HOST_FOUND;
 }
 
@@ -63,7 +63,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     bool delta = span_u8(&in, &kind) && (kind & 1);
     struct xds_session *s = xds_session_open(x, delta, 0, &ops, &arena);
     while (span_u8(&in, &kind) && span_sized(&in, size, &piece)) {
-        xds_response_read(piece, &arena, &(struct xds_response){ 0 });
+        xds_decode_response(piece, &arena, &(struct xds_response){ 0 });
         if (kind & 4) {
             store(kv, catalog, kind, piece);
             xds_invalidate_all(x);

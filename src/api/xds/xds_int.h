@@ -120,7 +120,7 @@ struct xds_session {
 struct xds_entry *xds_find_or_add_resource(struct xds_session *s, enum xds_type type,
                                            struct span name);
 void xds_prune_unused_resources(struct xds_session *s, enum xds_type type);
-void xds_free_service_use(struct xds_session *s, struct xds_use *u);
+void xds_free_service_reference(struct xds_session *s, struct xds_use *u);
 #define XDS_EACH(e, path, watch)                                                                   \
     for (tree_path_open(&(watch)->entries, &(path));                                               \
          ((e) = (void *)tree_path_next(&(path))) != NULL;)

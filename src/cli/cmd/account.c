@@ -20,7 +20,7 @@ static void time_cell(struct table *t, const json_t *key, const char *name)
     char text[32] = "never";
     if (v && gmtime_r(&at, &tm))
         strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%SZ", &tm);
-    table_cell(t, "%s", text);
+    table_add_cell(t, "%s", text);
 }
 
 static void key_cells(struct table *t, const json_t *key)
@@ -39,9 +39,9 @@ static const struct column account_columns[] = {
 
 static void account_cells(struct table *t, const json_t *a)
 {
-    table_cell(t, "%s", jsonr_get_bool(a, "disabled") ? "disabled" : "enabled");
-    table_cell(t, "%zu", json_array_size(json_object_get(a, "keys")));
-    table_words(t, json_object_get(a, "roles"));
+    table_add_cell(t, "%s", jsonr_get_bool(a, "disabled") ? "disabled" : "enabled");
+    table_add_cell(t, "%zu", json_array_size(json_object_get(a, "keys")));
+    table_add_list_cell(t, json_object_get(a, "roles"));
 }
 
 static void print_account(const json_t *a)
@@ -98,8 +98,8 @@ static int read_account(const struct options *o, const char *name, json_t **out)
     if (jsonr_get_integer(*out, "status") == 404)
         status = EXIT_DONE;
     else
-        cli_complain(status, "service account %s cannot be read%s%s", name, *out ? ": " : "",
-                     terminal_escape(jsonr_get_string(*out, "detail")));
+        cli_error(status, "service account %s cannot be read%s%s", name, *out ? ": " : "",
+                  terminal_escape(jsonr_get_string(*out, "detail")));
     json_decref(*out);
     *out = NULL;
     return status;
@@ -109,12 +109,12 @@ static int read_account(const struct options *o, const char *name, json_t **out)
 static int disable_missing(const struct options *o, const char *name)
 {
     if (option_text(o, "roles"))
-        return cli_complain(EXIT_DONE, "service account %s does not exist; creating it disabled",
-                            name);
-    return cli_complain(EXIT_REFUSED,
-                        "service account %s does not exist, so nothing was disabled; check the "
-                        "name, or add --roles to create it disabled",
-                        name);
+        return cli_error(EXIT_DONE, "service account %s does not exist; creating it disabled",
+                         name);
+    return cli_error(EXIT_REFUSED,
+                     "service account %s does not exist, so nothing was disabled; check the "
+                     "name, or add --roles to create it disabled",
+                     name);
 }
 
 /* PUT replaces the whole account, so a field that no option names is sent as it is stored. */
@@ -128,10 +128,10 @@ static int write_account(const struct options *o, const char *name, struct buf *
     if (status == EXIT_DONE && option_flag(o, "disabled") && !stored)
         status = disable_missing(o, name);
     else if (status == EXIT_DONE && sets_disabled && !option_text(o, "roles") && !stored)
-        status = cli_complain(EXIT_REFUSED,
-                              "service account %s does not exist, so nothing was enabled; check "
-                              "the name, or add --roles to create it",
-                              name);
+        status = cli_error(EXIT_REFUSED,
+                           "service account %s does not exist, so nothing was enabled; check "
+                           "the name, or add --roles to create it",
+                           name);
     const json_t *roles = json_object_get(stored, "roles");
     jsonw_open(&w, out);
     jsonw_object(&w);
@@ -144,7 +144,7 @@ static int write_account(const struct options *o, const char *name, struct buf *
         jsonw_array(&w);
         for (size_t i = 0; i < json_array_size(roles); i++) {
             const json_t *role = json_array_get(roles, i);
-            jsonw_text(&w, jsonr_span(role));
+            jsonw_text(&w, jsonr_string_to_span(role));
         }
         jsonw_array_end(&w);
     }
@@ -197,16 +197,15 @@ static int run_account(const struct options *o, struct arena *arena)
     const char *name = v->args > 1 ? o->args[v->key ? 2 : 1] : "";
     const char *id = v->args == 4 ? o->args[3] : "";
     if ((v->args > 1 && !plain(name)) || (v->args == 4 && !plain(id)))
-        return cli_complain(EXIT_USAGE,
-                            "service-account: %s has 1 to 60 letters, digits and hyphens",
-                            plain(name) ? "a key ID" : "a name");
+        return cli_error(EXIT_USAGE, "service-account: %s has 1 to 60 letters, digits and hyphens",
+                         plain(name) ? "a key ID" : "a name");
     snprintf(path, sizeof(path), "/v1/service-accounts%s%s%s%s", *name ? "/" : "", name, v->query,
              id);
     buf_open(&body, &cli_heap);
     if (v->body == KEY)
         write_key(o, &body);
     int status = v->body == ACCOUNT ? write_account(o, name, &body) : EXIT_DONE;
-    region_session_drop_implicit(o);
+    cli_drop_unsaved_session_token(o);
     struct client *c = status == EXIT_DONE ? client_open(o) : NULL;
     if (status == EXIT_DONE)
         status = c ? client_http(c, v->method, path, buf_all(&body), &answer) : EXIT_UNREACHABLE;

@@ -18,10 +18,10 @@ static int build_body(const struct options *o, struct span json, struct buf *out
 {
     bool list = json.len && json.data[0] == '[';
     if (!list && (!json.len || json.data[0] != '{'))
-        return cli_complain(EXIT_USAGE,
-                            "apply: %s must have an array of changes, or an object "
-                            "{\"changes\": [...]}",
-                            o->args[0]);
+        return cli_error(EXIT_USAGE,
+                         "apply: %s must have an array of changes, or an object "
+                         "{\"changes\": [...]}",
+                         o->args[0]);
     if (!option_text(o, "change-log")) {
         buf_span(out, json);
         return EXIT_DONE;
@@ -96,13 +96,13 @@ static int apply_path(const struct options *o, struct arena *arena)
     struct stat s;
     if (strcmp(o->args[0], "-") != 0 && stat(o->args[0], &s) == 0 && S_ISDIR(s.st_mode))
         return option_given(o, "environment")
-                   ? cli_complain(EXIT_USAGE, "apply: the files of a directory name their "
-                                              "environments; leave out --environment")
+                   ? cli_error(EXIT_USAGE, "apply: the files of a directory name their "
+                                           "environments; leave out --environment")
                    : directory_apply(o, arena);
     for (size_t i = 0; i < sizeof(for_directory) / sizeof(*for_directory); i++)
         if (option_given(o, for_directory[i]))
-            return cli_complain(EXIT_USAGE, "apply: --%s needs a directory, and %s is not one",
-                                for_directory[i], o->args[0]);
+            return cli_error(EXIT_USAGE, "apply: --%s needs a directory, and %s is not one",
+                             for_directory[i], o->args[0]);
     return apply_file(o, arena);
 }
 
@@ -117,7 +117,7 @@ static int run_apply(const struct options *o, struct arena *arena)
         return status;
     clearerr(stdout);
     if (status == EXIT_DONE)
-        cli_complain(status, "warning: apply has succeeded, but standard output cannot be written");
+        cli_error(status, "warning: apply has succeeded, but standard output cannot be written");
     return status;
 }
 

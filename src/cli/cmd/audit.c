@@ -14,8 +14,8 @@ static void path_of(const struct options *o, struct buf *path, struct arena *are
     buf_text(path, "/v1/audit");
     path_query(path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(path, "user", option_text(o, "by"));
-    path_query(path, "since", moment_resolve(option_text(o, "since"), arena));
-    path_query(path, "until", moment_resolve(option_text(o, "until"), arena));
+    path_query(path, "since", cli_resolve_time_argument(option_text(o, "since"), arena));
+    path_query(path, "until", cli_resolve_time_argument(option_text(o, "until"), arena));
     path_number(path, "limit", option_number(o, "limit"));
 }
 
@@ -48,9 +48,9 @@ static void add_record(struct table *t, json_t *record)
     for (const struct column *c = columns; c->heading || c->pipe; c++)
         if (c->field)
             json_object_del(details, c->field);
-    jsonr_write_exact(record, table_buffer(t));
-    jsonr_write_exact(details, table_buffer(t));
-    table_row(t, record);
+    jsonr_write_lossless(record, table_add_cell_buffer(t));
+    jsonr_write_lossless(details, table_add_cell_buffer(t));
+    table_end_row(t, record);
     json_decref(details);
 }
 
@@ -75,7 +75,7 @@ static void print_newest(const struct options *o, json_t *all)
     }
     table_close(t);
     if (limit && (int64_t)n > limit)
-        cli_complain(EXIT_DONE, "warning: --limit hides some of the records that were found");
+        cli_error(EXIT_DONE, "warning: --limit hides some of the records that were found");
     free(items);
 }
 
@@ -92,10 +92,10 @@ static int gather(const struct options *o, json_t *all, struct arena *arena)
         json_array_extend(all, json_object_get(a, "items"));
     const char *next = json_string_value(json_object_get(a, "next_until"));
     if (next)
-        cli_complain(EXIT_DONE,
-                     "warning: the search of member %s stopped early; for older records, repeat it "
-                     "with --until %s",
-                     jsonr_get_string(a, "member"), next);
+        cli_error(EXIT_DONE,
+                  "warning: the search of member %s stopped early; for older records, repeat it "
+                  "with --until %s",
+                  jsonr_get_string(a, "member"), next);
     json_decref(a);
     buf_close(&path);
     return status;
@@ -119,7 +119,7 @@ static int gather_all(const struct options *o, json_t *all, struct arena *arena)
         int one = url && url[0] ? gather(&quiet, all, arena) : EXIT_UNREACHABLE;
         if (one != EXIT_DONE) {
             const char *name = json_string_value(json_object_get(m, "name"));
-            status = cli_complain(
+            status = cli_error(
                 one, "audit: member %s did not return its log, so the output is incomplete",
                 name ? name : "?");
         }

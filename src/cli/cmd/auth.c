@@ -8,13 +8,15 @@
 static int auth_enable(const struct options *o, struct arena *arena)
 {
     struct auth_call *c = auth_call_begin(o, arena);
-    return auth_call_change(c, "/etcdserverpb.Auth/AuthEnable", "authentication is enabled");
+    return auth_call_send_and_print(c, "/etcdserverpb.Auth/AuthEnable",
+                                    "authentication is enabled");
 }
 
 static int auth_disable(const struct options *o, struct arena *arena)
 {
     struct auth_call *c = auth_call_begin(o, arena);
-    return auth_call_change(c, "/etcdserverpb.Auth/AuthDisable", "authentication is disabled");
+    return auth_call_send_and_print(c, "/etcdserverpb.Auth/AuthDisable",
+                                    "authentication is disabled");
 }
 
 static int auth_status(const struct options *o, struct arena *arena)

@@ -38,7 +38,7 @@ static int told(const struct auth_call *c, const char *text)
     return EXIT_DONE;
 }
 
-int auth_call_change(struct auth_call *c, const char *path, const char *text)
+int auth_call_send_and_print(struct auth_call *c, const char *path, const char *text)
 {
     int status = auth_call_send(c, path);
     return status == EXIT_DONE ? told(c, text) : status;
@@ -55,8 +55,8 @@ void auth_call_print_names(const struct auth_call *c, const char *title, const s
         };
         struct table *t = table_open(columns, NULL);
         for (size_t i = 0; i < n; i++) {
-            table_bytes(t, names[i]);
-            table_row(t, NULL);
+            table_add_bytes_cell(t, names[i]);
+            table_end_row(t, NULL);
         }
         table_close(t);
         return;

@@ -15,7 +15,7 @@ struct auth_call *auth_call_begin(const struct options *o, struct arena *arena);
 /* Sends c->request, wipes and closes it, and sets c->answer. Returns an exit status. */
 int auth_call_send(struct auth_call *c, const char *path);
 /* Like auth_call_send, and prints `text` on success. */
-int auth_call_change(struct auth_call *c, const char *path, const char *text);
+int auth_call_send_and_print(struct auth_call *c, const char *path, const char *text);
 /* `title` is "users" or "roles". */
 void auth_call_print_names(const struct auth_call *c, const char *title, const struct span *names,
                            size_t n);

@@ -24,12 +24,12 @@ static void batch_cells(struct table *t, const json_t *b)
 {
     long long n = jsonr_get_integer(b, "changed"), left = jsonr_get_integer(b, "left");
     const char *prefix = jsonr_get_string(b, "prefix");
-    struct buf *kind = table_buffer(t);
+    struct buf *kind = table_add_cell_buffer(t);
     buf_text(kind, jsonr_get_string(b, "kind"));
     if (jsonr_get_integer(b, "undoes"))
         buf_format(kind, " of %lld", jsonr_get_integer(b, "undoes"));
-    table_cell(t, "%s%s%s", jsonr_get_string(b, "environment"), prefix[0] ? "/" : "", prefix);
-    table_cell(t, "%lld of %lld", n, n + left);
+    table_add_cell(t, "%s%s%s", jsonr_get_string(b, "environment"), prefix[0] ? "/" : "", prefix);
+    table_add_cell(t, "%lld of %lld", n, n + left);
 }
 
 static int list_batches(const struct options *o)
@@ -61,7 +61,7 @@ static int undo_batch(const struct options *o, int64_t id)
     jsonw_put_number(&w, "batch", id);
     jsonw_put_string_if_set(&w, "change_log", option_text(o, "change-log"));
     jsonw_object_end(&w);
-    int status = change_many(o, &path, buf_all(&body));
+    int status = cli_run_bulk_write(o, &path, buf_all(&body));
     buf_close(&path);
     buf_close(&body);
     return status;

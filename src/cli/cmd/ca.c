@@ -69,7 +69,7 @@ int ca_build_request(const struct options *o, struct arena *arena, struct span *
     struct buf b;
     struct jsonw w;
     if (option_given(o, "ca-cert") != option_given(o, "ca-key"))
-        return cli_complain(EXIT_USAGE, "--ca-cert and --ca-key must be given together");
+        return cli_error(EXIT_USAGE, "--ca-cert and --ca-key must be given together");
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);
@@ -153,7 +153,7 @@ static int ca_export(const struct options *o, struct arena *arena)
     if (o->n_args == 1)
         return ask(&anonymous, "GET", "/v1/cluster/trust", SPAN_NONE, show_certificates);
     int status =
-        dry_run_confirm_file(o, o->args[1], "a file of certificates", has_only_certificates);
+        cli_confirm_file_overwrite(o, o->args[1], "a file of certificates", has_only_certificates);
     if (status != EXIT_DONE)
         return status;
     buf_open(&path, &cli_heap);
@@ -162,8 +162,7 @@ static int ca_export(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE &&
         (!cli_replace_file(o->args[1], jsonr_get_text(answer, "certificates")) ||
          chmod(o->args[1], 0644) != 0))
-        status =
-            cli_complain(EXIT_REFUSED, "%s cannot be written: %s", o->args[1], strerror(errno));
+        status = cli_error(EXIT_REFUSED, "%s cannot be written: %s", o->args[1], strerror(errno));
     if (status == EXIT_DONE && o->json)
         puts("{\"done\":true}");
     json_decref(answer);
@@ -217,12 +216,12 @@ int join_token_build_request(const struct options *o, struct arena *arena, struc
     struct buf b;
     struct jsonw w;
     if (uses < 1 || uses > ENROLL_USES_MAX)
-        return cli_complain(EXIT_USAGE, "--uses wants a number from 1 to %d", ENROLL_USES_MAX);
+        return cli_error(EXIT_USAGE, "--uses wants a number from 1 to %d", ENROLL_USES_MAX);
     if (ttl_s < 1 || ttl_s > ENROLL_TOKEN_TTL_MAX_S)
-        return cli_complain(EXIT_USAGE, "--ttl wants a duration from 1s to %dd",
-                            ENROLL_TOKEN_TTL_MAX_S / 86400);
+        return cli_error(EXIT_USAGE, "--ttl wants a duration from 1s to %dd",
+                         ENROLL_TOKEN_TTL_MAX_S / 86400);
     if (own && !region)
-        return cli_complain(EXIT_USAGE, "--this-region needs --region NAME");
+        return cli_error(EXIT_USAGE, "--this-region needs --region NAME");
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);
@@ -268,9 +267,9 @@ static void show_tokens(const json_t *answer)
     fflush(stdout);
     json_array_foreach(json_object_get(answer, "unstarted"), i, one)
     {
-        cli_complain(EXIT_DONE, "%s (%s) has joined with token %s and has not started",
-                     jsonr_get_string(one, "name"), jsonr_get_string(one, "peer"),
-                     jsonr_get_string(one, "token_id"));
+        cli_error(EXIT_DONE, "%s (%s) has joined with token %s and has not started",
+                  jsonr_get_string(one, "name"), jsonr_get_string(one, "peer"),
+                  jsonr_get_string(one, "token_id"));
     }
 }
 
@@ -292,8 +291,7 @@ static int token_revoke(const struct options *o, struct arena *arena)
 {
     const char *id = o->args[1];
     if (strlen(id) != ENROLL_ID_DIGITS || id[strspn(id, "0123456789abcdef")])
-        return cli_complain(EXIT_USAGE,
-                            "join-token revoke: wants an ID from confman join-token list");
+        return cli_error(EXIT_USAGE, "join-token revoke: wants an ID from confman join-token list");
     return ask(o, "DELETE", arena_format(arena, "/v1/cluster/tokens/%s", id), SPAN_NONE,
                show_revoked);
 }

@@ -30,7 +30,7 @@ int cli_can_i(const struct options *o, struct arena *arena)
     int status = door_read(o, "GET", &path, SPAN_NONE, &answer);
     buf_close(&path);
     if (status == EXIT_DONE && !json_is_boolean(json_object_get(answer, "allowed")))
-        status = cli_complain(EXIT_UNREACHABLE, "auth can-i: the server's response is not valid");
+        status = cli_error(EXIT_UNREACHABLE, "auth can-i: the server's response is not valid");
     if (status != EXIT_DONE) {
         json_decref(answer);
         return status == EXIT_REFUSED ? EXIT_USAGE : status;

@@ -73,7 +73,7 @@ static int start(struct up *u, int64_t i)
                      key,
                      NULL };
     if (process_start(argv, log, &u->ids[i]) != ERR_OK)
-        return cli_complain(EXIT_REFUSED, "cluster up: %s cannot be started (log: %s)", name, log);
+        return cli_error(EXIT_REFUSED, "cluster up: %s cannot be started (log: %s)", name, log);
     u->running++;
     printf("%s  clients %-16s members %-16s Consul's %-16s DNS %-16s log %s\n", name, client, peer,
            consul, dns, log);
@@ -113,13 +113,13 @@ static int join(const struct up *u, const struct options *o, int64_t r)
                    (int)(u->port + 2 * (r * u->members + k) + 1));
     buf_text(&body, "]}");
     for (int i = 1; i <= JOIN_TRIES && status != EXIT_DONE && nanosleep(&pause, NULL) == 0; i++) {
-        cli_hush(i < JOIN_TRIES);
+        cli_mute_errors(i < JOIN_TRIES);
         status = add_region(&first, region_names[r], buf_all(&body));
     }
-    cli_hush(false);
+    cli_mute_errors(false);
     buf_close(&body);
     if (status == EXIT_DONE && !cli_replace_file(joined, SPAN("")))
-        return cli_complain(EXIT_REFUSED, "cluster up: %s cannot be written", joined);
+        return cli_error(EXIT_REFUSED, "cluster up: %s cannot be written", joined);
     return status;
 }
 
@@ -148,8 +148,8 @@ static int watch(struct up *u, bool stopping)
             u->ids[i] = 0;
             u->running--;
             if (!stopping)
-                status = cli_complain(EXIT_REFUSED, "%s ended with status %d; see %s/%s.log",
-                                      name_of(u, i, name), how, u->dir, name);
+                status = cli_error(EXIT_REFUSED, "%s ended with status %d; see %s/%s.log",
+                                   name_of(u, i, name), how, u->dir, name);
         }
         fflush(stdout);
     }
@@ -177,18 +177,18 @@ static int run_cluster(const struct options *o, struct arena *arena)
     char key[1024], why[CIPHER_WHY_MAX];
     (void)arena;
     if (u.regions < 0 || u.regions > REGIONS_MAX)
-        return cli_complain(EXIT_USAGE, "cluster up: --regions must be from 1 to %d", REGIONS_MAX);
+        return cli_error(EXIT_USAGE, "cluster up: --regions must be from 1 to %d", REGIONS_MAX);
     if (u.members < 1 || u.members > NODES_MAX)
-        return cli_complain(EXIT_USAGE, "cluster up: --nodes must be from 1 to %d", NODES_MAX);
+        return cli_error(EXIT_USAGE, "cluster up: --nodes must be from 1 to %d", NODES_MAX);
     u.n = u.members * (u.regions ? u.regions : 1);
     if (u.port + 4 * u.n - 1 > PORT_MAX)
-        return cli_complain(EXIT_USAGE,
-                            "cluster up: --base-port is too high; all ports must stay below 65536");
+        return cli_error(EXIT_USAGE,
+                         "cluster up: --base-port is too high; all ports must stay below 65536");
     if (strlen(u.dir) > 900 || file_make_dir(u.dir) != ERR_OK)
-        return cli_complain(EXIT_REFUSED, "cluster up: %s cannot be made: %s", u.dir, file_why());
+        return cli_error(EXIT_REFUSED, "cluster up: %s cannot be made: %s", u.dir, file_why());
     seal_key(&u, key, sizeof(key));
     if (cipher_make_key_file(key, why) != ERR_OK) /* so that secrets work at once */
-        return cli_complain(EXIT_REFUSED, "cluster up: %s", why);
+        return cli_error(EXIT_REFUSED, "cluster up: %s", why);
     for (int64_t i = 1; i <= u.n && status == EXIT_DONE; i++)
         status = start(&u, i);
     fflush(stdout);

@@ -7,15 +7,15 @@
 
 /* argv is without the program's name. Returns the exit status. */
 int cli_run(int argc, char **argv);
-int cli_docs(void);   /* prints docs/reference/cli.md */
-int cli_tables(void); /* prints the verbs and their options, for tests */
-int cli_man(void);    /* prints the commands' part of the man page */
+int cli_print_markdown_docs(void); /* prints docs/reference/cli.md */
+int cli_print_commands_tsv(void);  /* prints the verbs and their options, for tests */
+int cli_print_man_page(void);      /* prints the commands' part of the man page */
 
 /* True for `snapshot status`, `snapshot restore` and `import etcd` with its options. */
 bool cli_is_offline_verb(int argc, char **argv);
 /* Removes the global options from a command line for which cli_is_offline_verb is true. Appends
  * --json if they ask for JSON output. Prints errors and warnings, and returns an exit status. */
-int cli_take_globals(int *argc, char **argv);
+int cli_strip_global_options(int *argc, char **argv);
 
 /* The requests that an import sends to a running etcd. argv holds global options. Both print errors
  * and return an exit status. cli_etcd_snapshot writes the database to a new file; cli_etcd_hash
@@ -25,8 +25,8 @@ int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64
 
 /* ---- the tables ---- */
 
-extern const struct cli_command *const cli_commands[]; /* ends with NULL */
-const struct cli_command *cli_find(const char *name);  /* NULL if there is none */
+extern const struct cli_command *const cli_commands[];        /* ends with NULL */
+const struct cli_command *cli_find_command(const char *name); /* NULL if there is none */
 
 extern const struct cli_command config_command, environment_command, run_command,
     deliveries_command, diff_command, apply_command, plan_command, validate_command,
@@ -55,7 +55,7 @@ extern const struct cli_option opt_diff_from, opt_diff_to, opt_to_environment, o
 
 /* ---- handlers and helpers that are used outside their files ---- */
 
-int cli_pkcs11(int argc, char **argv);
+int cli_run_pkcs11_command(int argc, char **argv);
 int cli_complete(int argc, char **argv);
 int run_diff(const struct options *o, struct arena *arena); /* `diff` and `flag diff` */
 int flag_rollback(const struct options *o, struct arena *arena);
@@ -66,9 +66,9 @@ int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and
 void region_warn_unreachable(const json_t *answer);
 /* Prints the conflicts that would be lost if a region were lost. `exposure` is the response of
  * `region what-if-lost`. */
-int region_print_exposed_conflicts(const struct options *o, const json_t *exposure);
-int region_restore_all(const struct options *o, struct arena *arena);
-int region_discard_all(const struct options *o, struct arena *arena);
+int region_print_conflicts_at_risk(const struct options *o, const json_t *exposure);
+int region_restore_all_conflicts(const struct options *o, struct arena *arena);
+int region_discard_all_conflicts(const struct options *o, struct arena *arena);
 void service_print(const json_t *instance); /* prints one instance as a line */
 int service_watch(const struct options *o, struct arena *arena);
 /* Writes the JSON field "value" from the arguments KEY VALUE, and the field "type" if `typed` is

@@ -23,7 +23,7 @@ static const struct cli_command etcd_command = {
 static int run_version(const struct options *o, struct arena *arena)
 {
     (void)arena;
-    return cli_version(o->json);
+    return cli_print_version(o->json);
 }
 
 static const struct cli_verb version_verbs[] = {
@@ -68,7 +68,7 @@ const struct cli_command *const cli_commands[] = {
 };
 enum { COMMANDS = sizeof(cli_commands) / sizeof(cli_commands[0]) - 1 };
 
-const struct cli_command *cli_find(const char *name)
+const struct cli_command *cli_find_command(const char *name)
 {
     for (int i = 0; i < COMMANDS; i++)
         if (strcmp(cli_commands[i]->name, name) == 0)
@@ -76,21 +76,21 @@ const struct cli_command *cli_find(const char *name)
     return NULL;
 }
 
-int cli_docs(void)
+int cli_print_markdown_docs(void)
 {
-    help_markdown(cli_commands);
+    help_print_markdown(cli_commands);
     return EXIT_DONE;
 }
 
-int cli_tables(void)
+int cli_print_commands_tsv(void)
 {
-    help_tables(cli_commands);
+    help_print_commands_tsv(cli_commands);
     return EXIT_DONE;
 }
 
-int cli_man(void)
+int cli_print_man_page(void)
 {
-    help_man(cli_commands);
+    help_print_man(cli_commands);
     return EXIT_DONE;
 }
 
@@ -98,26 +98,25 @@ static int unknown(const char *name)
 {
     const char *names[COMMANDS + 1] = { "help" };
     if (strncmp(name, "--endpoints", strlen("--endpoints")) == 0)
-        return cli_complain(EXIT_USAGE, "unknown option --endpoints; did you mean --endpoint?");
-    if (option_misspelled_global(name))
-        return cli_complain(EXIT_USAGE, "unknown option %.*s; did you mean --%s?",
-                            (int)strcspn(name, "="), name, option_misspelled_global(name));
+        return cli_error(EXIT_USAGE, "unknown option --endpoints; did you mean --endpoint?");
+    if (option_find_single_dash_typo(name))
+        return cli_error(EXIT_USAGE, "unknown option %.*s; did you mean --%s?",
+                         (int)strcspn(name, "="), name, option_find_single_dash_typo(name));
     if (name[0] == '-')
-        return cli_complain(
-            EXIT_USAGE, "%.*s is not a global option; put it after the command. See confman help",
-            (int)strcspn(name, "="), name);
+        return cli_error(EXIT_USAGE,
+                         "%.*s is not a global option; put it after the command. See confman help",
+                         (int)strcspn(name, "="), name);
     if (strcmp(name, "kv") == 0)
-        return cli_complain(EXIT_USAGE, "unknown command \"kv\"; use confman secret for secrets, "
-                                        "confman config for configs, or confman get for raw keys");
+        return cli_error(EXIT_USAGE, "unknown command \"kv\"; use confman secret for secrets, "
+                                     "confman config for configs, or confman get for raw keys");
     if (strcmp(name, "endpoint") == 0)
-        return cli_complain(EXIT_USAGE, "unknown command \"endpoint\"; use confman status or "
-                                        "confman doctor for health, or confman hash for hashkv");
+        return cli_error(EXIT_USAGE, "unknown command \"endpoint\"; use confman status or "
+                                     "confman doctor for health, or confman hash for hashkv");
     for (int i = 0; i < COMMANDS; i++)
         names[i + 1] = cli_commands[i]->name;
     const char *near = nearest_word(name, names, COMMANDS + 1);
-    return near ? cli_complain(EXIT_USAGE, "unknown command \"%s\"; did you mean \"%s\"?", name,
-                               near)
-                : cli_complain(EXIT_USAGE, "unknown command \"%s\"; see confman help", name);
+    return near ? cli_error(EXIT_USAGE, "unknown command \"%s\"; did you mean \"%s\"?", name, near)
+                : cli_error(EXIT_USAGE, "unknown command \"%s\"; see confman help", name);
 }
 
 static bool is_help(const char *word)
@@ -131,15 +130,15 @@ static int help(int argc, char **argv)
     const char *words[2];
     int n = 0;
     if (argc == 0 || argv[0][0] == '-' || is_help(argv[0])) {
-        help_overview(cli_commands);
+        help_print_overview(cli_commands);
         return EXIT_DONE;
     }
-    const struct cli_command *c = cli_find(argv[0]);
+    const struct cli_command *c = cli_find_command(argv[0]);
     if (!c)
         return unknown(argv[0]);
     for (; c->verbs && n < 2 && n + 1 < argc; n++)
         words[n] = n ? argv[n + 1] : command_resolve_alias(c, argv[1]);
-    help_command(c, words, n);
+    help_print_command(c, words, n);
     return EXIT_DONE;
 }
 
@@ -157,8 +156,8 @@ static void warn_of_misspelled_variables(void)
         snprintf(given, sizeof(given), "%.*s", (int)strcspn(name, "="), name);
         const char *near = nearest_word(given, names, sizeof(names) / sizeof(*names));
         if (near && !word_is_listed("ENDPOINT CONTEXT CONTEXTS", given))
-            cli_complain(EXIT_DONE, "warning: %s%s has no effect; did you mean %s%s?", prefix,
-                         given, prefix, near);
+            cli_error(EXIT_DONE, "warning: %s%s has no effect; did you mean %s%s?", prefix, given,
+                      prefix, near);
     }
 }
 
@@ -188,10 +187,10 @@ static void warn_of_sdk_variables(const struct options *o)
         if (!value || !value[0] || (only ? only != o->of : strcmp(value, "default") == 0))
             continue;
         if (!option)
-            cli_complain(EXIT_DONE, "warning: %s has no effect on confman %s", name, o->of->name);
+            cli_error(EXIT_DONE, "warning: %s has no effect on confman %s", name, o->of->name);
         else if (verb_find_option(o->verb, option) >= 0 && !option_given(o, option))
-            cli_complain(EXIT_DONE, "warning: %s has no effect on confman %s; give --%s", name,
-                         o->of->name, option);
+            cli_error(EXIT_DONE, "warning: %s has no effect on confman %s; give --%s", name,
+                      o->of->name, option);
     }
 }
 
@@ -201,7 +200,8 @@ static bool dry_run_is_only_in_variable(const struct options *o)
 {
     const char *value = getenv("CONFMAN_DRY_RUN");
     return value && value[0] && !word_is_listed("0 false False FALSE no off", value) &&
-           o->verb->effect != VERB_READS && verb_uses_global(o->verb, "dry-run") && !o->dry_run;
+           o->verb->effect != VERB_READS && verb_uses_global_option(o->verb, "dry-run") &&
+           !o->dry_run;
 }
 
 /* Prints a note if an environment does not exist, because a mistyped one looks empty. This takes
@@ -213,36 +213,36 @@ static void note_unknown_environments(const struct options *o)
         return;
     for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++)
         if (option_text_if_declared(o, names[i]))
-            missing_note_environment(o, option_text(o, names[i]));
+            cli_warn_if_unknown_environment(o, option_text(o, names[i]));
 }
 
 static int run(const struct cli_command *c, int argc, char **argv)
 {
     struct options o;
     struct arena arena;
-    int status = options_read(c, argc, argv, &o);
+    int status = options_parse(c, argc, argv, &o);
     if (status != EXIT_DONE)
         return status;
     if (o.help) {
-        help_command(c, o.args, o.n_args);
+        help_print_command(c, o.args, o.n_args);
         return EXIT_DONE;
     }
     if (dry_run_is_only_in_variable(&o))
-        return cli_complain(EXIT_USAGE, "CONFMAN_DRY_RUN is not supported; nothing was done. Give "
-                                        "--dry-run, or unset the variable to write");
+        return cli_error(EXIT_USAGE, "CONFMAN_DRY_RUN is not supported; nothing was done. Give "
+                                     "--dry-run, or unset the variable to write");
     warn_of_sdk_variables(&o);
     arena_open(&arena, &cli_heap);
     if (!c->offline && !c->local) {
         warn_of_misspelled_variables();
-        status = connection_resolve(&o, &arena);
+        status = connection_resolve_options(&o, &arena);
     }
     if (status == EXIT_DONE)
-        status = dry_run_dispatch(&o, &arena);
+        status = cli_run_or_dry_run_command(&o, &arena);
     bool written = fflush(stdout) == 0;
     if (status == EXIT_DONE)
         note_unknown_environments(&o);
     arena_close(&arena);
-    return written ? status : cli_complain(EXIT_REFUSED, "standard output cannot be written");
+    return written ? status : cli_error(EXIT_REFUSED, "standard output cannot be written");
 }
 
 /* Opens a placeholder for each closed standard stream. A socket would otherwise get its descriptor,
@@ -261,25 +261,25 @@ int cli_run(int argc, char **argv)
     alloc_heap(&cli_heap);
     jsonr_use(&cli_heap);
     terminal_enable_escaping();
-    int leading = options_count_leading(argc, argv);
+    int leading = options_count_leading_globals(argc, argv);
     if (leading == argc && argc && !is_help(argv[argc - 1]))
-        return cli_complain(EXIT_USAGE, "no command follows the options; see confman help");
+        return cli_error(EXIT_USAGE, "no command follows the options; see confman help");
     if (leading == argc)
         return help(0, NULL);
     const char *name = argv[leading];
     if (is_help(name))
         return help(argc - leading - 1, argv + leading + 1);
-    move_command_first(argv, leading);
+    argv_move_command_to_front(argv, leading);
     if (strcmp(name, "--version") == 0)
         name = "version";
     if (strcmp(name, "__complete") == 0)
         return cli_complete(argc - 1, argv + 1);
     if (strcmp(name, "__pkcs11") == 0)
-        return cli_pkcs11(argc - 1, argv + 1);
-    const struct cli_command *c = cli_find(name);
+        return cli_run_pkcs11_command(argc - 1, argv + 1);
+    const struct cli_command *c = cli_find_command(name);
     if (c && !c->verbs)
-        return cli_complain(EXIT_USAGE,
-                            "%s takes its own options, after its name; see confman %s --help", name,
-                            name);
+        return cli_error(EXIT_USAGE,
+                         "%s takes its own options, after its name; see confman %s --help", name,
+                         name);
     return c ? run(c, argc - 1, argv + 1) : unknown(name);
 }

@@ -14,9 +14,9 @@ static const char *sample(const struct cli_verb *v, const struct cli_option *opt
 {
     static char line[256];
     int min, max, n = snprintf(line, sizeof(line), "%.*s", verb_name_length(v), v->usage);
-    verb_count_args(v, &min, &max);
+    verb_get_arg_count_range(v, &min, &max);
     for (int i = 0; i < min; i++)
-        if (verb_word(v, i) - v->usage >= verb_name_length(v))
+        if (verb_usage_from_word(v, i) - v->usage >= verb_name_length(v))
             n += snprintf(line + n, sizeof(line) - (size_t)n, " 1");
     if (option)
         snprintf(line + n, sizeof(line) - (size_t)n, " --%s%s", option->name,
@@ -39,7 +39,7 @@ TEST(cli_tables_are_consistent)
 {
     EACH_VERB(c, v)
     {
-        EXPECT(cli_find((*c)->name) == *c && (*c)->summary && (*c)->text && (*c)->example);
+        EXPECT(cli_find_command((*c)->name) == *c && (*c)->summary && (*c)->text && (*c)->example);
         EXPECT(c == cli_commands || c[-1]->group <= (*c)->group);
         EXPECT(v - (*c)->verbs < COMMAND_VERBS_MAX && v->run);
         EXPECT((v->text != NULL) == command_has_verbs(*c));
@@ -88,8 +88,8 @@ TEST(cli_no_option_is_ignored)
         if (v->effect == VERB_READS)
             continue;
         int status = drive_parse(*c, sample(v, &opt_dry_run), &o);
-        EXPECT(verb_uses_global(v, "dry-run") ? status == EXIT_DONE && o.dry_run
-                                              : status == EXIT_USAGE);
+        EXPECT(verb_uses_global_option(v, "dry-run") ? status == EXIT_DONE && o.dry_run
+                                                     : status == EXIT_USAGE);
     }
 }
 
@@ -97,7 +97,7 @@ TEST(cli_no_option_is_ignored)
 static bool template_fits(const struct cli_verb *v)
 {
     int min, max;
-    verb_count_args(v, &min, &max);
+    verb_get_arg_count_range(v, &min, &max);
     for (const char *at = v->would; at && (at = strpbrk(at, "$@")) != NULL; at++)
         if (at[1] < '0' || at[1] - '0' >= min)
             return false;
@@ -109,14 +109,14 @@ TEST(cli_verbs_that_destroy_say_what)
     EACH_VERB(c, v)
     {
         EXPECT(template_fits(v) && (!v->would || v->effect != VERB_READS));
-        EXPECT(v->would || v->confirms || !verb_uses_global(v, "yes"));
+        EXPECT(v->would || v->confirms || !verb_uses_global_option(v, "yes"));
     }
 }
 
 static const char *help_for(const struct cli_command *c, const char *const *words, int n)
 {
     drive_capture(stdout);
-    help_command(c, words, n);
+    help_print_command(c, words, n);
     drive_release(stdout);
     return drive_text;
 }
@@ -140,7 +140,7 @@ TEST(cli_reference_has_every_option)
 {
     char entry[128];
     drive_capture(stdout);
-    help_markdown(cli_commands);
+    help_print_markdown(cli_commands);
     drive_release(stdout);
     EACH_VERB(c, v)
     {

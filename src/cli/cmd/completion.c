@@ -164,7 +164,7 @@ static bool resolve_connection(const struct typed *t, struct options *o)
     o->timeout_given = o->quiet = true;
     if (o->context_name) /* checking an --endpoint against it could prompt */
         o->endpoint = NULL;
-    if (connection_resolve(o, t->arena) != EXIT_DONE)
+    if (connection_resolve_options(o, t->arena) != EXIT_DONE)
         return false;
     bool has_file = o->password_file && strcmp(o->password_file, "-") != 0;
     if (o->user && !strchr(o->user, ':') && !has_file)
@@ -211,7 +211,7 @@ static void offer_names(const struct typed *t, const char *of)
 /* The option that the word names, if its value is the next word. */
 static const struct cli_option *option_before_value(const struct typed *t, const char *word)
 {
-    const char *name = strchr(word, '=') ? NULL : option_name_of(word);
+    const char *name = strchr(word, '=') ? NULL : option_name_from_arg(word);
     const struct cli_verb *v = command_find_verb(t->c, t->args, t->n_args);
     int own = name && v ? verb_find_option(v, name) : -1;
     const struct cli_option *option = name ? option_lookup(t->c, name) : NULL;
@@ -235,7 +235,7 @@ static void offer_verbs(const struct typed *t)
 {
     const char *previous = "";
     for (const struct cli_verb *v = t->c->verbs; v->usage; v++) {
-        const char *word = verb_word(v, t->n_args);
+        const char *word = verb_usage_from_word(v, t->n_args);
         size_t n = strcspn(word, " ");
         if (!verb_starts_with(v, t->args, t->n_args) || word - v->usage >= verb_name_length(v))
             continue;
@@ -259,7 +259,7 @@ static void complete(const struct typed *t)
     } else if (!v || (!t->n_args && command_has_verbs(t->c))) {
         offer_verbs(t);
     } else {
-        const char *next = verb_word(v, t->n_args);
+        const char *next = verb_usage_from_word(v, t->n_args);
         bool first = next == v->usage + verb_name_length(v) + 1;
         if (!offer_choices(next, last(t)) && first &&
             strncmp(next + (*next == '['), "FILE", 4) != 0)
@@ -276,7 +276,7 @@ static int read_words(struct typed *t)
     int n = 0;
     for (int i = 0; i < t->n - 1; i++) {
         const struct cli_option *option = option_before_value(t, t->words[i]);
-        const char *name = option_name_of(t->words[i]);
+        const char *name = option_name_from_arg(t->words[i]);
         if (word_is_listed(names, name ? name : "") && (!option || i + 2 < t->n) && n + 2 < 32) {
             kept[n++] = t->words[i];
             if (option)
@@ -289,14 +289,14 @@ static int read_words(struct typed *t)
     }
     if (t->n_args)
         t->args[0] = command_resolve_alias(t->c, t->args[0]);
-    return options_read(&export_command, n, kept, &t->o);
+    return options_parse(&export_command, n, kept, &t->o);
 }
 
 int cli_complete(int argc, char **argv)
 {
     if (argc < 1)
         return EXIT_USAGE;
-    int leading = options_count_leading(argc - 1, argv);
+    int leading = options_count_leading_globals(argc - 1, argv);
     if (argc > 1 && leading == argc - 1 && strcmp(argv[argc - 2], "--context") == 0) {
         struct arena arena;
         arena_open(&arena, &cli_heap);
@@ -316,9 +316,11 @@ int cli_complete(int argc, char **argv)
         offer_text("help", argv[leading]);
         return EXIT_DONE;
     }
-    move_command_first(argv, leading);
+    argv_move_command_to_front(argv, leading);
     struct arena arena;
-    struct typed t = { .c = cli_find(argv[0]), .words = argv + 1, .n = argc - 1, .arena = &arena };
+    struct typed t = {
+        .c = cli_find_command(argv[0]), .words = argv + 1, .n = argc - 1, .arena = &arena
+    };
     if (!t.c || !t.c->verbs)
         return EXIT_DONE;
     arena_open(&arena, &cli_heap);

@@ -85,16 +85,16 @@ static const struct column history_columns[] = {
 static void add_row(struct table *t, const struct jdoc *item, bool history)
 {
     static const char *const of_version[] = { "version", "updated_at", "updated_by", "change_log" };
-    table_bytes(t, text_of(item, history ? "revision" : "key"));
+    table_add_bytes_cell(t, text_of(item, history ? "revision" : "key"));
     for (size_t i = 0; history && i < sizeof(of_version) / sizeof(of_version[0]); i++)
-        table_bytes(t, text_of(item, of_version[i]));
+        table_add_bytes_cell(t, text_of(item, of_version[i]));
     if (jdoc_member(item, SPAN("deleted")))
-        table_cell(t, "(deleted)");
+        table_add_cell(t, "(deleted)");
     else
-        append_value(item, table_buffer(t));
-    table_bytes(t, text_of(item, "from"));
-    table_bytes(t, text_of(item, "rollout"));
-    table_row(t, NULL);
+        append_value(item, table_add_cell_buffer(t));
+    table_add_bytes_cell(t, text_of(item, "from"));
+    table_add_bytes_cell(t, text_of(item, "rollout"));
+    table_end_row(t, NULL);
 }
 
 /* The request for one config; --output json has the answer as it is. */
@@ -145,9 +145,9 @@ static const char *type_of(const struct options *o, const char *text, struct are
     quiet.quiet = true;
     buf_open(&path, arena->alloc);
     path_of(&path, o, "config", o->args[1]);
-    bool hushed = cli_hush(true); /* the write reports a failed login or connection */
+    bool hushed = cli_mute_errors(true); /* the write reports a failed login or connection */
     int status = door_text(&quiet, "GET", &path, SPAN_NONE, arena, &answer);
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     if (status == EXIT_DONE && jdoc_read(answer, arena, &item, &fault) == ERR_OK &&
         jdoc_read(span_text(text), arena, &value, &fault) == ERR_OK) {
         struct span now = text_of(item, "type");
@@ -169,7 +169,7 @@ static int read_value(const char *word, struct arena *arena, const char **text)
     buf_open(&b, &cli_heap);
     int status = door_file(word, &b);
     if (status == EXIT_DONE && b.len && memchr(b.data, 0, b.len))
-        status = cli_complain(
+        status = cli_error(
             EXIT_USAGE,
             "config set: a value with a zero byte is not text; store it with confman put");
     *text = arena_take_text(arena, &b);
@@ -191,17 +191,17 @@ int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bo
     const char *text;
     int read = read_value(o->args[2], arena, &text);
     if (read == EXIT_DONE)
-        read = environment_check(o);
+        read = cli_check_environment_typo(o);
     if (read != EXIT_DONE)
         return read;
     type = type ? type : type_of(o, text, arena);
     bool quoted = strcmp(type, "string") == 0 || strcmp(type, "bytes") == 0;
     if (!quoted && jdoc_read(span_text(text), arena, &value, &fault) != ERR_OK)
-        return cli_complain(
-            EXIT_USAGE,
-            "%s %s %s: the value is not JSON: %s, at byte %zu; write it like %s, or "
-            "store it as text with --type string",
-            o->of->name, o->args[0], o->args[1], fault.why, fault.place, example_of(type));
+        return cli_error(EXIT_USAGE,
+                         "%s %s %s: the value is not JSON: %s, at byte %zu; write it like %s, or "
+                         "store it as text with --type string",
+                         o->of->name, o->args[0], o->args[1], fault.why, fault.place,
+                         example_of(type));
     jsonw_name(w, "value");
     if (quoted)
         jsonw_text(w, span_text(text));
@@ -268,7 +268,7 @@ static void put_rest(const struct jdoc *page)
 static void note_if_empty(const struct options *o, int status, size_t found)
 {
     if (status == EXIT_DONE && !found)
-        refusal_note_empty(o, "nothing found; check the name and --environment");
+        cli_explain_empty_result(o, "nothing found; check the name and --environment");
 }
 
 /* All pages: of a list by their token, of a history by the revision that the next begins at. */
@@ -331,16 +331,16 @@ static int print_document(const struct options *o, struct client *c, const char 
     struct span text;
     int status = client_http(c, "GET", path, SPAN_NONE, &text);
     if (status == EXIT_REFUSED && client_http_status(c) == 404) /* the route never answers 404 */
-        return cli_complain(EXIT_REFUSED,
-                            "config document: this server is too old to serve documents; upgrade "
-                            "it, or use confman export --inherited");
+        return cli_error(EXIT_REFUSED,
+                         "config document: this server is too old to serve documents; upgrade "
+                         "it, or use confman export --inherited");
     if (status == EXIT_REFUSED && client_http_status(c) >= 300)
         return client_report_refusal(c);
     if (status != EXIT_DONE)
         return status;
     note_if_empty(o, status, span_is(text, "{}\n") ? 0 : text.len);
     return write_bytes(text) ? EXIT_DONE
-                             : cli_complain(EXIT_REFUSED, "standard output cannot be written");
+                             : cli_error(EXIT_REFUSED, "standard output cannot be written");
 }
 
 static int document(const struct options *o, struct arena *arena)
@@ -349,7 +349,7 @@ static int document(const struct options *o, struct arena *arena)
     struct options quiet = *o;
     struct buf path;
     if (o->json && strcmp(format, "json") != 0)
-        return cli_complain(EXIT_USAGE, "--output json and --format %s exclude each other", format);
+        return cli_error(EXIT_USAGE, "--output json and --format %s exclude each other", format);
     quiet.quiet = true;
     struct client *c = client_open(&quiet);
     if (!c)

@@ -23,7 +23,7 @@ static int make_absolute(const char **path, struct arena *arena)
     if ((*path)[0] == '/')
         return EXIT_DONE;
     if (!getcwd(here, sizeof(here)))
-        return cli_complain(EXIT_REFUSED, "the current directory is unknown: %s", strerror(errno));
+        return cli_error(EXIT_REFUSED, "the current directory is unknown: %s", strerror(errno));
     *path = arena_format(arena, "%s/%s", here, *path + (strncmp(*path, "./", 2) == 0 ? 2 : 0));
     return EXIT_DONE;
 }
@@ -40,8 +40,8 @@ static int read_files(struct context *c, struct arena *arena)
     for (size_t i = 0; i < sizeof(files) / sizeof(files[0]) && status == EXIT_DONE; i++) {
         const char *path = *files[i].path;
         if (path && access(path, R_OK) != 0)
-            return cli_complain(EXIT_USAGE, "--%s: the file \"%s\" cannot be read: %s",
-                                files[i].option, path, strerror(errno));
+            return cli_error(EXIT_USAGE, "--%s: the file \"%s\" cannot be read: %s",
+                             files[i].option, path, strerror(errno));
         if (path)
             status = make_absolute(files[i].path, arena);
     }
@@ -57,7 +57,7 @@ static int read_endpoints(struct context *c, struct arena *arena)
         struct tcp_address a;
         const char *text = arena_text(arena, span_text(one)), *path = a.host;
         bool tls;
-        int status = endpoint_check(one, "--endpoint");
+        int status = endpoint_validate(one, "--endpoint");
         if (status == EXIT_DONE && tcp_parse(one, &a, &tls) == ERR_OK && !a.port[0]) {
             status = make_absolute(&path, arena);
             text = arena_format(arena, "%s:%s", tls ? "unixs" : "unix", path);
@@ -67,8 +67,8 @@ static int read_endpoints(struct context *c, struct arena *arena)
         c->endpoint = c->endpoint ? arena_format(arena, "%s,%s", c->endpoint, text) : text;
     }
     return c->endpoint ? EXIT_DONE
-                       : cli_complain(EXIT_USAGE, "context add: give the cluster's addresses with "
-                                                  "--endpoint HOST:PORT,...");
+                       : cli_error(EXIT_USAGE, "context add: give the cluster's addresses with "
+                                               "--endpoint HOST:PORT,...");
 }
 
 /* Returns what is wrong with the settings, or NULL. */
@@ -104,11 +104,11 @@ static int read_settings(const struct options *o, struct context *c, struct aren
                            .timeout_ms = o->timeout_given ? o->timeout_ms : 0,
                            .insecure_skip_verify = o->insecure_skip_verify };
     if (o->timeout_given && (!o->timeout_ms || o->timeout_ms > INT32_MAX))
-        return cli_complain(EXIT_USAGE, "context add: --timeout must be from 1ms to 24d");
+        return cli_error(EXIT_USAGE, "context add: --timeout must be from 1ms to 24d");
     int status = read_endpoints(c, arena);
     const char *mistake = status == EXIT_DONE ? find_mistake(c) : NULL;
     if (mistake)
-        return cli_complain(EXIT_USAGE, "context add: %s", mistake);
+        return cli_error(EXIT_USAGE, "context add: %s", mistake);
     return status == EXIT_DONE ? read_files(c, arena) : status;
 }
 
@@ -119,12 +119,12 @@ static int add(const struct options *o, struct contexts *all, struct arena *aren
     if (status != EXIT_DONE)
         return status;
     if (json_object_get(all->all, c.name) && !option_flag(o, "overwrite"))
-        return cli_complain(EXIT_REFUSED,
-                            "context \"%s\" exists; --overwrite replaces it and forgets its login",
-                            c.name);
+        return cli_error(EXIT_REFUSED,
+                         "context \"%s\" exists; --overwrite replaces it and forgets its login",
+                         c.name);
     return contexts_put(all, &c)
                ? EXIT_DONE
-               : cli_complain(EXIT_USAGE, "context add: paths and names must be UTF-8");
+               : cli_error(EXIT_USAGE, "context add: paths and names must be UTF-8");
 }
 
 /* ---- use, unset, delete ---- */
@@ -169,10 +169,9 @@ static void print_outcome(const struct options *o, const struct contexts *all)
     putchar('\n');
     json_decref(result);
     if (current && chosen[0] && strcmp(current, chosen) != 0)
-        cli_complain(EXIT_DONE, "warning: CONFMAN_CONTEXT overrides context \"%s\"; unset it",
-                     chosen);
+        cli_error(EXIT_DONE, "warning: CONFMAN_CONTEXT overrides context \"%s\"; unset it", chosen);
     if (current && endpoint && endpoint[0])
-        cli_complain(EXIT_DONE, "warning: CONFMAN_ENDPOINT overrides the context; unset it");
+        cli_error(EXIT_DONE, "warning: CONFMAN_ENDPOINT overrides the context; unset it");
 }
 
 /* Rejects global options that would be ignored. Only `context add` uses the connection options. */
@@ -181,15 +180,15 @@ static int check_globals(const struct options *o)
     bool stored = o->endpoint || o->cacert || o->cert || o->key || o->user || o->password_file ||
                   o->token || o->insecure_given || o->timeout_given;
     if (o->session || o->consistency || o->confirm_deletions)
-        return cli_complain(EXIT_USAGE, "a context does not store --session, --consistency or "
-                                        "--confirm-deletions; give them to each command");
+        return cli_error(EXIT_USAGE, "a context does not store --session, --consistency or "
+                                     "--confirm-deletions; give them to each command");
     if (o->context_name && (strcmp(o->args[0], "show") != 0 || o->n_args > 1))
-        return cli_complain(EXIT_USAGE, "context %s does not support --context", o->args[0]);
+        return cli_error(EXIT_USAGE, "context %s does not support --context", o->args[0]);
     if (stored && strcmp(o->args[0], "add") != 0)
-        return cli_complain(EXIT_USAGE,
-                            "context %s does not support connection options; change a context with "
-                            "`confman context add NAME --overwrite`",
-                            o->args[0]);
+        return cli_error(EXIT_USAGE,
+                         "context %s does not support connection options; change a context with "
+                         "`confman context add NAME --overwrite`",
+                         o->args[0]);
     return EXIT_DONE;
 }
 
@@ -263,8 +262,8 @@ static const struct column columns[] = {
 
 static void add_cells(struct table *t, const json_t *one)
 {
-    table_cell(t, "%s", jsonr_get_bool(one, "current") ? "*" : "-");
-    table_cell(t, "%s", jsonr_get_bool(one, "logged_in") ? "yes" : "no");
+    table_add_cell(t, "%s", jsonr_get_bool(one, "current") ? "*" : "-");
+    table_add_cell(t, "%s", jsonr_get_bool(one, "logged_in") ? "yes" : "no");
 }
 
 static int run_list(const struct options *o, struct arena *arena)
@@ -318,7 +317,7 @@ static int run_show(const struct options *o, struct arena *arena)
     if (!name)
         name = contexts_current(&all);
     if (status == EXIT_DONE && !name)
-        status = cli_complain(EXIT_REFUSED, "no context is current; see `confman context list`");
+        status = cli_error(EXIT_REFUSED, "no context is current; see `confman context list`");
     if (status == EXIT_DONE && !contexts_get(&all, name, arena))
         status = EXIT_REFUSED;
     if (status == EXIT_DONE) {

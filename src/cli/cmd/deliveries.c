@@ -30,19 +30,19 @@ static const struct column columns[] = {
 static void add_subscription(struct table *t, const json_t *client, const json_t *s)
 {
     static const char *const kinds[] = { "key", "prefix", "flags" };
-    table_cell(t, "%s", text_of(client, "client"));
-    table_cell(t, "%s", text_of(client, "instance"));
-    table_cell(t, "%s", jsonr_get_string(client, "user"));
-    struct buf *what = table_buffer(t);
+    table_add_cell(t, "%s", text_of(client, "client"));
+    table_add_cell(t, "%s", text_of(client, "instance"));
+    table_add_cell(t, "%s", jsonr_get_string(client, "user"));
+    struct buf *what = table_add_cell_buffer(t);
     for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++)
         if (json_object_get(s, kinds[i]))
             buf_format(what, "%s:%s=%s", text_of(s, "environment"), kinds[i], text_of(s, kinds[i]));
     if (json_object_get(s, "error"))
-        table_cell(t, "failed at %lld: %s", jsonr_get_integer(s, "failed_revision"),
-                   text_of(s, "error"));
+        table_add_cell(t, "failed at %lld: %s", jsonr_get_integer(s, "failed_revision"),
+                       text_of(s, "error"));
     else if (jsonr_get_bool(s, "old_secret"))
-        table_cell(t, "runs an old version of a secret");
-    table_row(t, s);
+        table_add_cell(t, "runs an old version of a secret");
+    table_end_row(t, s);
 }
 
 /* A page; *next is where the one behind it begins, or NULL. */

@@ -15,14 +15,14 @@ static void explain_empty_diff(const struct options *o, const char *name)
     const char *from = option_text_or(o, "environment", "default");
     const char *to = option_text(o, "to-environment");
     if (!to && !option_given(o, "from") && !option_given(o, "to"))
-        cli_complain(EXIT_DONE,
-                     "warning: this compares the newest revision with itself; give "
-                     "--to-environment, or --from with a revision from confman %s history",
-                     o->of == &flag_command ? "flag" : "config");
+        cli_error(EXIT_DONE,
+                  "warning: this compares the newest revision with itself; give "
+                  "--to-environment, or --from with a revision from confman %s history",
+                  o->of == &flag_command ? "flag" : "config");
     if (!name || option_flag(o, "inherited"))
-        refusal_note_empty(o, "no differences; if you expected some, check the name");
-    else if (missing_history(o, from, name) && (!to || missing_history(o, to, name)))
-        missing_report_history(o, EXIT_DONE, name);
+        cli_explain_empty_result(o, "no differences; if you expected some, check the name");
+    else if (cli_key_has_no_history(o, from, name) && (!to || cli_key_has_no_history(o, to, name)))
+        cli_report_no_history(o, EXIT_DONE, name);
 }
 
 /* `flag diff` shares this handler; its arguments start with the verb. */
@@ -33,8 +33,7 @@ int run_diff(const struct options *o, struct arena *arena)
     struct buf path;
     json_t *a;
     if (!o->n_args && !all)
-        return cli_complain(EXIT_USAGE,
-                            "diff: name a KEY, or give --prefix to compare all configs");
+        return cli_error(EXIT_USAGE, "diff: name a KEY, or give --prefix to compare all configs");
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/diff");
     path_query(&path, all ? "prefix" : "key", o->n_args > first ? o->args[first] : "");

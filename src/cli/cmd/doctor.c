@@ -81,15 +81,15 @@ static int run_doctor(const struct options *o, struct arena *arena)
     do {
         status = client_http(c, "GET", "/v1/doctor", SPAN_NONE, &body);
         if (status == EXIT_DONE && jsonr_read(body, &report, why) != ERR_OK)
-            status = cli_complain(EXIT_UNREACHABLE, "the response is not JSON; is this confman?");
+            status = cli_error(EXIT_UNREACHABLE, "the response is not JSON; is this confman?");
     } while (health_try_other_member(c, &report));
     bool unsupported = client_http_status(c) == 404;
     client_close(c);
-    const char *reason = report ? NULL : health_ask_anonymously(o, arena);
+    const char *reason = report ? NULL : health_fetch_failure_reason(o, arena);
     if (reason)
         report = report_only(reason);
     if (!report)
-        return cli_complain(
+        return cli_error(
             status, "nothing was checked%s",
             unsupported ? "; doctor needs a confman server that supports cluster version 12" : "");
     if (o->json) {

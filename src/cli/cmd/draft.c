@@ -188,9 +188,9 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
     int status = EXIT_DONE;
     buf_text(path, "/v1/drafts");
     if (v->of_one && (!options_number(o->args[1], &id) || id < 1))
-        return cli_complain(EXIT_USAGE,
-                            "draft %s: \"%s\" is not the number of a draft; see confman draft list",
-                            v->name, o->args[1]);
+        return cli_error(EXIT_USAGE,
+                         "draft %s: \"%s\" is not the number of a draft; see confman draft list",
+                         v->name, o->args[1]);
     if (v->of_one)
         buf_format(path, "/%lld%s", (long long)id, v->action);
     path_query(path, "confirm", option_flag_if_declared(o, "confirm") ? "true" : NULL);

@@ -31,7 +31,7 @@ static void print(const json_t *answer)
 static void print_affected(const json_t *answer)
 {
     const json_t *reaches = json_object_get(answer, "reaches");
-    print_whole_reach(stdout, answer);
+    cli_print_change_impact(stdout, answer);
     if (jsonr_get_bool(answer, "reaches_truncated"))
         puts("the change is too large to list everything that it affects");
     else if (reaches && !json_array_size(reaches))
@@ -70,7 +70,7 @@ static int run_environment(const struct options *o, struct arena *arena)
     path_query(&path, "confirm", writes && option_flag_if_declared(o, "confirm") ? "true" : NULL);
     path_query(&path, "force", writes && option_flag_if_declared(o, "force") ? "true" : NULL);
     if (option_text_if_declared(o, "parent"))
-        missing_note_environment(o, option_text(o, "parent"));
+        cli_warn_if_unknown_environment(o, option_text(o, "parent"));
     if (strcmp(verbs[v].method, "PUT") == 0)
         set_body(o, &body);
     int status = door_ask(o, verbs[v].method, &path, buf_all(&body), &answer);

@@ -13,7 +13,7 @@ static int put_out(void *context, struct span s)
 {
     *(size_t *)context += s.len;
     return write_bytes(s) ? EXIT_DONE
-                          : cli_complain(EXIT_REFUSED, "standard output cannot be written");
+                          : cli_error(EXIT_REFUSED, "standard output cannot be written");
 }
 
 static int run_export(const struct options *o, struct arena *arena)
@@ -23,9 +23,9 @@ static int run_export(const struct options *o, struct arena *arena)
     if (option_given(o, "dir"))
         return directory_export(o, arena);
     if (option_given(o, "kinds"))
-        return cli_complain(EXIT_USAGE, "export: --kinds needs --dir");
+        return cli_error(EXIT_USAGE, "export: --kinds needs --dir");
     if (o->json && strcmp(format, "json") != 0)
-        return cli_complain(EXIT_USAGE, "--output json and --format %s exclude each other", format);
+        return cli_error(EXIT_USAGE, "--output json and --format %s exclude each other", format);
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/export");
     path_query(&path, "format", format);
@@ -38,7 +38,7 @@ static int run_export(const struct options *o, struct arena *arena)
     struct client *c = client_open(o);
     int status = c ? client_download(c, (const char *)path.data, put_out, &size) : EXIT_UNREACHABLE;
     if (status == EXIT_DONE && size <= strlen("{}\n"))
-        refusal_note_empty(o, "nothing found; check the prefix and --environment");
+        cli_explain_empty_result(o, "nothing found; check the prefix and --environment");
     if (c)
         client_close(c);
     buf_close(&path);

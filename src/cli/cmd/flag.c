@@ -67,9 +67,9 @@ static int run_list(const struct options *o, struct arena *arena)
             const json_t *d = json_object_get(f, "definition");
             const char *state = jsonr_get_string(d, "state");
             const char *shown = is_killed(d) ? "KILLED" : *state ? state : "ENABLED";
-            table_cell(t, "%s", shown);
-            table_cell(t, "%s", jsonr_get_string(d, "defaultVariant"));
-            table_row(t, f);
+            table_add_cell(t, "%s", shown);
+            table_add_cell(t, "%s", jsonr_get_string(d, "defaultVariant"));
+            table_end_row(t, f);
         }
         if (json_object_get(page, "next"))
             after = arena_text(arena, span_text(jsonr_get_string(page, "next")));
@@ -82,9 +82,9 @@ static int run_list(const struct options *o, struct arena *arena)
 static void definition_cell(struct table *t, const json_t *version)
 {
     if (jsonr_get_bool(version, "deleted"))
-        table_cell(t, "(deleted)");
+        table_add_cell(t, "(deleted)");
     else
-        jsonr_write_exact(json_object_get(version, "definition"), table_buffer(t));
+        jsonr_write_lossless(json_object_get(version, "definition"), table_add_cell_buffer(t));
 }
 
 static int run_history(const struct options *o, struct arena *arena)
@@ -113,7 +113,7 @@ static int run_history(const struct options *o, struct arena *arena)
         json_decref(page);
     } while (status == EXIT_DONE && revision);
     if (status == EXIT_DONE && !json_array_size(items)) {
-        status = missing_report_history(o, EXIT_REFUSED, o->args[1]);
+        status = cli_report_no_history(o, EXIT_REFUSED, o->args[1]);
     } else if (status == EXIT_DONE && o->json) {
         door_print(all, false);
         putchar('\n');
@@ -173,11 +173,11 @@ static int suggest_definition(const struct options *o, const char *word)
 {
     const char *environment = option_text(o, "environment");
     bool off = word_is_listed("false off no 0 disabled", word);
-    return cli_complain(EXIT_USAGE,
-                        "flag set: \"%s\" is not a definition, which is a JSON object. To turn the "
-                        "flag %s for everybody: confman flag set %s '{\"enabled\": %s}'%s%s",
-                        word, off ? "off" : "on", o->args[1], off ? "false" : "true",
-                        environment ? " --environment " : "", environment ? environment : "");
+    return cli_error(EXIT_USAGE,
+                     "flag set: \"%s\" is not a definition, which is a JSON object. To turn the "
+                     "flag %s for everybody: confman flag set %s '{\"enabled\": %s}'%s%s",
+                     word, off ? "off" : "on", o->args[1], off ? "false" : "true",
+                     environment ? " --environment " : "", environment ? environment : "");
 }
 
 static json_t *change_of(const char *kind, const char *key, json_t *value)
@@ -204,8 +204,8 @@ static void preview(const struct options *o, json_t *definition)
     buf_text(&path, "/v1/txn?dry_run=true");
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
-    jsonr_write_exact(request, &body);
-    dry_run_show_changes(door_try(o, "POST", &path, buf_all(&body)));
+    jsonr_write_lossless(request, &body);
+    dry_run_add_diff(door_try(o, "POST", &path, buf_all(&body)));
     json_decref(request);
     buf_close(&path);
     buf_close(&body);
@@ -221,10 +221,10 @@ static void warn_of_missing_variant(const char *name, const json_t *definition, 
     json_object_foreach(variants, listed, value)
         buf_format(&list, "%s%s", list.len ? ", " : "", terminal_escape(listed));
     if (variants ? !json_object_get(variants, variant) : !word_is_listed("on off", variant))
-        cli_complain(EXIT_DONE,
-                     "warning: the prerequisite %s is never met, because that flag has no variant "
-                     "\"%s\"; use one of: %.*s",
-                     name, variant, SPAN_ARG(variants ? buf_all(&list) : SPAN("on, off")));
+        cli_error(EXIT_DONE,
+                  "warning: the prerequisite %s is never met, because that flag has no variant "
+                  "\"%s\"; use one of: %.*s",
+                  name, variant, SPAN_ARG(variants ? buf_all(&list) : SPAN("on, off")));
     buf_close(&list);
 }
 
@@ -237,16 +237,16 @@ static void warn_of_prerequisite(const struct options *o, const char *name, cons
     quiet.quiet = true;
     buf_open(&path, &cli_heap);
     path_of(&path, o, name, "");
-    bool hushed = cli_hush(true);
+    bool hushed = cli_mute_errors(true);
     int status = door_read(&quiet, "GET", &path, SPAN_NONE, &flag);
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     if (status == EXIT_DONE)
         warn_of_missing_variant(name, json_object_get(flag, "definition"), variant);
     else if (jsonr_get_integer(flag, "status") == 404)
-        cli_complain(EXIT_DONE,
-                     "warning: the prerequisite %s is not met until environment %s has such a "
-                     "flag; see confman flag list",
-                     name, option_text_or(o, "environment", "default"));
+        cli_error(EXIT_DONE,
+                  "warning: the prerequisite %s is not met until environment %s has such a "
+                  "flag; see confman flag list",
+                  name, option_text_or(o, "environment", "default"));
     json_decref(flag);
     buf_close(&path);
 }
@@ -257,7 +257,7 @@ static int put_definition(const struct options *o, struct buf *path, struct span
     char why[JSONR_WHY_MAX];
     json_t *definition = NULL, *one;
     size_t i;
-    bool is_json = jsonr_read_exact(text, &definition, why) == ERR_OK;
+    bool is_json = jsonr_read_lossless(text, &definition, why) == ERR_OK;
     json_array_foreach(json_object_get(definition, "prerequisites"), i, one)
     {
         if (jsonr_get_string(one, "flag")[0] && jsonr_get_string(one, "variant")[0])
@@ -269,7 +269,7 @@ static int put_definition(const struct options *o, struct buf *path, struct span
     json_decref(definition);
     int status = door_ask(o, "PUT", path, text, out);
     if (status == EXIT_REFUSED && !is_json && !strstr(why, "duplicate object key"))
-        cli_complain(status, "the definition is not JSON; write it like '{\"percentage\": 10}'");
+        cli_error(status, "the definition is not JSON; write it like '{\"percentage\": 10}'");
     return status;
 }
 
@@ -311,8 +311,8 @@ static void warn_of_missing_rule(const struct options *o, struct span definition
     json_t *result = door_try(o, "POST", &path, buf_all(&body));
     buf_close(&body);
     if (strcmp(jsonr_get_string(result, "errorCode"), "PARSE_ERROR") == 0)
-        cli_complain(EXIT_DONE, "warning: flag %s was written, but cannot be evaluated: %s",
-                     o->args[1], jsonr_get_string(result, "errorDetails"));
+        cli_error(EXIT_DONE, "warning: flag %s was written, but cannot be evaluated: %s",
+                  o->args[1], jsonr_get_string(result, "errorDetails"));
     json_decref(result);
     buf_close(&path);
 }
@@ -327,7 +327,7 @@ static void warn_of_local_override(const struct options *o, struct span definiti
     path_of(&path, o, o->args[1], "");
     json_t *flag = door_try(o, "GET", &path, SPAN_NONE);
     if (jsonr_get_bool(flag, "local_override"))
-        cli_complain(
+        cli_error(
             EXIT_DONE,
             "warning: flag %s was written, but a local override keeps it off in this region. "
             "To end the override, run confman flag disable in the home region, then set the flag "
@@ -354,7 +354,7 @@ static int run_set(const struct options *o, struct arena *arena)
     path_of(&path, o, o->args[1], "");
     path_query(&path, "change_log", option_text(o, "change-log"));
     if (status == EXIT_DONE)
-        status = environment_check(o);
+        status = cli_check_environment_typo(o);
     if (status == EXIT_DONE)
         status = put_definition(o, &path, buf_all(&body), &f);
     if (status == EXIT_DONE) {
@@ -398,14 +398,14 @@ static int add_member(json_t *context, const char *word)
     char why[JSONR_WHY_MAX];
     json_t *value;
     if (!equals || equals == word)
-        return cli_complain(
+        return cli_error(
             EXIT_USAGE, "flag: \"%s\" is not MEMBER=VALUE; describe the user like targetingKey=ann",
             word);
     bool key = strncmp(word, "targetingKey=", (size_t)(equals - word) + 1) == 0;
-    if (key || jsonr_read_exact(span_text(equals + 1), &value, why) != ERR_OK)
-        value = jsonr_string(span_text(equals + 1));
+    if (key || jsonr_read_lossless(span_text(equals + 1), &value, why) != ERR_OK)
+        value = jsonr_new_string(span_text(equals + 1));
     if (!value)
-        return cli_complain(EXIT_USAGE, "flag: the value of \"%s\" is not UTF-8", word);
+        return cli_error(EXIT_USAGE, "flag: the value of \"%s\" is not UTF-8", word);
     json_object_setn_new(context, word, (size_t)(equals - word), value);
     return EXIT_DONE;
 }
@@ -416,11 +416,11 @@ static int print_result(const struct options *o, const json_t *r)
     json_t *line, *value = json_object_get(r, "value");
     const char *code = jsonr_get_string(r, "errorCode");
     if (code[0])
-        return cli_complain(EXIT_REFUSED, "flag %s %s: %s: %s%s", o->args[0], o->args[1], code,
-                            jsonr_get_string(r, "errorDetails"),
-                            strcmp(code, "TARGETING_KEY_MISSING") == 0
-                                ? "; add one, such as targetingKey=ann"
-                                : "");
+        return cli_error(EXIT_REFUSED, "flag %s %s: %s: %s%s", o->args[0], o->args[1], code,
+                         jsonr_get_string(r, "errorDetails"),
+                         strcmp(code, "TARGETING_KEY_MISSING") == 0
+                             ? "; add one, such as targetingKey=ann"
+                             : "");
     if (value)
         door_print(value, false);
     else
@@ -443,7 +443,7 @@ static int evaluate(const struct options *o, struct arena *arena, const char *ve
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     buf_text(&body, "{\"context\":");
-    jsonr_write_exact(context, &body);
+    jsonr_write_lossless(context, &body);
     buf_u8(&body, '}');
     path_of(&path, o, o->args[1], verb);
     if (status == EXIT_DONE)
@@ -483,7 +483,7 @@ static int send_changes(const struct options *o, struct arena *arena, json_t *ch
     if (why) /* The server refuses the false that stands for text which is not UTF-8. */
         json_object_set_new(request, "change_log",
                             utf8_valid(span_text(why)) ? json_string(why) : json_false());
-    jsonr_write_exact(request, &body);
+    jsonr_write_lossless(request, &body);
     json_decref(request);
     int status = door_read(o, "POST", &path, buf_all(&body), out);
     buf_close(&path);
@@ -495,12 +495,11 @@ static int send_changes(const struct options *o, struct arena *arena, json_t *ch
 static int lift_switches(const struct options *o, const json_t *flag, json_t *definition)
 {
     if (jsonr_get_bool(flag, "local_override"))
-        return cli_complain(
-            EXIT_REFUSED,
-            "flag enable %s: it is switched off in this region only, and stays off "
-            "until the home region has that change. When the home is reachable, run "
-            "confman flag disable there, then enable it",
-            o->args[1]);
+        return cli_error(EXIT_REFUSED,
+                         "flag enable %s: it is switched off in this region only, and stays off "
+                         "until the home region has that change. When the home is reachable, run "
+                         "confman flag disable there, then enable it",
+                         o->args[1]);
     if (jsonr_get_bool(definition, "kill"))
         json_object_del(definition, "kill");
     if (json_is_false(json_object_get(definition, "enabled")))
@@ -520,8 +519,8 @@ static int set_state(const struct options *o, struct arena *arena, json_t *f, co
     int status = EXIT_DONE;
     json_t *definition = json_object_get(f, "definition");
     if (!json_is_object(definition))
-        status = cli_complain(
-            EXIT_REFUSED, "flag: its definition is damaged; write it again with confman flag set");
+        status = cli_error(EXIT_REFUSED,
+                           "flag: its definition is damaged; write it again with confman flag set");
     if (status == EXIT_DONE && strcmp(state, "ENABLED") == 0)
         status = lift_switches(o, f, definition);
     if (status == EXIT_DONE) {
@@ -529,7 +528,7 @@ static int set_state(const struct options *o, struct arena *arena, json_t *f, co
         json_t *changes = json_array(), *change = change_of("flag", o->args[1], definition);
         json_object_set_new(change, "if_version", json_integer(own_version(f)));
         json_array_append_new(changes, change);
-        region_session_drop_implicit(o);
+        cli_drop_unsaved_session_token(o);
         status = send_changes(o, arena, changes, false, &answer);
         json_decref(changes);
     }
@@ -568,7 +567,7 @@ static int run_disable(const struct options *o, struct arena *arena)
         json_decref(flag);
         again = read_stored(o, arena, &flag) == EXIT_DONE && own_version(flag) != version;
         if (again)
-            cli_complain(EXIT_DONE, "flag disable: the flag has just changed; trying again");
+            cli_error(EXIT_DONE, "flag disable: the flag has just changed; trying again");
     }
     json_decref(flag);
     return status;

@@ -19,8 +19,8 @@ static int read_page(const struct options *o, const char *after, int64_t revisio
     int status = door_read(o, "GET", &path, SPAN_NONE, out);
     buf_close(&path);
     if (status == EXIT_DONE && jsonr_get_bool(*out, "filtered"))
-        return cli_complain(EXIT_REFUSED, "flag export: you are not permitted to read all these "
-                                          "flags; give a PREFIX that you may read");
+        return cli_error(EXIT_REFUSED, "flag export: you are not permitted to read all these "
+                                       "flags; give a PREFIX that you may read");
     return status;
 }
 
@@ -36,9 +36,9 @@ static int add_page(const json_t *page, json_t *flags, json_t *rules)
     {
         json_t *definition = json_object_get(item, "definition");
         if (!json_is_object(definition))
-            return cli_complain(EXIT_REFUSED,
-                                "flag export: the definition of %s is damaged; set or delete it",
-                                jsonr_get_string(item, "name"));
+            return cli_error(EXIT_REFUSED,
+                             "flag export: the definition of %s is damaged; set or delete it",
+                             jsonr_get_string(item, "name"));
         json_object_set(flags, jsonr_get_string(item, "name"), definition);
     }
     return EXIT_DONE;
@@ -65,10 +65,11 @@ int flag_export(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE) {
         door_print(file, true);
         if (fflush(stdout) != 0 || ferror(stdout))
-            status = cli_complain(EXIT_REFUSED, "standard output cannot be written");
+            status = cli_error(EXIT_REFUSED, "standard output cannot be written");
     }
     if (status == EXIT_DONE && !json_object_size(flags))
-        refusal_note_empty(o, "no flag found; check the prefix, --environment and --inherited");
+        cli_explain_empty_result(o,
+                                 "no flag found; check the prefix, --environment and --inherited");
     json_decref(file);
     json_decref(rules);
     return status;

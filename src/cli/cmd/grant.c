@@ -56,11 +56,11 @@ static void describe(const struct options *o, const char *scope, const char *pla
                      const char *prefix)
 {
     bool grants = strcmp(o->args[0], "grant") == 0;
-    dry_run_describe("%s %s on the prefix \"%s\" %s role %s (--%s %s)", o->args[0],
-                     option_text(o, "verbs"), prefix, grants ? "to" : "from", o->args[1], scope,
-                     place);
+    dry_run_set_description("%s %s on the prefix \"%s\" %s role %s (--%s %s)", o->args[0],
+                            option_text(o, "verbs"), prefix, grants ? "to" : "from", o->args[1],
+                            scope, place);
     if (grants && is_missing_role(o, o->args[1]))
-        dry_run_detail("role %s does not exist, and would be created", o->args[1]);
+        dry_run_add_detail("role %s does not exist, and would be created", o->args[1]);
 }
 
 /* True if the grant includes one of the verbs in the comma-separated list. */
@@ -74,8 +74,8 @@ static bool has_any_verb(const json_t *grant, const char *list)
         snprintf(verb, sizeof(verb), "%.*s", (int)n, list);
         json_array_foreach(json_object_get(grant, "verbs"), i, held)
         {
-            if (span_is(jsonr_span(held), verb) ||
-                (span_is(jsonr_span(held), "write") &&
+            if (span_is(jsonr_string_to_span(held), verb) ||
+                (span_is(jsonr_string_to_span(held), "write") &&
                  word_is_listed("propose approve put delete publish", verb)))
                 return true;
         }
@@ -115,17 +115,17 @@ static bool check_admin_revocation(const struct options *o, const json_t *role, 
     size_t places = count_writable(role, "key", SPAN("confman/env/"), place, &has_place);
     size_t prefixes = count_writable(role, "prefix", SPAN("confman/schema/"), prefix, &has_prefix);
     if (has_place && !has_prefix && prefixes)
-        cli_complain(EXIT_DONE,
-                     "warning: role %s keeps admin on environment %s; to remove that, revoke admin "
-                     "there with the prefixes whose schemas the role can write",
-                     o->args[1], place);
+        cli_error(EXIT_DONE,
+                  "warning: role %s keeps admin on environment %s; to remove that, revoke admin "
+                  "there with the prefixes whose schemas the role can write",
+                  o->args[1], place);
     if (!has_place || !has_prefix)
         return (has_place && !prefixes) || (has_prefix && !places);
     if (places > 1 && prefixes > 1)
-        cli_complain(EXIT_DONE,
-                     "warning: role %s loses admin on environment %s and on the schemas of \"%s\", "
-                     "even if its other grants of admin include them; grant those again",
-                     o->args[1], place, prefix);
+        cli_error(EXIT_DONE,
+                  "warning: role %s loses admin on environment %s and on the schemas of \"%s\", "
+                  "even if its other grants of admin include them; grant those again",
+                  o->args[1], place, prefix);
     return true;
 }
 
@@ -141,9 +141,8 @@ static void warn_if_admin_remains(const struct options *o, const json_t *role, c
     count_writable(role, "key", secrets ? SPAN("confman/seal/") : SPAN("confman/env/"), place,
                    &held);
     if (held)
-        cli_complain(EXIT_DONE,
-                     "warning: role %s keeps admin on %s %s; revoke it with --verbs admin",
-                     o->args[1], scope, place);
+        cli_error(EXIT_DONE, "warning: role %s keeps admin on %s %s; revoke it with --verbs admin",
+                  o->args[1], scope, place);
 }
 
 /* Revoking a verb for drafts can remove put and delete; see verbs_that_include in
@@ -208,19 +207,17 @@ static int check_revocation(const struct options *o, const char *scope, const ch
             narrower = granted;
     }
     if (wider)
-        status =
-            cli_complain(exists ? EXIT_DONE : EXIT_REFUSED,
-                         "%s: role %s keeps access to \"%s\" through its grant on \"%s\"; "
-                         "revoke that one, and grant narrower prefixes instead",
-                         exists ? "warning" : "nothing was revoked", o->args[1], prefix, wider);
+        status = cli_error(exists ? EXIT_DONE : EXIT_REFUSED,
+                           "%s: role %s keeps access to \"%s\" through its grant on \"%s\"; "
+                           "revoke that one, and grant narrower prefixes instead",
+                           exists ? "warning" : "nothing was revoked", o->args[1], prefix, wider);
     else if (narrower)
-        cli_complain(EXIT_DONE, "warning: role %s keeps its grant on \"%s\"; revoke that one too",
-                     o->args[1], narrower);
+        cli_error(EXIT_DONE, "warning: role %s keeps its grant on \"%s\"; revoke that one too",
+                  o->args[1], narrower);
     else if (role && !exists)
-        cli_complain(
-            EXIT_DONE,
-            "warning: role %s has no grant on \"%s\" with --%s %s; see confman role get %s",
-            o->args[1], prefix, scope, place, o->args[1]);
+        cli_error(EXIT_DONE,
+                  "warning: role %s has no grant on \"%s\" with --%s %s; see confman role get %s",
+                  o->args[1], prefix, scope, place, o->args[1]);
     warn_if_admin_remains(o, role, scope, place);
     if (loses_write)
         fprintf(stderr,
@@ -243,8 +240,8 @@ static const char *find_scope(const struct options *o)
 static void note_names(const struct options *o, const char *prefix)
 {
     if (option_text(o, "environment"))
-        missing_note_environment(o, option_text(o, "environment"));
-    missing_note_wildcard(prefix);
+        cli_warn_if_unknown_environment(o, option_text(o, "environment"));
+    cli_warn_if_literal_wildcard(prefix);
 }
 
 int cli_grant(const struct options *o, struct arena *arena)
@@ -259,15 +256,15 @@ int cli_grant(const struct options *o, struct arena *arena)
     int places = (option_text(o, "environment") != NULL) + (option_text(o, "namespace") != NULL) +
                  (option_text(o, "services") != NULL);
     if (places != 1)
-        return cli_complain(EXIT_USAGE,
-                            "role %s: give exactly one of --environment ENV (configs and flags), "
-                            "--namespace NS (secrets) and --services NS",
-                            o->args[0]);
+        return cli_error(EXIT_USAGE,
+                         "role %s: give exactly one of --environment ENV (configs and flags), "
+                         "--namespace NS (secrets) and --services NS",
+                         o->args[0]);
     if (!option_text(o, "verbs"))
-        return cli_complain(EXIT_USAGE, "role %s: give the verbs, such as --verbs read,write",
-                            o->args[0]);
+        return cli_error(EXIT_USAGE, "role %s: give the verbs, such as --verbs read,write",
+                         o->args[0]);
     if (!path_of(o->args[1], o->args[0], path))
-        return cli_complain(EXIT_USAGE, "role %s: the name is too long", o->args[0]);
+        return cli_error(EXIT_USAGE, "role %s: the name is too long", o->args[0]);
     const char *prefix = o->n_args == 3 ? o->args[2] : "";
     const char *scope = find_scope(o);
     if (strcmp(o->args[0], "revoke") == 0 && check_revocation(o, scope, place, prefix) != EXIT_DONE)

@@ -11,9 +11,9 @@ json_t *health_fetch_report(struct client *c)
     char why[JSONR_WHY_MAX];
     struct span body;
     json_t *report = NULL;
-    cli_hush(true);
+    cli_mute_errors(true);
     int status = client_http(c, "GET", "/v1/doctor", SPAN_NONE, &body);
-    cli_hush(false);
+    cli_mute_errors(false);
     if (status != EXIT_DONE || jsonr_read(body, &report, why) != ERR_OK)
         return NULL;
     if (json_is_array(json_object_get(report, "members")))
@@ -39,7 +39,7 @@ bool health_try_other_member(struct client *c, json_t **report)
     return true;
 }
 
-const char *health_ask_anonymously(const struct options *o, struct arena *arena)
+const char *health_fetch_failure_reason(const struct options *o, struct arena *arena)
 {
     static const char *const reasons[][2] = {
         { "RAFT NO LEADER", "No quorum: this member knows no leader" },
@@ -53,9 +53,9 @@ const char *health_ask_anonymously(const struct options *o, struct arena *arena)
     anonymous.quiet = true;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/health");
-    cli_hush(true);
+    cli_mute_errors(true);
     (void)door_read(&anonymous, "GET", &path, SPAN_NONE, &answer);
-    cli_hush(false);
+    cli_mute_errors(false);
     buf_close(&path);
     const char *reason = jsonr_get_string(answer, "reason");
     const char *text = *reason ? arena_format(arena, "This member is not ready: %s", reason) : NULL;
@@ -72,14 +72,14 @@ const char *health_member_state(const json_t *member)
     return strcmp(state, "up") == 0 && jsonr_get_bool(member, "stalled") ? "stalled" : state;
 }
 
-void health_add_cells(struct table *t, const json_t *member)
+void health_add_table_cells(struct table *t, const json_t *member)
 {
     static const char *const numbers[] = { "lag", "version", "disk_free_bytes" };
-    table_cell(t, "%s", health_member_state(member));
+    table_add_cell(t, "%s", health_member_state(member));
     for (size_t i = 0; i < sizeof(numbers) / sizeof(*numbers); i++) {
         if (json_object_get(member, numbers[i]))
-            table_cell(t, "%lld", jsonr_get_integer(member, numbers[i]));
+            table_add_cell(t, "%lld", jsonr_get_integer(member, numbers[i]));
         else
-            table_cell(t, "%s", member ? "-" : "");
+            table_add_cell(t, "%s", member ? "-" : "");
     }
 }

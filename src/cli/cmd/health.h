@@ -12,13 +12,13 @@ json_t *health_fetch_report(struct client *c);
 bool health_try_other_member(struct client *c, json_t **report);
 /* Asks /health why writes fail, and returns NULL if it names no reason. It sends no credentials,
  * because a password cannot be verified without a quorum. */
-const char *health_ask_anonymously(const struct options *o, struct arena *arena);
+const char *health_fetch_failure_reason(const struct options *o, struct arena *arena);
 
 /* Returns the state of a member of the report, with "stalled" in place of "up" if it is stalled. */
 const char *health_member_state(const json_t *member);
 
-/* The table columns that health_add_cells fills from a member's entry in the health report, which
- * may be NULL. */
+/* The table columns that health_add_table_cells fills from a member's entry in the health report,
+ * which may be NULL. */
 /* clang-format off */
 #define HEALTH_COLUMNS                                                                             \
     { "STATE", " state=%s", .optional = true },                                                    \
@@ -26,4 +26,4 @@ const char *health_member_state(const json_t *member);
     { "VERSION", " version=%s", .optional = true },                                                \
     { "DISK FREE", " disk_free_bytes=%s", .kind = COLUMN_SIZE, .optional = true }
 /* clang-format on */
-void health_add_cells(struct table *t, const json_t *member);
+void health_add_table_cells(struct table *t, const json_t *member);

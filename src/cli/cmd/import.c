@@ -25,11 +25,11 @@ static enum docfile_format inspect(const struct options *o, enum docfile_format 
     if (good && !option_text(o, "format") && (format == DOCFILE_YAML || format == DOCFILE_JSON) &&
         docfile_is_configmap(file.root)) {
         format = DOCFILE_CONFIGMAP;
-    } else if (good && !docfile_check_kubernetes(&file)) {
+    } else if (good && !docfile_reject_kubernetes_secret(&file)) {
         document_print_warnings(o->args[0], &file);
         if (file.n_respelled)
-            cli_complain(EXIT_DONE, "to keep such values as they are written, quote them or add "
-                                    "--numbers-as-text");
+            cli_error(EXIT_DONE, "to keep such values as they are written, quote them or add "
+                                 "--numbers-as-text");
     }
     arena_close(&arena);
     return format;
@@ -52,7 +52,7 @@ static int bring(const struct options *o, const char *format, const struct buf *
     path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
     path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
-    int status = change_many(o, &path, buf_all(file));
+    int status = cli_run_bulk_write(o, &path, buf_all(file));
     buf_close(&path);
     return status;
 }
@@ -62,7 +62,7 @@ static int import_etcd(const struct options *o, struct arena *arena)
 {
     (void)o;
     (void)arena;
-    return cli_complain(
+    return cli_error(
         EXIT_USAGE,
         "import etcd: wants --from-endpoint, --from-snapshot or "
         "--from-data-dir, and all options after the word etcd; a file of that name is ./etcd");
@@ -73,27 +73,27 @@ static int import_file(const struct options *o, struct arena *arena)
     const char *given = option_text(o, "format");
     enum docfile_format format;
     struct buf file;
-    import_warn_of_partial(o);
+    import_warn_partial_option_ignored(o);
     bool known = given ? docfile_format_parse(span_text(given), &format)
                        : docfile_format_of_path(o->args[0], &format);
     if (!given && !known)
-        return cli_complain(EXIT_USAGE,
-                            "import: the format of %s cannot be derived from its name; give "
-                            "--format " DOCFILE_FORMAT_NAMES,
-                            o->args[0]);
+        return cli_error(EXIT_USAGE,
+                         "import: the format of %s cannot be derived from its name; give "
+                         "--format " DOCFILE_FORMAT_NAMES,
+                         o->args[0]);
     buf_open(&file, arena->alloc);
     int status = door_file(o->args[0], &file);
     if (status == EXIT_DONE && !file.len)
-        status = cli_complain(EXIT_USAGE, "import: %s is empty", o->args[0]);
+        status = cli_error(EXIT_USAGE, "import: %s is empty", o->args[0]);
     if (status == EXIT_DONE && known)
         given = docfile_format_name(inspect(o, format, buf_all(&file), arena->alloc));
     if (status == EXIT_DONE && !option_flag(o, "dry-run"))
-        status = environment_check(o);
+        status = cli_check_environment_typo(o);
     if (strcmp(o->args[0], "-") != 0)
-        cli_about(arena_format(arena, "import of %s", o->args[0]));
+        cli_set_error_prefix(arena_format(arena, "import of %s", o->args[0]));
     if (status == EXIT_DONE)
         status = bring(o, given, &file, arena);
-    cli_about(NULL);
+    cli_set_error_prefix(NULL);
     buf_close(&file);
     return status;
 }
@@ -165,21 +165,21 @@ static const struct cli_verb import_verbs[] = {
       .options = { &opt_import_format, &opt_nested, &opt_numbers_as_text, &opt_references_as_text,
                    &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now } },
-    { "postgres URL", VERB_WRITES, import_system,
+    { "postgres URL", VERB_WRITES, import_from_external_system,
       .text = "read the tables \"configurations\" and \"feature_flags\", or the result of "
               "--source-query",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_query,
                    &opt_source_password_file } },
-    { "redis URL", VERB_WRITES, import_system,
+    { "redis URL", VERB_WRITES, import_from_external_system,
       .text = "read strings and hashes; with --format cache, read keys named "
               "config:KEY:ENVIRONMENT",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_redis_format,
                    &opt_source_cacert, &opt_source_password_file } },
-    { "consul URL", VERB_WRITES, import_system,
+    { "consul URL", VERB_WRITES, import_from_external_system,
       .text = "import Consul's keys as configs. With --to, copy ACLs, keys, services and prepared "
               "queries to confman's Consul API instead",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
@@ -187,18 +187,19 @@ static const struct cli_verb import_verbs[] = {
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
                    &opt_source_token, &opt_source_password_file, &opt_consul_to,
                    &opt_consul_only } },
-    { "apollo URL", VERB_WRITES, import_system,
+    { "apollo URL", VERB_WRITES, import_from_external_system,
       .text = "read the released configs of Apollo's portal",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
                    &opt_source_token, &opt_source_password_file } },
-    { "nacos URL", VERB_WRITES, import_system, .text = "read the configs of a Nacos namespace",
+    { "nacos URL", VERB_WRITES, import_from_external_system,
+      .text = "read the configs of a Nacos namespace",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
                    &opt_source_user, &opt_source_password_file, &opt_source_namespace } },
-    { "spring DIR", VERB_WRITES, import_system,
+    { "spring DIR", VERB_WRITES, import_from_external_system,
       .text = "read a checkout of a Spring Cloud Config repository",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,

@@ -54,10 +54,10 @@ static int report_log(const struct init *x, const char *what)
 {
     struct buf log;
     buf_open(&log, &cli_heap);
-    (void)door_file(setup_path(&x->setup, "setup.log"), &log);
+    (void)door_file(setup_file_path(&x->setup, "setup.log"), &log);
     size_t start = log.len > LOG_TAIL_BYTES ? log.len - LOG_TAIL_BYTES : 0;
-    cli_complain(EXIT_REFUSED, "%s: %s%s", x->setup.o->of->name, what,
-                 log.len ? "; the end of the log:" : "");
+    cli_error(EXIT_REFUSED, "%s: %s%s", x->setup.o->of->name, what,
+              log.len ? "; the end of the log:" : "");
     fprintf(stderr, "%.*s", SPAN_ARG(span_from(buf_all(&log), start)));
     buf_close(&log);
     return EXIT_REFUSED;
@@ -79,8 +79,8 @@ static int start_server(struct init *x)
     snprintf(x->sockets, sizeof(x->sockets), "/tmp/confman-XXXXXX");
     if (!mkdtemp(x->sockets)) {
         x->sockets[0] = 0;
-        return cli_complain(EXIT_REFUSED, "%s: /tmp cannot be written: %s", x->setup.o->of->name,
-                            strerror(errno));
+        return cli_error(EXIT_REFUSED, "%s: /tmp cannot be written: %s", x->setup.o->of->name,
+                         strerror(errno));
     }
     x->client = (struct options){ .of = s->o->of,
                                   .endpoint = arena_format(x->arena, "unix:%s/client", x->sockets),
@@ -93,11 +93,11 @@ static int start_server(struct init *x)
     for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
         if (is_for_temporary_server(one->name))
             argv[n++] = arena_format(x->arena, "--%s=%s", one->name, one->value);
-    if (process_start(argv, setup_path(s, "setup.log"), &x->server) == ERR_OK)
+    if (process_start(argv, setup_file_path(s, "setup.log"), &x->server) == ERR_OK)
         return EXIT_DONE;
     x->server = 0;
-    return cli_complain(EXIT_REFUSED, "%s: no server can be started: %s", x->setup.o->of->name,
-                        strerror(errno));
+    return cli_error(EXIT_REFUSED, "%s: no server can be started: %s", x->setup.o->of->name,
+                     strerror(errno));
 }
 
 /* Stops the temporary server and returns an exit status. A SIGINT or SIGTERM that has arrived
@@ -108,8 +108,7 @@ static int stop_server(struct init *x)
     if (x->server) {
         process_end(x->server);
         while ((id = process_wait(&how)) >= 0 && id != x->server)
-            status =
-                id ? status : cli_complain(EXIT_REFUSED, "%s: interrupted", x->setup.o->of->name);
+            status = id ? status : cli_error(EXIT_REFUSED, "%s: interrupted", x->setup.o->of->name);
     }
     if (x->sockets[0]) {
         (void)unlink(arena_format(x->arena, "%s/client", x->sockets));
@@ -151,7 +150,7 @@ static bool is_ready(struct init *x)
 
 static bool has_certificate(struct init *x)
 {
-    return access(setup_path(&x->setup, "tls/" ENROLL_MEMBER_FILE), F_OK) == 0;
+    return access(setup_file_path(&x->setup, "tls/" ENROLL_MEMBER_FILE), F_OK) == 0;
 }
 
 /* Prints what the server has logged since the last call. Returns true if the log says that the
@@ -160,7 +159,7 @@ static bool relay_log(struct init *x)
 {
     struct buf log;
     buf_open(&log, &cli_heap);
-    (void)door_file(setup_path(&x->setup, "setup.log"), &log);
+    (void)door_file(setup_file_path(&x->setup, "setup.log"), &log);
     buf_u8(&log, 0);
     const char *text = (const char *)log.data;
     bool full = strstr(text, "\"no space: ") != NULL;
@@ -177,8 +176,8 @@ static int await(struct init *x, bool (*condition)(struct init *x), const char *
     int id, how;
     int64_t wait_s = x->backup && condition == is_ready ? RESTORE_WAIT_S : WAIT_S;
     for (int64_t waited_ms = 0; waited_ms < wait_s * 1000; waited_ms += POLL_MS) {
-        bool hushed = cli_hush(true), met = condition(x);
-        cli_hush(hushed);
+        bool hushed = cli_mute_errors(true), met = condition(x);
+        cli_mute_errors(hushed);
         if (met)
             return EXIT_DONE;
         if (process_reap(&id, &how) && id == x->server) {
@@ -243,27 +242,26 @@ static int create_cluster(struct init *x)
 static int create_seal_key(struct init *x)
 {
     char why[CIPHER_WHY_MAX];
-    const char *path = setup_path(&x->setup, "seal.key");
+    const char *path = setup_file_path(&x->setup, "seal.key");
     const char *given = option_text(x->setup.o, "seal-key");
     struct buf key;
     x->setup.own_seal = x->setup.own_seal || x->shares.len;
     if (x->setup.own_seal)
-        return given ? cli_complain(EXIT_USAGE,
-                                    "init: give --seal-key or the settings of a seal, not both")
+        return given ? cli_error(EXIT_USAGE,
+                                 "init: give --seal-key or the settings of a seal, not both")
                      : EXIT_DONE;
     if (!given && x->backup)
-        return cli_complain(EXIT_USAGE, "init: --restore needs the backup's seal key; give "
-                                        "--seal-key FILE, --share-file FILE, or the seal's "
-                                        "settings with --set");
-    setup_set(&x->setup, "seal-key-file", path);
+        return cli_error(EXIT_USAGE, "init: --restore needs the backup's seal key; give "
+                                     "--seal-key FILE, --share-file FILE, or the seal's "
+                                     "settings with --set");
+    setup_set_setting(&x->setup, "seal-key-file", path);
     if (!given)
-        return cipher_make_key_file(path, why) == ERR_OK
-                   ? EXIT_DONE
-                   : cli_complain(EXIT_REFUSED, "init: %s", why);
+        return cipher_make_key_file(path, why) == ERR_OK ? EXIT_DONE
+                                                         : cli_error(EXIT_REFUSED, "init: %s", why);
     buf_open(&key, &cli_heap);
     int status = door_file(given, &key);
     if (status == EXIT_DONE)
-        status = setup_write(&x->setup, "seal.key", buf_all(&key));
+        status = setup_write_file(&x->setup, "seal.key", buf_all(&key));
     buf_close_wiped(&key);
     return status;
 }
@@ -272,7 +270,7 @@ static int create_seal_key(struct init *x)
 static int run_child(const struct init *x, char *const argv[])
 {
     int id, how;
-    if (process_start(argv, setup_path(&x->setup, "setup.log"), &id) != ERR_OK)
+    if (process_start(argv, setup_file_path(&x->setup, "setup.log"), &id) != ERR_OK)
         return -1;
     if (process_wait(&how) == id)
         return how;
@@ -288,7 +286,7 @@ static void relay_warnings(const struct init *x)
     static const char *const starts[] = { "warning: ", "The backup has ", "To revoke " };
     struct buf log;
     buf_open(&log, &cli_heap);
-    (void)door_file(setup_path(&x->setup, "setup.log"), &log);
+    (void)door_file(setup_file_path(&x->setup, "setup.log"), &log);
     const char *line = arena_take_text(x->arena, &log);
     for (size_t len; *line; line += len + (line[len] != 0)) {
         len = strcspn(line, "\n");
@@ -304,13 +302,13 @@ static void relay_warnings(const struct init *x)
 static int restore_backup(const struct init *x)
 {
     const struct setup *s = &x->setup;
-    char *backup = arena_format(x->arena, "%s", setup_absolute(x->backup, x->arena));
+    char *backup = arena_format(x->arena, "%s", setup_absolute_path(x->backup, x->arena));
     char *verify[SETUP_SETTINGS_MAX + 5] = { "confman", "snapshot", "verify", backup };
     char *restore[] = { "confman",
                         "snapshot",
                         "restore",
                         backup,
-                        arena_format(x->arena, "--data-dir=%s", setup_path(s, "data")),
+                        arena_format(x->arena, "--data-dir=%s", setup_file_path(s, "data")),
                         arena_format(x->arena, "--name=%s", s->name),
                         arena_format(x->arena, "--initial-cluster=%s=%s", s->name, s->peer),
                         arena_format(x->arena, "--initial-cluster-token=%s", x->cluster_token),
@@ -328,7 +326,7 @@ static int restore_backup(const struct init *x)
                              "since, add --set seal-key-file-previous=OLD_FILE");
     /* `snapshot verify` and `snapshot restore` report the same warnings and damage, so keep their
      * logs separate. */
-    const char *log = setup_path(s, "setup.log");
+    const char *log = setup_file_path(s, "setup.log");
     struct buf verify_log;
     buf_open(&verify_log, &cli_heap);
     if (verified != EXIT_DONE)
@@ -374,10 +372,10 @@ static int unseal_with_shares(struct init *x)
             status = send_share(x, span_of(rest.data, len), &unsealed);
         rest = span_from(rest, len ? len : 1);
     }
-    return unsealed ? status
-                    : cli_complain(EXIT_REFUSED,
-                                   "init: --share-file does not open the backup's seal; give "
-                                   "enough of the shares that were current when it was made");
+    return unsealed
+               ? status
+               : cli_error(EXIT_REFUSED, "init: --share-file does not open the backup's seal; give "
+                                         "enough of the shares that were current when it was made");
 }
 
 static int try_certificate(struct init *x)
@@ -386,14 +384,15 @@ static int try_certificate(struct init *x)
     struct buf member, trusted;
     buf_open(&member, &cli_heap);
     buf_open(&trusted, &cli_heap);
-    int status = door_file(setup_path(&x->setup, "tls/" ENROLL_MEMBER_FILE), &member);
+    int status = door_file(setup_file_path(&x->setup, "tls/" ENROLL_MEMBER_FILE), &member);
     if (status == EXIT_DONE)
-        status = door_file(setup_path(&x->setup, "tls/" ENROLL_TRUST_FILE), &trusted);
-    if (status == EXIT_DONE && !tls_try_certificate(buf_all(&member), buf_all(&trusted), why))
-        status = cli_complain(EXIT_REFUSED,
-                              "init: TLS does not work with the backup's CA (%s), so the member "
-                              "would not start; see docs/runbooks/expired-ca.md",
-                              why);
+        status = door_file(setup_file_path(&x->setup, "tls/" ENROLL_TRUST_FILE), &trusted);
+    if (status == EXIT_DONE &&
+        !tls_test_handshake_with_cert(buf_all(&member), buf_all(&trusted), why))
+        status = cli_error(EXIT_REFUSED,
+                           "init: TLS does not work with the backup's CA (%s), so the member "
+                           "would not start; see docs/runbooks/expired-ca.md",
+                           why);
     buf_close_wiped(&member);
     buf_close(&trusted);
     return status;
@@ -402,14 +401,14 @@ static int try_certificate(struct init *x)
 static int resume_cluster(struct init *x)
 {
     json_t *trust;
-    bool hushed = cli_hush(true);
+    bool hushed = cli_mute_errors(true);
     int status = request(x, "GET", "/v1/cluster/trust", SPAN_NONE, &trust);
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     json_decref(trust);
     if (status != EXIT_DONE)
-        return cli_complain(
-            EXIT_REFUSED, "init: the backup has no cluster CA; it is from a cluster that init "
-                          "did not create, or from a removed region. Use confman snapshot restore");
+        return cli_error(EXIT_REFUSED,
+                         "init: the backup has no cluster CA; it is from a cluster that init "
+                         "did not create, or from a removed region. Use confman snapshot restore");
     if (x->shares.len && unseal_with_shares(x) != EXIT_DONE)
         return EXIT_REFUSED;
     status = await(x, has_certificate, "the member's certificate was not written");
@@ -421,7 +420,7 @@ static int read_shares(struct init *x)
     const char *file = option_text(x->setup.o, "share-file");
     int status = file ? door_file(file, &x->shares) : EXIT_DONE;
     if (status == EXIT_DONE && file && !x->shares.len)
-        return cli_complain(EXIT_USAGE, "init: --share-file is empty; give one share on each line");
+        return cli_error(EXIT_USAGE, "init: --share-file is empty; give one share on each line");
     return status;
 }
 
@@ -439,7 +438,7 @@ static int build_member(struct init *x)
     if (status == EXIT_DONE)
         status = x->backup ? resume_cluster(x) : create_cluster(x);
     int stopped = stop_server(x);
-    (void)unlink(setup_path(&x->setup, "setup.log"));
+    (void)unlink(setup_file_path(&x->setup, "setup.log"));
     return status == EXIT_DONE ? stopped : status;
 }
 
@@ -461,7 +460,7 @@ static int import_seal(struct init *x, struct span config)
 /* Root gets a random password that is never shown. Nobody can then write keys that would prevent
  * this cluster from being added as a region. Once it is added, the other regions' root user
  * replaces this one. */
-int init_prepare_region(const struct setup *s, struct span seal_config)
+int init_create_new_region_data(const struct setup *s, struct span seal_config)
 {
     struct init x = { .setup = *s,
                       .arena = s->arena,
@@ -477,7 +476,7 @@ int init_prepare_region(const struct setup *s, struct span seal_config)
     if (status == EXIT_DONE)
         status = enable_authentication(&x);
     int stopped = stop_server(&x);
-    (void)unlink(setup_path(s, "setup.log"));
+    (void)unlink(setup_file_path(s, "setup.log"));
     return status == EXIT_DONE ? stopped : status;
 }
 
@@ -494,7 +493,7 @@ static void print_json_result(const struct init *x, bool generated)
     jsonw_put_text_if_set(&w, "root_password", generated ? x->password : SPAN_NONE);
     jsonw_put_text_if_set(&w, "token", jsonr_get_text(x->token, "token"));
     if (!x->setup.own_seal)
-        jsonw_put_string(&w, "seal_key_file", setup_path(&x->setup, "seal.key"));
+        jsonw_put_string(&w, "seal_key_file", setup_file_path(&x->setup, "seal.key"));
     jsonw_object_end(&w);
     print_json(&b);
 }
@@ -521,7 +520,7 @@ static void print_result(const struct init *x, bool generated)
     if (!x->setup.own_seal)
         printf("Keep a copy of %s, apart from the backups.\nNo backup contains it, and without it "
                "the secrets and the CA in a backup are lost.\n\n",
-               setup_path(&x->setup, "seal.key"));
+               setup_file_path(&x->setup, "seal.key"));
     setup_print_summary(&x->setup);
     printf("\nOnce it runs, add %lld more machine%s before %s with:\n"
            "  confman join %s --advertise HOST\n"
@@ -535,9 +534,9 @@ static int run_init(const struct options *o, struct arena *arena)
     struct init x = { .arena = arena, .backup = option_text(o, "restore") };
     const char *file = option_text(o, "root-password-file");
     if (option_flag(o, "copy") && !x.backup)
-        return cli_complain(EXIT_USAGE, "init: --copy needs --restore FILE");
+        return cli_error(EXIT_USAGE, "init: --copy needs --restore FILE");
     if (option_given(o, "share-file") && !x.backup)
-        return cli_complain(EXIT_USAGE, "init: --share-file needs --restore FILE");
+        return cli_error(EXIT_USAGE, "init: --share-file needs --restore FILE");
     x.cluster_token = random_hex(arena);
     int status = setup_choose_password(o, arena, &x.password);
     if (status == EXIT_DONE)
@@ -549,17 +548,18 @@ static int run_init(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (option_flag(o, "copy"))
-        setup_set(&x.setup, "settings-for-copy", "true");
+        setup_set_setting(&x.setup, "settings-for-copy", "true");
     buf_open(&x.shares, &cli_heap);
     status = build_member(&x);
     if (status == EXIT_DONE)
-        status = setup_check_peer_files(&x.setup, SPAN_NONE);
+        status = setup_validate_peer_certs(&x.setup, SPAN_NONE);
     if (status == EXIT_DONE)
-        status = setup_commit(&x.setup);
+        status = setup_commit_settings_file(&x.setup);
     setup_end(&x.setup, status, false);
     if (status == EXIT_DONE) {
         bool lasts = file && strcmp(file, "-") != 0 && strncmp(file, "/dev/", 5) != 0;
-        setup_store_context(&x.setup, NULL, NULL, lasts ? setup_absolute(file, arena) : NULL);
+        setup_store_cli_context(&x.setup, NULL, NULL,
+                                lasts ? setup_absolute_path(file, arena) : NULL);
         (option_flag(o, "json") ? print_json_result : print_result)(&x, !file && !x.backup);
     }
     buf_close_wiped(&x.shares);

@@ -37,7 +37,7 @@ static int read_token(struct join *j, const struct options *o)
     struct enroll_token token;
     struct buf b;
     if (!file == !o->n_args)
-        return cli_complain(EXIT_USAGE, "join: wants either a TOKEN or --token-file FILE");
+        return cli_error(EXIT_USAGE, "join: wants either a TOKEN or --token-file FILE");
     buf_open(&b, &cli_heap);
     int status = file ? door_file(file, &b) : EXIT_DONE;
     if (!file)
@@ -47,20 +47,19 @@ static int read_token(struct join *j, const struct options *o)
     if (status != EXIT_DONE)
         return status;
     if (!enroll_parse_token(j->token, j->arena, &token) || token.kind > ENROLL_REGION)
-        return cli_complain(EXIT_USAGE,
-                            "join: the token is mistyped or incomplete; copy all of it, "
-                            "starting with cmjoin_");
+        return cli_error(EXIT_USAGE, "join: the token is mistyped or incomplete; copy all of it, "
+                                     "starting with cmjoin_");
     char *digits = arena_zero(j->arena, 2 * token.pin.len + 1);
     hex_encode(token.pin, digits);
     j->fingerprint = span_text(digits);
     const char *named = arena_text(j->arena, token.endpoints), *host = option_text(o, "advertise");
     if (host && setup_is_loopback(host) && !endpoints_are_local(named))
-        return cli_complain(EXIT_USAGE,
-                            "join: the members at %s could not reach %s; give --advertise "
-                            "an address of this machine that they can",
-                            named, host);
+        return cli_error(EXIT_USAGE,
+                         "join: the members at %s could not reach %s; give --advertise "
+                         "an address of this machine that they can",
+                         named, host);
     j->endpoints = option_text_or(o, "server", named);
-    return endpoints_check(j->endpoints, "--server");
+    return endpoints_validate(j->endpoints, "--server");
 }
 
 /* Loads the private key and CSR of an earlier attempt from the marker file "unfinished", or creates
@@ -82,7 +81,7 @@ static int load_identity(struct join *j)
     j->csr = x509_create_csr(j->key, j->arena);
     if (file_write(marker, 0, ARENA_JOIN(j->arena, j->key, j->csr, span_of("", 1))) != ERR_OK ||
         file_sync(marker) != ERR_OK || file_sync_dir(j->setup.dir) != ERR_OK)
-        return cli_complain(EXIT_REFUSED, "join: %s", file_why());
+        return cli_error(EXIT_REFUSED, "join: %s", file_why());
     return EXIT_DONE;
 }
 
@@ -116,16 +115,16 @@ static int fetch_pinned_ca(struct join *j, const char *endpoint)
     if (status == EXIT_UNREACHABLE)
         return status;
     if (status != EXIT_DONE)
-        return cli_complain(EXIT_UNREACHABLE,
-                            "%s is not ready, or is not a member of a cluster that confman init "
-                            "created; the token was not sent to it",
-                            endpoint);
+        return cli_error(EXIT_UNREACHABLE,
+                         "%s is not ready, or is not a member of a cluster that confman init "
+                         "created; the token was not sent to it",
+                         endpoint);
     if (!ca.len)
-        return cli_complain(EXIT_UNREACHABLE,
-                            "%s does not have the CA that the token pins, so the token was not "
-                            "sent to it. It is another cluster, or the CA was rotated since",
-                            endpoint);
-    return setup_write(&j->setup, "tls/" ENROLL_TRUST_FILE, ca);
+        return cli_error(EXIT_UNREACHABLE,
+                         "%s does not have the CA that the token pins, so the token was not "
+                         "sent to it. It is another cluster, or the CA was rotated since",
+                         endpoint);
+    return setup_write_file(&j->setup, "tls/" ENROLL_TRUST_FILE, ca);
 }
 
 static struct span build_request(const struct join *j)
@@ -154,7 +153,7 @@ static int send_request(struct join *j, const char *endpoint)
     struct options o = connection(j, endpoint);
     struct span body = SPAN_NONE;
     json_t *answer = NULL;
-    o.cacert = setup_path(&j->setup, "tls/" ENROLL_TRUST_FILE);
+    o.cacert = setup_file_path(&j->setup, "tls/" ENROLL_TRUST_FILE);
     o.quiet = true;
     struct client *c = client_open(&o);
     if (!c)
@@ -162,14 +161,14 @@ static int send_request(struct join *j, const char *endpoint)
     int status = client_http(c, "POST", "/v1/cluster/join", build_request(j), &body);
     if (status != EXIT_UNREACHABLE && jsonr_read(body, &answer, why) != ERR_OK) {
         answer = NULL;
-        status = cli_complain(EXIT_UNREACHABLE, "%s: the response cannot be decoded", endpoint);
+        status = cli_error(EXIT_UNREACHABLE, "%s: the response cannot be decoded", endpoint);
     }
     client_close(c);
     if (status == EXIT_REFUSED) {
         bool final = jsonr_get_integer(answer, "status") < 500;
         j->was_refused = true;
-        status = cli_complain(final ? EXIT_REFUSED : EXIT_UNREACHABLE, "join: %s: %s", endpoint,
-                              jsonr_get_string(answer, "detail"));
+        status = cli_error(final ? EXIT_REFUSED : EXIT_UNREACHABLE, "join: %s: %s", endpoint,
+                           jsonr_get_string(answer, "detail"));
     }
     j->may_be_recorded = j->may_be_recorded || status != EXIT_REFUSED;
     if (status == EXIT_DONE)
@@ -191,10 +190,10 @@ static int ask_cluster(struct join *j)
     }
     if (status != EXIT_UNREACHABLE)
         return status;
-    return cli_complain(status,
-                        "join: no member has accepted the request. %s, and run the same command "
-                        "again; --server names a member",
-                        j->was_refused ? "Remove the cause above" : "Check that the cluster runs");
+    return cli_error(status,
+                     "join: no member has accepted the request. %s, and run the same command "
+                     "again; --server names a member",
+                     j->was_refused ? "Remove the cause above" : "Check that the cluster runs");
 }
 
 /* Returns the addresses of the members, separated by commas. */
@@ -221,34 +220,35 @@ static int check_own_seal(const struct join *j)
     int status = setup_check_settings(&j->setup, seal);
     if (status == EXIT_DONE)
         return status;
-    return cli_complain(status, "join: correct the settings, and run join again with the same "
-                                "token and --dir");
+    return cli_error(status, "join: correct the settings, and run join again with the same "
+                             "token and --dir");
 }
 
 static int store_answer(struct join *j)
 {
     struct setup *s = &j->setup;
     struct span seal_key = jsonr_get_text(j->answer, "seal_key");
-    int status = setup_write(s, "tls/" ENROLL_TRUST_FILE, jsonr_get_text(j->answer, "trusted"));
+    int status =
+        setup_write_file(s, "tls/" ENROLL_TRUST_FILE, jsonr_get_text(j->answer, "trusted"));
     if (status == EXIT_DONE)
-        status =
-            setup_write(s, "tls/" ENROLL_MEMBER_FILE,
-                        ARENA_JOIN(j->arena, j->key, jsonr_get_text(j->answer, "certificate")));
+        status = setup_write_file(
+            s, "tls/" ENROLL_MEMBER_FILE,
+            ARENA_JOIN(j->arena, j->key, jsonr_get_text(j->answer, "certificate")));
     if (status == EXIT_DONE)
-        status = setup_check_peer_files(s, jsonr_get_text(j->answer, "peer_trusted"));
+        status = setup_validate_peer_certs(s, jsonr_get_text(j->answer, "peer_trusted"));
     if (status == EXIT_DONE && seal_key.len) {
-        setup_set(s, "seal-key-file", setup_path(s, "seal.key"));
-        status = setup_write(s, "seal.key", ARENA_JOIN(j->arena, seal_key, SPAN("\n")));
+        setup_set_setting(s, "seal-key-file", setup_file_path(s, "seal.key"));
+        status = setup_write_file(s, "seal.key", ARENA_JOIN(j->arena, seal_key, SPAN("\n")));
     }
     if (jsonr_get_bool(j->answer, "copy"))
-        setup_set(s, "settings-for-copy", "true");
+        setup_set_setting(s, "settings-for-copy", "true");
     if (!json_object_get(j->answer, "region")) {
-        setup_set(s, "join", list_members(j, "peer"));
+        setup_set_setting(s, "join", list_members(j, "peer"));
     } else if (status == EXIT_DONE) {
-        setup_set(s, "await-region", "true");
-        status = init_prepare_region(s, jsonr_get_text(j->answer, "seal_config"));
+        setup_set_setting(s, "await-region", "true");
+        status = init_create_new_region_data(s, jsonr_get_text(j->answer, "seal_config"));
     }
-    return status == EXIT_DONE ? setup_commit(s) : status;
+    return status == EXIT_DONE ? setup_commit_settings_file(s) : status;
 }
 
 /* Describes the deadline for the new member's first start: when its admission or its certificate
@@ -260,7 +260,7 @@ static const char *start_deadline(const struct join *j)
     if (!x509_parse_cert(jsonr_get_text(j->answer, "certificate"), SPAN_NONE, j->arena, &info) ||
         info.until_s >= time(NULL) + ENROLL_ADMISSION_TTL_S)
         return arena_format(j->arena, "within %d days", ENROLL_ADMISSION_TTL_S / 86400);
-    rfc3339_write(info.until_s * 1000, expiry);
+    rfc3339_format(info.until_s * 1000, expiry);
     return arena_format(j->arena, "before its certificate expires at %s", expiry);
 }
 
@@ -299,7 +299,7 @@ static int run_join(const struct options *o, struct arena *arena)
 {
     struct join j = { .arena = arena };
     if (option_given(o, "cert") != option_given(o, "key"))
-        return cli_complain(EXIT_USAGE, "join: give --cert and --key together");
+        return cli_error(EXIT_USAGE, "join: give --cert and --key together");
     int status = read_token(&j, o);
     if (status == EXIT_DONE)
         status = setup_begin(&j.setup, o, arena);
@@ -316,7 +316,7 @@ static int run_join(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE) {
         const char *cluster = json_string_value(json_object_get(j.answer, "cluster"));
         const char *members = list_members(&j, "client");
-        setup_store_context(&j.setup, cluster && members[0] ? members : NULL, cluster, NULL);
+        setup_store_cli_context(&j.setup, cluster && members[0] ? members : NULL, cluster, NULL);
         print_result(&j);
     }
     json_decref(j.answer);

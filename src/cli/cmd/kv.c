@@ -39,11 +39,11 @@ static int run_put(const struct options *o, struct arena *arena)
                                 .ignore_lease = option_flag(o, "ignore-lease") };
     bool from_input = o->n_args < 2 || strcmp(o->args[1], "-") == 0;
     if (m.ignore_value && !from_input && o->args[1][0])
-        cli_complain(EXIT_DONE, "warning: the value is not written, because of --ignore-value");
+        cli_error(EXIT_DONE, "warning: the value is not written, because of --ignore-value");
     if (!m.ignore_value)
         m.value = from_input ? read_input(arena) : span_text(o->args[1]);
     if (ferror(stdin))
-        return cli_complain(EXIT_USAGE, "put: standard input cannot be read; nothing was written");
+        return cli_error(EXIT_USAGE, "put: standard input cannot be read; nothing was written");
     struct buf request, b;
     struct span answer;
     buf_open(&request, &cli_heap);
@@ -105,9 +105,9 @@ bool get_request(const struct options *o, struct span key, struct arena *arena,
     out->range_end = range_end_of(o, &key, arena);
     out->key = key;
     if (out->sort_target < 0)
-        cli_complain(EXIT_USAGE, "--sort-by must be key, version, create, mod or value");
+        cli_error(EXIT_USAGE, "--sort-by must be key, version, create, mod or value");
     else if (out->sort_order < 0)
-        cli_complain(EXIT_USAGE, "--order must be ascend or descend");
+        cli_error(EXIT_USAGE, "--order must be ascend or descend");
     return out->sort_target >= 0 && out->sort_order >= 0;
 }
 
@@ -151,10 +151,11 @@ static int report_no_key(const struct options *o, bool shown)
         option_flag(o, "prefix") || option_flag(o, "from-key") || option_text(o, "range-end");
     if (shown || option_flag(o, "count-only"))
         return EXIT_REFUSED;
-    return refusal_print(o, EXIT_REFUSED, NULL,
-                         range ? "no key found in this range; for configs, use confman config list"
-                               : "no key found; try --prefix, or for configs confman config get "
-                                 "and confman config list");
+    return cli_print_server_error(
+        o, EXIT_REFUSED, NULL,
+        range ? "no key found in this range; for configs, use confman config list"
+              : "no key found; try --prefix, or for configs confman config get "
+                "and confman config list");
 }
 
 static int get_stream(const struct options *o, const struct buf *request)
@@ -197,8 +198,8 @@ static int run_get(const struct options *o, struct arena *arena)
 {
     if (option_flag(o, "serializable") && o->consistency &&
         strcmp(o->consistency, "linearizable") == 0)
-        return cli_complain(EXIT_USAGE,
-                            "--serializable and --consistency linearizable exclude each other");
+        return cli_error(EXIT_USAGE,
+                         "--serializable and --consistency linearizable exclude each other");
     struct pb_range_request m;
     struct pb_range_response r;
     struct buf request, b;
@@ -231,8 +232,8 @@ static int run_get(const struct options *o, struct arena *arena)
     if (!r.count)
         return report_no_key(o, o->json && !option_flag(o, "stream"));
     if (!o->json && option_flag(o, "keys-only") && option_flag(o, "print-value-only"))
-        cli_complain(EXIT_DONE, "warning: --keys-only with --print-value-only leaves nothing to "
-                                "print; give one of them");
+        cli_error(EXIT_DONE, "warning: --keys-only with --print-value-only leaves nothing to "
+                             "print; give one of them");
     return EXIT_DONE;
 }
 
@@ -241,12 +242,12 @@ static int run_get(const struct options *o, struct arena *arena)
 static void describe_range_deletion(const struct options *o)
 {
     if (option_flag(o, "prefix"))
-        dry_run_describe("delete all keys that begin with \"%s\"", o->args[0]);
+        dry_run_set_description("delete all keys that begin with \"%s\"", o->args[0]);
     else if (option_flag(o, "from-key"))
-        dry_run_describe("delete key \"%s\" and all keys that sort after it", o->args[0]);
+        dry_run_set_description("delete key \"%s\" and all keys that sort after it", o->args[0]);
     else if (option_text(o, "range-end"))
-        dry_run_describe("delete all keys from \"%s\" up to, but not including, \"%s\"", o->args[0],
-                         option_text(o, "range-end"));
+        dry_run_set_description("delete all keys from \"%s\" up to, but not including, \"%s\"",
+                                o->args[0], option_text(o, "range-end"));
 }
 
 static int run_del(const struct options *o, struct arena *arena)
@@ -258,17 +259,17 @@ static int run_del(const struct options *o, struct arena *arena)
     struct pb_delete_range_response r;
     struct buf b;
     struct jsonw w;
-    int status = option_flag(o, "force") ? EXIT_DONE : own_keys_check(o, &m, arena);
+    int status = option_flag(o, "force") ? EXIT_DONE : reserved_keys_check_delete(o, &m, arena);
     if (status == EXIT_DONE && dry_run_is_active()) {
         describe_range_deletion(o);
-        status = report_key_count(o, &m, arena);
+        status = dry_run_add_key_count(o, &m, arena);
     }
     if (status == EXIT_DONE)
         status = delete_range(o, &m, arena, &r);
     if (status != EXIT_DONE)
         return status;
     if (!r.deleted)
-        refusal_note_empty(
+        cli_explain_empty_result(
             o, "no key found; check the name, or use confman config delete for a config");
     if (!o->json) {
         printf("%lld\n", (long long)r.deleted);

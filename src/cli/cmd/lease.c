@@ -31,8 +31,8 @@ static bool read_id(const struct options *o, int64_t *id)
     int64_t number;
     bool good = option_parse(OPTION_HEX, o->args[1], &number);
     if (!good)
-        cli_complain(EXIT_USAGE, "lease %s: wants an ID in hexadecimal; see confman lease list",
-                     o->args[0]);
+        cli_error(EXIT_USAGE, "lease %s: wants an ID in hexadecimal; see confman lease list",
+                  o->args[0]);
     *id = number;
     return good;
 }
@@ -62,10 +62,10 @@ static int grant(const struct options *o, struct arena *arena)
 {
     int64_t ttl;
     if (!option_parse(OPTION_SECONDS, o->args[1], &ttl) || ttl == 0)
-        return cli_complain(EXIT_USAGE,
-                            "lease grant: \"%s\" is not a TTL; give whole seconds above 0, or a "
-                            "duration such as 1h",
-                            o->args[1]);
+        return cli_error(EXIT_USAGE,
+                         "lease grant: \"%s\" is not a TTL; give whole seconds above 0, or a "
+                         "duration such as 1h",
+                         o->args[1]);
     struct lease_call *c = begin(o, arena);
     struct pb_lease_grant_request m = { .ttl = ttl };
     struct pb_lease_grant_response r;
@@ -83,16 +83,16 @@ static void report_keys(const struct options *o, struct arena *arena, int64_t id
     struct pb_lease_time_to_live_request m = { .id = id, .keys = true };
     struct pb_lease_time_to_live_response r;
     pb_lease_time_to_live_request_encode(&m, &c->request);
-    cli_hush(true);
+    cli_mute_errors(true);
     int status = call(c, "/etcdserverpb.Lease/LeaseTimeToLive");
-    cli_hush(false);
+    cli_mute_errors(false);
     if (status != EXIT_DONE ||
         pb_lease_time_to_live_response_decode(c->answer, arena, &r) != ERR_OK)
         return;
     if (r.ttl < 0)
-        dry_run_detail("the lease does not exist now");
+        dry_run_add_detail("the lease does not exist now");
     else
-        dry_run_detail("keys of the lease: %zu", r.n_keys);
+        dry_run_add_detail("keys of the lease: %zu", r.n_keys);
 }
 
 static int revoke(const struct options *o, struct arena *arena)
@@ -143,9 +143,9 @@ static int time_to_live(const struct options *o, struct arena *arena)
     if (pb_lease_time_to_live_response_decode(c->answer, c->arena, &r) != ERR_OK)
         return cli_bad_response();
     if (r.ttl < 0)
-        return cli_complain(EXIT_REFUSED,
-                            "lease %llx has expired or does not exist; see confman lease list",
-                            (unsigned long long)id);
+        return cli_error(EXIT_REFUSED,
+                         "lease %llx has expired or does not exist; see confman lease list",
+                         (unsigned long long)id);
     if (o->json && m.keys)
         print_keys_json(&r, arena);
     else
@@ -174,8 +174,8 @@ static int list(const struct options *o, struct arena *arena)
     static const struct column columns[] = { { "ID", .pipe = "%s" }, { 0 } };
     struct table *t = table_open(columns, NULL);
     for (size_t i = 0; i < r.n_leases; i++) {
-        table_cell(t, "%llx", (unsigned long long)r.leases[i].id);
-        table_row(t, NULL);
+        table_add_cell(t, "%llx", (unsigned long long)r.leases[i].id);
+        table_end_row(t, NULL);
     }
     table_close(t);
     return EXIT_DONE;
@@ -205,9 +205,9 @@ static int keep_alive(const struct options *o, struct arena *arena)
         if (pb_lease_keep_alive_response_decode(message, c->arena, &r) != ERR_OK)
             status = cli_bad_response();
         else if (r.ttl <= 0)
-            status = cli_complain(
-                EXIT_REFUSED, "lease %llx has expired or does not exist; see confman lease list",
-                (unsigned long long)id);
+            status = cli_error(EXIT_REFUSED,
+                               "lease %llx has expired or does not exist; see confman lease list",
+                               (unsigned long long)id);
         else
             tell(c->o, r.id, "ttl", r.ttl, "renewed for");
         if (status != EXIT_DONE || option_flag(c->o, "once"))

@@ -119,7 +119,7 @@ static int take_turn(struct turn *t, const char *path, struct buf *request, stru
         return EXIT_UNREACHABLE;
     int status = grant(c, t);
     if (status == EXIT_DONE && process_fork(keep, t, &t->keeper) != ERR_OK)
-        status = cli_complain(EXIT_REFUSED, "no process can be started");
+        status = cli_error(EXIT_REFUSED, "no process can be started");
     if (status == EXIT_DONE) {
         fill(t, request);
         status = client_ask(c, path, request);
@@ -140,13 +140,13 @@ static int hold(struct turn *t)
     int command = 0, how = 0, id, status = EXIT_DONE;
     process_catch_stop();
     if (t->o->command && process_run(t->o->command, &command) != ERR_OK)
-        return cli_complain(EXIT_REFUSED, "%s: no process can be started", t->o->command[0]);
+        return cli_error(EXIT_REFUSED, "%s: no process can be started", t->o->command[0]);
     while ((id = process_wait(&how)) >= 0) {
         if (id == t->keeper) {
             t->keeper = 0;
-            status = cli_complain(EXIT_REFUSED,
-                                  "the lease %llx is lost, so the lock or leadership has ended",
-                                  (unsigned long long)t->lease);
+            status = cli_error(EXIT_REFUSED,
+                               "the lease %llx is lost, so the lock or leadership has ended",
+                               (unsigned long long)t->lease);
             t->lease = 0;
         } else if (id == command && id) {
             return status == EXIT_DONE ? how : status;

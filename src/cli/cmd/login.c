@@ -50,8 +50,8 @@ static int login_by_password(const struct options *o, struct arena *arena, struc
     if (status != EXIT_DONE)
         return status;
     return token->len ? EXIT_DONE
-                      : cli_complain(EXIT_REFUSED, "authentication is not enabled: there is "
-                                                   "nothing to log in to");
+                      : cli_error(EXIT_REFUSED, "authentication is not enabled: there is "
+                                                "nothing to log in to");
 }
 
 static int run_whoami(const struct options *o, struct arena *arena);
@@ -65,7 +65,7 @@ static int run_login(const struct options *o, struct arena *arena)
     nobody.user = NULL;
     nobody.token = "";
     if (o->user && option_flag(o, "device"))
-        cli_complain(EXIT_DONE, "warning: --device has no effect on a login with --user");
+        cli_error(EXIT_DONE, "warning: --device has no effect on a login with --user");
     user.token = NULL;
     if (!o->user && o->context && !option_flag(o, "device"))
         user.user = o->context->user;
@@ -75,7 +75,7 @@ static int run_login(const struct options *o, struct arena *arena)
         status = ask(&nobody, "GET", "/v1/login", &ways);
         const json_t *oidc = method_of(ways, "oidc");
         if (status == EXIT_DONE && !oidc)
-            status = cli_complain(
+            status = cli_error(
                 EXIT_USAGE,
                 "login: this server has no single sign-on (OIDC) issuer; give --user NAME");
         if (status == EXIT_DONE && dry_run_is_active())
@@ -92,7 +92,7 @@ static int run_login(const struct options *o, struct arena *arena)
         return status;
     const char *name =
         user.user ? arena_text(arena, span_of(user.user, strcspn(user.user, ":"))) : NULL;
-    return login_store(o, name, nobody.token, connection_list_members(&nobody, arena), arena);
+    return login_store_token(o, name, nobody.token, connection_list_members(&nobody, arena), arena);
 }
 
 static int run_logout(const struct options *o, struct arena *arena)
@@ -110,15 +110,15 @@ static int run_logout(const struct options *o, struct arena *arena)
             terminal_escape(there));
     const char *detail = json_string_value(json_object_get(answer, "detail"));
     if (detail && json_is_false(json_object_get(answer, "logged_out")))
-        status = cli_complain(EXIT_REFUSED, "%s", terminal_escape(detail));
+        status = cli_error(EXIT_REFUSED, "%s", terminal_escape(detail));
     json_decref(answer);
-    int kept = login_forget(o, arena); /* also when the server is away */
+    int kept = login_delete_token(o, arena); /* also when the server is away */
     if (status == EXIT_UNREACHABLE && kept == EXIT_DONE)
-        cli_complain(status, "no login is stored here any more, but no session was revoked: a copy "
-                             "of its token is valid until it expires");
+        cli_error(status, "no login is stored here any more, but no session was revoked: a copy "
+                          "of its token is valid until it expires");
     if (o->context && o->context->user && o->context->password_file)
-        cli_complain(EXIT_DONE, "note: context %s has a password file, so commands still run as %s",
-                     o->context->name, o->context->user);
+        cli_error(EXIT_DONE, "note: context %s has a password file, so commands still run as %s",
+                  o->context->name, o->context->user);
     return status == EXIT_DONE ? kept : status;
 }
 

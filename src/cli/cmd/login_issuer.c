@@ -44,10 +44,10 @@ static int request_issuer(const char *url, const char *form, struct buf *body)
         .url = url, .form = form, .timeout_ms = 10000, .bytes_max = DOCUMENT_BYTES_MAX, .body = body
     };
     if (fetch_do(&f) != ERR_OK)
-        return cli_complain(EXIT_UNREACHABLE, "the issuer: %s", f.why);
+        return cli_error(EXIT_UNREACHABLE, "the issuer: %s", f.why);
     if (f.status != 200)
-        return cli_complain(EXIT_REFUSED, "the issuer answered HTTP %d: %.*s", f.status,
-                            (int)(body->len < 400 ? body->len : 400), (const char *)body->data);
+        return cli_error(EXIT_REFUSED, "the issuer answered HTTP %d: %.*s", f.status,
+                         (int)(body->len < 400 ? body->len : 400), (const char *)body->data);
     return EXIT_DONE;
 }
 
@@ -64,8 +64,8 @@ static int discover(struct flow *f)
     if (status == EXIT_DONE &&
         (oidc_discovery_read(buf_all(&body), f->arena, &f->discovery) != ERR_OK ||
          !f->discovery.login_url.len || !f->discovery.token_url.len))
-        status = cli_complain(EXIT_REFUSED, "the issuer's discovery document has no login "
-                                            "endpoints; check the server's --oidc-issuer");
+        status = cli_error(EXIT_REFUSED, "the issuer's discovery document has no login "
+                                         "endpoints; check the server's --oidc-issuer");
     buf_close(&url);
     buf_close(&body);
     return status;
@@ -118,9 +118,9 @@ static void report_issuer_error(struct flow *f, struct span query)
         http_query(query, "error_description", f->arena, &more, &has_more) != ERR_OK)
         return;
     f->refused = true;
-    (void)cli_complain(EXIT_REFUSED, "the issuer says: %s %s",
-                       terminal_escape(arena_text(f->arena, error)),
-                       terminal_escape(arena_text(f->arena, more)));
+    (void)cli_error(EXIT_REFUSED, "the issuer says: %s %s",
+                    terminal_escape(arena_text(f->arena, error)),
+                    terminal_escape(arena_text(f->arena, more)));
 }
 
 /* Extracts the code from "GET /callback?code=...&state=... HTTP/1.1". Returns false for any other
@@ -178,9 +178,8 @@ static int wait_for_code(struct flow *f, struct span *code)
         if (f->refused)
             return EXIT_REFUSED;
     }
-    return cli_complain(
-        EXIT_UNREACHABLE,
-        "the login in the browser was not completed in time; run confman login again");
+    return cli_error(EXIT_UNREACHABLE,
+                     "the login in the browser was not completed in time; run confman login again");
 }
 
 /* Sends POST /v1/login without credentials, and closes body. */
@@ -207,7 +206,7 @@ static int read_token(const json_t *answer, struct arena *arena, struct span *to
 {
     const char *text = string_field(answer, "token");
     if (!text)
-        return cli_complain(
+        return cli_error(
             EXIT_UNREACHABLE,
             "the issuer's response cannot be decoded; check the server's --oidc-issuer");
     *token = arena_copy(arena, span_text(text));
@@ -251,7 +250,7 @@ static int exchange(struct flow *f, struct span code, struct span *token)
     int status = request_issuer(arena_text(f->arena, f->discovery.token_url),
                                 (const char *)form.data, &body);
     if (status == EXIT_DONE && oidc_answer_read(buf_all(&body), f->arena, &answer) != ERR_OK)
-        status = cli_complain(EXIT_REFUSED, "the issuer gave no id_token");
+        status = cli_error(EXIT_REFUSED, "the issuer gave no id_token");
     *token = status == EXIT_DONE ? answer.token : SPAN_NONE;
     buf_close(&form);
     buf_close(&body);
@@ -266,7 +265,7 @@ static int begin_flow(struct flow *f)
     if (status != EXIT_DONE)
         return status;
     if (tcp_listen(&here, &f->listener, why) != ERR_OK)
-        return cli_complain(EXIT_REFUSED, "%s", why);
+        return cli_error(EXIT_REFUSED, "%s", why);
     random_text(&f->state);
     random_text(&f->verifier);
     buf_format(&f->back, "http://127.0.0.1:%u/callback", (unsigned)tcp_port(f->listener));
@@ -288,7 +287,7 @@ static int begin_device(const struct options *o, json_t **device)
     if (status != EXIT_DONE)
         return status;
     if (!url || !code || !string_field(*device, "device_code"))
-        return cli_complain(
+        return cli_error(
             EXIT_UNREACHABLE,
             "the issuer's response cannot be decoded; check the server's --oidc-issuer");
     fprintf(stderr, "Open this page on any device, and enter the code %s:\n",
@@ -323,8 +322,8 @@ static int login_by_device(const struct options *o, struct arena *arena, struct 
         pending = status == EXIT_DONE && jsonr_get_bool(answer, "pending");
         interval += jsonr_get_bool(answer, "slow_down") ? 5 : 0;
         if (pending && waited > most) {
-            status = cli_complain(EXIT_UNREACHABLE,
-                                  "the code was not entered in time; run confman login again");
+            status = cli_error(EXIT_UNREACHABLE,
+                               "the code was not entered in time; run confman login again");
             pending = false;
         }
     }
@@ -357,7 +356,7 @@ int login_by_issuer(const struct options *o, const json_t *method, struct arena 
     f.client = json_string_value(json_object_get(method, "client_id"));
     f.scopes = json_string_value(json_object_get(method, "scopes"));
     if (!f.issuer || !f.client || !f.scopes)
-        return cli_complain(
+        return cli_error(
             EXIT_UNREACHABLE,
             "the issuer's response cannot be decoded; check the server's --oidc-issuer");
     const char *url = json_string_value(json_object_get(method, "login_url"));
@@ -367,8 +366,8 @@ int login_by_issuer(const struct options *o, const json_t *method, struct arena 
     f.discovery.login_url = url ? span_text(url) : SPAN_NONE;
     bool device = jsonr_get_bool(method, "device");
     if (option_flag(o, "device") && !device)
-        return cli_complain(EXIT_REFUSED, "the issuer does not support logins without a browser "
-                                          "(RFC 8628); log in with a browser, or with --user");
+        return cli_error(EXIT_REFUSED, "the issuer does not support logins without a browser "
+                                       "(RFC 8628); log in with a browser, or with --user");
     if (option_flag(o, "device") || (device && is_headless_ssh()))
         return login_by_device(o, arena, token);
     buf_open(&f.state, &cli_heap);

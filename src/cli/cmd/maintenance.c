@@ -46,9 +46,9 @@ static void print_alarms(const struct options *o, const struct pb_alarm_response
     }
     struct table *t = table_open(columns, NULL);
     for (size_t i = 0; i < r->n_alarms; i++) {
-        table_cell(t, "%llx", (unsigned long long)r->alarms[i].member_id);
-        table_cell(t, "%s", name_of(r->alarms[i].alarm));
-        table_row(t, NULL);
+        table_add_cell(t, "%llx", (unsigned long long)r->alarms[i].member_id);
+        table_add_cell(t, "%s", name_of(r->alarms[i].alarm));
+        table_end_row(t, NULL);
     }
     table_close(t);
 }
@@ -59,7 +59,7 @@ static int run_alarm(const struct options *o, struct arena *arena)
     bool disarm = strcmp(o->args[0], "disarm") == 0;
     int status = ask_alarm(o, arena, &(struct pb_alarm_request){ .action = 0 }, &r);
     if (status == EXIT_DONE && dry_run_is_active()) {
-        dry_run_detail("alarms that are raised now: %zu", r.n_alarms);
+        dry_run_add_detail("alarms that are raised now: %zu", r.n_alarms);
         status = r.n_alarms ? EXIT_DONE : dry_run_report(NULL);
     }
     for (size_t i = 0; status == EXIT_DONE && disarm && i < r.n_alarms; i++) {
@@ -72,10 +72,9 @@ static int run_alarm(const struct options *o, struct arena *arena)
         print_alarms(o, &r);
     /* A full disk or store raises no alarm, because writes resume when there is space again. */
     const char *problem =
-        status == EXIT_DONE && !r.n_alarms ? health_ask_anonymously(o, arena) : NULL;
+        status == EXIT_DONE && !r.n_alarms ? health_fetch_failure_reason(o, arena) : NULL;
     if (problem)
-        cli_complain(EXIT_DONE, "warning: %s. This needs no disarming; see confman status",
-                     problem);
+        cli_error(EXIT_DONE, "warning: %s. This needs no disarming; see confman status", problem);
     return status;
 }
 
@@ -193,10 +192,10 @@ static int run_compact(const struct options *o, struct arena *arena)
     struct span answer;
     struct jsonw w;
     if (!options_number(o->args[0], &m.revision))
-        return cli_complain(EXIT_USAGE,
-                            "compact: \"%s\" is not a revision; give a number, such as the one "
-                            "that confman status shows",
-                            o->args[0]);
+        return cli_error(EXIT_USAGE,
+                         "compact: \"%s\" is not a revision; give a number, such as the one "
+                         "that confman status shows",
+                         o->args[0]);
     buf_open(&request, &cli_heap);
     pb_compaction_request_encode(&m, &request);
     int status = grpc_once(o, "/etcdserverpb.KV/Compact", &request, arena, &answer);

@@ -38,14 +38,14 @@ static struct span first(const struct span *urls, size_t n)
 /* A member that etcdctl or an older release has added gets its name when it first starts. */
 static int report_unknown_member(const struct options *o, const struct pb_member_list_response *r)
 {
-    cli_complain(EXIT_USAGE, "no member is named %s; see confman member list", o->args[1]);
+    cli_error(EXIT_USAGE, "no member is named %s; see confman member list", o->args[1]);
     for (const struct pb_member *m = r->members; m < r->members + r->n_members; m++)
         if (!m->name.len)
-            cli_complain(EXIT_USAGE,
-                         "the member at %.*s has never started and has no name yet; if you mean "
-                         "it, run: confman member %s %llx",
-                         SPAN_ARG(first(m->peer_urls, m->n_peer_urls)), o->args[0],
-                         (unsigned long long)m->id);
+            cli_error(EXIT_USAGE,
+                      "the member at %.*s has never started and has no name yet; if you mean "
+                      "it, run: confman member %s %llx",
+                      SPAN_ARG(first(m->peer_urls, m->n_peer_urls)), o->args[0],
+                      (unsigned long long)m->id);
     return EXIT_USAGE;
 }
 
@@ -75,9 +75,8 @@ static int resolve_member(const struct options *o, struct arena *arena, uint64_t
         }
     }
     if (named > 1)
-        return cli_complain(EXIT_USAGE,
-                            "%zu members are named %s; use an ID from confman member list", named,
-                            o->args[1]);
+        return cli_error(EXIT_USAGE, "%zu members are named %s; use an ID from confman member list",
+                         named, o->args[1]);
     return named || is_hex ? EXIT_DONE : report_unknown_member(o, &r);
 }
 
@@ -105,15 +104,15 @@ static void add_row(struct table *t, const struct pb_member *m, const json_t *he
     /* A member that was added as a voter has no vote until it has caught up. */
     bool waits = strcmp(jsonr_get_string(health, "role"), "learner") == 0;
     const char *role = m->is_learner || waits ? "learner" : "voter";
-    table_cell(t, "%llx", (unsigned long long)m->id);
-    table_bytes(t, m->name.len ? m->name : SPAN("-"));
-    table_cell(t, "%s", role);
-    table_cell(t, "%s", is_leader(health) ? "leader" : role);
-    table_bytes(t, first(m->peer_urls, m->n_peer_urls));
-    table_bytes(t, health && !client.len ? SPAN("-") : client);
-    health_add_cells(t, health);
-    table_cell(t, "%s", is_leader(health) ? "leader" : "");
-    table_row(t, NULL);
+    table_add_cell(t, "%llx", (unsigned long long)m->id);
+    table_add_bytes_cell(t, m->name.len ? m->name : SPAN("-"));
+    table_add_cell(t, "%s", role);
+    table_add_cell(t, "%s", is_leader(health) ? "leader" : role);
+    table_add_bytes_cell(t, first(m->peer_urls, m->n_peer_urls));
+    table_add_bytes_cell(t, health && !client.len ? SPAN("-") : client);
+    health_add_table_cells(t, health);
+    table_add_cell(t, "%s", is_leader(health) ? "leader" : "");
+    table_end_row(t, NULL);
 }
 
 static void write_member(struct jsonw *w, const struct pb_member *m, const json_t *health)
@@ -220,12 +219,11 @@ static void print_tls_options(const struct pb_member_add_response *r)
     }
     fflush(stdout);
     if (peers)
-        cli_complain(EXIT_DONE,
-                     "members use TLS, so add: --peer-cert-file FILE --peer-key-file "
-                     "FILE --peer-trusted-ca-file FILE (or --peer-auto-tls, if they do)");
+        cli_error(EXIT_DONE, "members use TLS, so add: --peer-cert-file FILE --peer-key-file "
+                             "FILE --peer-trusted-ca-file FILE (or --peer-auto-tls, if they do)");
     if (clients)
-        cli_complain(EXIT_DONE, "clients use TLS, so add: --cert-file FILE --key-file FILE, and "
-                                "--trusted-ca-file FILE if the other members have it");
+        cli_error(EXIT_DONE, "clients use TLS, so add: --cert-file FILE --key-file FILE, and "
+                             "--trusted-ca-file FILE if the other members have it");
 }
 
 /* Leaves the name out while another member has it, so that it still refers to that one. */
@@ -257,7 +255,7 @@ static int add(const struct options *o, struct arena *arena)
     const char *comma = "";
     if (!peer.len) {
         buf_close(&c->request);
-        return cli_complain(EXIT_USAGE, "member add: wants --peer HOST:PORT");
+        return cli_error(EXIT_USAGE, "member add: wants --peer HOST:PORT");
     }
     int status = choose_name(o, arena, &m.name);
     if (status != EXIT_DONE)

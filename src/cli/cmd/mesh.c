@@ -23,7 +23,7 @@ static void show(const char *template, const json_t *object)
         if (json_is_integer(v))
             printf("%lld", json_integer_value(v));
         else if (json_string_length(v))
-            write_name(jsonr_span(v));
+            write_name(jsonr_string_to_span(v));
     }
 }
 
@@ -45,8 +45,8 @@ static const struct column caller_columns[] = {
 static void request_cell(struct table *t, const json_t *caller)
 {
     if (json_object_get(caller, "count"))
-        table_cell(t, "%s %s", jsonr_get_string(caller, "method"),
-                   jsonr_get_string(caller, "path"));
+        table_add_cell(t, "%s %s", jsonr_get_string(caller, "method"),
+                       jsonr_get_string(caller, "path"));
 }
 
 static void show_config(const json_t *config)
@@ -111,7 +111,7 @@ static int show_status(const struct options *o, struct buf *path, json_t **answe
     for (size_t i = 0; i < json_array_size(waiting); i++) {
         const json_t *id = json_array_get(waiting, i);
         fputs("waits for ", stdout);
-        print_name(jsonr_span(id));
+        print_name(jsonr_string_to_span(id));
     }
     show_each("calls     {from} -> {service}\n", *answer, "dependencies");
     for (size_t i = 0; i < json_array_size(configs); i++)
@@ -126,9 +126,9 @@ static int show_callers(const struct options *o, struct buf *path, struct arena 
                         json_t **answer)
 {
     struct mesh_name name;
-    if (!mesh_name_read(span_text(o->args[1]), span_text(option_text_or(o, "ns", "")), arena,
-                        &name))
-        return cli_complain(EXIT_USAGE, "\"%s\" is not [NAMESPACE/]SERVICE", o->args[1]);
+    if (!mesh_parse_service_name(span_text(o->args[1]), span_text(option_text_or(o, "ns", "")),
+                                 arena, &name))
+        return cli_error(EXIT_USAGE, "\"%s\" is not [NAMESPACE/]SERVICE", o->args[1]);
     int result = door_read(o, "GET", path, SPAN_NONE, answer);
     json_t *all = json_object_get(*answer, "callers"), *own = json_array();
     for (size_t i = 0; i < json_array_size(all); i++) {
@@ -207,7 +207,7 @@ static int write_body(const struct options *o, struct arena *arena, struct buf *
         option_flag_if_declared(o, "force") ? json_true() : NULL, "local",
         option_flag_if_declared(o, "local") ? json_true() : NULL);
     if (!body)
-        return cli_complain(EXIT_USAGE, "names must be UTF-8");
+        return cli_error(EXIT_USAGE, "names must be UTF-8");
     jsonr_write(body, out);
     json_decref(body);
     return EXIT_DONE;
@@ -219,7 +219,7 @@ static int save_root_key(const char *name, int fd, json_t *answer, int result)
     if (!key)
         unlink(name);
     else if (write(fd, key, strlen(key)) != (ssize_t)strlen(key))
-        result = cli_complain(
+        result = cli_error(
             EXIT_REFUSED,
             "%s: %s; the root's key is lost, so make another root with confman mesh rotate", name,
             strerror(errno));
@@ -237,8 +237,8 @@ static int send_change(const struct options *o, const char *done, struct buf *pa
                         O_WRONLY | O_CREAT | O_EXCL | O_SYNC | O_CLOEXEC, 0600)
                  : 0;
     if (fd < 0)
-        return cli_complain(EXIT_USAGE, "--root-key-out %s: %s",
-                            option_text_if_declared(o, "root-key-out"), strerror(errno));
+        return cli_error(EXIT_USAGE, "--root-key-out %s: %s",
+                         option_text_if_declared(o, "root-key-out"), strerror(errno));
     buf_open(&body, arena->alloc);
     buf_format(path, "/%s", o->args[0]);
     int result = write_body(o, arena, &body);

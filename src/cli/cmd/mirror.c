@@ -126,16 +126,16 @@ static bool is_spared(struct mirror *m, struct span key, bool at_source)
     if (span_equal(key, m->mark)) {
         bool hides = at_source && !span_starts(key, OWN_PREFIX);
         if (hides && !m->hides_key)
-            cli_complain(EXIT_DONE, "warning: %.*s is not copied, because it is the --mark",
-                         SPAN_ARG(key));
+            cli_error(EXIT_DONE, "warning: %.*s is not copied, because it is the --mark",
+                      SPAN_ARG(key));
         m->hides_key |= hides;
         return true;
     }
     if (!m->spares_own || !span_starts(key, OWN_PREFIX))
         return false;
     if (at_source && !m->warned)
-        cli_complain(EXIT_DONE, "keys below confman/ are the server's own and are not mirrored; "
-                                "to copy some, name them with --source-prefix confman/...");
+        cli_error(EXIT_DONE, "keys below confman/ are the server's own and are not mirrored; "
+                             "to copy some, name them with --source-prefix confman/...");
     m->warned = m->warned || at_source;
     return true;
 }
@@ -216,10 +216,10 @@ static int put(struct mirror *m, struct span key, struct span value)
 {
     size_t i;
     if (!key.len)
-        return cli_complain(EXIT_REFUSED,
-                            "the source's key %.*s would have an empty name at the target; "
-                            "delete it, or give another --target-prefix",
-                            SPAN_ARG(m->prefix));
+        return cli_error(EXIT_REFUSED,
+                         "the source's key %.*s would have an empty name at the target; "
+                         "delete it, or give another --target-prefix",
+                         SPAN_ARG(m->prefix));
     int status = place(m, key, key.len + value.len, &i);
     m->puts[i] = (struct pb_put_request){ .key = key, .value = value };
     m->ops[i] = (struct pb_request_op){ .which_request = 2, .request_put = &m->puts[i] };
@@ -415,10 +415,10 @@ static int copy(struct mirror *m, int64_t revision)
                terminal_escape(m->replaced.example));
     fflush(stdout);
     if (m->kept.n)
-        cli_complain(EXIT_DONE,
-                     "kept %" PRIu64 " keys that only the target has%s, because another writer "
-                     "may have stored them; --overwrite deletes them",
-                     m->kept.n, terminal_escape(m->kept.example));
+        cli_error(EXIT_DONE,
+                  "kept %" PRIu64 " keys that only the target has%s, because another writer "
+                  "may have stored them; --overwrite deletes them",
+                  m->kept.n, terminal_escape(m->kept.example));
     return EXIT_DONE;
 }
 
@@ -451,7 +451,7 @@ static int take_message(struct mirror *m, struct span message, int64_t *open)
     if (r.canceled && r.compact_revision)
         return NOT_THERE;
     if (r.canceled)
-        return refusal_report(m->o, EXIT_REFUSED, r.cancel_reason);
+        return cli_print_grpc_error(m->o, EXIT_REFUSED, r.cancel_reason);
     for (size_t i = 0; i < r.n_events && status == EXIT_DONE; i++)
         status = take_event(m, &r.events[i], open);
     if (status != EXIT_DONE)
@@ -569,13 +569,13 @@ static int refuse_to_overwrite(struct mirror *m, uint64_t others)
     int status = compare(m, WALK_COMPARE, &revision);
     if (status != EXIT_DONE)
         return status;
-    return cli_complain(EXIT_REFUSED,
-                        "the target has %" PRIu64 " keys there that are not of a mirror; "
-                        "--overwrite would delete %" PRIu64 " of them%s, and replace the value of "
-                        "%" PRIu64 "%s%s",
-                        others, m->deleted.n, terminal_escape(m->deleted.example), m->replaced.n,
-                        terminal_escape(m->replaced.example),
-                        m->spares_own ? ". Keys below confman/ are left alone" : "");
+    return cli_error(EXIT_REFUSED,
+                     "the target has %" PRIu64 " keys there that are not of a mirror; "
+                     "--overwrite would delete %" PRIu64 " of them%s, and replace the value of "
+                     "%" PRIu64 "%s%s",
+                     others, m->deleted.n, terminal_escape(m->deleted.example), m->replaced.n,
+                     terminal_escape(m->replaced.example),
+                     m->spares_own ? ". Keys below confman/ are left alone" : "");
 }
 
 /* Another cluster wrote the mark, and replication or a restore brought it here. Regions share
@@ -586,12 +586,11 @@ static int verify_foreign_mark(struct mirror *m)
     int status = compare(m, WALK_COMPARE, &revision);
     if (status == EXIT_UNREACHABLE || (status == EXIT_DONE && !m->differs.n))
         return status;
-    return cli_complain(EXIT_REFUSED,
-                        "the mark %.*s was written in another region or cluster, and %s; give "
-                        "this mirror its own --mark outside confman/, or use --overwrite",
-                        SPAN_ARG(m->mark),
-                        status == EXIT_DONE ? "the keys here do not match it"
-                                            : "cannot be verified");
+    return cli_error(EXIT_REFUSED,
+                     "the mark %.*s was written in another region or cluster, and %s; give "
+                     "this mirror its own --mark outside confman/, or use --overwrite",
+                     SPAN_ARG(m->mark),
+                     status == EXIT_DONE ? "the keys here do not match it" : "cannot be verified");
 }
 
 /* Without the source's history, lost keys look like deleted keys. So deleting most keys is refused
@@ -607,11 +606,10 @@ static int check_resync(struct mirror *m)
     bool wiped = !m->common && 2 * m->added < m->deleted.n;
     if (!wiped && !m->contradicts_mark)
         return EXIT_DONE;
-    return cli_complain(EXIT_REFUSED,
-                        "a resync would delete %" PRIu64 " of %" PRIu64 " copied keys%s; check "
-                        "whether the source has lost data. To delete them, use --overwrite",
-                        m->deleted.n, m->deleted.n + m->common,
-                        terminal_escape(m->deleted.example));
+    return cli_error(EXIT_REFUSED,
+                     "a resync would delete %" PRIu64 " of %" PRIu64 " copied keys%s; check "
+                     "whether the source has lost data. To delete them, use --overwrite",
+                     m->deleted.n, m->deleted.n + m->common, terminal_escape(m->deleted.example));
 }
 
 /* A source that has lost data can pass the mark's revision again, but with other keys at that
@@ -625,13 +623,13 @@ static int verify_source(struct mirror *m)
         return check_resync(m);
     if (status != EXIT_DONE || (!m->deleted.n && !m->replaced.n))
         return status;
-    return cli_complain(EXIT_REFUSED,
-                        "the source's revision %" PRId64 " no longer matches the copied keys%s, "
-                        "so it has lost data or was restored; the target keeps its keys. "
-                        "To replace them, delete the mark %.*s and use --overwrite",
-                        m->done,
-                        terminal_escape(m->deleted.n ? m->deleted.example : m->replaced.example),
-                        SPAN_ARG(m->mark));
+    return cli_error(EXIT_REFUSED,
+                     "the source's revision %" PRId64 " no longer matches the copied keys%s, "
+                     "so it has lost data or was restored; the target keeps its keys. "
+                     "To replace them, delete the mark %.*s and use --overwrite",
+                     m->done,
+                     terminal_escape(m->deleted.n ? m->deleted.example : m->replaced.example),
+                     SPAN_ARG(m->mark));
 }
 
 static int check_resume(struct mirror *m, bool foreign_mark)
@@ -658,22 +656,22 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
     char *target = text + 17, *revision = strsep(&target, " "), *scope = strsep(&target, " ");
     char *own_target = strchr(expected + 17, ' ') + 1, *own_scope = strsep(&own_target, " ");
     if (strncmp(text, expected, 17) != 0 || !options_number(revision, &m->done))
-        return cli_complain(EXIT_REFUSED,
-                            "the mark %.*s belongs to another source, or is not a mark; give "
-                            "another --mark, or delete an old mark to start again",
-                            SPAN_ARG(m->mark));
+        return cli_error(EXIT_REFUSED,
+                         "the mark %.*s belongs to another source, or is not a mark; give "
+                         "another --mark, or delete an old mark to start again",
+                         SPAN_ARG(m->mark));
     if (scope && strcmp(scope, own_scope) != 0)
-        return cli_complain(EXIT_REFUSED,
-                            "the mark %.*s belongs to a mirror of other prefixes; give this one "
-                            "its own with --mark",
-                            SPAN_ARG(m->mark));
+        return cli_error(EXIT_REFUSED,
+                         "the mark %.*s belongs to a mirror of other prefixes; give this one "
+                         "its own with --mark",
+                         SPAN_ARG(m->mark));
     /* An etcd that starts again with an empty or older disk has the same cluster ID. */
     if (m->done > m->goal)
-        return cli_complain(EXIT_REFUSED,
-                            "the source went back from revision %" PRId64 " to %" PRId64
-                            ", so it has lost data or was restored; the target keeps its keys. "
-                            "To replace them, delete the mark %.*s and use --overwrite",
-                            m->done, m->goal, SPAN_ARG(m->mark));
+        return cli_error(EXIT_REFUSED,
+                         "the source went back from revision %" PRId64 " to %" PRId64
+                         ", so it has lost data or was restored; the target keeps its keys. "
+                         "To replace them, delete the mark %.*s and use --overwrite",
+                         m->done, m->goal, SPAN_ARG(m->mark));
     m->marked = m->done;
     return check_resume(m, target && strcmp(target, own_target) != 0);
 }
@@ -708,12 +706,12 @@ static int connect_all(struct mirror *m)
         return status;
     m->target_cluster = r.header->cluster_id;
     if (r.header->cluster_id == m->cluster && overlap(m->prefix, m->target_prefix))
-        return cli_complain(
+        return cli_error(
             EXIT_REFUSED,
             "source and target are the same keys; choose another server or another prefix");
     if (r.header->cluster_id == m->cluster && span_starts(m->mark, m->prefix))
-        return cli_complain(EXIT_REFUSED, "the mirror would copy its own mark without end; "
-                                          "give a --mark outside --source-prefix");
+        return cli_error(EXIT_REFUSED, "the mirror would copy its own mark without end; "
+                                       "give a --mark outside --source-prefix");
     struct pb_range_request of_own = {
         .key = OWN_PREFIX, .range_end = OWN_END, .revision = r.header->revision, .count_only = true
     };
@@ -740,11 +738,11 @@ static void warn_of_losses(struct mirror *m)
     if (option_flag(m->o, "force"))
         return;
     if (m->drops_types)
-        cli_complain(EXIT_DONE, "warning: copied configs become strings; to keep their types, "
-                                "use confman export and confman import");
+        cli_error(EXIT_DONE, "warning: copied configs become strings; to keep their types, "
+                             "use confman export and confman import");
     if (m->copies_ciphertext)
-        cli_complain(EXIT_DONE, "warning: copied secrets and transit keys are unreadable without "
-                                "the source's encryption keys; use confman secret import");
+        cli_error(EXIT_DONE, "warning: copied secrets and transit keys are unreadable without "
+                             "the source's encryption keys; use confman secret import");
 }
 
 /* Nobody writes to the source any more, or should not: what differs now would stay so. But etcd 3.4
@@ -770,11 +768,11 @@ static int end_well(struct mirror *m)
     }
     return status != EXIT_DONE
                ? status
-               : cli_complain(EXIT_REFUSED,
-                              "%" PRIu64 " keys differ%s; stop all writers to the source and the "
-                              "target, then run again; --overwrite replaces or deletes what "
-                              "differs at the target",
-                              m->differs.n, terminal_escape(m->differs.example));
+               : cli_error(EXIT_REFUSED,
+                           "%" PRIu64 " keys differ%s; stop all writers to the source and the "
+                           "target, then run again; --overwrite replaces or deletes what "
+                           "differs at the target",
+                           m->differs.n, terminal_escape(m->differs.example));
 }
 
 static int go_on(struct mirror *m)
@@ -839,9 +837,9 @@ static int run_mirror(const struct options *o, struct arena *arena)
     arena_open(&m->arena, &cli_heap);
     arena_open(&m->page, &cli_heap);
     name_all(m);
-    int status = connection_resolve_source(&m->source_options, arena);
+    int status = connection_resolve_source_cluster(&m->source_options, arena);
     if (status == EXIT_DONE && option_flag(o, "overwrite") && !m->spares_own)
-        status = own_keys_check_overwrite(o, m->target_prefix, m->target_end, arena);
+        status = reserved_keys_check_overwrite(o, m->target_prefix, m->target_end, arena);
     if (status == EXIT_DONE)
         warn_of_losses(m);
     if (!option_flag(o, "until-caught-up")) { /* an interrupted cut-over must not exit with 0 */

@@ -11,7 +11,7 @@ static const char source_options[] =
 /* The number of words of the global option at the start; 0 if there is none. */
 static int global_length(int argc, char **argv)
 {
-    const char *name = option_name_of(argv[0]);
+    const char *name = option_name_from_arg(argv[0]);
     if (word_is_listed("-ojson -otable", argv[0]))
         return 1;
     if (!name || !(word_is_listed(source_options, name) ||
@@ -47,18 +47,18 @@ static bool has_live_source(int argc, char **argv)
 static int check_global(int length, char **words, bool live_source, bool *json)
 {
     struct options o;
-    int status = options_read(&status_command, length, words, &o);
-    const char *name = option_name_of(words[0]);
+    int status = options_parse(&status_command, length, words, &o);
+    const char *name = option_name_from_arg(words[0]);
     if (status != EXIT_DONE)
         return status;
     *json = *json || o.json;
     if (!name || word_is_listed("output json", name)) /* name is NULL for the form -ojson. */
         return EXIT_DONE;
     if (live_source && word_is_listed(source_options, name))
-        return cli_complain(EXIT_USAGE, "import etcd does not support --%s; use --source-%s", name,
-                            name);
-    return cli_complain(EXIT_DONE,
-                        "warning: --%s has no effect: this command asks no confman server", name);
+        return cli_error(EXIT_USAGE, "import etcd does not support --%s; use --source-%s", name,
+                         name);
+    return cli_error(EXIT_DONE, "warning: --%s has no effect: this command asks no confman server",
+                     name);
 }
 
 /* Moves the file of `snapshot VERB` in front of the options, where the node expects it. An option
@@ -78,7 +78,7 @@ static void put_file_first(int argc, char **argv)
     }
 }
 
-int cli_take_globals(int *argc, char **argv)
+int cli_strip_global_options(int *argc, char **argv)
 {
     static char json_option[] = "--json";
     bool json = false, live_source = has_live_source(*argc, argv);
@@ -93,8 +93,8 @@ int cli_take_globals(int *argc, char **argv)
         i += length ? length : 1;
     }
     if (json && strcmp(argv[1], "status") != 0)
-        return cli_complain(EXIT_USAGE, "%s %s has no JSON output; nothing was done", argv[0],
-                            argv[1]);
+        return cli_error(EXIT_USAGE, "%s %s has no JSON output; nothing was done", argv[0],
+                         argv[1]);
     if (strcmp(argv[0], "snapshot") == 0)
         put_file_first(n, argv);
     if (json)

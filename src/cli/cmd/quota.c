@@ -34,7 +34,7 @@ static void limit_cell(struct table *t, const json_t *quota, const char *name, c
         snprintf(text, sizeof(text), "%lld", (long long)json_integer_value(now));
     else if (max)
         snprintf(text, sizeof(text), "%lld", max);
-    table_cell(t, "%s", text);
+    table_add_cell(t, "%s", text);
 }
 
 static void quota_cells(struct table *t, const json_t *quota)
@@ -43,12 +43,12 @@ static void quota_cells(struct table *t, const json_t *quota)
     const json_t *name = user ? user : prefix;
     const char *text =
         json_string_value(json_is_object(name) ? json_object_get(name, "base64") : name);
-    table_cell(t, "%s", user ? "user" : "prefix");
+    table_add_cell(t, "%s", user ? "user" : "prefix");
     limit_cell(t, quota, "max_keys", "keys");
     limit_cell(t, quota, "max_bytes", "bytes");
     limit_cell(t, quota, "rate", NULL);
     limit_cell(t, quota, "burst", NULL);
-    table_cell(t, "%s%s", json_is_object(name) ? "base64:" : "", text ? text : "");
+    table_add_cell(t, "%s%s", json_is_object(name) ? "base64:" : "", text ? text : "");
 }
 
 static int print_list(struct span answer)
@@ -108,8 +108,8 @@ static void warn_of_removed(const struct options *o, const json_t *stored)
         for (size_t k = 0; k < sizeof(limits) / sizeof(limits[0]); k++) {
             long long was = jsonr_get_integer(quota, limits[k].field);
             if (was && !option_given(o, limits[k].option))
-                cli_complain(EXIT_DONE, "quota set replaces all limits: --%s %lld is removed",
-                             limits[k].option, was);
+                cli_error(EXIT_DONE, "quota set replaces all limits: --%s %lld is removed",
+                          limits[k].option, was);
         }
     }
 }
@@ -142,12 +142,12 @@ static int set_limits(const struct options *o, struct arena *arena)
     char path[PATH_BYTES];
     (void)arena;
     if (!path_of(o->args[1], o->args[2], path))
-        return cli_complain(EXIT_USAGE, "quota set: the name is too long");
+        return cli_error(EXIT_USAGE, "quota set: the name is too long");
     int status = set_quota(o, path);
     if (status == EXIT_DONE && strcmp(o->args[1], "user") == 0)
         door_warn_if_missing(o, "/v1/users/", "user", o->args[2]);
     if (status == EXIT_DONE || status == EXIT_DRY_RUN)
-        missing_note_wildcard(o->args[2]);
+        cli_warn_if_literal_wildcard(o->args[2]);
     return status;
 }
 
@@ -156,7 +156,7 @@ static int delete_quota(const struct options *o, struct arena *arena)
     char path[PATH_BYTES];
     (void)arena;
     if (!path_of(o->args[1], o->args[2], path))
-        return cli_complain(EXIT_USAGE, "quota delete: the name is too long");
+        return cli_error(EXIT_USAGE, "quota delete: the name is too long");
     return ask(o, "DELETE", path, SPAN_NONE, false);
 }
 

@@ -38,17 +38,17 @@ static void region_cells(struct table *t, const json_t *r)
 {
     bool self = jsonr_get_bool(r, "self");
     const char *note = self ? "(this region)" : jsonr_get_string(r, "error");
-    table_cell(t, "%s",
-               jsonr_get_string(r, strcmp(cell(r, "state"), "up") == 0 ? "health" : "state"));
+    table_add_cell(t, "%s",
+                   jsonr_get_string(r, strcmp(cell(r, "state"), "up") == 0 ? "health" : "state"));
     static const char *const figures[][2] = {
         { "round_trip_ms", " ms" }, { "lag_ms", " ms" }, { "behind", "" }, { "unconfirmed", "" }
     };
     for (size_t i = 0; i < sizeof(figures) / sizeof(figures[0]); i++) {
-        struct buf *figure = table_buffer(t);
+        struct buf *figure = table_add_cell_buffer(t);
         if (!self)
             buf_format(figure, "%lld%s", jsonr_get_integer(r, figures[i][0]), figures[i][1]);
     }
-    table_cell(t, "%s", note);
+    table_add_cell(t, "%s", note);
 }
 
 static const struct column prefix_columns[] = {
@@ -63,8 +63,8 @@ static const struct column prefix_columns[] = {
 
 static void prefix_cells(struct table *t, const json_t *p)
 {
-    table_words(t, json_object_get(p, "regions"));
-    table_cell(t, "%s", json_object_get(p, "changing") ? "being changed" : "");
+    table_add_list_cell(t, json_object_get(p, "regions"));
+    table_add_cell(t, "%s", json_object_get(p, "changing") ? "being changed" : "");
 }
 
 static void print_alarm(const json_t *a)
@@ -136,23 +136,23 @@ static void print_exposure(const json_t *a)
 static void conflict_cells(struct table *t, const json_t *c)
 {
     const json_t *lost = json_object_get(c, "lost"), *won = json_object_get(c, "won");
-    table_cell(t, "%s", jsonr_get_string(lost, "time"));
+    table_add_cell(t, "%s", jsonr_get_string(lost, "time"));
     const char *region = jsonr_get_string(lost, "region");
-    table_cell(t, "%s", region[0] ? region : "(unknown)");
-    table_cell(t, "%s", jsonr_get_string(lost, "author"));
-    struct buf *value = table_buffer(t);
+    table_add_cell(t, "%s", region[0] ? region : "(unknown)");
+    table_add_cell(t, "%s", jsonr_get_string(lost, "author"));
+    struct buf *value = table_add_cell_buffer(t);
     buf_text(value, jsonr_get_bool(c, "deleted") ? "a deletion" : "");
     if (json_object_get(c, "summary"))
         buf_text(value, jsonr_get_string(c, "summary"));
     else if (json_object_get(c, "value"))
-        jsonr_write_exact(json_object_get(c, "value"), value);
+        jsonr_write_lossless(json_object_get(c, "value"), value);
     else if (strcmp(jsonr_get_string(c, "kind"), "key") != 0)
         buf_format(value, "%s of this %s", value->len ? "" : "a change",
                    jsonr_get_string(c, "kind"));
     if (!won)
         return;
-    table_cell(t, "%s", jsonr_get_string(won, "time"));
-    table_cell(t, "%s by %s", jsonr_get_string(won, "region"), jsonr_get_string(won, "author"));
+    table_add_cell(t, "%s", jsonr_get_string(won, "time"));
+    table_add_cell(t, "%s by %s", jsonr_get_string(won, "region"), jsonr_get_string(won, "author"));
 }
 
 static void print_conflicts(const json_t *a)
@@ -254,7 +254,7 @@ static int print_response(const struct options *o, const struct verb *v, json_t 
         return 0;
     }
     v->print(a);
-    return v->print == print_exposure ? region_print_exposed_conflicts(o, a) : 0;
+    return v->print == print_exposure ? region_print_conflicts_at_risk(o, a) : 0;
 }
 
 /* Sends the verb's request and prints the response. On entry *page is the page token, or NULL for
@@ -336,9 +336,9 @@ static void list_dropped_regions(const struct options *o, struct buf *out)
         {
             bool stays = false;
             for (int arg = 3; arg < o->n_args; arg++)
-                stays = stays || span_is(jsonr_span(region), o->args[arg]);
+                stays = stays || span_is(jsonr_string_to_span(region), o->args[arg]);
             if (!stays)
-                buf_format(out, " %.*s", SPAN_ARG(jsonr_span(region)));
+                buf_format(out, " %.*s", SPAN_ARG(jsonr_string_to_span(region)));
         }
     }
     json_decref(status);
@@ -352,14 +352,14 @@ static bool deletes_copies(const struct options *o)
     list_dropped_regions(o, &names);
     bool deletes = names.len > 0;
     if (deletes && dry_run_is_active())
-        dry_run_detail("regions that delete their copy:%.*s", SPAN_ARG(buf_all(&names)));
+        dry_run_add_detail("regions that delete their copy:%.*s", SPAN_ARG(buf_all(&names)));
     buf_close(&names);
     return deletes;
 }
 
 static int run_share(const struct options *o, struct arena *arena)
 {
-    missing_note_wildcard(o->args[1]);
+    cli_warn_if_literal_wildcard(o->args[1]);
     if (dry_run_is_active())
         deletes_copies(o);
     return run_region(o, arena);
@@ -371,10 +371,10 @@ static int run_rejoin(const struct options *o, struct arena *arena)
 {
     const char *from = option_text(o, "from");
     int status = EXIT_DONE;
-    if (from && dry_run_should_confirm(o)) {
+    if (from && cli_needs_confirmation(o)) {
         fprintf(stderr, "This will replace the state of this region where it differs from %s\n",
                 terminal_escape(from));
-        status = dry_run_confirm(o);
+        status = cli_prompt_confirmation(o);
     }
     return status == EXIT_DONE ? run_region(o, arena) : status;
 }
@@ -471,12 +471,12 @@ static const struct cli_verb region_verbs[] = {
     { "discard ID", VERB_DESTROYS, run_region,
       .text = "delete the record of a conflict in all regions",
       .would = "delete conflict $1 with the value that lost" },
-    { "restore-all NAME [PREFIX]", VERB_WRITES, region_restore_all,
+    { "restore-all NAME [PREFIX]", VERB_WRITES, region_restore_all_conflicts,
       .text = "restore the writes that a region made after it was expelled or replaced as the "
               "home region",
       .options = { &opt_restore_force, &opt_reason },
       .would = "restore the writes of region $1 that await review" },
-    { "discard-all NAME [PREFIX]", VERB_DESTROYS, region_discard_all,
+    { "discard-all NAME [PREFIX]", VERB_DESTROYS, region_discard_all_conflicts,
       .text = "discard the writes that restore-all would restore", .ignores = "force",
       .options = { &opt_reason }, .would = "delete the writes of region $1 that await review" },
     { "repair [NAME]", VERB_WRITES, run_region,

@@ -45,7 +45,8 @@ static bool is_known_reason(const char *reason)
 static bool is_only_in(const json_t *c, const char *region)
 {
     const json_t *holders = json_object_get(c, "regions");
-    return json_array_size(holders) == 1 && span_is(jsonr_span(json_array_get(holders, 0)), region);
+    return json_array_size(holders) == 1 &&
+           span_is(jsonr_string_to_span(json_array_get(holders, 0)), region);
 }
 
 void region_warn_unreachable(const json_t *answer)
@@ -89,7 +90,7 @@ static int fetch_conflicts(const struct options *o, bool (*matches)(const json_t
     return status;
 }
 
-int region_print_exposed_conflicts(const struct options *o, const json_t *exposure)
+int region_print_conflicts_at_risk(const struct options *o, const json_t *exposure)
 {
     const char *name = o->args[1];
     if (!json_object_get(exposure, "conflicts")) {
@@ -192,8 +193,8 @@ static void order_deletions_last(json_t *conflicts)
 static int review(const struct options *o, bool restore)
 {
     if (!is_known_reason(option_text_or(o, "reason", "moved")))
-        return cli_complain(
-            EXIT_USAGE, "--reason must be expelled, moved, local, revoked, repair or concurrent");
+        return cli_error(EXIT_USAGE,
+                         "--reason must be expelled, moved, local, revoked, repair or concurrent");
     json_t *written = json_array(), *outcomes = json_object();
     bool incomplete = false;
     int status = fetch_conflicts(o, was_written_in, written, &incomplete);
@@ -202,12 +203,12 @@ static int review(const struct options *o, bool restore)
     order_deletions_last(found);
     size_t left = 0, all = json_array_size(found);
     if (!status && !all && !incomplete)
-        cli_complain(
+        cli_error(
             EXIT_DONE,
             "warning: no write of a region named %s awaits review; see confman region conflicts",
             o->args[1]);
     if (!status && dry_run_is_active()) {
-        dry_run_detail("writes that await review: %zu", all);
+        dry_run_add_detail("writes that await review: %zu", all);
         status = dry_run_report("permissions, and the present values of the keys");
     }
     for (size_t i = 0; !status && i < all; i++) {
@@ -226,13 +227,13 @@ static int review(const struct options *o, bool restore)
     return status ? status : left || incomplete;
 }
 
-int region_restore_all(const struct options *o, struct arena *arena)
+int region_restore_all_conflicts(const struct options *o, struct arena *arena)
 {
     (void)arena;
     return review(o, true);
 }
 
-int region_discard_all(const struct options *o, struct arena *arena)
+int region_discard_all_conflicts(const struct options *o, struct arena *arena)
 {
     (void)arena;
     return review(o, false);

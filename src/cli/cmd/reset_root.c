@@ -25,10 +25,10 @@ static int leave_request(const char *dir, const char *path, struct span password
     uint8_t salt[PASSWORD_SALT];
     struct stat s;
     if (stat(dir, &s) != 0)
-        return cli_complain(EXIT_REFUSED,
-                            "%s: %s; run this on a member that confman init or join has set up, as "
-                            "root and with its --dir",
-                            dir, strerror(errno));
+        return cli_error(EXIT_REFUSED,
+                         "%s: %s; run this on a member that confman init or join has set up, as "
+                         "root and with its --dir",
+                         dir, strerror(errno));
     cipher_random(salt, sizeof(salt));
     password_hash(password, BCRYPT_COST, salt, hash);
     bool good = cli_replace_file(temporary, span_text(hash)) &&
@@ -37,10 +37,9 @@ static int leave_request(const char *dir, const char *path, struct span password
     int error = errno;
     (void)unlink(temporary);
     if (!good && error == EEXIST)
-        return cli_complain(EXIT_REFUSED, "another reset is waiting; if none runs, remove %s",
-                            path);
+        return cli_error(EXIT_REFUSED, "another reset is waiting; if none runs, remove %s", path);
     return good ? EXIT_DONE
-                : cli_complain(EXIT_REFUSED, "%s cannot be written: %s", path, strerror(error));
+                : cli_error(EXIT_REFUSED, "%s cannot be written: %s", path, strerror(error));
 }
 
 /* Reads why the member rejected the reset. Returns false if it has written no reason. */
@@ -64,11 +63,11 @@ static int await_server(const char *path, const char *refusal, int64_t wait_s)
         return EXIT_DONE;
     (void)unlink(refusal);
     if (why[0])
-        return cli_complain(EXIT_REFUSED, "reset-root: %s", why);
-    return cli_complain(EXIT_UNREACHABLE,
-                        "reset-root: the member has not confirmed the change. It must be running "
-                        "and have a quorum, and its region must not be on standby. Check its log, "
-                        "and see docs/runbooks/root-password.md");
+        return cli_error(EXIT_REFUSED, "reset-root: %s", why);
+    return cli_error(EXIT_UNREACHABLE,
+                     "reset-root: the member has not confirmed the change. It must be running "
+                     "and have a quorum, and its region must not be on standby. Check its log, "
+                     "and see docs/runbooks/root-password.md");
 }
 
 static int run_reset_root(const struct options *o, struct arena *arena)
@@ -79,7 +78,7 @@ static int run_reset_root(const struct options *o, struct arena *arena)
     struct span password;
     int64_t wait_s = option_number_or(o, "wait", WAIT_S);
     if (wait_s < 1)
-        return cli_complain(EXIT_USAGE, "reset-root: --wait must be at least 1 second");
+        return cli_error(EXIT_USAGE, "reset-root: --wait must be at least 1 second");
     int status = setup_choose_password(o, arena, &password);
     (void)unlink(refusal); /* left from an earlier request */
     process_catch_stop();  /* an interrupt ends the wait, which withdraws the request */

@@ -14,7 +14,7 @@ static int role_add(const struct options *o, struct arena *arena)
     struct auth_call *c = auth_call_begin(o, arena);
     struct pb_auth_role_add_request m = { .name = c->name };
     pb_auth_role_add_request_encode(&m, &c->request);
-    return auth_call_change(c, "/etcdserverpb.Auth/RoleAdd", "the role is added");
+    return auth_call_send_and_print(c, "/etcdserverpb.Auth/RoleAdd", "the role is added");
 }
 
 static int role_delete(const struct options *o, struct arena *arena)
@@ -22,7 +22,7 @@ static int role_delete(const struct options *o, struct arena *arena)
     struct auth_call *c = auth_call_begin(o, arena);
     struct pb_auth_role_delete_request m = { .role = c->name };
     pb_auth_role_delete_request_encode(&m, &c->request);
-    return auth_call_change(c, "/etcdserverpb.Auth/RoleDelete", "the role is deleted");
+    return auth_call_send_and_print(c, "/etcdserverpb.Auth/RoleDelete", "the role is deleted");
 }
 
 static int role_list(const struct options *o, struct arena *arena)
@@ -49,13 +49,13 @@ static void write_permission(struct jsonw *w, const struct pb_permission *p, con
 
 static void add_permission(struct table *t, const struct pb_permission *p, const char *right)
 {
-    table_cell(t, "%s", right);
-    table_cell(t, "%.*s", SPAN_ARG(p->key));
+    table_add_cell(t, "%s", right);
+    table_add_cell(t, "%.*s", SPAN_ARG(p->key));
     if (p->range_end.len == 1 && p->range_end.data[0] == 0)
-        table_cell(t, "and all keys behind it");
+        table_add_cell(t, "and all keys behind it");
     else if (p->range_end.len)
-        table_cell(t, "to before  %.*s", SPAN_ARG(p->range_end));
-    table_row(t, NULL);
+        table_add_cell(t, "to before  %.*s", SPAN_ARG(p->range_end));
+    table_end_row(t, NULL);
 }
 
 static int role_get(const struct options *o, struct arena *arena)
@@ -106,15 +106,15 @@ static int role_grant(const struct options *o, struct arena *arena)
         if (span_is(c->second, rights[i]))
             p.perm_type = i;
     if (p.perm_type < 0)
-        return cli_complain(EXIT_USAGE,
-                            "role grant-permission: \"%s\" is not read, write or "
-                            "readwrite",
-                            c->o->args[2]);
-    missing_note_wildcard(c->o->args[3]);
+        return cli_error(EXIT_USAGE,
+                         "role grant-permission: \"%s\" is not read, write or "
+                         "readwrite",
+                         c->o->args[2]);
+    cli_warn_if_literal_wildcard(c->o->args[3]);
     p.range_end = range_end_of(c->o, &p.key, c->arena);
     pb_auth_role_grant_permission_request_encode(&m, &c->request);
-    return auth_call_change(c, "/etcdserverpb.Auth/RoleGrantPermission",
-                            "the role has the permission");
+    return auth_call_send_and_print(c, "/etcdserverpb.Auth/RoleGrantPermission",
+                                    "the role has the permission");
 }
 
 static int role_revoke(const struct options *o, struct arena *arena)
@@ -123,8 +123,8 @@ static int role_revoke(const struct options *o, struct arena *arena)
     struct pb_auth_role_revoke_permission_request m = { .role = c->name, .key = c->second };
     m.range_end = range_end_of(c->o, &m.key, c->arena);
     pb_auth_role_revoke_permission_request_encode(&m, &c->request);
-    return auth_call_change(c, "/etcdserverpb.Auth/RoleRevokePermission",
-                            "the role has the permission no more");
+    return auth_call_send_and_print(c, "/etcdserverpb.Auth/RoleRevokePermission",
+                                    "the role has the permission no more");
 }
 
 /* ---- confman role ---- */

@@ -16,7 +16,7 @@ static bool rollback_target(struct jsonw *w, const char *word, struct arena *are
 {
     int64_t number;
     bool version = word[0] == 'v';
-    const char *moment = moment_resolve(word, arena);
+    const char *moment = cli_resolve_time_argument(word, arena);
     if (moment != word || (isdigit((unsigned char)word[0]) && strchr(word, '-'))) {
         jsonw_put_string_if_set(w, "time", moment);
         return true;
@@ -62,13 +62,13 @@ static int check_names(const struct options *o, int64_t changed)
     const char *unknown[VERB_ARGS_MAX];
     int n = 0;
     for (int i = 1; i < o->n_args && changed < o->n_args - 1; i++)
-        if (missing_history(o, environment, o->args[i]))
+        if (cli_key_has_no_history(o, environment, o->args[i]))
             unknown[n++] = o->args[i];
     int status = !changed && n == o->n_args - 1 ? EXIT_REFUSED : EXIT_DONE;
     for (int i = 0; i < n; i++)
-        missing_report_history(o, status, unknown[i]);
+        cli_report_no_history(o, status, unknown[i]);
     if (n)
-        missing_note_environment(o, environment);
+        cli_warn_if_unknown_environment(o, environment);
     return status;
 }
 
@@ -76,11 +76,12 @@ static void warn_of_empty_prefix(const struct options *o)
 {
     const char *environment = option_text_or(o, "environment", "default");
     const char *prefix = o->n_args > 1 ? o->args[1] : "";
-    if (!missing_note_environment(o, environment) && missing_prefix(o, environment, prefix))
-        cli_complain(EXIT_DONE,
-                     "warning: environment %s has no %s of its own with the prefix \"%s\"; check "
-                     "the prefix and --environment",
-                     environment, o->of == &flag_command ? "flag" : "config", prefix);
+    if (!cli_warn_if_unknown_environment(o, environment) &&
+        cli_prefix_has_no_keys(o, environment, prefix))
+        cli_error(EXIT_DONE,
+                  "warning: environment %s has no %s of its own with the prefix \"%s\"; check "
+                  "the prefix and --environment",
+                  environment, o->of == &flag_command ? "flag" : "config", prefix);
 }
 
 /* Warns if the rollback deletes anything. A user can easily type 1 (a revision) instead of v1 (a
@@ -97,13 +98,13 @@ static void warn_of_deletions(const struct options *o, const json_t *result)
     {
         if (strcmp(jsonr_get_string(item, "change"), "removed") != 0)
             continue;
-        cli_complain(EXIT_DONE, "warning: this deletes %s %s, because it did not exist at %s%s",
-                     flags ? "flag" : "config", terminal_escape(jsonr_get_string(item, "key")),
-                     is_revision ? "revision " : "",
-                     target[0] == 'v' || is_revision ? target : "that time");
+        cli_error(EXIT_DONE, "warning: this deletes %s %s, because it did not exist at %s%s",
+                  flags ? "flag" : "config", terminal_escape(jsonr_get_string(item, "key")),
+                  is_revision ? "revision " : "",
+                  target[0] == 'v' || is_revision ? target : "that time");
         if (is_revision && o->n_args == 2)
-            cli_complain(EXIT_DONE, "if you meant version %s, repeat the command with v%s", target,
-                         target);
+            cli_error(EXIT_DONE, "if you meant version %s, repeat the command with v%s", target,
+                      target);
     }
 }
 
@@ -111,7 +112,7 @@ static int send_rollback(const struct options *o, struct buf *path, struct span 
 {
     json_t *result;
     bool by_name = !option_flag(o, "prefix") && !option_flag_if_declared(o, "everything");
-    int status = change_request(o, path, body, !by_name, &result);
+    int status = cli_send_bulk_write(o, path, body, !by_name, &result);
     int64_t changed = jsonr_get_integer(result, "changed");
     if (status == EXIT_DONE && by_name)
         status = check_names(o, changed);
@@ -122,10 +123,10 @@ static int send_rollback(const struct options *o, struct buf *path, struct span 
     if (status == EXIT_DONE && by_name)
         warn_of_deletions(o, result);
     else if (status == EXIT_DONE && jsonr_get_integer(result, "removed"))
-        cli_complain(EXIT_DONE,
-                     "warning: this deletes what did not exist at %s (deletions: %lld); a rollback "
-                     "to a later revision restores it",
-                     o->args[0], jsonr_get_integer(result, "removed"));
+        cli_error(EXIT_DONE,
+                  "warning: this deletes what did not exist at %s (deletions: %lld); a rollback "
+                  "to a later revision restores it",
+                  o->args[0], jsonr_get_integer(result, "removed"));
     json_decref(result);
     return status;
 }
@@ -133,15 +134,15 @@ static int send_rollback(const struct options *o, struct buf *path, struct span 
 static int check_selection(const struct options *o)
 {
     if (!option_flag_if_declared(o, "everything") && !option_flag(o, "prefix") && o->n_args < 2)
-        return cli_complain(EXIT_USAGE, "rollback: which keys should be restored? Name them after "
-                                        "the revision, or give --prefix or --everything");
+        return cli_error(EXIT_USAGE, "rollback: which keys should be restored? Name them after "
+                                     "the revision, or give --prefix or --everything");
     if (option_flag_if_declared(o, "everything") &&
         (option_flag(o, "prefix") || option_text(o, "environment") || o->n_args > 1))
-        return cli_complain(EXIT_USAGE, "rollback: --everything covers all environments, so it "
-                                        "excludes keys, --prefix and --environment; for one "
-                                        "whole environment use --prefix without a key");
+        return cli_error(EXIT_USAGE, "rollback: --everything covers all environments, so it "
+                                     "excludes keys, --prefix and --environment; for one "
+                                     "whole environment use --prefix without a key");
     if (option_flag(o, "prefix") && o->n_args > 2)
-        return cli_complain(EXIT_USAGE, "rollback: --prefix takes one prefix");
+        return cli_error(EXIT_USAGE, "rollback: --prefix takes one prefix");
     return EXIT_DONE;
 }
 
@@ -157,7 +158,7 @@ static int run_rollback(const struct options *o, struct arena *arena)
     if (!rollback_body(o, &body, arena)) {
         buf_close(&path);
         buf_close(&body);
-        return cli_complain(
+        return cli_error(
             EXIT_USAGE,
             "rollback: \"%s\" matches no revision, time or version, such as 120, "
             "2026-12-01T04:00:00Z, 1h, v3; it comes first, as in: confman %srollback v3 NAME",
@@ -177,10 +178,10 @@ int flag_rollback(const struct options *o, struct arena *arena)
     without_verb.n_args--;
     memcpy(without_verb.args, o->args + 1, (size_t)o->n_args * sizeof(o->args[0]));
     if (o->n_args == 2 && !option_flag(o, "prefix"))
-        return cli_complain(
-            EXIT_USAGE, "flag rollback: wants the version to return to and the flag's name, as in "
-                        "confman flag rollback v3 NAME, or --prefix; confman flag history NAME "
-                        "lists the versions");
+        return cli_error(EXIT_USAGE,
+                         "flag rollback: wants the version to return to and the flag's name, as in "
+                         "confman flag rollback v3 NAME, or --prefix; confman flag history NAME "
+                         "lists the versions");
     return run_rollback(&without_verb, arena);
 }
 

@@ -36,7 +36,7 @@ static void print_value(const json_t *value, const char *otherwise)
     struct buf b;
     buf_open(&b, &cli_heap);
     if (value)
-        jsonr_write_exact(value, &b);
+        jsonr_write_lossless(value, &b);
     else
         buf_text(&b, otherwise);
     if (b.len > VALUE_SHOWN_MAX) {
@@ -167,8 +167,9 @@ static void print_status(const json_t *r)
 static void rollout_cells(struct table *t, const json_t *r)
 {
     const json_t *changes = json_object_get(r, "changes"), *first = json_array_get(changes, 0);
-    table_cell(t, "%lld of %lld", jsonr_get_integer(r, "wave"), jsonr_get_integer(r, "wave_count"));
-    struct buf *keys = table_buffer(t);
+    table_add_cell(t, "%lld of %lld", jsonr_get_integer(r, "wave"),
+                   jsonr_get_integer(r, "wave_count"));
+    struct buf *keys = table_add_cell_buffer(t);
     buf_format(keys, "%s/%s", jsonr_get_string(first, "environment"),
                jsonr_get_string(first, "key"));
     if (json_array_size(changes) > 1)
@@ -241,13 +242,13 @@ static int wait_for_rollout(const struct options *o, long long id, bool exists, 
         json_decref(r);
         buf_reset(path);
         buf_format(path, "/v1/rollouts/%lld", id);
-        cli_hush(failures < POLL_FAILURES_MAX);
+        cli_mute_errors(failures < POLL_FAILURES_MAX);
         status = door_read(o, "GET", path, SPAN_NONE, &r);
         failures = status == EXIT_DONE ? 0 : failures + 1;
         if (r && !o->json)
             print_new_events(r, &last);
     }
-    cli_hush(false);
+    cli_mute_errors(false);
     if (r && o->json) {
         door_print(r, false);
         putchar('\n');
@@ -270,7 +271,7 @@ static int start(const struct options *o, struct buf *path, struct buf *body, st
     path_query(path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
     path_query(path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
     path_query(path, "force", option_flag(o, "force") ? "true" : NULL);
-    int status = rollout_write_start_body(o, arena, body);
+    int status = rollout_build_start_request(o, arena, body);
     if (status == EXIT_DONE)
         status = (waits ? door_read : door_ask)(&patient, "POST", path, buf_all(body), &r);
     if (r && !o->json) {
@@ -309,7 +310,7 @@ static int run_verb_on_id(const struct options *o, struct buf *path, struct buf 
     struct jsonw w = { body, false };
     int64_t id;
     if (!options_number(o->args[1], &id) || id < 1)
-        return cli_complain(
+        return cli_error(
             EXIT_USAGE,
             "rollout %s: \"%s\" is not the number of a rollout; see confman rollout list", verb,
             o->args[1]);
@@ -359,7 +360,7 @@ static int run_rollout(const struct options *o, struct arena *arena)
         status = request_and_print(o, &path, SPAN_NONE, print_list);
     } else {
         if (shows && option_given(o, "limit"))
-            cli_complain(EXIT_DONE, "warning: --limit has no effect on the status of one rollout");
+            cli_error(EXIT_DONE, "warning: --limit has no effect on the status of one rollout");
         status = o->n_args > 1 ? run_verb_on_id(o, &path, &body) : cli_usage(o);
     }
     buf_close(&path);

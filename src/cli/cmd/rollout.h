@@ -5,4 +5,4 @@
 
 /* Builds the request body of `rollout start` from the options (rollout_plan.c). On invalid options,
  * prints an error and returns EXIT_USAGE. */
-int rollout_write_start_body(const struct options *o, struct arena *arena, struct buf *out);
+int rollout_build_start_request(const struct options *o, struct arena *arena, struct buf *out);

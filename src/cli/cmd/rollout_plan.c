@@ -57,10 +57,10 @@ static int waves_put(struct jsonw *w, const char *list, struct arena *arena)
         const char *word = strsep(&rest, ",");
         jsonw_object(w);
         if (!wave_put(w, arena_text(arena, http_trim(span_text(word))), arena))
-            return cli_complain(EXIT_USAGE,
-                                "rollout start: \"%s\" is not a wave; write 1, 10%%, zone=a, "
-                                "50%%@zone=a, zone (one wave for each) or all",
-                                word);
+            return cli_error(EXIT_USAGE,
+                             "rollout start: \"%s\" is not a wave; write 1, 10%%, zone=a, "
+                             "50%%@zone=a, zone (one wave for each) or all",
+                             word);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -92,8 +92,8 @@ static int gates_put(struct jsonw *w, const struct options *o, struct arena *are
     }
     jsonw_array_end(w);
     return good ? EXIT_DONE
-                : cli_complain(EXIT_USAGE, "rollout start: --query goes with --max or --min, which "
-                                           "are numbers such as 0.01");
+                : cli_error(EXIT_USAGE, "rollout start: --query goes with --max or --min, which "
+                                        "are numbers such as 0.01");
 }
 
 static void put_if_given(struct jsonw *w, const char *field, const struct options *o,
@@ -116,14 +116,14 @@ static int change_put(struct jsonw *w, const struct options *o, struct arena *ar
     return status;
 }
 
-int rollout_write_start_body(const struct options *o, struct arena *arena, struct buf *out)
+int rollout_build_start_request(const struct options *o, struct arena *arena, struct buf *out)
 {
     struct jsonw w = { out, false };
     if (o->n_args != (option_number(o, "draft") ? 1 : 3))
-        return cli_complain(EXIT_USAGE, "rollout start: wants KEY VALUE, or --draft ID");
+        return cli_error(EXIT_USAGE, "rollout start: wants KEY VALUE, or --draft ID");
     if (option_number(o, "draft") && option_text(o, "environment"))
-        return cli_complain(EXIT_USAGE, "rollout start: a draft names its own environments; "
-                                        "leave out --environment");
+        return cli_error(EXIT_USAGE, "rollout start: a draft names its own environments; "
+                                     "leave out --environment");
     jsonw_object(&w);
     jsonw_put_number_if_set(&w, "draft", option_number(o, "draft"));
     put_if_given(&w, "errors_max", o, "errors-max");

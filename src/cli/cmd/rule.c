@@ -93,7 +93,7 @@ static void note_spring(const char *name, const json_t *guard)
     size_t i;
     json_array_foreach(environments, i, one)
     {
-        covers_default = covers_default || span_is(jsonr_span(one), "default");
+        covers_default = covers_default || span_is(jsonr_string_to_span(one), "default");
     }
     if (requires_review(guard) && !covers_default && (!*name || strchr(name, '/')))
         fputs("note: Spring Cloud Config clients request environment default separately; if you "
@@ -108,7 +108,7 @@ static void note_names(const struct options *o, const json_t *guard)
     const char *name = o->args[1];
     const json_t *environment;
     size_t i;
-    if (!missing_note_wildcard(name) && guard && *name && !strchr(name, '/') &&
+    if (!cli_warn_if_literal_wildcard(name) && guard && *name && !strchr(name, '/') &&
         !jsonr_get_bool(guard, "flags") && !requires_review(guard) &&
         !jsonr_get_bool(guard, "refuse_raw"))
         fprintf(stderr, "note: this guard covers only the key %s; a prefix ends with a slash\n",
@@ -119,7 +119,7 @@ static void note_names(const struct options *o, const json_t *guard)
     json_array_foreach(json_object_get(guard, "environments"), i, environment)
     {
         if (json_is_string(environment))
-            missing_note_environment(o, json_string_value(environment));
+            cli_warn_if_unknown_environment(o, json_string_value(environment));
     }
 }
 

@@ -98,8 +98,8 @@ static int seal_verb(const struct options *o, const char *verb, struct buf *path
         buf_format(path, "/%s", verb);
     if (migrate && strcmp(o->args[1], "shamir") != 0 &&
         (option_given(o, "shares") || option_given(o, "threshold")))
-        cli_complain(EXIT_DONE, "warning: --shares and --threshold have no effect on a %s seal",
-                     o->args[1]);
+        cli_error(EXIT_DONE, "warning: --shares and --threshold have no effect on a %s seal",
+                  o->args[1]);
     if (init || migrate)
         shares_body(o, migrate ? o->args[1] : "shamir", body);
     else if (strcmp(verb, "unseal") == 0)
@@ -126,15 +126,15 @@ static int run_seal(const struct options *o, struct arena *arena)
     while (i < 7 && strcmp(verbs[i], o->args[0]) != 0)
         i++;
     if (i == 7)
-        return cli_complain(EXIT_USAGE,
-                            "seal: \"%s\" is not one of status, init, unseal, seal, "
-                            "rotate, migrate, rewrap",
-                            o->args[0]);
+        return cli_error(EXIT_USAGE,
+                         "seal: \"%s\" is not one of status, init, unseal, seal, "
+                         "rotate, migrate, rewrap",
+                         o->args[0]);
     while (o->n_args == 2 && type < 4 && strcmp(types[type], o->args[1]) != 0)
         type++;
     if (type == 4 || (i == 6) != (o->n_args == 2))
-        return cli_complain(EXIT_USAGE, "seal %s: wants %s", verbs[i],
-                            i == 6 ? "kms, transit, static or shamir" : "nothing more");
+        return cli_error(EXIT_USAGE, "seal %s: wants %s", verbs[i],
+                         i == 6 ? "kms, transit, static or shamir" : "nothing more");
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     int status = seal_verb(o, verbs[i], &path, &body);
@@ -190,7 +190,7 @@ static const struct verb {
 
 static void name_cell(struct table *t, const json_t *name)
 {
-    table_bytes(t, jsonr_span(name));
+    table_add_bytes_cell(t, jsonr_string_to_span(name));
 }
 
 static void print_data(const json_t *a)

@@ -25,13 +25,13 @@ static const char *wrap_or_unwrap(struct pkcs11 *p, bool unwraps, struct span in
     return pkcs11_encrypt_or_decrypt(p, unwraps, in, out) ? NULL : p->why;
 }
 
-int cli_pkcs11(int argc, char **argv)
+int cli_run_pkcs11_command(int argc, char **argv)
 {
     char pin[PIN_MAX], why[CIPHER_WHY_MAX];
     struct buf text, in, out;
     struct arena arena;
     if (argc != 5)
-        return cli_complain(EXIT_USAGE, "__pkcs11 is started by the server");
+        return cli_error(EXIT_USAGE, "__pkcs11 is started by the server");
     struct pkcs11 p = { .module = argv[1], .token = argv[2], .key = argv[3], .pin = pin };
     cipher_no_dump();
     cli_heap.wipes = true;

@@ -25,9 +25,8 @@ static int read_input(struct buf *b)
     while ((n = fread(buf_room(b, 65536), 1, 65536, stdin)) > 0 && b->len <= READ_MAX)
         b->len += n;
     if (ferror(stdin))
-        return cli_complain(EXIT_USAGE,
-                            "secret: standard input cannot be read; nothing was written");
-    return b->len > READ_MAX ? cli_complain(EXIT_USAGE, "standard input is too long") : EXIT_DONE;
+        return cli_error(EXIT_USAGE, "secret: standard input cannot be read; nothing was written");
+    return b->len > READ_MAX ? cli_error(EXIT_USAGE, "standard input is too long") : EXIT_DONE;
 }
 
 /* The JSON object on standard input. */
@@ -37,13 +36,13 @@ static int object_of_input(json_t **out)
     struct buf b;
     buf_open(&b, &cli_heap);
     int status = read_input(&b);
-    if (status == EXIT_DONE && jsonr_read_exact(buf_all(&b), out, why) != ERR_OK)
-        status = cli_complain(
+    if (status == EXIT_DONE && jsonr_read_lossless(buf_all(&b), out, why) != ERR_OK)
+        status = cli_error(
             EXIT_USAGE,
             "secret: standard input is not JSON; send an object, or use NAME=- for a plain value");
     else if (status == EXIT_DONE && !json_is_object(*out))
-        status = cli_complain(EXIT_USAGE, "secret: standard input holds no JSON object; send one "
-                                          "such as {\"password\": \"...\"}");
+        status = cli_error(EXIT_USAGE, "secret: standard input holds no JSON object; send one "
+                                       "such as {\"password\": \"...\"}");
     explicit_bzero(b.data, b.len);
     buf_close(&b);
     return status;
@@ -53,13 +52,13 @@ static int object_of_input(json_t **out)
 static void warn_of_doubtful_field(const json_t *data, struct span name, const char *value)
 {
     if (json_object_getn(data, (const char *)name.data, name.len))
-        cli_complain(EXIT_DONE, "warning: field %.*s is given twice; its last value is stored",
-                     SPAN_ARG(name));
+        cli_error(EXIT_DONE, "warning: field %.*s is given twice; its last value is stored",
+                  SPAN_ARG(name));
     if (value[0] == '@' && access(value + 1, F_OK) == 0)
-        cli_complain(EXIT_DONE,
-                     "warning: field %.*s gets the text that starts with @, not the file; to store "
-                     "a file, use %.*s=- < FILE",
-                     SPAN_ARG(name), SPAN_ARG(name));
+        cli_error(EXIT_DONE,
+                  "warning: field %.*s gets the text that starts with @, not the file; to store "
+                  "a file, use %.*s=- < FILE",
+                  SPAN_ARG(name), SPAN_ARG(name));
 }
 
 /* NAME=VALUE, or NAME=- for standard input as it is. */
@@ -68,7 +67,7 @@ static int add_word(json_t *data, const char *word)
     const char *equals = strchr(word, '=');
     struct buf b;
     if (!equals || equals == word)
-        return cli_complain(
+        return cli_error(
             EXIT_USAGE, "secret: wants NAME=VALUE, NAME=- or - after the path, such as password=-");
     warn_of_doubtful_field(data, (struct span){ (const uint8_t *)word, (size_t)(equals - word) },
                            equals + 1);
@@ -78,9 +77,9 @@ static int add_word(json_t *data, const char *word)
         status = read_input(&b);
     else
         buf_text(&b, equals + 1);
-    json_t *value = jsonr_string(buf_all(&b));
+    json_t *value = jsonr_new_string(buf_all(&b));
     if (status == EXIT_DONE && !value)
-        status = cli_complain(EXIT_USAGE, "secret: a value is not UTF-8; encode it in base64");
+        status = cli_error(EXIT_USAGE, "secret: a value is not UTF-8; encode it in base64");
     else if (status == EXIT_DONE)
         json_object_setn_new(data, word, (size_t)(equals - word), value);
     else
@@ -111,7 +110,7 @@ static int put_body(const struct options *o, struct buf *body)
     json_t *data = NULL;
     int status = EXIT_DONE;
     if (!reads_input_once(o))
-        return cli_complain(
+        return cli_error(
             EXIT_USAGE,
             "secret %s: standard input gives either one value (NAME=-) or, as - alone, all fields; "
             "to write several fields from it, send a JSON object",
@@ -124,7 +123,7 @@ static int put_body(const struct options *o, struct buf *body)
         status = add_word(data, o->args[i]);
     buf_text(body, "{\"data\":");
     if (status == EXIT_DONE)
-        jsonr_write_exact(data, body);
+        jsonr_write_lossless(data, body);
     buf_text(body, "}");
     json_decref(data);
     return status;
@@ -141,16 +140,16 @@ static int settings_body(const struct options *o, struct buf *body)
         if (!equals && i == 1)
             continue; /* the path */
         if (!equals || jsonr_read(span_text(equals + 1), &value, why) != ERR_OK)
-            status = cli_complain(EXIT_USAGE,
-                                  "secret configure: \"%s\" is not NAME=VALUE with a "
-                                  "number, true or false",
-                                  o->args[i]);
+            status = cli_error(EXIT_USAGE,
+                               "secret configure: \"%s\" is not NAME=VALUE with a "
+                               "number, true or false",
+                               o->args[i]);
         else
             json_object_setn_new(all, o->args[i], (size_t)(equals - o->args[i]), value);
     }
     if (status == EXIT_DONE && !json_object_size(all))
-        cli_complain(EXIT_DONE, "warning: no setting is given; add one, such as max_versions=20");
-    jsonr_write_exact(all, body);
+        cli_error(EXIT_DONE, "warning: no setting is given; add one, such as max_versions=20");
+    jsonr_write_lossless(all, body);
     json_decref(all);
     return status;
 }
@@ -166,7 +165,7 @@ static void print_data(const json_t *answer)
         struct buf b;
         buf_open(&b, &cli_heap);
         printf("%s=", name);
-        jsonr_plain(value, &b);
+        jsonr_append_unquoted(value, &b);
         print_bytes(buf_all(&b));
         if (b.cap)
             explicit_bzero(b.data, b.cap);
@@ -177,9 +176,9 @@ static void print_data(const json_t *answer)
 static void state_cell(struct table *t, const json_t *version)
 {
     if (jsonr_get_bool(version, "destroyed"))
-        table_cell(t, "destroyed");
+        table_add_cell(t, "destroyed");
     else if (json_object_get(version, "deleted_at_ms"))
-        table_cell(t, "deleted");
+        table_add_cell(t, "deleted");
 }
 
 static void print_versions(const json_t *answer)
@@ -204,20 +203,20 @@ static int print_field(const struct options *o, const json_t *answer, const char
     buf_open(&b, &cli_heap);
     if (!value) {
         json_object_foreach(data, name, value) buf_format(&b, "%s%s", b.len ? ", " : "", name);
-        status = cli_complain(EXIT_REFUSED, "secret %s has no field \"%s\"; its fields are: %.*s",
-                              o->args[1], field, SPAN_ARG(b.len ? buf_all(&b) : SPAN("(none)")));
+        status = cli_error(EXIT_REFUSED, "secret %s has no field \"%s\"; its fields are: %.*s",
+                           o->args[1], field, SPAN_ARG(b.len ? buf_all(&b) : SPAN("(none)")));
     } else if (json_is_null(value) && !o->json) {
         status =
-            cli_complain(EXIT_REFUSED, "the field \"%s\" of secret %s is null", field, o->args[1]);
+            cli_error(EXIT_REFUSED, "the field \"%s\" of secret %s is null", field, o->args[1]);
     } else {
         if (o->json)
-            jsonr_write_exact(value, &b);
+            jsonr_write_lossless(value, &b);
         else
-            jsonr_plain(value, &b);
+            jsonr_append_unquoted(value, &b);
         if (o->json || terminal_stdout_is_tty())
             buf_u8(&b, '\n');
         if (!write_bytes(buf_all(&b)) || fflush(stdout) != 0)
-            status = cli_complain(EXIT_REFUSED, "standard output cannot be written");
+            status = cli_error(EXIT_REFUSED, "standard output cannot be written");
     }
     if (b.cap)
         explicit_bzero(b.data, b.cap);
@@ -323,14 +322,13 @@ static void warn_of_missing_versions(const struct options *o, const char *list)
                 found = version;
         }
         if (!found)
-            cli_complain(EXIT_DONE,
-                         "warning: secret %s has no version %lld; see confman secret versions",
-                         o->args[1], number);
+            cli_error(EXIT_DONE,
+                      "warning: secret %s has no version %lld; see confman secret versions",
+                      o->args[1], number);
         else if (jsonr_get_bool(found, "destroyed") && strcmp(o->args[0], "undelete") == 0)
-            cli_complain(
-                EXIT_DONE,
-                "warning: version %lld of secret %s is destroyed, and cannot be brought back",
-                number, o->args[1]);
+            cli_error(EXIT_DONE,
+                      "warning: version %lld of secret %s is destroyed, and cannot be brought back",
+                      number, o->args[1]);
     }
     json_decref(metadata);
 }
@@ -341,9 +339,9 @@ static void warn_of_missing_secret(const struct options *o)
     struct buf path;
     metadata_path(o, o->args[1], &path);
     if (door_is_missing(o, &path))
-        cli_complain(EXIT_DONE,
-                     "warning: there is no secret %s in namespace %s; see confman secret list",
-                     o->args[1], option_text_or(o, "namespace", "secret"));
+        cli_error(EXIT_DONE,
+                  "warning: there is no secret %s in namespace %s; see confman secret list",
+                  o->args[1], option_text_or(o, "namespace", "secret"));
     buf_close(&path);
 }
 
@@ -426,12 +424,12 @@ static int run_secret(const struct options *o, struct arena *arena)
             v = &verbs[i];
     CHECK(v);
     if (v->wants_versions && !option_text_if_declared(o, "versions"))
-        return cli_complain(EXIT_USAGE,
-                            "secret %s: wants --versions N,...; confman secret versions lists them",
-                            v->name);
+        return cli_error(EXIT_USAGE,
+                         "secret %s: wants --versions N,...; confman secret versions lists them",
+                         v->name);
     if (option_text_if_declared(o, "versions"))
         warn_of_missing_versions(o, option_text(o, "versions"));
-    region_session_drop_implicit(o);
+    cli_drop_unsaved_session_token(o);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     int status = run_verb(o, v, &path, &body);
@@ -446,25 +444,26 @@ static int run_configure(const struct options *o, struct arena *arena)
 {
     size_t excess = dry_run_is_active() ? count_excess_versions(o) : 0;
     if (excess)
-        dry_run_detail("older versions of %s that max_versions destroys: %zu", o->args[1], excess);
+        dry_run_add_detail("older versions of %s that max_versions destroys: %zu", o->args[1],
+                           excess);
     else if (dry_run_is_active() && lowers_namespace_limit(o))
-        dry_run_detail(
+        dry_run_add_detail(
             "each secret without a limit of its own loses its older versions at its next write");
     if (o->n_args > 1 && !strchr(o->args[1], '='))
         warn_of_missing_secret(o);
     else if (names_empty_namespace(o))
-        cli_complain(EXIT_DONE, "warning: namespace %s has no secrets; check --namespace",
-                     option_text(o, "namespace"));
+        cli_error(EXIT_DONE, "warning: namespace %s has no secrets; check --namespace",
+                  option_text(o, "namespace"));
     return run_secret(o, arena);
 }
 
 static int run_rotate(const struct options *o, struct arena *arena)
 {
     if (!option_flag(o, "force") && names_empty_namespace(o))
-        return cli_complain(EXIT_REFUSED,
-                            "secret rotate: namespace %s has no secrets, so no key was rotated; "
-                            "check --namespace, or add --force to make a key anyway",
-                            option_text(o, "namespace"));
+        return cli_error(EXIT_REFUSED,
+                         "secret rotate: namespace %s has no secrets, so no key was rotated; "
+                         "check --namespace, or add --force to make a key anyway",
+                         option_text(o, "namespace"));
     return run_secret(o, arena);
 }
 
@@ -486,7 +485,7 @@ static void add_names(const json_t *page, const char *prefix, const char *search
 
 static void name_cell(struct table *t, const json_t *name)
 {
-    table_bytes(t, jsonr_span(name));
+    table_add_bytes_cell(t, jsonr_string_to_span(name));
 }
 
 static void print_list(const struct options *o, json_t *last_page, json_t *names)
@@ -502,9 +501,9 @@ static void print_list(const struct options *o, json_t *last_page, json_t *names
     if (jsonr_get_bool(last_page, "filtered"))
         note_filtered_list();
     else if (!json_array_size(names))
-        refusal_note_empty(o, "nothing found; check the path and --namespace");
+        cli_explain_empty_result(o, "nothing found; check the path and --namespace");
     if (jsonr_get_bool(last_page, "more"))
-        cli_complain(EXIT_DONE, "this list is incomplete; upgrade the server to get all of it");
+        cli_error(EXIT_DONE, "this list is incomplete; upgrade the server to get all of it");
 }
 
 static int run_list(const struct options *o, struct arena *arena)

@@ -18,14 +18,13 @@ static int metadata(const struct options *o, struct jsonw *w)
     for (int i = 0; i < option_list(o, "metadata")->n; i++) {
         const char *one = option_list(o, "metadata")->items[i], *equals = strchr(one, '=');
         if (!equals || equals == one)
-            return cli_complain(EXIT_USAGE, "service: --metadata wants NAME=VALUE, not \"%s\"",
-                                one);
+            return cli_error(EXIT_USAGE, "service: --metadata wants NAME=VALUE, not \"%s\"", one);
         int length = (int)(equals - one);
         for (int k = 0; k < i; k++)
             if (strncmp(option_list(o, "metadata")->items[k], one, (size_t)length + 1) == 0)
-                return cli_complain(EXIT_USAGE,
-                                    "service: --metadata %.*s is given twice; give each name once",
-                                    length, one);
+                return cli_error(EXIT_USAGE,
+                                 "service: --metadata %.*s is given twice; give each name once",
+                                 length, one);
         jsonw_key(w, span_of(one, (size_t)length));
         jsonw_text(w, span_text(equals + 1));
     }
@@ -45,7 +44,7 @@ static int register_body(const struct options *o, struct jsonw *w)
     if (host.len > 1 && host.data[0] == '[' && host.data[host.len - 1] == ']')
         host = span_of(host.data + 1, host.len - 2);
     if (!options_number(port, &number))
-        return cli_complain(EXIT_USAGE, "service register: wants [HOST:]PORT, not \"%s\"", place);
+        return cli_error(EXIT_USAGE, "service register: wants [HOST:]PORT, not \"%s\"", place);
     jsonw_put_string_if_set(w, "service", o->args[1]);
     jsonw_put_text_if_set(w, "host", host);
     jsonw_put_number(w, "port", number);
@@ -71,8 +70,8 @@ static int maintenance_body(const struct options *o, struct jsonw *w)
 {
     bool on = strcmp(o->args[2], "on") == 0;
     if (!on && strcmp(o->args[2], "off") != 0)
-        return cli_complain(EXIT_USAGE, "service maintenance: wants on or off, not \"%s\"",
-                            o->args[2]);
+        return cli_error(EXIT_USAGE, "service maintenance: wants on or off, not \"%s\"",
+                         o->args[2]);
     jsonw_put_string_if_set(w, "instance_id", o->args[1]);
     jsonw_put_bool(w, "on", on);
     jsonw_put_string_if_set(w, "reason", option_text(o, "reason"));
@@ -91,7 +90,7 @@ static void count_cells(struct table *t, const json_t *service)
     static const char *const counts[] = { "instances", "passing", "warning", "critical",
                                           "maintenance" };
     for (size_t i = 0; i < sizeof(counts) / sizeof(counts[0]); i++) {
-        struct buf *cell = table_buffer(t);
+        struct buf *cell = table_add_cell_buffer(t);
         if (jsonr_get_integer(service, counts[i]))
             buf_format(cell, "%lld", jsonr_get_integer(service, counts[i]));
     }
@@ -130,8 +129,8 @@ void service_print(const json_t *instance)
 static void address_cell(struct table *t, const json_t *instance)
 {
     const char *host = jsonr_get_string(instance, "host");
-    table_cell(t, strchr(host, ':') ? "[%s]:%lld" : "%s:%lld", host,
-               jsonr_get_integer(instance, "port"));
+    table_add_cell(t, strchr(host, ':') ? "[%s]:%lld" : "%s:%lld", host,
+                   jsonr_get_integer(instance, "port"));
 }
 
 static void print_instances(const json_t *answer)
@@ -222,9 +221,9 @@ static void build_path(const struct options *o, const struct verb *v, struct buf
 static void note_empty(const struct options *o, const struct verb *v)
 {
     if (v->print == print_reasons)
-        refusal_note_empty(o, "no instance is registered; see confman service list");
+        cli_explain_empty_result(o, "no instance is registered; see confman service list");
     else if (v->print == print_names)
-        refusal_note_empty(o, "no service found; check --ns");
+        cli_explain_empty_result(o, "no service found; check --ns");
 }
 
 static int run_service(const struct options *o, struct arena *arena)
@@ -255,10 +254,10 @@ static int run_service(const struct options *o, struct arena *arena)
         puts("OK");
     if (status == EXIT_DONE && v->print == print_instances && json_is_array(answer) &&
         !json_array_size(answer))
-        status = cli_complain(EXIT_REFUSED,
-                              "no instance of %s can be called; see confman service "
-                              "explain %s",
-                              o->args[1], o->args[1]);
+        status = cli_error(EXIT_REFUSED,
+                           "no instance of %s can be called; see confman service "
+                           "explain %s",
+                           o->args[1], o->args[1]);
     if (status == EXIT_DONE && !json_array_size(answer))
         note_empty(o, v);
     json_decref(answer);
@@ -364,7 +363,7 @@ static const struct cli_verb service_verbs[] = {
                    &opt_host, &opt_upstream, &opt_mesh_port, &opt_only_mesh, &opt_health,
                    &opt_status, &opt_envoy, &opt_otlp, &opt_access_log, &opt_dir,
                    &opt_join_file } },
-    { "certificate", VERB_WRITES, run_certificate,
+    { "certificate", VERB_WRITES, sidecar_run_certificate_command,
       .text = "write a service's certificate and a gRPC bootstrap file to --dir, and keep the "
               "certificate renewed",
       .options = { &opt_service, &opt_ns, &opt_zone, &opt_dir, &opt_join_file, &opt_exec,

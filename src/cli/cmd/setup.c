@@ -64,12 +64,12 @@ const struct cli_option opt_root_password_file = {
         "read root's password from this file instead of generating a password; - is standard input"
 };
 
-const char *setup_path(const struct setup *s, const char *file)
+const char *setup_file_path(const struct setup *s, const char *file)
 {
     return arena_format(s->arena, "%s/%s", s->dir, file);
 }
 
-const char *setup_absolute(const char *path, struct arena *arena)
+const char *setup_absolute_path(const char *path, struct arena *arena)
 {
     char here[PATH_MAX];
     if (path[0] == '/' || !getcwd(here, sizeof(here)))
@@ -93,8 +93,8 @@ int setup_choose_password(const struct options *o, struct arena *arena, struct s
     int status = credentials_password(file, NULL, false, &b);
     *out = arena_take(arena, &b);
     if (status == EXIT_DONE && (!out->len || password_fits(*out) != ERR_OK || !utf8_valid(*out)))
-        return cli_complain(EXIT_USAGE, "%s: a password has 1 to %d bytes of UTF-8 text", file,
-                            PASSWORD_BYTES_MAX);
+        return cli_error(EXIT_USAGE, "%s: a password has 1 to %d bytes of UTF-8 text", file,
+                         PASSWORD_BYTES_MAX);
     return status;
 }
 
@@ -121,10 +121,10 @@ static int check_can_listen(const struct setup *s, const char *host, int64_t por
     int fd;
     if (port < 1 || port > UINT16_MAX || tcp_parse(address(s, host, port), &a, NULL) != ERR_OK ||
         tcp_listen(&a, &fd, why) != ERR_OK)
-        return cli_complain(EXIT_REFUSED,
-                            "this machine cannot listen on %s: %s. Check --advertise and --port; "
-                            "behind NAT, add --bind",
-                            address(s, host, port), why);
+        return cli_error(EXIT_REFUSED,
+                         "this machine cannot listen on %s: %s. Check --advertise and --port; "
+                         "behind NAT, add --bind",
+                         address(s, host, port), why);
     tcp_unlisten(fd);
     return EXIT_DONE;
 }
@@ -144,23 +144,24 @@ static int read_addresses(struct setup *s, int64_t ports[3])
 {
     const char *bind = option_text(s->o, "bind");
     s->host = option_text(s->o, "advertise");
-    if (!s->host || !enroll_is_host(span_text(s->host)) || word_is_listed("0.0.0.0 ::", s->host))
-        return cli_complain(EXIT_USAGE,
-                            "%s: wants --advertise HOST, the name or IP address of this machine "
-                            "without a port",
-                            s->o->of->name);
-    if (bind && !enroll_is_host(span_text(bind)))
-        return cli_complain(EXIT_USAGE, "--bind wants an IP address without a port");
+    if (!s->host || !enroll_is_valid_host(span_text(s->host)) ||
+        word_is_listed("0.0.0.0 ::", s->host))
+        return cli_error(EXIT_USAGE,
+                         "%s: wants --advertise HOST, the name or IP address of this machine "
+                         "without a port",
+                         s->o->of->name);
+    if (bind && !enroll_is_valid_host(span_text(bind)))
+        return cli_error(EXIT_USAGE, "--bind wants an IP address without a port");
     ports[0] = option_number_or(s->o, "port", DEFAULT_PORT);
     int64_t base = ports[0] > UINT16_MAX ? UINT16_MAX : ports[0];
     ports[1] = s->peer_port = option_number_or(s->o, "peer-port", base + 1);
     ports[2] = option_number_or(s->o, "metrics-port", base + 2);
     if (ports[0] == ports[1] || ports[0] == ports[2] || ports[1] == ports[2])
-        return cli_complain(EXIT_USAGE, "--port, --peer-port and --metrics-port must differ");
+        return cli_error(EXIT_USAGE, "--port, --peer-port and --metrics-port must differ");
     s->name = option_text_or(s->o, "name", default_name(s, ports[0]));
-    if (!enroll_is_name(span_text(s->name)))
-        return cli_complain(EXIT_USAGE, "--name wants 1 to %d letters, digits and . _ -",
-                            ENROLL_NAME_MAX);
+    if (!enroll_is_valid_member_name(span_text(s->name)))
+        return cli_error(EXIT_USAGE, "--name wants 1 to %d letters, digits and . _ -",
+                         ENROLL_NAME_MAX);
     s->peer = address(s, s->host, s->peer_port);
     s->client = arena_format(s->arena, "https://%s", address(s, s->host, ports[0]));
     return EXIT_DONE;
@@ -168,7 +169,7 @@ static int read_addresses(struct setup *s, int64_t ports[3])
 
 /* ---- settings ---- */
 
-void setup_set(struct setup *s, const char *name, const char *value)
+void setup_set_setting(struct setup *s, const char *name, const char *value)
 {
     size_t i = 0;
     while (i < s->n_settings && strcmp(s->settings[i].name, name) != 0)
@@ -182,26 +183,27 @@ static void set_defaults(struct setup *s, const int64_t ports[3])
 {
     const char *any = strchr(s->host, ':') ? "::" : "0.0.0.0";
     const char *bind = option_text_or(s->o, "bind", setup_is_loopback(s->host) ? s->host : any);
-    const char *member = setup_path(s, "tls/" ENROLL_MEMBER_FILE);
-    setup_set(s, "name", s->name);
-    setup_set(s, "data-dir", setup_path(s, "data"));
-    setup_set(s, "listen", address(s, bind, ports[0]));
-    setup_set(s, "advertise-client", s->client);
-    setup_set(s, "listen-peers", address(s, bind, ports[1]));
-    setup_set(s, "advertise-peer", s->peer);
-    setup_set(s, "listen-metrics",
-              arena_format(s->arena, "http://%s",
-                           address(s, setup_is_loopback(bind) ? bind : "127.0.0.1", ports[2])));
-    setup_set(s, "managed-tls-dir", setup_path(s, "tls"));
-    setup_set(s, "cert-file", member);
-    setup_set(s, "key-file", member);
-    setup_set(s, "peer-cert-file", member);
-    setup_set(s, "peer-key-file", member);
-    setup_set(s, "peer-trusted-ca-file", setup_path(s, "tls/" ENROLL_TRUST_FILE));
-    setup_set(s, "peer-cert-allowed-cn", TLS_MEMBER_NAME);
-    setup_set(s, "auto-compaction-retention", "24h");
-    setup_set(s, "backup-dir", setup_path(s, "backups"));
-    setup_set(s, "audit-log", setup_path(s, "audit.log"));
+    const char *member = setup_file_path(s, "tls/" ENROLL_MEMBER_FILE);
+    setup_set_setting(s, "name", s->name);
+    setup_set_setting(s, "data-dir", setup_file_path(s, "data"));
+    setup_set_setting(s, "listen", address(s, bind, ports[0]));
+    setup_set_setting(s, "advertise-client", s->client);
+    setup_set_setting(s, "listen-peers", address(s, bind, ports[1]));
+    setup_set_setting(s, "advertise-peer", s->peer);
+    setup_set_setting(
+        s, "listen-metrics",
+        arena_format(s->arena, "http://%s",
+                     address(s, setup_is_loopback(bind) ? bind : "127.0.0.1", ports[2])));
+    setup_set_setting(s, "managed-tls-dir", setup_file_path(s, "tls"));
+    setup_set_setting(s, "cert-file", member);
+    setup_set_setting(s, "key-file", member);
+    setup_set_setting(s, "peer-cert-file", member);
+    setup_set_setting(s, "peer-key-file", member);
+    setup_set_setting(s, "peer-trusted-ca-file", setup_file_path(s, "tls/" ENROLL_TRUST_FILE));
+    setup_set_setting(s, "peer-cert-allowed-cn", TLS_MEMBER_NAME);
+    setup_set_setting(s, "auto-compaction-retention", "24h");
+    setup_set_setting(s, "backup-dir", setup_file_path(s, "backups"));
+    setup_set_setting(s, "audit-log", setup_file_path(s, "audit.log"));
 }
 
 static bool names_path(const char *name)
@@ -235,11 +237,11 @@ static int check_input_file(const char *name, const char *path)
     if (word_is_listed("seal-key-file seal-key-file-previous", name)) {
         enum err e = cipher_key_file(path, key, why);
         cipher_wipe(key, sizeof(key));
-        return e == ERR_OK ? EXIT_DONE : cli_complain(EXIT_USAGE, "--set %s: %s", name, why);
+        return e == ERR_OK ? EXIT_DONE : cli_error(EXIT_USAGE, "--set %s: %s", name, why);
     }
     if ((last && strcmp(last, "-file") == 0 && access(path, R_OK) != 0) ||
         (strcmp(name, "seal-command") == 0 && access(path, X_OK) != 0))
-        return cli_complain(EXIT_USAGE, "--set %s: %s: %s", name, path, strerror(errno));
+        return cli_error(EXIT_USAGE, "--set %s: %s: %s", name, path, strerror(errno));
     return EXIT_DONE;
 }
 
@@ -248,10 +250,10 @@ static int check_output_file(const struct setup *s, const char *name, const char
     const char *dir = dirname(arena_format(s->arena, "%s", path));
     struct stat st;
     if (stat(path, &st) == 0 && S_ISDIR(st.st_mode))
-        return cli_complain(EXIT_USAGE, "--set %s: %s is a directory", name, path);
+        return cli_error(EXIT_USAGE, "--set %s: %s is a directory", name, path);
     if (strcmp(dir, s->dir) != 0 && access(path, W_OK) != 0 &&
         (errno != ENOENT || access(dir, W_OK) != 0))
-        return cli_complain(EXIT_USAGE, "--set %s: %s: %s", name, path, strerror(errno));
+        return cli_error(EXIT_USAGE, "--set %s: %s: %s", name, path, strerror(errno));
     return EXIT_DONE;
 }
 
@@ -261,7 +263,7 @@ static int check_output_dir(const struct setup *s, const char *name, const char 
     char *dir = arena_format(s->arena, "%s", path);
     while (access(arena_format(s->arena, "%s/", dir), W_OK) != 0) {
         if (errno != ENOENT)
-            return cli_complain(EXIT_USAGE, "--set %s: %s: %s", name, path, strerror(errno));
+            return cli_error(EXIT_USAGE, "--set %s: %s: %s", name, path, strerror(errno));
         dir = dirname(dir);
     }
     return EXIT_DONE;
@@ -275,7 +277,7 @@ static int resolve_log_outputs(const struct setup *s, const char **value)
     for (const char *item; (item = strsep(&rest, ",")) != NULL;) {
         if (item[0] && item[0] != '~' &&
             !word_is_listed("stderr stdout default systemd/journal", item)) {
-            item = setup_absolute(item, s->arena);
+            item = setup_absolute_path(item, s->arena);
             if (check_output_file(s, "log-outputs", item) != EXIT_DONE)
                 return EXIT_USAGE;
         }
@@ -288,10 +290,11 @@ static int check_certificate_hosts(const struct setup *s, const char *hosts)
 {
     char *rest = arena_format(s->arena, "%s", hosts);
     for (const char *host; (host = strsep(&rest, ",")) != NULL;)
-        if (host[0] && !enroll_is_host(span_text(host + (strncmp(host, "*.", 2) == 0 ? 2 : 0))))
-            return cli_complain(EXIT_USAGE,
-                                "--set managed-tls-hosts: \"%s\" is not a host name or IP address",
-                                host);
+        if (host[0] &&
+            !enroll_is_valid_host(span_text(host + (strncmp(host, "*.", 2) == 0 ? 2 : 0))))
+            return cli_error(EXIT_USAGE,
+                             "--set managed-tls-hosts: \"%s\" is not a host name or IP address",
+                             host);
     return EXIT_DONE;
 }
 
@@ -301,7 +304,7 @@ static int check_value(const struct setup *s, const char *name, const char *valu
     if (strcmp(name, "managed-tls-hosts") == 0)
         return check_certificate_hosts(s, value);
     /* Skip files in the member's directory, because they have not been created yet. */
-    if (span_starts(span_text(value), span_text(setup_path(s, ""))))
+    if (span_starts(span_text(value), span_text(setup_file_path(s, ""))))
         return EXIT_DONE;
     if (strcmp(name, "audit-log") == 0 && value[0] == '/')
         return check_output_file(s, name, value);
@@ -324,7 +327,7 @@ static int check_settable(const char *name)
     };
     for (size_t i = 0; i < sizeof(refused) / sizeof(*refused); i++)
         if (word_is_listed(refused[i].names, name))
-            return cli_complain(EXIT_USAGE, "--set cannot change %s; %s", name, refused[i].advice);
+            return cli_error(EXIT_USAGE, "--set cannot change %s; %s", name, refused[i].advice);
     return EXIT_DONE;
 }
 
@@ -332,12 +335,12 @@ static void warn_of_unmanaged_tls(const struct setup *s, const char *name, const
 {
     if (word_is_listed("cert-file peer-cert-file peer-client-cert-file peer-trusted-ca-file",
                        name) &&
-        value[0] && !span_starts(span_text(value), span_text(setup_path(s, "tls/"))))
-        cli_complain(EXIT_DONE,
-                     "warning: --set %s replaces a file that the cluster manages. Join tokens, the "
-                     "context and other members trust only the cluster CA; to use your own CA, run "
-                     "confman init --ca-cert",
-                     name);
+        value[0] && !span_starts(span_text(value), span_text(setup_file_path(s, "tls/"))))
+        cli_error(EXIT_DONE,
+                  "warning: --set %s replaces a file that the cluster manages. Join tokens, the "
+                  "context and other members trust only the cluster CA; to use your own CA, run "
+                  "confman init --ca-cert",
+                  name);
 }
 
 static int read_own_settings(struct setup *s)
@@ -347,19 +350,18 @@ static int read_own_settings(struct setup *s)
         const char *item = given->items[i];
         size_t len = strspn(item, "abcdefghijklmnopqrstuvwxyz0123456789-");
         if (!len || item[len] != '=')
-            return cli_complain(EXIT_USAGE,
-                                "--set wants NAME=VALUE; see confman server --help-all");
+            return cli_error(EXIT_USAGE, "--set wants NAME=VALUE; see confman server --help-all");
         const char *name = arena_text(s->arena, span_of(item, len)), *value = item + len + 1;
         if (check_settable(name) != EXIT_DONE)
             return EXIT_USAGE;
         if (strcmp(name, "log-outputs") == 0 && resolve_log_outputs(s, &value) != EXIT_DONE)
             return EXIT_USAGE;
         if (names_path(name) && value[0] && value[0] != '~')
-            value = strcmp(value, "none") == 0 ? "" : setup_absolute(value, s->arena);
+            value = strcmp(value, "none") == 0 ? "" : setup_absolute_path(value, s->arena);
         if (check_value(s, name, value) != EXIT_DONE)
             return EXIT_USAGE;
         warn_of_unmanaged_tls(s, name, value);
-        setup_set(s, name, value);
+        setup_set_setting(s, name, value);
         /* seal-key-file-previous alone does not configure a seal; it only supplements the member's
          * current key. */
         if (value[0] && strncmp(name, "seal-", 5) == 0 &&
@@ -383,14 +385,14 @@ static int try_listeners(const struct setup *s, const struct setting *one, struc
             continue;
         if (tcp_parse(item, &a, NULL) != ERR_OK ||
             (!a.port[0] && strcmp(one->name, "listen-dns") == 0))
-            return cli_complain(EXIT_USAGE, "%s: %s is not HOST:PORT", one->name, item);
+            return cli_error(EXIT_USAGE, "%s: %s is not HOST:PORT", one->name, item);
         /* Skip Unix sockets and privileged ports. The server may get access to them as a system
          * service, even if this command has none. */
         if (strtol(a.port, NULL, 10) < UNPRIVILEGED_PORT_MIN)
             continue;
         enum err e = tcp_listen(&a, &held->fds[held->n], why);
         if (e == ERR_IO)
-            return cli_complain(EXIT_USAGE, "%s: %s; check the addresses in --set", one->name, why);
+            return cli_error(EXIT_USAGE, "%s: %s; check the addresses in --set", one->name, why);
         /* An unresolved host name is not an error, because the server waits until it resolves. */
         held->n += e == ERR_OK;
     }
@@ -409,10 +411,10 @@ static int check_advertised_port(const struct setup *s, const struct setting *on
             strtol(a.port, NULL, 10) == port)
             return EXIT_DONE;
     bool nat = option_given(s->o, "bind");
-    return cli_complain(nat ? EXIT_DONE : EXIT_USAGE,
-                        "%s--set %s has no TLS address with the advertised port %lld; choose the "
-                        "ports with --port and --peer-port",
-                        nat ? "warning: " : "", one->name, (long long)port);
+    return cli_error(nat ? EXIT_DONE : EXIT_USAGE,
+                     "%s--set %s has no TLS address with the advertised port %lld; choose the "
+                     "ports with --port and --peer-port",
+                     nat ? "warning: " : "", one->name, (long long)port);
 }
 
 /* Opens all listeners together, as the server will, to find addresses that collide. */
@@ -450,7 +452,7 @@ static int write_settings(const struct setup *s)
         jsonw_text(&w, span_text(s->settings[i].value));
         buf_u8(&b, '\n');
     }
-    return setup_write(s, SETTINGS_FILE ".new", arena_take(s->arena, &b));
+    return setup_write_file(s, SETTINGS_FILE ".new", arena_take(s->arena, &b));
 }
 
 /* Returns the message and the details of the log's first line, or NULL. */
@@ -474,7 +476,7 @@ static const char *describe_logged_problem(const char *log, struct arena *arena)
 int setup_check_settings(const struct setup *s, struct span seal)
 {
     const char *const argv[] = { "confman", "__check-settings", "--config-file",
-                                 setup_path(s, SETTINGS_FILE ".new"), NULL };
+                                 setup_file_path(s, SETTINGS_FILE ".new"), NULL };
     struct buf output;
     struct process_filter f = { .path = PROCESS_SELF,
                                 .argv = argv,
@@ -483,13 +485,13 @@ int setup_check_settings(const struct setup *s, struct span seal)
                                 .output_max = 4096,
                                 .timeout_ms = CHECK_TIMEOUT_MS };
     buf_open(&output, &cli_heap);
-    enum err e = process_filter(&f);
+    enum err e = process_run_and_capture_output(&f);
     const char *logged = describe_logged_problem(arena_take_text(s->arena, &output), s->arena);
     if (e != ERR_OK && logged)
-        return cli_complain(EXIT_USAGE, "--set: %s", logged);
+        return cli_error(EXIT_USAGE, "--set: %s", logged);
     const char *line = strstr(f.why, ".new:"), *problem = line ? strchr(line, ' ') : NULL;
     return e == ERR_OK ? EXIT_DONE
-                       : cli_complain(EXIT_USAGE, "--set: %s", problem ? problem + 1 : f.why);
+                       : cli_error(EXIT_USAGE, "--set: %s", problem ? problem + 1 : f.why);
 }
 
 /* Returns the certificates in the file that a setting names, or nothing if it is not there yet. */
@@ -518,7 +520,7 @@ static bool is_untrusted(struct span chain, struct span cas, struct arena *arena
     return chain.len && cas.len;
 }
 
-int setup_check_peer_files(const struct setup *s, struct span cluster_cas)
+int setup_validate_peer_certs(const struct setup *s, struct span cluster_cas)
 {
     static const char *const names[] = { "peer-cert-file", "peer-client-cert-file" };
     struct span own_cas = read_certificates(s, "peer-trusted-ca-file");
@@ -526,7 +528,7 @@ int setup_check_peer_files(const struct setup *s, struct span cluster_cas)
         struct span chain = read_certificates(s, names[i]);
         bool here = is_untrusted(chain, own_cas, s->arena);
         if (here || is_untrusted(chain, cluster_cas, s->arena))
-            return cli_complain(
+            return cli_error(
                 EXIT_USAGE,
                 "%s: members could not connect, because %s peer-trusted-ca-file lacks the CA of "
                 "%s. Correct --set, and run the command again with the same --dir",
@@ -551,12 +553,12 @@ static void clear_server_variables(struct arena *arena)
 
 /* ---- the directory ---- */
 
-int setup_write(const struct setup *s, const char *file, struct span text)
+int setup_write_file(const struct setup *s, const char *file, struct span text)
 {
-    const char *path = setup_path(s, file);
+    const char *path = setup_file_path(s, file);
     return cli_replace_file(path, text)
                ? EXIT_DONE
-               : cli_complain(EXIT_REFUSED, "%s cannot be written: %s", path, strerror(errno));
+               : cli_error(EXIT_REFUSED, "%s cannot be written: %s", path, strerror(errno));
 }
 
 static int remove_entry(const char *path, const struct stat *s, int type, struct FTW *walk)
@@ -566,7 +568,7 @@ static int remove_entry(const char *path, const struct stat *s, int type, struct
 }
 
 /* Removes a temporary file FILE.XXXXXX, which may hold the seal key. Such a file is left if the
- * command is killed in setup_write. */
+ * command is killed in setup_write_file. */
 static void remove_if_temporary(void *context, const char *name)
 {
     const struct setup *s = context;
@@ -574,7 +576,7 @@ static void remove_if_temporary(void *context, const char *name)
     if (dot && strlen(dot) == strlen(".XXXXXX") &&
         word_is_listed("seal.key " SETTINGS_FILE ".new",
                        arena_text(s->arena, span_of(name, (size_t)(dot - name)))))
-        (void)unlink(setup_path(s, name));
+        (void)unlink(setup_file_path(s, name));
 }
 
 static bool remove_own_files(struct setup *s)
@@ -584,7 +586,8 @@ static bool remove_own_files(struct setup *s)
     };
     bool good = file_list(s->dir, remove_if_temporary, s) == ERR_OK;
     for (size_t i = 0; i < sizeof(own) / sizeof(*own); i++)
-        if (nftw(setup_path(s, own[i]), remove_entry, 8, FTW_DEPTH | FTW_PHYS) && errno != ENOENT)
+        if (nftw(setup_file_path(s, own[i]), remove_entry, 8, FTW_DEPTH | FTW_PHYS) &&
+            errno != ENOENT)
             good = false;
     return good;
 }
@@ -610,16 +613,15 @@ static int check_unused(const struct setup *s)
     struct contents c = { 0 };
     enum err e = file_list(s->dir, note_entry, &c);
     if (e != ERR_OK && e != ERR_NOT_FOUND)
-        return cli_complain(EXIT_REFUSED, "%s; check --dir", file_why());
+        return cli_error(EXIT_REFUSED, "%s; check --dir", file_why());
     if (c.settings)
-        return cli_complain(EXIT_REFUSED,
-                            "%s is in use: a member is already set up there. Start it with confman "
-                            "server --config %s, or give another --dir. To replace that member, "
-                            "first empty the directory; see docs/runbooks/lost-member.md",
-                            s->dir, setup_path(s, SETTINGS_FILE));
-    if (c.other && !(c.pending && access(setup_path(s, MARKER_FILE), F_OK) == 0))
-        return cli_complain(EXIT_REFUSED, "%s is in use: it is not empty. Give another --dir",
-                            s->dir);
+        return cli_error(EXIT_REFUSED,
+                         "%s is in use: a member is already set up there. Start it with confman "
+                         "server --config %s, or give another --dir. To replace that member, "
+                         "first empty the directory; see docs/runbooks/lost-member.md",
+                         s->dir, setup_file_path(s, SETTINGS_FILE));
+    if (c.other && !(c.pending && access(setup_file_path(s, MARKER_FILE), F_OK) == 0))
+        return cli_error(EXIT_REFUSED, "%s is in use: it is not empty. Give another --dir", s->dir);
     return EXIT_DONE;
 }
 
@@ -627,12 +629,12 @@ static int claim_directory(struct setup *s)
 {
     s->made_dir = access(s->dir, F_OK) != 0;
     if (file_make_dir(s->dir) != ERR_OK)
-        return cli_complain(EXIT_REFUSED, "%s; run it as root, or give another --dir", file_why());
-    enum err e = file_open(setup_path(s, MARKER_FILE), FILE_LOCK, &s->marker);
+        return cli_error(EXIT_REFUSED, "%s; run it as root, or give another --dir", file_why());
+    enum err e = file_open(setup_file_path(s, MARKER_FILE), FILE_LOCK, &s->marker);
     if (e == ERR_LOCKED)
-        return cli_complain(EXIT_REFUSED, "%s is in use by another confman init or join", s->dir);
+        return cli_error(EXIT_REFUSED, "%s is in use by another confman init or join", s->dir);
     if (e != ERR_OK)
-        return cli_complain(EXIT_REFUSED, "%s; run it as root, or give another --dir", file_why());
+        return cli_error(EXIT_REFUSED, "%s; run it as root, or give another --dir", file_why());
     /* Check again, because another command may have set up the directory before this one got the
      * lock. */
     int status = check_unused(s);
@@ -647,13 +649,13 @@ static bool await_earlier_server(const struct setup *s)
 {
     for (int waited_ms = 0; waited_ms < CHECK_TIMEOUT_MS; waited_ms += LOCK_POLL_MS) {
         struct file *lock;
-        enum err e = file_open(setup_path(s, "data/LOCK"), FILE_LOCK, &lock);
+        enum err e = file_open(setup_file_path(s, "data/LOCK"), FILE_LOCK, &lock);
         if (e == ERR_OK)
             file_close(lock);
         if (e != ERR_LOCKED)
             return true;
         if (!waited_ms)
-            cli_complain(EXIT_DONE, "waiting for the server of an earlier attempt to stop");
+            cli_error(EXIT_DONE, "waiting for the server of an earlier attempt to stop");
         nanosleep(&(struct timespec){ .tv_nsec = LOCK_POLL_MS * 1000000L }, NULL);
     }
     return false;
@@ -662,11 +664,11 @@ static bool await_earlier_server(const struct setup *s)
 static int prepare_directory(struct setup *s)
 {
     if (!remove_own_files(s))
-        return cli_complain(EXIT_REFUSED, "the files of an earlier attempt in %s cannot be removed",
-                            s->dir);
+        return cli_error(EXIT_REFUSED, "the files of an earlier attempt in %s cannot be removed",
+                         s->dir);
     int status = write_settings(s);
-    if (status == EXIT_DONE && file_make_dir(setup_path(s, "tls")) != ERR_OK)
-        return cli_complain(EXIT_REFUSED, "%s", file_why());
+    if (status == EXIT_DONE && file_make_dir(setup_file_path(s, "tls")) != ERR_OK)
+        return cli_error(EXIT_REFUSED, "%s", file_why());
     return status == EXIT_DONE && option_given(s->o, "set") ? setup_check_settings(s, SPAN_NONE)
                                                             : status;
 }
@@ -675,7 +677,7 @@ int setup_begin(struct setup *s, const struct options *o, struct arena *arena)
 {
     int64_t ports[3] = { 0 };
     *s = (struct setup){ .o = o, .arena = arena };
-    s->dir = setup_absolute(option_text_or(o, "dir", SETUP_DEFAULT_DIR), arena);
+    s->dir = setup_absolute_path(option_text_or(o, "dir", SETUP_DEFAULT_DIR), arena);
     for (size_t len = strlen(s->dir); len > 1 && s->dir[len - 1] == '/'; len--)
         s->dir = arena_text(arena, span_of(s->dir, len - 1));
     int status = read_addresses(s, ports);
@@ -696,8 +698,7 @@ int setup_begin(struct setup *s, const struct options *o, struct arena *arena)
         return status;
     if (!await_earlier_server(s)) {
         file_close(s->marker);
-        return cli_complain(EXIT_REFUSED, "%s is in use by a server; stop it and try again",
-                            s->dir);
+        return cli_error(EXIT_REFUSED, "%s is in use by a server; stop it and try again", s->dir);
     }
     uint64_t size = 0;
     status = prepare_directory(s);
@@ -706,15 +707,16 @@ int setup_begin(struct setup *s, const struct options *o, struct arena *arena)
     return status;
 }
 
-int setup_commit(struct setup *s)
+int setup_commit_settings_file(struct setup *s)
 {
     int status = write_settings(s);
     if (status == EXIT_DONE &&
-        (file_sync_dir(setup_path(s, "tls")) != ERR_OK || file_sync_dir(s->dir) != ERR_OK ||
-         file_rename(setup_path(s, SETTINGS_FILE ".new"), setup_path(s, SETTINGS_FILE)) != ERR_OK))
-        return cli_complain(EXIT_REFUSED, "%s", file_why());
+        (file_sync_dir(setup_file_path(s, "tls")) != ERR_OK || file_sync_dir(s->dir) != ERR_OK ||
+         file_rename(setup_file_path(s, SETTINGS_FILE ".new"), setup_file_path(s, SETTINGS_FILE)) !=
+             ERR_OK))
+        return cli_error(EXIT_REFUSED, "%s", file_why());
     if (status == EXIT_DONE && file_sync_dir(s->dir) != ERR_OK)
-        cli_complain(EXIT_DONE, "warning: %s", file_why());
+        cli_error(EXIT_DONE, "warning: %s", file_why());
     return status;
 }
 
@@ -722,7 +724,7 @@ void setup_end(struct setup *s, int status, bool resumable)
 {
     bool clean = status == EXIT_DONE || (remove_own_files(s) && !resumable);
     if (clean)
-        (void)unlink(setup_path(s, MARKER_FILE));
+        (void)unlink(setup_file_path(s, MARKER_FILE));
     if (status != EXIT_DONE && s->made_dir)
         (void)rmdir(s->dir);
     file_close(s->marker);
@@ -746,14 +748,14 @@ static const char *choose_context_name(const struct setup *s, const struct conte
 /* Only the local member is stored as the context's endpoint. The other members go into `members`,
  * because that list is refreshed at each login and checked against the cluster ID, whereas
  * endpoints are not. */
-void setup_store_context(struct setup *s, const char *members, const char *cluster,
-                         const char *password_file)
+void setup_store_cli_context(struct setup *s, const char *members, const char *cluster,
+                             const char *password_file)
 {
     struct contexts all;
     struct context one = { .endpoint = s->client,
                            .members = members,
                            .cluster = cluster,
-                           .cacert = setup_path(s, "tls/" ENROLL_TRUST_FILE),
+                           .cacert = setup_file_path(s, "tls/" ENROLL_TRUST_FILE),
                            .user = "root",
                            .password_file = password_file };
     bool good = contexts_open(&all, true, s->arena) == EXIT_DONE;
@@ -771,14 +773,15 @@ void setup_store_context(struct setup *s, const char *members, const char *clust
     contexts_close(&all);
     s->context = good ? one.name : NULL;
     if (!good)
-        cli_complain(EXIT_DONE,
-                     "warning: no context was stored; use --endpoint %s --cacert %s --user root",
-                     s->client, one.cacert);
+        cli_error(EXIT_DONE,
+                  "warning: no context was stored; use --endpoint %s --cacert %s --user root",
+                  s->client, one.cacert);
 }
 
 void setup_print_summary(const struct setup *s)
 {
-    printf("Start the member with:\n  confman server --config %s\n", setup_path(s, SETTINGS_FILE));
+    printf("Start the member with:\n  confman server --config %s\n",
+           setup_file_path(s, SETTINGS_FILE));
     if (strcmp(s->dir, SETUP_DEFAULT_DIR) == 0)
         puts("or as a service:\n  systemctl enable --now confman");
     printf("Its web UI is then at %s/ui/\n", s->client);
@@ -792,8 +795,8 @@ void setup_print_summary(const struct setup *s)
 void setup_write_summary(const struct setup *s, struct jsonw *w)
 {
     jsonw_put_string(w, "name", s->name);
-    jsonw_put_string(w, "config", setup_path(s, SETTINGS_FILE));
+    jsonw_put_string(w, "config", setup_file_path(s, SETTINGS_FILE));
     jsonw_put_string(w, "endpoint", s->client);
-    jsonw_put_string(w, "cacert", setup_path(s, "tls/" ENROLL_TRUST_FILE));
+    jsonw_put_string(w, "cacert", setup_file_path(s, "tls/" ENROLL_TRUST_FILE));
     jsonw_put_string_if_set(w, "context", s->context);
 }

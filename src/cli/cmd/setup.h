@@ -39,29 +39,30 @@ extern const struct cli_option opt_advertise, opt_member_dir, opt_member_name, o
 
 /* Validates the options, and claims the directory. After success, call setup_end. */
 int setup_begin(struct setup *s, const struct options *o, struct arena *arena);
-void setup_set(struct setup *s, const char *name, const char *value);
-const char *setup_path(const struct setup *s, const char *file);
-int setup_write(const struct setup *s, const char *file, struct span text); /* with mode 0600 */
+void setup_set_setting(struct setup *s, const char *name, const char *value);
+const char *setup_file_path(const struct setup *s, const char *file);
+/* with mode 0600 */
+int setup_write_file(const struct setup *s, const char *file, struct span text);
 /* Checks the settings with the server's own validation. `seal` describes how the cluster's
  * encryption key is sealed, or is empty. */
 int setup_check_settings(const struct setup *s, struct span seal);
 /* Rejects peer certificates that this member or the cluster would not trust. Call it after the
  * certificate files that confman manages are written. `cluster_cas` are the CAs that another member
  * trusts, or empty. */
-int setup_check_peer_files(const struct setup *s, struct span cluster_cas);
+int setup_validate_peer_certs(const struct setup *s, struct span cluster_cas);
 /* Writes the settings file, which completes the setup. */
-int setup_commit(struct setup *s);
+int setup_commit_settings_file(struct setup *s);
 /* Unlocks the member's directory. Unless status is EXIT_DONE, removes the files that were written.
  * The marker file "unfinished" is kept if `resumable` is set. */
 void setup_end(struct setup *s, int status, bool resumable);
 /* Stores a context for the user root. A failure only prints a warning. */
-void setup_store_context(struct setup *s, const char *members, const char *cluster,
-                         const char *password_file);
+void setup_store_cli_context(struct setup *s, const char *members, const char *cluster,
+                             const char *password_file);
 void setup_print_summary(const struct setup *s);
 void setup_write_summary(const struct setup *s, struct jsonw *w);
 
 bool setup_is_loopback(const char *host);
-const char *setup_absolute(const char *path, struct arena *arena);
+const char *setup_absolute_path(const char *path, struct arena *arena);
 /* Reads the password in --root-password-file, or generates one. */
 int setup_choose_password(const struct options *o, struct arena *arena, struct span *out);
 extern const struct cli_option opt_root_password_file;
@@ -70,7 +71,7 @@ extern const struct cli_option opt_root_password_file;
 
 /* Creates the data of a new region's first member: authentication is on, and there is no CA.
  * seal_config is the text of `confman seal export`, or empty for a key file. */
-int init_prepare_region(const struct setup *s, struct span seal_config);
+int init_create_new_region_data(const struct setup *s, struct span seal_config);
 
 /* ---- ca.c: request bodies that init also sends ---- */
 

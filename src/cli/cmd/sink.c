@@ -24,26 +24,26 @@ static int read_file(const char *path, struct sink_settings *s, struct arena *ar
     buf_open(&json, &cli_heap);
     int status = door_file(path, &file);
     if (status != EXIT_DONE)
-        cli_complain(status, "a sink needs its target: give --to URL, or its settings with --file");
+        cli_error(status, "a sink needs its target: give --to URL, or its settings with --file");
     if (status == EXIT_DONE) {
         if (text_normalize_file(buf_all(&file), &room, &text, &fault, &line) != ERR_OK)
             fault = arena_format(arena, "line %zu: %s", line, fault);
         else if (yaml_json(text, NULL, &json, why) != ERR_OK)
             fault = why;
         else
-            fault = sink_settings_read(s, buf_all(&json), arena);
+            fault = sink_settings_parse_json(s, buf_all(&json), arena);
     }
     buf_close(&file);
     buf_close(&room);
     buf_close(&json);
-    return fault ? cli_complain(EXIT_USAGE, "%s: %s", path, fault) : status;
+    return fault ? cli_error(EXIT_USAGE, "%s: %s", path, fault) : status;
 }
 
 static int read_settings(const struct options *o, struct sink_settings *s, struct arena *arena)
 {
     const char *fault = NULL, *file = option_text(o, "file");
     if (!feed_sink_name_is_valid(span_text(o->args[1])))
-        return cli_complain(EXIT_USAGE, FEED_NAME_RULE);
+        return cli_error(EXIT_USAGE, FEED_NAME_RULE);
     sink_settings_init(s);
     if (!file && !option_text(o, "to"))
         file = arena_format(arena, SINKS_FOLDER "/%s.yaml", o->args[1]);
@@ -58,10 +58,10 @@ static int read_settings(const struct options *o, struct sink_settings *s, struc
                        : "--set wants NAME=VALUE";
     }
     if (in_file && s->n_environments > in_file)
-        cli_complain(EXIT_DONE, "warning: --set environments adds to the environments in %s", file);
+        cli_error(EXIT_DONE, "warning: --set environments adds to the environments in %s", file);
     if (!fault)
-        fault = sink_settings_finish(s, arena);
-    return fault ? cli_complain(EXIT_USAGE, "sink %s: %s", o->args[1], fault) : EXIT_DONE;
+        fault = sink_settings_finalize(s, arena);
+    return fault ? cli_error(EXIT_USAGE, "sink %s: %s", o->args[1], fault) : EXIT_DONE;
 }
 
 static int run(const struct options *o, struct arena *arena)
@@ -100,7 +100,7 @@ static int run_sink(const struct options *o, struct arena *arena)
     struct buf path;
     json_t *answer;
     if (!lists && !feed_sink_name_is_valid(span_text(o->args[1])))
-        return cli_complain(EXIT_USAGE, FEED_NAME_RULE);
+        return cli_error(EXIT_USAGE, FEED_NAME_RULE);
     buf_open(&path, arena->alloc);
     buf_format(&path, "/v1/sinks%s%s", lists ? "" : "/", lists ? "" : o->args[1]);
     int status = door_ask(o, lists ? "GET" : "DELETE", &path, SPAN_NONE, &answer);

@@ -81,10 +81,10 @@ static const char *skip_unready_endpoints(const struct options *o)
 {
     char one[TCP_ADDRESS_MAX], page[READINESS_BYTES_MAX];
     const char *all = connection_endpoints(o), *rest = all;
-    if (!strchr(all, ',') || endpoints_have_user_information(all))
+    if (!strchr(all, ',') || endpoints_have_url_credentials(all))
         return all;
     for (const char *from = all; endpoints_next(&rest, one); from = rest) {
-        readiness_read(o, one, page);
+        readiness_fetch_page(o, one, page);
         if (span_starts(span_text(page), SPAN("ok\n")))
             return from;
     }
@@ -99,9 +99,9 @@ static bool confirm_is_current(struct client *c)
     struct span response;
     buf_open(&request, &cli_heap);
     pb_range_request_encode(&m, &request);
-    bool hushed = cli_hush(true);
+    bool hushed = cli_mute_errors(true);
     int status = client_call(c, "/etcdserverpb.KV/Range", &request, &response);
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     buf_close(&request);
     return status == EXIT_DONE;
 }
@@ -116,7 +116,7 @@ static int connect_to_source(struct options *o, struct client **c, bool *current
     *c = client_open(o);
     int status = *c ? client_log_in(*c) : EXIT_UNREACHABLE;
     if (status != EXIT_DONE || credentials_are_basic(client_token(*c)) ||
-        leader_is_missing_at(o, client_endpoint(*c)))
+        endpoint_reports_no_leader(o, client_endpoint(*c)))
         return status;
     o->consistency = NULL; /* it must not weaken the read */
     *current = confirm_is_current(*c);
@@ -134,9 +134,9 @@ static int save(struct options *o, const char *path, const char *part)
     bool current = false;
     struct saving s = { .err = file_open(part, FILE_CREATE, &s.file) };
     if (s.err != ERR_OK)
-        return cli_complain(EXIT_REFUSED,
-                            "snapshot save: %s; choose a directory that exists and is writable",
-                            file_why());
+        return cli_error(EXIT_REFUSED,
+                         "snapshot save: %s; choose a directory that exists and is writable",
+                         file_why());
     int status = connect_to_source(o, &c, &current);
     if (status == EXIT_DONE)
         status = option_flag(o, "etcd") ? take_etcd(c, &s)
@@ -144,16 +144,16 @@ static int save(struct options *o, const char *path, const char *part)
     if (status == EXIT_DONE)
         s.err = keep(&s, part, path);
     if (s.err != ERR_OK)
-        status = cli_complain(EXIT_REFUSED, "%s", file_why());
+        status = cli_error(EXIT_REFUSED, "%s", file_why());
     if (status != EXIT_DONE && file_remove(part) != ERR_OK)
-        cli_complain(status, "%s", file_why());
+        cli_error(status, "%s", file_why());
     file_close(s.file);
     if (status == EXIT_DONE && !current)
-        cli_complain(EXIT_DONE,
-                     "warning: the backup may lack acknowledged writes: the member at %s could not "
-                     "confirm with a quorum that it is up to date. If the cluster still accepts "
-                     "writes, save again from another member",
-                     client_endpoint(c));
+        cli_error(EXIT_DONE,
+                  "warning: the backup may lack acknowledged writes: the member at %s could not "
+                  "confirm with a quorum that it is up to date. If the cluster still accepts "
+                  "writes, save again from another member",
+                  client_endpoint(c));
     if (c)
         client_close(c);
     if (status == EXIT_DONE && o->json)
@@ -170,7 +170,7 @@ static int save_as(const struct options *o, const char *path)
     struct options patient = *o;
     int n = snprintf(part, sizeof(part), "%s.part", path);
     if (n < 0 || n >= PATH_BYTES)
-        return cli_complain(EXIT_USAGE, "the path is too long");
+        return cli_error(EXIT_USAGE, "the path is too long");
     if (option_flag(o, "etcd") && patient.timeout_ms < QUIET_MS)
         patient.timeout_ms = QUIET_MS;
     return save(&patient, path, part);
@@ -183,17 +183,17 @@ static int save_as(const struct options *o, const char *path)
 static int read_source_options(int argc, char **argv, struct options *o)
 {
     const char *user = getenv("CONFMAN_USER"), *token = getenv("CONFMAN_TOKEN");
-    int status = options_read(&status_command, argc, argv, o);
+    int status = options_parse(&status_command, argc, argv, o);
     if (status != EXIT_DONE)
         return status;
     if (o->context_name)
-        return cli_complain(EXIT_USAGE, "import etcd does not support --source-context");
-    cli_about("the source");
+        return cli_error(EXIT_USAGE, "import etcd does not support --source-context");
+    cli_set_error_prefix("the source");
     if (!o->user && !o->token) {
         o->user = user && user[0] ? user : NULL;
         o->token = token && token[0] ? token : NULL;
     }
-    return endpoints_check(o->endpoint, "--from-endpoint");
+    return endpoints_validate(o->endpoint, "--from-endpoint");
 }
 
 int cli_etcd_snapshot(int argc, char **argv, const char *path)
@@ -236,7 +236,7 @@ int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64
 static int run_offline(const struct options *o, struct arena *arena)
 {
     (void)arena;
-    return cli_complain(EXIT_USAGE, "snapshot: %s comes before options", o->args[0]);
+    return cli_error(EXIT_USAGE, "snapshot: %s comes before options", o->args[0]);
 }
 
 /* In etcd's format, bbolt's magic number follows the header of the first page. */
@@ -252,9 +252,9 @@ static int save_to_file(const struct options *o, struct arena *arena)
 {
     (void)arena;
     if (strcmp(o->args[1], "-") == 0)
-        return cli_complain(EXIT_USAGE, "snapshot save cannot write to standard output; name a "
-                                        "file (./- for a file named -)");
-    int status = dry_run_confirm_file(o, o->args[1], "a backup", is_backup);
+        return cli_error(EXIT_USAGE, "snapshot save cannot write to standard output; name a "
+                                     "file (./- for a file named -)");
+    int status = cli_confirm_file_overwrite(o, o->args[1], "a backup", is_backup);
     if (status == EXIT_DONE)
         status = save_as(o, o->args[1]);
     if (status == EXIT_DONE && option_flag(o, "etcd"))

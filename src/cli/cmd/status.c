@@ -15,7 +15,7 @@ static void print_members(const json_t *report)
         { "CLIENTS", NULL, .field = "client" },
         { 0 },
     };
-    table_print(columns, NULL, json_object_get(report, "members"), health_add_cells);
+    table_print(columns, NULL, json_object_get(report, "members"), health_add_table_cells);
 }
 
 static void print_summary(const struct pb_status_response *r, const json_t *report)
@@ -73,7 +73,7 @@ static void print_fields(const struct options *o, const struct pb_status_respons
         jsonw_put_number(&w, rows[i].name, rows[i].value);
     if (report) {
         buf_open(&members, &cli_heap);
-        jsonr_write_exact(json_object_get(report, "members"), &members);
+        jsonr_write_lossless(json_object_get(report, "members"), &members);
         jsonw_put_bool(&w, "writable", jsonr_get_bool(report, "writable"));
         if (jsonr_get_bool(report, "copy"))
             jsonw_put_bool(&w, "copy", true);
@@ -93,13 +93,13 @@ static const char *why_unwritable(const struct options *o, const struct pb_statu
                                                   : jsonr_get_string(report, "unwritable_reason");
     if (!r->leader)
         return "No quorum: this member knows no leader";
-    return r->n_errors ? arena_text(arena, r->errors[0]) : health_ask_anonymously(o, arena);
+    return r->n_errors ? arena_text(arena, r->errors[0]) : health_fetch_failure_reason(o, arena);
 }
 
 static int fail_unwritable(const char *reason)
 {
     fflush(stdout);
-    return cli_complain(EXIT_REFUSED, "writes fail. %s. For advice, run: confman doctor", reason);
+    return cli_error(EXIT_REFUSED, "writes fail. %s. For advice, run: confman doctor", reason);
 }
 
 /* Fetches the size of the live data. etcd's Status call does not have it: confman reports the whole
@@ -110,9 +110,9 @@ static void fetch_live_bytes(struct client *c, int64_t *out)
     char why[JSONR_WHY_MAX];
     struct span body;
     json_t *answer = NULL;
-    bool hushed = cli_hush(true);
+    bool hushed = cli_mute_errors(true);
     int status = client_http(c, "GET", "/v1/status", SPAN_NONE, &body);
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     if (status != EXIT_DONE || jsonr_read(body, &answer, why) != ERR_OK)
         return;
     if (json_object_get(answer, "live_bytes"))
@@ -136,7 +136,7 @@ static int run_status(const struct options *o, struct arena *arena)
         if (status == EXIT_DONE &&
             pb_status_response_decode(arena_copy(arena, answer), arena, &r) != ERR_OK)
             status =
-                cli_complain(EXIT_UNREACHABLE, "the response is invalid; is this confman or etcd?");
+                cli_error(EXIT_UNREACHABLE, "the response is invalid; is this confman or etcd?");
         if (status == EXIT_DONE)
             report = health_fetch_report(c);
     } while (health_try_other_member(c, &report));
@@ -144,7 +144,7 @@ static int run_status(const struct options *o, struct arena *arena)
         fetch_live_bytes(c, &r.db_size_in_use);
     client_close(c);
     if (status != EXIT_DONE) {
-        const char *reason = health_ask_anonymously(o, arena);
+        const char *reason = health_fetch_failure_reason(o, arena);
         return reason ? fail_unwritable(reason) : status;
     }
     if (report && !o->json && terminal_stdout_is_tty())

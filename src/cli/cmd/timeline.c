@@ -92,8 +92,8 @@ static void add_undo(struct table *t, const json_t *undo)
     json_t *key;
     if (!undo || strcmp(jsonr_get_string(undo, "kind"), "config") != 0 || !can_be_typed(keys))
         return;
-    table_bytes(t, SPAN_NONE);
-    struct buf *out = table_buffer(t);
+    table_add_bytes_cell(t, SPAN_NONE);
+    struct buf *out = table_add_cell_buffer(t);
     buf_format(out, "undo: confman rollback %lld", jsonr_get_integer(undo, "revision"));
     json_array_foreach(keys, i, key)
     {
@@ -104,7 +104,7 @@ static void add_undo(struct table *t, const json_t *undo)
         buf_format(out, " --environment ");
         append_shell_word(jsonr_get_string(undo, "environment"), out);
     }
-    table_row(t, NULL);
+    table_end_row(t, NULL);
 }
 
 static void add_event(struct table *t, const json_t *e)
@@ -113,16 +113,16 @@ static void add_event(struct table *t, const json_t *e)
     size_t i;
     json_array_foreach(json_object_get(e, "changes"), i, c)
     {
-        struct buf *time_cell = table_buffer(t);
+        struct buf *time_cell = table_add_cell_buffer(t);
         if (i == 0)
             append_time(jsonr_get_string(e, "time"), time_cell);
-        append_change(c, table_buffer(t));
-        table_row(t, i ? NULL : e);
+        append_change(c, table_add_cell_buffer(t));
+        table_end_row(t, i ? NULL : e);
     }
     if (json_object_get(e, "more")) {
-        table_bytes(t, SPAN_NONE);
-        table_cell(t, "and %lld more", jsonr_get_integer(e, "more"));
-        table_row(t, NULL);
+        table_add_bytes_cell(t, SPAN_NONE);
+        table_add_cell(t, "and %lld more", jsonr_get_integer(e, "more"));
+        table_end_row(t, NULL);
     }
     add_undo(t, json_object_get(e, "undo"));
 }
@@ -133,18 +133,18 @@ static int run_timeline(const struct options *o, struct arena *arena)
     json_t *a, *e;
     size_t i;
     if (option_given(o, "minutes") && !option_given(o, "around"))
-        cli_complain(EXIT_DONE, "warning: --minutes has no effect without --around");
+        cli_error(EXIT_DONE, "warning: --minutes has no effect without --around");
     if (option_flag(o, "prefix") && !o->n_args)
-        cli_complain(EXIT_DONE, "warning: --prefix has no effect without PREFIX");
+        cli_error(EXIT_DONE, "warning: --prefix has no effect without PREFIX");
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/timeline");
     path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "by", option_text(o, "by"));
-    path_query(&path, "around", moment_resolve(option_text(o, "around"), arena));
+    path_query(&path, "around", cli_resolve_time_argument(option_text(o, "around"), arena));
     path_number(&path, "minutes", option_number(o, "minutes"));
-    path_query(&path, "since", moment_resolve(option_text(o, "since"), arena));
-    path_query(&path, "until", moment_resolve(option_text(o, "until"), arena));
+    path_query(&path, "since", cli_resolve_time_argument(option_text(o, "since"), arena));
+    path_query(&path, "until", cli_resolve_time_argument(option_text(o, "until"), arena));
     path_number(&path, "limit", option_number(o, "limit"));
     int status = door_read(o, "GET", &path, SPAN_NONE, &a);
     buf_close(&path);

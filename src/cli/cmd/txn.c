@@ -22,7 +22,7 @@ struct text_txn {
 
 static int bad(int line, const char *what)
 {
-    return cli_complain(EXIT_USAGE, "txn: line %d: %s", line, what);
+    return cli_error(EXIT_USAGE, "txn: line %d: %s", line, what);
 }
 
 /* The next word off the line: bare, or in double quotes with \" \\ \n. NULL: none, or no end. */
@@ -133,7 +133,7 @@ static int make_op(struct text_txn *t, const char *verb, const struct options *o
         op.request_delete_range->prev_kv = option_flag(o, "prev-kv");
         int status = option_flag(o, "force")
                          ? EXIT_DONE
-                         : own_keys_check(t->o, op.request_delete_range, t->arena);
+                         : reserved_keys_check_delete(t->o, op.request_delete_range, t->arena);
         if (status != EXIT_DONE)
             return status;
     }
@@ -174,7 +174,7 @@ static int read_op(struct text_txn *t, char *line, int branch, int number)
         struct options o;
         if (strcmp(verb, verbs[i].name) != 0)
             continue;
-        int status = options_read(&verbs[i], n, words, &o);
+        int status = options_parse(&verbs[i], n, words, &o);
         return status == EXIT_DONE ? make_op(t, verb, &o, branch, number) : status;
     }
     return bad(number, "operations are put, get and del");
@@ -316,7 +316,7 @@ static int confirm_deletions(const struct text_txn *t)
             deletes = true;
         }
     }
-    return deletes ? dry_run_confirm(t->o) : EXIT_DONE;
+    return deletes ? cli_prompt_confirmation(t->o) : EXIT_DONE;
 }
 
 static int run_txn(const struct options *o, struct arena *arena)
@@ -324,11 +324,11 @@ static int run_txn(const struct options *o, struct arena *arena)
     struct text_txn t = { .o = o, .arena = arena };
     FILE *in = o->n_args ? fopen(o->args[0], "r") : stdin;
     if (!in)
-        return cli_complain(EXIT_USAGE, "txn: %s: %s", o->args[0], strerror(errno));
+        return cli_error(EXIT_USAGE, "txn: %s: %s", o->args[0], strerror(errno));
     int status = read_text(&t, in);
     if (in != stdin)
         fclose(in);
-    if (status == EXIT_DONE && dry_run_should_confirm(o))
+    if (status == EXIT_DONE && cli_needs_confirmation(o))
         status = confirm_deletions(&t);
     if (status == EXIT_DONE)
         status = send_txn(o, &t);

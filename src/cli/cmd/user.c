@@ -22,9 +22,9 @@ static int new_password(struct auth_call *c, size_t known, struct span *password
         *password = span_from(c->name, (size_t)(colon + 1 - c->name.data));
         c->name.len = (size_t)(colon - c->name.data);
         if (!password->len) /* an empty password often comes from an unset variable in a script */
-            cli_complain(EXIT_DONE,
-                         "warning: the password of %.*s is empty; set one with confman user passwd",
-                         SPAN_ARG(c->name));
+            cli_error(EXIT_DONE,
+                      "warning: the password of %.*s is empty; set one with confman user passwd",
+                      SPAN_ARG(c->name));
         return EXIT_DONE;
     }
     if (option_flag(c->o, "no-password"))
@@ -45,7 +45,7 @@ static int new_password(struct auth_call *c, size_t known, struct span *password
 static void describe(const struct auth_call *c, const char *action)
 {
     if (dry_run_is_active() && c->name.len && memchr(c->name.data, ':', c->name.len))
-        dry_run_describe("%s user %.*s", action, SPAN_ARG(c->name));
+        dry_run_set_description("%s user %.*s", action, SPAN_ARG(c->name));
 }
 
 static int user_add(const struct options *o, struct arena *arena)
@@ -57,14 +57,14 @@ static int user_add(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if ((options.no_password || option_text(o, "new-password-file")) && strchr(o->args[1], ':'))
-        cli_complain(EXIT_DONE,
-                     "warning: with --%s, the colon and what follows it "
-                     "are part of the user's name. If that is a password, leave it out",
-                     options.no_password ? "no-password" : "new-password-file");
+        cli_error(EXIT_DONE,
+                  "warning: with --%s, the colon and what follows it "
+                  "are part of the user's name. If that is a password, leave it out",
+                  options.no_password ? "no-password" : "new-password-file");
     describe(c, "add");
     m.name = c->name;
     pb_auth_user_add_request_encode(&m, &c->request);
-    return auth_call_change(c, "/etcdserverpb.Auth/UserAdd", "the user is added");
+    return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserAdd", "the user is added");
 }
 
 /* Returns the length of the longest existing user name with which NAME[:PASSWORD] starts, or 0. A
@@ -116,7 +116,7 @@ static int user_password(const struct options *o, struct arena *arena)
                         : option_text(o, "new-password-file") ? "new-password-file"
                                                               : NULL;
     if (other && known && known < c->name.len)
-        return cli_complain(
+        return cli_error(
             EXIT_USAGE,
             "user passwd %.*s: NAME:PASSWORD and --%s exclude each other; give one of them",
             (int)known, o->args[1], other);
@@ -124,12 +124,13 @@ static int user_password(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (m.password.len && cannot_have_password(o, arena_text(arena, c->name)))
-        return cli_complain(EXIT_REFUSED, "user passwd %.*s: %s", SPAN_ARG(c->name),
-                            err_native_text(ERR_NO_PASSWORD_USER));
+        return cli_error(EXIT_REFUSED, "user passwd %.*s: %s", SPAN_ARG(c->name),
+                         err_native_text(ERR_NO_PASSWORD_USER));
     describe(c, "change the password of");
     m.name = c->name;
     pb_auth_user_change_password_request_encode(&m, &c->request);
-    return auth_call_change(c, "/etcdserverpb.Auth/UserChangePassword", "the password is changed");
+    return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserChangePassword",
+                                    "the password is changed");
 }
 
 static int user_delete(const struct options *o, struct arena *arena)
@@ -137,7 +138,7 @@ static int user_delete(const struct options *o, struct arena *arena)
     struct auth_call *c = auth_call_begin(o, arena);
     struct pb_auth_user_delete_request m = { .name = c->name };
     pb_auth_user_delete_request_encode(&m, &c->request);
-    return auth_call_change(c, "/etcdserverpb.Auth/UserDelete", "the user is deleted");
+    return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserDelete", "the user is deleted");
 }
 
 static int user_get(const struct options *o, struct arena *arena)
@@ -173,7 +174,7 @@ static int user_grant(const struct options *o, struct arena *arena)
     struct auth_call *c = auth_call_begin(o, arena);
     struct pb_auth_user_grant_role_request m = { .user = c->name, .role = c->second };
     pb_auth_user_grant_role_request_encode(&m, &c->request);
-    return auth_call_change(c, "/etcdserverpb.Auth/UserGrantRole", "the user has the role");
+    return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserGrantRole", "the user has the role");
 }
 
 static int user_revoke(const struct options *o, struct arena *arena)
@@ -181,8 +182,8 @@ static int user_revoke(const struct options *o, struct arena *arena)
     struct auth_call *c = auth_call_begin(o, arena);
     struct pb_auth_user_revoke_role_request m = { .name = c->name, .role = c->second };
     pb_auth_user_revoke_role_request_encode(&m, &c->request);
-    return auth_call_change(c, "/etcdserverpb.Auth/UserRevokeRole",
-                            "the user has the role no more");
+    return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserRevokeRole",
+                                    "the user has the role no more");
 }
 
 /* ---- changing the caller's own password ---- */
@@ -226,7 +227,7 @@ static int run_passwd(const struct options *o, struct arena *arena)
 {
     struct buf fresh, path, body;
     if (!o->user)
-        return cli_complain(EXIT_USAGE, "passwd: the user is missing; give --user NAME");
+        return cli_error(EXIT_USAGE, "passwd: the user is missing; give --user NAME");
     buf_open(&fresh, &cli_heap);
     buf_open(&path, &cli_heap);
     buf_open(&body, &cli_heap);

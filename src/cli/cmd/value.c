@@ -48,13 +48,13 @@ static int write_operation(const struct options *o, const struct verb *v, struct
     if (v->takes == TEXTS)
         write_texts(&w, o, 2);
     else if (v->takes == JSON && jdoc_read(first, arena, &value, &fault) != ERR_OK)
-        return cli_complain(EXIT_USAGE, "the value is not JSON: %s", fault.why);
+        return cli_error(EXIT_USAGE, "the value is not JSON: %s", fault.why);
     else if (v->takes == JSON)
         jsonw_raw(&w, first);
     else if (number_read(first, &n))
         jsonw_number(&w, v->takes == NEGATIVE ? -n : n);
     else
-        return cli_complain(EXIT_USAGE, "N must be a whole number without a sign");
+        return cli_error(EXIT_USAGE, "N must be a whole number without a sign");
     if (v->second)
         jsonw_name(&w, v->second);
     if (v->takes == JSON)
@@ -86,10 +86,10 @@ static int check_policy(const struct options *o, const struct verb *v, struct bu
     }
     json_decref(a);
     if (status == EXIT_DONE && !strstr(v->policies, policy))
-        return cli_complain(EXIT_REFUSED,
-                            "the key has the policy%sbut %s needs one of:%s(share its prefix with "
-                            "confman region share; for a plain key use confman get or put)",
-                            policy, v->name, v->policies);
+        return cli_error(EXIT_REFUSED,
+                         "the key has the policy%sbut %s needs one of:%s(share its prefix with "
+                         "confman region share; for a plain key use confman get or put)",
+                         policy, v->name, v->policies);
     return status;
 }
 

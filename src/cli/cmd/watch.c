@@ -63,13 +63,13 @@ static bool has_reason(const struct pb_watch_response *r, enum err e)
 static int report_cancel(const struct options *o, const struct pb_watch_response *r, int64_t next)
 {
     if (r->compact_revision)
-        return cli_complain(EXIT_REFUSED,
-                            "revision %lld is compacted; the oldest that can be watched is %lld",
-                            (long long)next, (long long)r->compact_revision);
+        return cli_error(EXIT_REFUSED,
+                         "revision %lld is compacted; the oldest that can be watched is %lld",
+                         (long long)next, (long long)r->compact_revision);
     if (!r->created && has_reason(r, ERR_USER_EMPTY))
-        return cli_complain(EXIT_REFUSED, "the watch has ended, because its credential was revoked "
-                                          "or authentication was enabled; log in again");
-    return refusal_report(o, EXIT_REFUSED, r->cancel_reason);
+        return cli_error(EXIT_REFUSED, "the watch has ended, because its credential was revoked "
+                                       "or authentication was enabled; log in again");
+    return cli_print_grpc_error(o, EXIT_REFUSED, r->cancel_reason);
 }
 
 /* Prints what one connection brings; *next is the revision to go on from. */

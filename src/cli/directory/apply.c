@@ -30,7 +30,7 @@ static struct span value_of(const struct object *x)
 
 static const char *label_of(struct run *r, const struct planned *c)
 {
-    return directory_label(c->kind, c->name, &r->scratch);
+    return directory_object_label(c->kind, c->name, &r->scratch);
 }
 
 /* ---- writing ---- */
@@ -56,34 +56,35 @@ static enum outcome_of_write write_object(struct run *r, struct planned *c, bool
     int64_t version = undo ? c->written_version : c->before ? c->before->version : 0;
     const struct jdoc *answer;
     struct object now = { .value = from };
-    if (!c->kind->versioned && directory_read_one(r, c->kind, c->name, &now) != EXIT_DONE)
+    if (!c->kind->versioned && directory_fetch_object(r, c->kind, c->name, &now) != EXIT_DONE)
         return undo ? WRITE_UNKNOWN : WRITE_REFUSED;
     if (!span_equal(now.value, from)) {
-        cli_complain(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
+        cli_error(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
     }
     /* To undo adding a Vault policy, delete its key directly. Vault's delete route keeps a deleted
      * policy's restrictions in force, and these would replace the restrictions of an earlier
      * deleted policy with the same name. */
     if (undo && c->kind == KIND(POLICY) && !to.len) {
-        int deleted = directory_delete_stored(r, c->kind, c->name);
+        int deleted = directory_delete_raw_key(r, c->kind, c->name);
         c->written = deleted != EXIT_DONE;
         return outcome_of(r, deleted);
     }
-    const char *path = directory_path(c->kind, c->name, &r->scratch);
+    const char *path = directory_object_url_path(c->kind, c->name, &r->scratch);
     if (c->kind->versioned)
         path = arena_format(&r->scratch, "%s?version=%lld", path, (long long)version);
-    int status = directory_request(r, to.len ? "PUT" : "DELETE", path,
-                                   directory_body(c->kind, to, &r->scratch), &answer);
+    int status =
+        directory_send_request(r, to.len ? "PUT" : "DELETE", path,
+                               directory_build_put_body(c->kind, to, &r->scratch), &answer);
     enum outcome_of_write outcome = outcome_of(r, status);
     if (status == EXIT_DONE) {
         c->written = !undo;
-        c->written_version = to.len ? jdoc_get_count(answer, "version", 0) : 0;
+        c->written_version = to.len ? jdoc_get_uint(answer, "version", 0) : 0;
     } else if (r->http_status == 412) {
-        cli_complain(status, "%s was changed by someone else", label_of(r, c));
+        cli_error(status, "%s was changed by someone else", label_of(r, c));
     } else if (status == EXIT_REFUSED) {
-        cli_complain(status, "%s is refused:", label_of(r, c));
-        (void)directory_print_refusal(r, status);
+        cli_error(status, "%s is refused:", label_of(r, c));
+        (void)directory_print_server_error(r, status);
     }
     return outcome;
 }
@@ -97,7 +98,7 @@ static void note_written(struct step step, const struct jdoc *item, struct arena
         struct planned *c = step.changes[i];
         if (span_equal(c->name, name) && span_is(jdoc_get_text(item, "kind"), c->kind->txn_kind)) {
             c->written = true;
-            c->written_version = c->after ? jdoc_get_count(item, "version", 0) : 0;
+            c->written_version = c->after ? jdoc_get_uint(item, "version", 0) : 0;
         }
     }
 }
@@ -111,8 +112,8 @@ static void report_conflicts(struct run *r, struct step step, const struct jdoc 
         for (size_t i = 0; i < step.n; i++)
             if (span_is(jdoc_get_text(&errors->items[k], "pointer"),
                         arena_format(&r->scratch, "/changes/%zu", i)))
-                cli_complain(EXIT_REFUSED, "%s was changed by someone else",
-                             label_of(r, step.changes[i]));
+                cli_error(EXIT_REFUSED, "%s was changed by someone else",
+                          label_of(r, step.changes[i]));
 }
 
 /* True if the undo has already printed this kind of error. Each kind is printed once, and the final
@@ -131,10 +132,11 @@ static enum outcome_of_write write_transaction(struct run *r, struct step step, 
     const struct jdoc *answer;
     /* Deleting what this apply has created needs no confirmation by the user. */
     const char *path = undo ? "/v1/txn?confirm=true" : "/v1/txn";
-    if (undo && step.n == 1 && directory_declares_existing_parent(r, step.changes[0]))
+    if (undo && step.n == 1 && directory_new_env_has_children(r, step.changes[0]))
         path = "/v1/txn?confirm=true&force=true";
-    path = directory_change_path(r, path);
-    int status = directory_request(r, "POST", path, directory_txn_body(r, step, undo), &answer);
+    path = directory_add_write_query_params(r, path);
+    int status =
+        directory_send_request(r, "POST", path, directory_build_txn_body(r, step, undo), &answer);
     enum outcome_of_write outcome = outcome_of(r, status);
     const struct jdoc *items = jdoc_get_typed(answer, "items", JDOC_ARRAY);
     for (size_t i = 0; status == EXIT_DONE && undo && i < step.n; i++)
@@ -142,16 +144,16 @@ static enum outcome_of_write write_transaction(struct run *r, struct step step, 
     for (uint32_t i = 0; status == EXIT_DONE && !undo && items && i < items->n; i++)
         note_written(step, &items->items[i], &r->scratch);
     /* Print no error, because the caller retries the step in two halves. */
-    if (undo ? step.n > 1 : directory_must_split(r, step))
+    if (undo ? step.n > 1 : directory_step_may_be_too_large(r, step))
         return outcome;
     if (undo && status == EXIT_REFUSED && repeats_refusal(r))
         return outcome;
     if (r->http_status == 412)
         report_conflicts(r, step, answer);
     else
-        (void)directory_print_refusal(r, status);
+        (void)directory_print_server_error(r, status);
     if (!undo)
-        directory_explain_quota(r, step);
+        directory_explain_quota_error(r, step);
     return outcome;
 }
 
@@ -167,10 +169,10 @@ static enum outcome_of_write write_step(struct run *r, struct step step, bool un
 static bool read_again(struct run *r, const struct planned *c, struct object *now)
 {
     for (int i = 0; i < ATTEMPTS_MAX; i++) {
-        if (directory_read_one(r, c->kind, c->name, now) == EXIT_DONE &&
-            directory_print_refusal(r, directory_load_version(r, now)) == EXIT_DONE)
+        if (directory_fetch_object(r, c->kind, c->name, now) == EXIT_DONE &&
+            directory_print_server_error(r, directory_fetch_object_version(r, now)) == EXIT_DONE)
             return true;
-        directory_pause();
+        directory_sleep_before_retry();
     }
     return false;
 }
@@ -235,7 +237,7 @@ static bool undo_step(struct run *r, struct step step)
     /* Undo each half separately. That isolates a refused change in a few requests. It also helps if
      * the undo is just too large, since a deletion makes the server read more keys than the
      * creation did. */
-    size_t cut = directory_find_cut(step), half = cut ? cut : step.n / 2;
+    size_t cut = directory_find_step_split_point(step), half = cut ? cut : step.n / 2;
     return undo_step(r, (struct step){ step.changes + half, step.n - half }) &&
            undo_step(r, (struct step){ step.changes, half });
 }
@@ -259,12 +261,12 @@ static void undo_all(struct run *r)
 {
     const struct step all = { r->changes.items, r->changes.n };
     size_t left = count_written(all);
-    bool hushed = cli_hush(false);
+    bool hushed = cli_mute_errors(false);
     while (undo_steps(r) && count_written(all) < left) {
         left = count_written(all);
-        cli_hush(true);
+        cli_mute_errors(true);
     }
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
 }
 
 static int undo(struct run *r, size_t failed, enum outcome_of_write outcome)
@@ -272,29 +274,29 @@ static int undo(struct run *r, size_t failed, enum outcome_of_write outcome)
     const struct step all = { r->changes.items, r->changes.n };
     bool certain = outcome != WRITE_UNKNOWN || recover_step(r, r->steps.items[failed]);
     size_t written = count_written(all);
-    cli_complain(EXIT_REFUSED, "%s step %zu of %zu%s",
-                 outcome == WRITE_DONE ? "interrupted before" : "failed in", failed + 1, r->steps.n,
-                 written ? "; undoing what was applied" : "");
+    cli_error(EXIT_REFUSED, "%s step %zu of %zu%s",
+              outcome == WRITE_DONE ? "interrupted before" : "failed in", failed + 1, r->steps.n,
+              written ? "; undoing what was applied" : "");
     undo_all(r);
     size_t left = count_written(all);
     for (size_t i = 0, shown = 0; i < all.n && shown < DIRECTORY_ERRORS_MAX; i++) {
         if (all.changes[i]->written)
-            cli_complain(EXIT_REFUSED, "not undone: %s", label_of(r, all.changes[i]));
+            cli_error(EXIT_REFUSED, "not undone: %s", label_of(r, all.changes[i]));
         shown += all.changes[i]->written;
     }
     if (!certain)
-        cli_complain(EXIT_REFUSED, "step %zu got no definite response, and may have been applied",
-                     failed + 1);
+        cli_error(EXIT_REFUSED, "step %zu got no definite response, and may have been applied",
+                  failed + 1);
     if (!written && !certain)
-        return cli_complain(EXIT_PARTLY_APPLIED, "the directory may be partly applied; confman "
-                                                 "plan shows the present state");
+        return cli_error(EXIT_PARTLY_APPLIED, "the directory may be partly applied; confman "
+                                              "plan shows the present state");
     if (left || !certain)
-        return cli_complain(EXIT_PARTLY_APPLIED,
-                            "the directory may be partly applied: %zu of %zu changes were undone; "
-                            "confman plan shows the present state",
-                            written - left, written);
-    return written ? cli_complain(EXIT_REFUSED, "all %zu applied changes were undone", written)
-                   : cli_complain(EXIT_REFUSED, "nothing was changed");
+        return cli_error(EXIT_PARTLY_APPLIED,
+                         "the directory may be partly applied: %zu of %zu changes were undone; "
+                         "confman plan shows the present state",
+                         written - left, written);
+    return written ? cli_error(EXIT_REFUSED, "all %zu applied changes were undone", written)
+                   : cli_error(EXIT_REFUSED, "nothing was changed");
 }
 
 static size_t report_differences(struct run *r, const struct objects *stored)
@@ -304,11 +306,11 @@ static size_t report_differences(struct run *r, const struct objects *stored)
         bool in_file = i < r->desired.n;
         const struct object *x = in_file ? &r->desired.items[i] : &stored->items[i - r->desired.n];
         const struct object *other = objects_find(in_file ? stored : &r->desired, x->kind, x->name);
-        bool differs =
-            in_file ? directory_differs(r, other, x) : !other && directory_differs(r, x, NULL);
+        bool differs = in_file ? directory_objects_differ(r, other, x)
+                               : !other && directory_objects_differ(r, x, NULL);
         if (differs && ++n <= DIRECTORY_ERRORS_MAX)
-            cli_complain(EXIT_DRIFT, "%s was changed by someone else",
-                         directory_label(x->kind, x->name, &r->scratch));
+            cli_error(EXIT_DRIFT, "%s was changed by someone else",
+                      directory_object_label(x->kind, x->name, &r->scratch));
     }
     return n;
 }
@@ -321,20 +323,20 @@ static int compare_again(struct run *r)
     /* Keep the old list, because r->changes points into it. */
     const struct objects first = r->current;
     r->current = (struct objects){ 0 };
-    bool hushed = cli_hush(true);
-    int status = directory_read_cluster(r);
-    cli_hush(hushed);
+    bool hushed = cli_mute_errors(true);
+    int status = directory_fetch_current_state(r);
+    cli_mute_errors(hushed);
     size_t n = status == EXIT_DONE ? report_differences(r, &r->current) : 0;
     VEC_CLOSE(&r->current, &cli_heap);
     r->current = first;
     /* Only warn, because the apply may have removed the caller's own read permission. */
     if (status != EXIT_DONE)
-        cli_complain(EXIT_DONE, "warning: all changes were written, but the cluster could not be "
-                                "read again; check it with confman plan");
-    return n ? cli_complain(EXIT_DRIFT,
-                            "all changes were written, but the cluster differs from the directory "
-                            "again (objects: %zu); see confman plan",
-                            n)
+        cli_error(EXIT_DONE, "warning: all changes were written, but the cluster could not be "
+                             "read again; check it with confman plan");
+    return n ? cli_error(EXIT_DRIFT,
+                         "all changes were written, but the cluster differs from the directory "
+                         "again (objects: %zu); see confman plan",
+                         n)
              : EXIT_DONE;
 }
 
@@ -349,7 +351,7 @@ static int write_all(struct run *r)
         enum outcome_of_write outcome = write_step(r, r->steps.items[i], false);
         if (outcome == WRITE_DONE)
             i++;
-        else if (directory_must_split(r, r->steps.items[i]))
+        else if (directory_step_may_be_too_large(r, r->steps.items[i]))
             directory_split_step(r, i); /* Earlier steps have made this one too large. */
         else
             return undo(r, i, outcome);
@@ -367,9 +369,9 @@ static const char *proposal_kind(const struct options *o)
 
 static int check_proposal(struct run *r)
 {
-    const char *obstacle = directory_find_obstacle(r, option_flag(&r->options, "rollout"));
+    const char *obstacle = directory_find_draft_blocker(r, option_flag(&r->options, "rollout"));
     return obstacle
-               ? cli_complain(EXIT_REFUSED, "%s; split the change into separate applies", obstacle)
+               ? cli_error(EXIT_REFUSED, "%s; split the change into separate applies", obstacle)
                : EXIT_DONE;
 }
 
@@ -380,8 +382,8 @@ static int check_rollouts(struct run *r)
 {
     for (size_t i = 0; i < r->rolling.n; i++)
         if (r->rolling.items[i].unplanned)
-            return cli_complain(EXIT_REFUSED, "rollout %s",
-                                directory_describe_rolling(&r->rolling.items[i], &r->scratch));
+            return cli_error(EXIT_REFUSED, "rollout %s",
+                             directory_describe_active_rollout(&r->rolling.items[i], &r->scratch));
     return EXIT_DONE;
 }
 
@@ -391,15 +393,16 @@ static int propose(struct run *r, const char *proposal, int64_t *id)
     const char *path =
         arena_format(&r->scratch, "/v1/%ss%s", proposal, r->options.dry_run ? "?dry_run=true" : "");
     struct step step = r->steps.items[0];
-    struct span body = option_flag(&r->options, "draft") ? directory_draft_body(r, step)
-                                                         : directory_txn_body(r, step, false);
-    int status = directory_request(r, "POST", directory_change_path(r, path), body, &answer);
-    *id = r->options.dry_run ? 0 : jdoc_get_count(answer, "id", 0);
-    (void)directory_print_refusal(r, status);
-    return r->uncertain ? cli_complain(EXIT_PARTLY_APPLIED,
-                                       "there was no definite response, so the %s may exist; see "
-                                       "confman %s list before you apply again",
-                                       proposal, proposal)
+    struct span body = option_flag(&r->options, "draft") ? directory_build_draft_body(r, step)
+                                                         : directory_build_txn_body(r, step, false);
+    int status =
+        directory_send_request(r, "POST", directory_add_write_query_params(r, path), body, &answer);
+    *id = r->options.dry_run ? 0 : jdoc_get_uint(answer, "id", 0);
+    (void)directory_print_server_error(r, status);
+    return r->uncertain ? cli_error(EXIT_PARTLY_APPLIED,
+                                    "there was no definite response, so the %s may exist; see "
+                                    "confman %s list before you apply again",
+                                    proposal, proposal)
                         : status;
 }
 
@@ -414,10 +417,10 @@ static const char *find_plan_mismatch(struct run *r, const struct jdoc *saved)
         return jdoc_get(saved, "cluster_id") ? "was made for another cluster"
                                              : "does not name its cluster";
     if (!span_equal(jdoc_get_text(saved, "directory_digest"),
-                    directory_digest(&r->desired, r->arena)))
+                    directory_hash_objects(&r->desired, r->arena)))
         return "is out of date: the directory has changed since";
     if (!span_equal(jdoc_get_text(saved, "cluster_digest"),
-                    directory_digest(&r->current, r->arena)))
+                    directory_hash_objects(&r->current, r->arena)))
         return "is out of date: the cluster has changed since, or the directory owns other objects";
     if (changes->n != r->changes.n)
         return "is out of date: the directory owns other objects";
@@ -450,7 +453,7 @@ static int read_saved_plan(struct run *r, const char *file)
     struct buf text;
     buf_open(&text, &cli_heap);
     int status = door_file(file, &text);
-    r->saved_plan = directory_parse(arena_take(r->arena, &text), r->arena);
+    r->saved_plan = directory_parse_json(arena_take(r->arena, &text), r->arena);
     return status;
 }
 
@@ -459,7 +462,7 @@ static int check_saved_plan(struct run *r,
 {
     const char *file = option_text(&r->options, "plan");
     const char *why = file ? find_mismatch(r, r->saved_plan) : NULL;
-    return why ? cli_complain(EXIT_REFUSED, "%s %s; run confman plan again", file, why) : EXIT_DONE;
+    return why ? cli_error(EXIT_REFUSED, "%s %s; run confman plan again", file, why) : EXIT_DONE;
 }
 
 static void print_result(struct run *r, const char *proposal, int64_t id)
@@ -473,7 +476,7 @@ static void print_result(struct run *r, const char *proposal, int64_t id)
         jsonw_put_bool(&w, "applied", applied);
         if (id)
             jsonw_put_number(&w, proposal, id);
-        directory_write_json(r, true, &w);
+        directory_write_plan_json(r, true, &w);
         jsonw_object_end(&w);
         print_json(&b);
     } else if (r->options.dry_run) {
@@ -493,7 +496,7 @@ static int apply(struct run *r)
     int64_t id = 0;
     int status = option_text(o, "plan") ? read_saved_plan(r, option_text(o, "plan")) : EXIT_DONE;
     if (status == EXIT_DONE)
-        status = directory_prepare(r);
+        status = directory_build_plan(r);
     if (status == EXIT_DONE)
         status = check_saved_plan(r, find_plan_mismatch);
     if (status == EXIT_DONE)
@@ -502,15 +505,15 @@ static int apply(struct run *r)
         status = check_proposal(r);
     r->keeps_steps = proposal || jdoc_get_bool(r->saved_plan, "atomic");
     if (status == EXIT_DONE)
-        status = directory_print_refusal(r, directory_check_steps(r, proposal != NULL));
+        status = directory_print_server_error(r, directory_dry_run_steps(r, proposal != NULL));
     if (status == EXIT_DONE)
         status = check_saved_plan(r, find_new_reach);
     if (status != EXIT_DONE)
         return status;
     if (!o->json)
-        directory_print_text(r, true);
+        directory_print_plan_text(r, true);
     if (fflush(stdout) != 0 || ferror(stdout))
-        return cli_complain(EXIT_REFUSED, "standard output cannot be written; nothing was changed");
+        return cli_error(EXIT_REFUSED, "standard output cannot be written; nothing was changed");
     /* A rollout is sent even with --dry-run, because its route has a dry run of its own. */
     if (r->changes.n && (!o->dry_run || option_flag(o, "rollout")))
         status = proposal ? propose(r, proposal, &id) : write_all(r);
@@ -523,18 +526,16 @@ static void advise(struct run *r)
 {
     bool rollout = span_is(r->error_code, "guard_rollout");
     if (span_is(r->error_code, "rollout_reaches_nobody"))
-        cli_complain(EXIT_REFUSED,
-                     "apply it without --rollout; if a guard requires one, add --now");
+        cli_error(EXIT_REFUSED, "apply it without --rollout; if a guard requires one, add --now");
     if (!rollout && !span_is(r->error_code, "guard_approvals"))
         return;
-    const char *obstacle = directory_explain_obstacle(r, rollout);
+    const char *obstacle = directory_explain_draft_blocker(r, rollout);
     if (obstacle)
-        cli_complain(EXIT_REFUSED, "this needs a %s, but %s", rollout ? "rollout" : "draft",
-                     obstacle);
+        cli_error(EXIT_REFUSED, "this needs a %s, but %s", rollout ? "rollout" : "draft", obstacle);
     else if (!rollout && option_flag(&r->options, "rollout"))
-        cli_complain(EXIT_REFUSED, "for a directory, replace --rollout with --draft");
+        cli_error(EXIT_REFUSED, "for a directory, replace --rollout with --draft");
     else
-        cli_complain(EXIT_REFUSED, "for a directory, add --%s", rollout ? "rollout" : "draft");
+        cli_error(EXIT_REFUSED, "for a directory, add --%s", rollout ? "rollout" : "draft");
 }
 
 int directory_apply(const struct options *o, struct arena *arena)

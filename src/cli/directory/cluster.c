@@ -29,13 +29,13 @@ void directory_disconnect(struct run *r)
     r->client = NULL;
 }
 
-void directory_pause(void)
+void directory_sleep_before_retry(void)
 {
     nanosleep(&(struct timespec){ .tv_nsec = PAUSE_MS * 1000000L }, NULL);
 }
 
-int directory_request(struct run *r, const char *method, const char *path, struct span body,
-                      const struct jdoc **out)
+int directory_send_request(struct run *r, const char *method, const char *path, struct span body,
+                           const struct jdoc **out)
 {
     struct span answer = SPAN_NONE;
     int status = EXIT_UNREACHABLE;
@@ -48,10 +48,10 @@ int directory_request(struct run *r, const char *method, const char *path, struc
         if (r->http_status != 429 || i == RATE_RETRIES || !answer.len ||
             !memmem(answer.data, answer.len, "rate_limited", strlen("rate_limited")))
             break;
-        directory_pause();
+        directory_sleep_before_retry();
     }
     arena_reset(&r->scratch);
-    *out = directory_parse(arena_copy(&r->scratch, answer), &r->scratch);
+    *out = directory_parse_json(arena_copy(&r->scratch, answer), &r->scratch);
     r->error_code =
         status == EXIT_DONE ? SPAN_NONE : arena_copy(r->arena, jdoc_get_text(*out, "code"));
     if (status == EXIT_DONE && !*out && r->http_status != 204)
@@ -62,7 +62,7 @@ int directory_request(struct run *r, const char *method, const char *path, struc
     return status;
 }
 
-int directory_print_refusal(struct run *r, int status)
+int directory_print_server_error(struct run *r, int status)
 {
     if (status == EXIT_REFUSED && r->client && r->http_status >= 300)
         (void)client_report_refusal(r->client);
@@ -74,7 +74,7 @@ int directory_print_refusal(struct run *r, int status)
 static int get(struct run *r, struct buf *path, const struct jdoc **out)
 {
     path_query(path, "consistency", r->options.consistency ? NULL : "linearizable");
-    return directory_request(r, "GET", arena_take_text(&r->scratch, path), SPAN_NONE, out);
+    return directory_send_request(r, "GET", arena_take_text(&r->scratch, path), SPAN_NONE, out);
 }
 
 static int get_path(struct run *r, const char *text, const struct jdoc **out)
@@ -90,9 +90,9 @@ static int complete_list(const struct jdoc *answer, const char *field, const str
 {
     *list = jdoc_get_typed(answer, field, JDOC_ARRAY);
     if (jdoc_get_bool(answer, "filtered"))
-        return cli_complain(EXIT_REFUSED, "you are permitted to read only part of the list");
+        return cli_error(EXIT_REFUSED, "you are permitted to read only part of the list");
     if (!*list || jdoc_get_bool(answer, "more"))
-        return cli_complain(EXIT_REFUSED, "the server has returned an incomplete list");
+        return cli_error(EXIT_REFUSED, "the server has returned an incomplete list");
     return EXIT_DONE;
 }
 
@@ -117,7 +117,8 @@ static void add_stored(struct run *r, const struct kind *kind, const struct pb_k
                        struct objects *out)
 {
     const struct jdoc text = { .type = JDOC_STRING, .text = kv->value };
-    const struct jdoc *value = kind->body_field ? NULL : directory_parse(kv->value, &r->scratch);
+    const struct jdoc *value =
+        kind->body_field ? NULL : directory_parse_json(kv->value, &r->scratch);
     add(r, out,
         (struct object){ .kind = kind,
                          .name = span_from(kv->key, strlen(kind->stored)),
@@ -135,7 +136,7 @@ static int call_grpc(struct run *r, const char *method, struct buf *request, str
         status = client_call(r->client, method, request, response);
         if (!client_expect(r->client, ERR_OK))
             break;
-        directory_pause();
+        directory_sleep_before_retry();
     }
     buf_close(request);
     arena_reset(&r->scratch);
@@ -152,13 +153,13 @@ static int call_range(struct run *r, const struct pb_range_request *m,
     int status = call_grpc(r, "/etcdserverpb.KV/Range", &request, &response);
     if (status == EXIT_DONE && (pb_range_response_decode(response, &r->scratch, out) != ERR_OK ||
                                 !out->header || (out->more && !out->n_kvs)))
-        status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded");
+        status = cli_error(EXIT_UNREACHABLE, "the server's response cannot be decoded");
     if (status == EXIT_UNREACHABLE)
         directory_disconnect(r);
     return status;
 }
 
-int directory_read_stored(struct run *r, struct selection s, struct objects *out)
+int directory_fetch_stored_objects(struct run *r, struct selection s, struct objects *out)
 {
     struct span root = span_text(s.kind->stored);
     struct pb_range_request m = { .key = ARENA_JOIN(r->arena, root, s.name),
@@ -180,7 +181,7 @@ int directory_read_stored(struct run *r, struct selection s, struct objects *out
     }
 }
 
-int directory_delete_stored(struct run *r, const struct kind *kind, struct span name)
+int directory_delete_raw_key(struct run *r, const struct kind *kind, struct span name)
 {
     const struct pb_delete_range_request m = {
         .key = ARENA_JOIN(&r->scratch, span_text(kind->stored), name),
@@ -202,14 +203,14 @@ static int add_config(struct run *r, struct span environment, const struct jdoc 
 {
     const struct jdoc *value = jdoc_get(item, "value");
     if (!value)
-        return cli_complain(EXIT_UNREACHABLE, "the server has returned a config without a value");
+        return cli_error(EXIT_UNREACHABLE, "the server has returned a config without a value");
     add(r, out,
         (struct object){
             .kind = KIND(CONFIG),
             .name = ARENA_JOIN(&r->scratch, environment, SPAN("/"), jdoc_get_text(item, "key")),
-            .value = directory_wrap_config(value, jdoc_get_text(item, "type"), &r->scratch),
-            .version = jdoc_get_count(item, "version", 0),
-            .revision = jdoc_get_count(item, "revision", 0) });
+            .value = directory_normalize_config(value, jdoc_get_text(item, "type"), &r->scratch),
+            .version = jdoc_get_uint(item, "version", 0),
+            .revision = jdoc_get_uint(item, "revision", 0) });
     return EXIT_DONE;
 }
 
@@ -241,7 +242,7 @@ static int list_configs(struct run *r, struct span environment, struct span pref
             continue;
         }
         status = status == EXIT_DONE ? complete_list(page, "items", &items)
-                                     : directory_print_refusal(r, status);
+                                     : directory_print_server_error(r, status);
         for (uint32_t i = 0; status == EXIT_DONE && items && i < items->n; i++)
             status = add_config(r, environment, &items->items[i], out);
         if (status != EXIT_DONE || !jdoc_get_text(page, "next_page_token").len)
@@ -254,7 +255,7 @@ static int list_configs(struct run *r, struct span environment, struct span pref
 static int list_environments(struct run *r, struct objects *out)
 {
     const struct jdoc *answer, *items = NULL;
-    int status = directory_print_refusal(r, get_path(r, "/v1/environments", &answer));
+    int status = directory_print_server_error(r, get_path(r, "/v1/environments", &answer));
     if (status == EXIT_DONE)
         status = complete_list(answer, "items", &items);
     for (uint32_t i = 0; status == EXIT_DONE && items && i < items->n; i++) {
@@ -269,9 +270,9 @@ static int list_environments(struct run *r, struct objects *out)
     return status;
 }
 
-int directory_read_configs(struct run *r, struct selection s, struct objects *out)
+int directory_fetch_configs(struct run *r, struct selection s, struct objects *out)
 {
-    struct span environment, key = directory_split_name(s.kind, s.name, &environment);
+    struct span environment, key = directory_split_env_and_name(s.kind, s.name, &environment);
     struct objects all = { 0 };
     const struct jdoc *item;
     struct buf path;
@@ -282,7 +283,7 @@ int directory_read_configs(struct run *r, struct selection s, struct objects *ou
         if (span_is(r->error_code, "config_not_found"))
             return EXIT_DONE;
         return status == EXIT_DONE ? add_config(r, environment, item, out)
-                                   : directory_print_refusal(r, status);
+                                   : directory_print_server_error(r, status);
     }
     if (s.name.len)
         return list_configs(r, environment, key, out);
@@ -293,11 +294,11 @@ int directory_read_configs(struct run *r, struct selection s, struct objects *ou
     return status;
 }
 
-void directory_read_environments(struct run *r)
+void directory_fetch_environments(struct run *r)
 {
-    bool hushed = cli_hush(true);
+    bool hushed = cli_mute_errors(true);
     r->knows_environments = list_environments(r, &r->environments) == EXIT_DONE;
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     objects_sort(&r->environments);
 }
 
@@ -313,7 +314,7 @@ static int add_role(struct run *r, const struct jdoc *role, struct objects *out)
     if (span_is(x.name, "root")) /* The role root has no settings to manage. */
         return EXIT_DONE;
     arena_open(&arena, &cli_heap);
-    const struct jdoc *value = directory_parse(
+    const struct jdoc *value = directory_parse_json(
         ARENA_JOIN(&arena, SPAN("{\"permissions\":"),
                    permissions ? jdoc_serialize(permissions, &arena) : SPAN_NONE, SPAN("}")),
         &arena);
@@ -322,22 +323,23 @@ static int add_role(struct run *r, const struct jdoc *role, struct objects *out)
     if (x.value.len)
         add(r, out, x);
     else
-        status = cli_complain(EXIT_REFUSED, "%s has no form as a file: %s",
-                              directory_label(x.kind, x.name, &arena),
-                              defect.message ? defect.message : "it has no permissions field");
+        status = cli_error(EXIT_REFUSED, "%s has no form as a file: %s",
+                           directory_object_label(x.kind, x.name, &arena),
+                           defect.message ? defect.message : "it has no permissions field");
     arena_close(&arena);
     return status;
 }
 
-int directory_read_roles(struct run *r, struct selection s, struct objects *out)
+int directory_fetch_roles(struct run *r, struct selection s, struct objects *out)
 {
-    const char *path = s.is_prefix ? "/v1/roles" : directory_path(s.kind, s.name, &r->scratch);
+    const char *path =
+        s.is_prefix ? "/v1/roles" : directory_object_url_path(s.kind, s.name, &r->scratch);
     const struct jdoc *answer, *roles = NULL;
-    int status = directory_request(r, "GET", path, SPAN_NONE, &answer);
+    int status = directory_send_request(r, "GET", path, SPAN_NONE, &answer);
     if (!s.is_prefix && span_is(r->error_code, "role_not_found"))
         return EXIT_DONE;
     if (status != EXIT_DONE)
-        return directory_print_refusal(r, status);
+        return directory_print_server_error(r, status);
     status = s.is_prefix ? complete_list(answer, "roles", &roles) : add_role(r, answer, out);
     for (uint32_t i = 0; status == EXIT_DONE && roles && i < roles->n; i++)
         if (selects(s, jdoc_get_text(&roles->items[i], "name")))
@@ -345,22 +347,22 @@ int directory_read_roles(struct run *r, struct selection s, struct objects *out)
     return status;
 }
 
-int directory_read_quotas(struct run *r, struct selection s, struct objects *out)
+int directory_fetch_quotas(struct run *r, struct selection s, struct objects *out)
 {
     const struct jdoc *answer, *quotas = NULL;
-    int status = directory_print_refusal(r, get_path(r, "/v1/quotas", &answer));
+    int status = directory_print_server_error(r, get_path(r, "/v1/quotas", &answer));
     if (status == EXIT_DONE)
         status = complete_list(answer, "quotas", &quotas);
     for (uint32_t i = 0; status == EXIT_DONE && quotas && i < quotas->n; i++) {
         const struct jdoc *quota = &quotas->items[i];
         const struct jdoc *name = jdoc_get(quota, s.kind == KIND(USER_QUOTA) ? "user" : "prefix");
         if (name && name->type != JDOC_STRING && s.is_prefix)
-            status = cli_complain(EXIT_REFUSED, "the name of a quota is not UTF-8");
+            status = cli_error(EXIT_REFUSED, "the name of a quota is not UTF-8");
         else if (name && name->type == JDOC_STRING && selects(s, name->text))
             add(r, out,
                 (struct object){ .kind = s.kind,
                                  .name = name->text,
-                                 .value = directory_quota_limits(quota, &r->scratch) });
+                                 .value = directory_encode_quota_limits(quota, &r->scratch) });
     }
     return status;
 }
@@ -379,22 +381,23 @@ static void add_rolling(struct run *r, const struct jdoc *rollout)
                                                                                : KIND(CONFIG),
                              .name = ARENA_JOIN(r->arena, jdoc_get_text(c, "environment"),
                                                 SPAN("/"), jdoc_get_text(c, "key")),
-                             .rollout = jdoc_get_count(rollout, "id", 0) };
-        if (directory_owns(r, x.kind, x.name) || objects_find(&r->desired, x.kind, x.name))
+                             .rollout = jdoc_get_uint(rollout, "id", 0) };
+        if (directory_manages_object(r, x.kind, x.name) ||
+            objects_find(&r->desired, x.kind, x.name))
             VEC_PUSH(&r->rolling, &cli_heap, x);
     }
 }
 
-int directory_read_rollouts(struct run *r)
+int directory_fetch_rollouts(struct run *r)
 {
     for (const char *path = "/v1/rollouts?state=active";;) {
         const struct jdoc *page, *items = NULL;
-        int status = directory_request(r, "GET", path, SPAN_NONE, &page);
+        int status = directory_send_request(r, "GET", path, SPAN_NONE, &page);
         status = status == EXIT_DONE ? complete_list(page, "items", &items)
-                                     : directory_print_refusal(r, status);
+                                     : directory_print_server_error(r, status);
         for (uint32_t i = 0; status == EXIT_DONE && items && i < items->n; i++)
             add_rolling(r, &items->items[i]);
-        int64_t before = jdoc_get_count(page, "next_before", 0);
+        int64_t before = jdoc_get_uint(page, "next_before", 0);
         if (status != EXIT_DONE || !before)
             return status;
         path = arena_format(r->arena, "/v1/rollouts?state=active&before=%lld", (long long)before);
@@ -403,7 +406,7 @@ int directory_read_rollouts(struct run *r)
 
 /* ---- the cluster's identity ---- */
 
-int directory_read_cluster_id(struct run *r)
+int directory_fetch_cluster_id(struct run *r)
 {
     struct pb_member_list_response members = { 0 };
     struct span response = SPAN_NONE;
@@ -414,7 +417,7 @@ int directory_read_cluster_id(struct run *r)
         return status;
     if (pb_member_list_response_decode(response, &r->scratch, &members) != ERR_OK ||
         !members.header)
-        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded");
+        return cli_error(EXIT_UNREACHABLE, "the server's response cannot be decoded");
     r->cluster_id =
         arena_format_span(r->arena, "%llx", (unsigned long long)members.header->cluster_id);
     return EXIT_DONE;
@@ -430,15 +433,15 @@ static int read_selected(struct run *r, const struct object *x, bool is_prefix)
     if (status == EXIT_REFUSED && x->file)
         x->kind->check(x, &r->scratch, &defect);
     if (defect.message) {
-        directory_report(r, x, defect);
+        directory_report_error(r, x, defect);
         return EXIT_USAGE;
     }
     if (status == EXIT_REFUSED)
-        cli_complain(status, "the %s \"%.*s%s\" cannot be read; get the permission, or %s",
-                     x->kind->section, SPAN_ARG(x->name), is_prefix ? "*" : "",
-                     strcmp(r->options.of->name, "export")
-                         ? "remove them from the directory and its manifest"
-                         : "export less with PREFIX, --environment or --kinds");
+        cli_error(status, "the %s \"%.*s%s\" cannot be read; get the permission, or %s",
+                  x->kind->section, SPAN_ARG(x->name), is_prefix ? "*" : "",
+                  strcmp(r->options.of->name, "export")
+                      ? "remove them from the directory and its manifest"
+                      : "export less with PREFIX, --environment or --kinds");
     return status;
 }
 
@@ -452,17 +455,17 @@ static int check_encoding(struct run *r, size_t i)
     int status = EXIT_DONE;
     bool valid = utf8_valid(x->name);
     if (valid && x->name.len && memmem(x->name.data, x->name.len, "\xef\xbf\xbd", 3)) {
-        status = directory_read_one(r, x->kind, x->name, &stored);
+        status = directory_fetch_object(r, x->kind, x->name, &stored);
         valid = stored.value.len && !(i && object_compare(x - 1, x) == 0);
     }
     return status == EXIT_DONE && !valid
-               ? cli_complain(EXIT_REFUSED,
-                              "%s has a name that is not UTF-8; rename it, or leave it out",
-                              directory_label(x->kind, x->name, r->arena))
+               ? cli_error(EXIT_REFUSED,
+                           "%s has a name that is not UTF-8; rename it, or leave it out",
+                           directory_object_label(x->kind, x->name, r->arena))
                : status;
 }
 
-int directory_read_cluster(struct run *r)
+int directory_fetch_current_state(struct run *r)
 {
     int status = connect_once(r) ? EXIT_DONE : EXIT_UNREACHABLE;
     for (size_t i = 0; status == EXIT_DONE && i < r->owned_prefixes.n; i++)
@@ -470,7 +473,7 @@ int directory_read_cluster(struct run *r)
     for (size_t i = 0; status == EXIT_DONE && i < r->owned_names.n; i++)
         status = read_selected(r, &r->owned_names.items[i], false);
     for (size_t i = 0; status == EXIT_DONE && i < r->desired.n; i++)
-        if (!directory_owns(r, r->desired.items[i].kind, r->desired.items[i].name))
+        if (!directory_manages_object(r, r->desired.items[i].kind, r->desired.items[i].name))
             status = read_selected(r, &r->desired.items[i], false);
     objects_sort(&r->current);
     for (size_t i = 0; status == EXIT_DONE && i < r->current.n; i++)
@@ -478,7 +481,8 @@ int directory_read_cluster(struct run *r)
     return status;
 }
 
-int directory_read_one(struct run *r, const struct kind *kind, struct span name, struct object *out)
+int directory_fetch_object(struct run *r, const struct kind *kind, struct span name,
+                           struct object *out)
 {
     struct objects found = { 0 };
     int status = kind->read(r, (struct selection){ kind, name, false }, &found);
@@ -487,17 +491,18 @@ int directory_read_one(struct run *r, const struct kind *kind, struct span name,
     return status;
 }
 
-const struct object *directory_read_other(struct run *r, const struct kind *kind, struct span name)
+const struct object *directory_fetch_object_cached(struct run *r, const struct kind *kind,
+                                                   struct span name)
 {
     const struct object *known = objects_find(&r->others, kind, name);
     struct object x;
     if (known || !r->client)
         return known;
     name = arena_copy(r->arena, name);
-    bool hushed = cli_hush(true);
-    if (directory_read_one(r, kind, name, &x) != EXIT_DONE)
+    bool hushed = cli_mute_errors(true);
+    if (directory_fetch_object(r, kind, name, &x) != EXIT_DONE)
         x.revision = -1;
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     objects_add(&r->others, x);
     struct object *at = &r->others.items[r->others.n - 1];
     for (; at > r->others.items && object_compare(at - 1, &x) > 0; at--)
@@ -516,24 +521,24 @@ static int request_version(struct run *r, const struct object *x, int64_t *versi
     struct jsonw w = { &b, false };
     int status;
     if (!x->kind->txn_kind) {
-        status = get_path(r, directory_path(x->kind, x->name, &r->scratch), &answer);
-        *version = jdoc_get_count(answer, "version", 0);
+        status = get_path(r, directory_object_url_path(x->kind, x->name, &r->scratch), &answer);
+        *version = jdoc_get_uint(answer, "version", 0);
         return r->http_status == 404 ? EXIT_DONE : status;
     }
     buf_open(&b, &cli_heap);
     jsonw_array(&w);
     directory_write_txn_item(&w, x->kind, x->name, SPAN_NONE, 0);
     jsonw_array_end(&w);
-    status =
-        directory_request(r, "POST", "/v1/txn?dry_run=draft", arena_take(&r->scratch, &b), &answer);
+    status = directory_send_request(r, "POST", "/v1/txn?dry_run=draft", arena_take(&r->scratch, &b),
+                                    &answer);
     const struct jdoc *errors = jdoc_get_typed(answer, "errors", JDOC_ARRAY);
-    *version = errors && errors->n ? jdoc_get_count(errors->items, "version", 0) : 0;
+    *version = errors && errors->n ? jdoc_get_uint(errors->items, "version", 0) : 0;
     return r->http_status == 412 ? EXIT_DONE : status;
 }
 
 /* Gets the version over REST. etcd's key version cannot be used in preconditions, because it
  * restarts when the key is deleted. */
-int directory_load_version(struct run *r, struct object *x)
+int directory_fetch_object_version(struct run *r, struct object *x)
 {
     struct object now;
     int64_t version;
@@ -541,12 +546,12 @@ int directory_load_version(struct run *r, struct object *x)
         return EXIT_DONE;
     int status = request_version(r, x, &version);
     if (status == EXIT_DONE)
-        status = directory_read_one(r, x->kind, x->name, &now);
+        status = directory_fetch_object(r, x->kind, x->name, &now);
     if (status != EXIT_DONE)
         return status;
     if (!version || now.revision != x->revision)
-        return cli_complain(EXIT_REFUSED, "%s has changed since it was read; try again",
-                            directory_label(x->kind, x->name, &r->scratch));
+        return cli_error(EXIT_REFUSED, "%s has changed since it was read; try again",
+                         directory_object_label(x->kind, x->name, &r->scratch));
     x->version = version;
     return EXIT_DONE;
 }

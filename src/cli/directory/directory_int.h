@@ -27,7 +27,8 @@ struct object {
     const struct kind *kind;
     struct span name;  /* ENVIRONMENT/KEY for a config or flag */
     struct span value; /* JSON in a normal form, so that equal values have equal texts */
-    int64_t version;   /* 0 for an unversioned kind, and until directory_load_version is called */
+    /* 0 for an unversioned kind, and until directory_fetch_object_version is called */
+    int64_t version;
     int64_t revision;
     const struct source_file *file; /* NULL if the object was read from the cluster */
     const struct jdoc *node;        /* the object's value in that file */
@@ -73,7 +74,7 @@ struct kind {
     const char *path; /* the REST path for writing one object, without the object's name */
     const char *dry_run_prefix; /* the path prefix for a dry run; NULL if the route has none */
     const char *body_field;     /* if set, the body has the value in this field, in base64 */
-    const char *stored;         /* the prefix of its keys, for directory_read_stored */
+    const char *stored;         /* the prefix of its keys, for directory_fetch_stored_objects */
     const char *permanent;      /* the name of an object that cannot be deleted */
     bool versioned;             /* writes can be conditional */
     bool rolls_out;
@@ -201,34 +202,38 @@ void objects_add(struct objects *list, struct object x);
 void objects_sort(struct objects *list);
 int object_compare(const struct object *a, const struct object *b);
 struct object *objects_find(const struct objects *list, const struct kind *kind, struct span name);
-void directory_own(struct run *r, struct selection s);
-void directory_finish_owning(struct run *r);
-bool directory_owns(const struct run *r, const struct kind *kind, struct span name);
+void directory_add_managed_scope(struct run *r, struct selection s);
+void directory_finalize_managed_scopes(struct run *r);
+bool directory_manages_object(const struct run *r, const struct kind *kind, struct span name);
 /* Splits ENVIRONMENT/KEY, and returns KEY. For a kind without environments, returns the whole name
  * and leaves *environment empty. */
-struct span directory_split_name(const struct kind *kind, struct span name,
-                                 struct span *environment);
+struct span directory_split_env_and_name(const struct kind *kind, struct span name,
+                                         struct span *environment);
 /* Returns a text such as "config prod/app/timeout", with an unusual name in quotes. */
-const char *directory_label(const struct kind *kind, struct span name, struct arena *arena);
-const struct jdoc *directory_parse(struct span json, struct arena *arena); /* NULL if invalid */
+const char *directory_object_label(const struct kind *kind, struct span name, struct arena *arena);
+/* NULL if invalid */
+const struct jdoc *directory_parse_json(struct span json, struct arena *arena);
 
 /* ---- kinds.c ---- */
 
-const struct kind *directory_find_kind(struct span section);
+const struct kind *directory_find_object_kind(struct span section);
 /* These functions convert between a config's value and type in the REST API, and the normal form in
  * which values are compared. The type is NULL if the value implies it. */
-struct span directory_wrap_config(const struct jdoc *value, struct span type, struct arena *arena);
-struct span directory_unwrap_config(struct span normal, const char **type);
-struct span directory_quota_limits(const struct jdoc *quota, struct arena *arena);
+struct span directory_normalize_config(const struct jdoc *value, struct span type,
+                                       struct arena *arena);
+struct span directory_config_value_and_type(struct span normal, const char **type);
+struct span directory_encode_quota_limits(const struct jdoc *quota, struct arena *arena);
 /* Writes an item of /v1/txn. An empty value deletes, and a negative version is left out. */
 void directory_write_txn_item(struct jsonw *w, const struct kind *kind, struct span name,
                               struct span value, int64_t version);
-const char *directory_path(const struct kind *kind, struct span name, struct arena *arena);
-struct span directory_body(const struct kind *kind, struct span value, struct arena *arena);
+const char *directory_object_url_path(const struct kind *kind, struct span name,
+                                      struct arena *arena);
+struct span directory_build_put_body(const struct kind *kind, struct span value,
+                                     struct arena *arena);
 struct rest_call;
 /* Parses a PUT as the server would. Returns NULL and sets the defect if it is invalid. */
-const struct rest_call *directory_parse_put(const char *path, struct span body, struct arena *arena,
-                                            struct defect *defect);
+const struct rest_call *directory_parse_put_request(const char *path, struct span body,
+                                                    struct arena *arena, struct defect *defect);
 
 /* ---- role.c ---- */
 
@@ -239,41 +244,43 @@ struct span directory_normalize_role(const struct jdoc *value, struct arena *are
 
 int directory_load(struct run *r, const char *path);
 /* True for hidden files and documentation, which a directory may contain. */
-bool directory_ignores(const char *file_name);
-void directory_report(struct run *r, const struct object *x, struct defect defect);
+bool directory_is_ignored_file(const char *file_name);
+void directory_report_error(struct run *r, const struct object *x, struct defect defect);
 void directory_warn(struct run *r, const char *message); /* Copies the message into r->warnings. */
-int directory_errors_status(const struct run *r);        /* EXIT_USAGE if any error was reported */
+/* EXIT_USAGE if any error was reported */
+int directory_exit_status_for_errors(const struct run *r);
 
 /* ---- cluster.c ---- */
 
 /* Sends a REST request. *out is the parsed response, even for an error status, or NULL. It is in
  * r->scratch, which this call resets; `path` and `body` may still point into that arena. An error
- * is not printed until directory_print_refusal is called. */
-int directory_request(struct run *r, const char *method, const char *path, struct span body,
-                      const struct jdoc **out);
-int directory_print_refusal(struct run *r, int status); /* returns status */
+ * is not printed until directory_print_server_error is called. */
+int directory_send_request(struct run *r, const char *method, const char *path, struct span body,
+                           const struct jdoc **out);
+int directory_print_server_error(struct run *r, int status); /* returns status */
 void directory_disconnect(struct run *r);
-void directory_pause(void); /* waits before a request is retried */
-int directory_read_stored(struct run *r, struct selection s, struct objects *out);
+void directory_sleep_before_retry(void); /* waits before a request is retried */
+int directory_fetch_stored_objects(struct run *r, struct selection s, struct objects *out);
 /* Deletes the object's key through etcd's API, without the side effects of the kind's own route. */
-int directory_delete_stored(struct run *r, const struct kind *kind, struct span name);
-int directory_read_configs(struct run *r, struct selection s, struct objects *out);
-int directory_read_roles(struct run *r, struct selection s, struct objects *out);
-int directory_read_quotas(struct run *r, struct selection s, struct objects *out);
+int directory_delete_raw_key(struct run *r, const struct kind *kind, struct span name);
+int directory_fetch_configs(struct run *r, struct selection s, struct objects *out);
+int directory_fetch_roles(struct run *r, struct selection s, struct objects *out);
+int directory_fetch_quotas(struct run *r, struct selection s, struct objects *out);
 /* Reads the cluster's objects that the directory owns or defines into r->current. */
-int directory_read_cluster(struct run *r);
-void directory_read_environments(struct run *r);
-int directory_read_cluster_id(struct run *r);
-int directory_read_rollouts(struct run *r); /* fills r->rolling */
+int directory_fetch_current_state(struct run *r);
+void directory_fetch_environments(struct run *r);
+int directory_fetch_cluster_id(struct run *r);
+int directory_fetch_rollouts(struct run *r); /* fills r->rolling */
 /* Reads one object as it is now. Its value is empty if it does not exist. */
-int directory_read_one(struct run *r, const struct kind *kind, struct span name,
-                       struct object *out);
+int directory_fetch_object(struct run *r, const struct kind *kind, struct span name,
+                           struct object *out);
 /* Reads an object outside the directory, and caches it in r->others. The result is valid until the
  * next call. Returns NULL if there is no server connection. */
-const struct object *directory_read_other(struct run *r, const struct kind *kind, struct span name);
-/* Sets x->version, or fails if the object has changed since it was read. Like directory_request,
- * it does not print a refusal for lack of permission. */
-int directory_load_version(struct run *r, struct object *x);
+const struct object *directory_fetch_object_cached(struct run *r, const struct kind *kind,
+                                                   struct span name);
+/* Sets x->version, or fails if the object has changed since it was read. Like
+ * directory_send_request, it does not print a refusal for lack of permission. */
+int directory_fetch_object_version(struct run *r, struct object *x);
 
 /* ---- model.c ---- */
 
@@ -282,25 +289,27 @@ extern const struct config_callbacks directory_resolver;
 /* Fills in a config as the server stores it. The key is set even if the value is invalid. */
 bool directory_encode_config(const struct object *x, struct arena *arena, struct kv_put *out);
 /* Validates the changed objects and what they affect. */
-void directory_check(struct run *r);
+void directory_validate_changes(struct run *r);
 
 /* ---- schemas.c ---- */
 
 /* Validates a config against a schema. The result's message is NULL if the config is valid. */
-struct defect directory_find_violation(struct object *schema, const struct kv_put *config,
-                                       struct arena *arena);
+struct defect directory_find_schema_violation(struct object *schema, const struct kv_put *config,
+                                              struct arena *arena);
 /* True if the first len bytes of a config's key can name one of its schemas: the whole key, a
  * prefix that ends in a slash, or the empty name. */
-bool directory_ends_schema_name(struct span key, size_t len);
-void directory_read_schemas(struct run *r); /* fills r->schemas */
+bool directory_is_schema_prefix_length(struct span key, size_t len);
+void directory_fetch_schemas(struct run *r); /* fills r->schemas */
 /* Returns a bit for each schema that the config violates, before or after the apply. */
-uint32_t directory_violations(struct run *r, struct span key, const struct kv_put *config,
-                              bool after, struct arena *arena);
+uint32_t directory_violated_schemas_mask(struct run *r, struct span key,
+                                         const struct kv_put *config, bool after,
+                                         struct arena *arena);
 /* Warns if undoing a failed apply would have to restore an old value that a schema rejects. */
-void directory_check_undo(struct run *r);
+void directory_warn_if_undo_breaks_schema(struct run *r);
 /* Warns of stored values that the apply keeps, and that violate a new schema. `survey` is the field
  * `values` of the schema's dry run. */
-void directory_check_stored(struct run *r, struct object *schema, const struct jdoc *survey);
+void directory_warn_of_stored_violations(struct run *r, struct object *schema,
+                                         const struct jdoc *survey);
 
 /* ---- limits.c ---- */
 
@@ -317,24 +326,24 @@ void directory_check_undo_permissions(struct run *r);
 int directory_check_quotas(struct run *r);
 /* Warns if undoing a failed apply would have to restore an old value that exceeds a guard's size
  * limit. */
-void directory_check_undo_sizes(struct run *r);
+void directory_warn_if_undo_too_large(struct run *r);
 
 /* ---- flags.c ---- */
 
-bool directory_has_variant(const struct jdoc *flag, struct span variant);
-void directory_check_flags(struct run *r);
+bool directory_flag_has_variant(const struct jdoc *flag, struct span variant);
+void directory_validate_feature_flags(struct run *r);
 
 /* ---- order.c ---- */
 
 /* Orders r->changes and divides them into r->steps, one for each request. Warns, or sets
  * r->disorder, if a value would be invalid between two steps. */
-void directory_divide(struct run *r);
+void directory_split_plan_into_steps(struct run *r);
 /* Returns an index near the middle at which the step can be split without separating changes that
  * must share a transaction. Returns 0 if there is none. */
-size_t directory_find_cut(struct step step);
+size_t directory_find_step_split_point(struct step step);
 /* True if the last request may have been refused because the step is too large, and the step can be
  * split. */
-bool directory_must_split(const struct run *r, struct step step);
+bool directory_step_may_be_too_large(const struct run *r, struct step step);
 /* Splits step i in two, unless all its changes must share a transaction. May send requests. */
 void directory_split_step(struct run *r, size_t i);
 
@@ -342,10 +351,10 @@ void directory_split_step(struct run *r, size_t i);
 
 /* Refuses the deletion of a parent environment that is in use. The server checks this too, but each
  * dry run covers only one step, and an earlier step may delete the child. */
-int directory_check_deleted_parents(struct run *r);
+int directory_check_parent_env_deletes(struct run *r);
 /* True if the change declares an environment that others already use as their parent. Undoing it
  * then requires a forced deletion. */
-bool directory_declares_existing_parent(struct run *r, const struct planned *c);
+bool directory_new_env_has_children(struct run *r, const struct planned *c);
 /* The configs whose references are affected by changing an environment's parent, as reported by the
  * server. */
 struct dependents {
@@ -353,42 +362,42 @@ struct dependents {
     bool needed, incomplete;
 };
 /* Adds the dependent configs that the response to a step's dry run lists. */
-void directory_note_dependents(struct run *r, struct step step, const struct jdoc *answer,
-                               struct dependents *out);
+void directory_collect_dependent_configs(struct run *r, struct step step, const struct jdoc *answer,
+                                         struct dependents *out);
 /* Checks that the dependent configs in d, and the directory's own configs, still resolve. */
-int directory_check_dependents(struct run *r, const struct dependents *d);
+int directory_validate_dependent_configs(struct run *r, const struct dependents *d);
 
 /* ---- plan.c ---- */
 
 /* True if the stored object differs from the desired one. Either may be NULL. */
-bool directory_differs(const struct run *r, const struct object *stored,
-                       const struct object *desired);
-void directory_compare(struct run *r);
+bool directory_objects_differ(const struct run *r, const struct object *stored,
+                              const struct object *desired);
+void directory_compute_changes(struct run *r);
 /* Loads the directory, reads the cluster, validates, and divides the changes into steps. */
-int directory_prepare(struct run *r);
+int directory_build_plan(struct run *r);
 /* Sends a dry run of each step. With as_draft, guards do not require approvals or a rollout. */
-int directory_check_steps(struct run *r, bool as_draft);
+int directory_dry_run_steps(struct run *r, bool as_draft);
 /* Returns why the changes cannot be one draft or one rollout, or NULL. */
-const char *directory_find_obstacle(struct run *r, bool rollout);
-/* Like directory_find_obstacle, for changes that a guard has refused, but adds advice. For a
+const char *directory_find_draft_blocker(struct run *r, bool rollout);
+/* Like directory_find_draft_blocker, for changes that a guard has refused, but adds advice. For a
  * rollout, it also sends a dry run to the server. */
-const char *directory_explain_obstacle(struct run *r, bool rollout);
+const char *directory_explain_draft_blocker(struct run *r, bool rollout);
 /* If the step exceeded a quota, prints what the step writes, because the server's error does not
  * include that. */
-void directory_explain_quota(struct run *r, struct step step);
+void directory_explain_quota_error(struct run *r, struct step step);
 /* Returns the path with the query that the options --confirm, --force and --now add. */
-const char *directory_change_path(struct run *r, const char *path);
+const char *directory_add_write_query_params(struct run *r, const char *path);
 /* Returns the body of a transaction, a draft or a rollout. */
-struct span directory_txn_body(struct run *r, struct step step, bool undo);
-/* Like directory_txn_body, with a title added. */
-struct span directory_draft_body(struct run *r, struct step step);
-struct span directory_digest(const struct objects *list, struct arena *arena);
+struct span directory_build_txn_body(struct run *r, struct step step, bool undo);
+/* Like directory_build_txn_body, with a title added. */
+struct span directory_build_draft_body(struct run *r, struct step step);
+struct span directory_hash_objects(const struct objects *list, struct arena *arena);
 
 /* ---- print.c ---- */
 
-const char *directory_describe_rolling(const struct rolling *x, struct arena *arena);
-void directory_print_text(struct run *r, bool valid);
-void directory_print_markdown(struct run *r, bool valid);
+const char *directory_describe_active_rollout(const struct rolling *x, struct arena *arena);
+void directory_print_plan_text(struct run *r, bool valid);
+void directory_print_plan_markdown(struct run *r, bool valid);
 /* Prints the errors of an invalid directory, for which there is no plan. */
 void directory_print_errors(struct run *r);
-void directory_write_json(struct run *r, bool valid, struct jsonw *w); /* the plan's fields */
+void directory_write_plan_json(struct run *r, bool valid, struct jsonw *w); /* the plan's fields */

@@ -23,7 +23,7 @@ static void own_kind(struct run *r, const struct kind *kind, const char *environ
         s = (struct selection){ kind, span_text(environment), false };
     else if (environment && kind->scope == SCOPE_IN_ENVIRONMENT)
         s.name = ARENA_JOIN(r->arena, span_text(environment), SPAN("/"), s.name);
-    directory_own(r, s);
+    directory_add_managed_scope(r, s);
 }
 
 static int select_objects(struct run *r)
@@ -36,19 +36,19 @@ static int select_objects(struct run *r)
                                        : environment ? "environments,configs,flags,shared_rules"
                                                      : NULL);
     if (environment && !environment_name_is_valid(span_text(environment)))
-        return cli_complain(EXIT_USAGE, ENVIRONMENT_RULE);
+        return cli_error(EXIT_USAGE, ENVIRONMENT_RULE);
     if (prefix && strchr(prefix, '*'))
-        return cli_complain(EXIT_USAGE, "with --dir, PREFIX cannot contain *; it is no pattern");
+        return cli_error(EXIT_USAGE, "with --dir, PREFIX cannot contain *; it is no pattern");
     for (size_t i = 0; !kinds && i < KIND_COUNT; i++)
         own_kind(r, &directory_kinds[i], NULL, NULL);
     for (char *rest = kinds ? arena_text(r->arena, span_text(kinds)) : NULL; rest;) {
         const char *word = strsep(&rest, ",");
-        const struct kind *kind = directory_find_kind(span_text(word));
+        const struct kind *kind = directory_find_object_kind(span_text(word));
         if (!kind)
-            return cli_complain(EXIT_USAGE, "unknown kind \"%s\"; known are " KIND_SECTIONS, word);
+            return cli_error(EXIT_USAGE, "unknown kind \"%s\"; known are " KIND_SECTIONS, word);
         own_kind(r, kind, environment, prefix);
     }
-    directory_finish_owning(r);
+    directory_finalize_managed_scopes(r);
     return EXIT_DONE;
 }
 
@@ -61,19 +61,19 @@ static int check_empty(const char *folder)
     if (!d)
         return errno == ENOENT && folder[0]
                    ? EXIT_DONE
-                   : cli_complain(EXIT_USAGE, "--dir %s: %s", folder, strerror(errno));
+                   : cli_error(EXIT_USAGE, "--dir %s: %s", folder, strerror(errno));
     for (const struct dirent *e; empty && (e = readdir(d)) != NULL;)
-        empty = directory_ignores(e->d_name);
+        empty = directory_is_ignored_file(e->d_name);
     closedir(d);
     return empty ? EXIT_DONE
-                 : cli_complain(EXIT_USAGE, "%s is not empty; export to a new directory", folder);
+                 : cli_error(EXIT_USAGE, "%s is not empty; export to a new directory", folder);
 }
 
 static int make_folder(const char *path)
 {
     return mkdir(path, 0777) == 0 || errno == EEXIST
                ? EXIT_DONE
-               : cli_complain(EXIT_REFUSED, "%s cannot be created: %s", path, strerror(errno));
+               : cli_error(EXIT_REFUSED, "%s cannot be created: %s", path, strerror(errno));
 }
 
 static int create_file(const char *path, struct span text)
@@ -83,7 +83,7 @@ static int create_file(const char *path, struct span text)
     if (f && fclose(f) != 0)
         good = false;
     return good ? EXIT_DONE
-                : cli_complain(EXIT_REFUSED, "%s cannot be written: %s", path, strerror(errno));
+                : cli_error(EXIT_REFUSED, "%s cannot be written: %s", path, strerror(errno));
 }
 
 static bool reads_back(struct span text, enum docfile_format format, struct span json)
@@ -103,22 +103,22 @@ static bool reads_back(struct span text, enum docfile_format format, struct span
  * as with very deep nesting. */
 static int write_document(struct run *r, const char *stem, struct span json)
 {
-    const struct jdoc *root = directory_parse(json, &r->scratch);
+    const struct jdoc *root = directory_parse_json(json, &r->scratch);
     struct buf b;
     if (!root)
-        return cli_complain(EXIT_REFUSED,
-                            "%s cannot be exported: a name or value is not UTF-8, or is nested too "
-                            "deeply; correct it, or export less",
-                            stem);
+        return cli_error(EXIT_REFUSED,
+                         "%s cannot be exported: a name or value is not UTF-8, or is nested too "
+                         "deeply; correct it, or export less",
+                         stem);
     buf_open(&b, &cli_heap);
     for (uint32_t i = 0; i < root->n; i++)
         yaml_text_write_field(root->items[i].name, &root->items[i], 0, &b);
     bool is_yaml = reads_back(buf_all(&b), DOCFILE_YAML, json);
     if (!is_yaml) {
-        cli_complain(EXIT_DONE,
-                     "%s.json is written as JSON, because YAML cannot hold one of its values, such "
-                     "as one with a very long field name or very deep nesting",
-                     stem);
+        cli_error(EXIT_DONE,
+                  "%s.json is written as JSON, because YAML cannot hold one of its values, such "
+                  "as one with a very long field name or very deep nesting",
+                  stem);
         buf_reset(&b);
         jsonw_indent(json, 2, &b);
         buf_u8(&b, '\n');
@@ -150,7 +150,7 @@ static void write_file_name(struct span name, struct buf *out)
 static struct span environment_of(const struct object *x)
 {
     struct span environment;
-    (void)directory_split_name(x->kind, x->name, &environment);
+    (void)directory_split_env_and_name(x->kind, x->name, &environment);
     return environment;
 }
 
@@ -178,7 +178,7 @@ static struct span build_document(struct run *r, size_t *at)
         const struct object *x = &r->current.items[(*at)++];
         if (!single) {
             buf_text(&b, x == first ? "" : ",");
-            jdoc_write_text(directory_split_name(x->kind, x->name, &environment), &b);
+            jdoc_write_text(directory_split_env_and_name(x->kind, x->name, &environment), &b);
             buf_u8(&b, ':');
         }
         buf_span(&b, x->value);
@@ -237,13 +237,12 @@ static int check_names(struct run *r)
 {
     for (size_t i = 0; i < r->current.n; i++) {
         const struct object *x = &r->current.items[i];
-        struct span environment, key = directory_split_name(x->kind, x->name, &environment);
+        struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
         if (x->kind->scope != SCOPE_CLUSTER &&
             (!environment_name_is_valid(environment) ||
              (x->kind->scope == SCOPE_IN_ENVIRONMENT && !key.len)))
-            return cli_complain(EXIT_REFUSED,
-                                "%s has an invalid name; delete its key, or export less",
-                                directory_label(x->kind, x->name, r->arena));
+            return cli_error(EXIT_REFUSED, "%s has an invalid name; delete its key, or export less",
+                             directory_object_label(x->kind, x->name, r->arena));
     }
     return EXIT_DONE;
 }
@@ -255,12 +254,11 @@ static int check_environment(struct run *r)
     const char *name = option_text(&r->options, "environment");
     if (!name || r->current.n || strcmp(name, "default") == 0)
         return EXIT_DONE;
-    directory_read_environments(r);
+    directory_fetch_environments(r);
     if (!r->knows_environments ||
         objects_find(&r->environments, KIND(ENVIRONMENT), span_text(name)))
         return EXIT_DONE;
-    return cli_complain(EXIT_REFUSED, "environment %s not found; see confman environment list",
-                        name);
+    return cli_error(EXIT_REFUSED, "environment %s not found; see confman environment list", name);
 }
 
 /* confman.yaml is written last, so that an incomplete export cannot be applied. */
@@ -273,7 +271,7 @@ int directory_export(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = check_empty(folder);
     if (status == EXIT_DONE)
-        status = directory_read_cluster(&r);
+        status = directory_fetch_current_state(&r);
     if (status == EXIT_DONE)
         status = check_names(&r);
     if (status == EXIT_DONE)

@@ -36,9 +36,9 @@ static void report_at(struct run *r, const struct source_file *file, const struc
     buf_open(&pointer, &cli_heap);
     jdoc_pointer(node, &pointer);
     buf_span(&pointer, below);
-    yaml_locate(file->text, buf_all(&pointer), &line, &column);
+    yaml_locate_json_pointer(file->text, buf_all(&pointer), &line, &column);
     buf_close(&pointer);
-    cli_complain(EXIT_USAGE, "%s: line %zu, column %zu: %s", file->path, line, column, message);
+    cli_error(EXIT_USAGE, "%s: line %zu, column %zu: %s", file->path, line, column, message);
 }
 
 static void refuse(struct loader *l, const struct jdoc *node, const char *message)
@@ -49,18 +49,18 @@ static void refuse(struct loader *l, const struct jdoc *node, const char *messag
 static void refuse_path(struct run *r, const char *path, const char *message)
 {
     if (count_error(r))
-        cli_complain(EXIT_USAGE, "%s: %s", path, message);
+        cli_error(EXIT_USAGE, "%s: %s", path, message);
 }
 
-void directory_report(struct run *r, const struct object *x, struct defect defect)
+void directory_report_error(struct run *r, const struct object *x, struct defect defect)
 {
     const char *end = defect.message[0] == '/' ? strstr(defect.message, ": ") : NULL;
     if (end && !defect.pointer.len) /* Some parsers put the JSON pointer in front of the message. */
         defect =
             (struct defect){ end + 2, span_of(defect.message, (size_t)(end - defect.message)) };
-    const char *message =
-        arena_format(&r->scratch, "%s: %.*s%s%s", directory_label(x->kind, x->name, &r->scratch),
-                     SPAN_ARG(defect.pointer), defect.pointer.len ? ": " : "", defect.message);
+    const char *message = arena_format(
+        &r->scratch, "%s: %.*s%s%s", directory_object_label(x->kind, x->name, &r->scratch),
+        SPAN_ARG(defect.pointer), defect.pointer.len ? ": " : "", defect.message);
     if (x->file)
         report_at(r, x->file, x->node, defect.pointer, message);
     else
@@ -76,10 +76,10 @@ void directory_warn(struct run *r, const char *message)
     VEC_PUSH(&r->warnings, &cli_heap, arena_text(r->arena, span_text(message)));
 }
 
-int directory_errors_status(const struct run *r)
+int directory_exit_status_for_errors(const struct run *r)
 {
     if (r->errors > DIRECTORY_ERRORS_MAX)
-        cli_complain(EXIT_USAGE, "%zu more errors are not shown", r->errors - DIRECTORY_ERRORS_MAX);
+        cli_error(EXIT_USAGE, "%zu more errors are not shown", r->errors - DIRECTORY_ERRORS_MAX);
     return r->errors ? EXIT_USAGE : EXIT_DONE;
 }
 
@@ -94,7 +94,7 @@ static void read_owned(struct loader *l, const struct kind *kind, const struct j
     }
     s.is_prefix = s.name.len && s.name.data[s.name.len - 1] == '*';
     s.name.len -= s.is_prefix;
-    struct span environment, key = directory_split_name(kind, s.name, &environment);
+    struct span environment, key = directory_split_env_and_name(kind, s.name, &environment);
     bool names_environment = environment.len < s.name.len && environment_name_is_valid(environment);
     bool good = s.is_prefix ? !s.name.len || names_environment
                             : names_environment && key.len && key.data[key.len - 1] != '/';
@@ -103,14 +103,14 @@ static void read_owned(struct loader *l, const struct kind *kind, const struct j
     else if (s.name.len && memchr(s.name.data, '*', s.name.len))
         refuse(l, entry, "can have a * only at its end; list each prefix");
     else
-        directory_own(l->run, s);
+        directory_add_managed_scope(l->run, s);
 }
 
 static void read_owns(struct loader *l, const struct jdoc *owns)
 {
     for (uint32_t i = 0; i < owns->n; i++) {
         const struct jdoc *list = &owns->items[i];
-        const struct kind *kind = directory_find_kind(list->name);
+        const struct kind *kind = directory_find_object_kind(list->name);
         if (!kind)
             refuse(l, list, "unknown kind; known are " KIND_SECTIONS);
         else if (list->type != JDOC_ARRAY)
@@ -132,7 +132,7 @@ static void add_object(struct loader *l, const struct kind *kind, struct span na
     x.value = arena_copy(r->arena, kind->normalize ? kind->normalize(node, &r->scratch, &defect)
                                                    : jdoc_serialize(node, &r->scratch));
     if (defect.message)
-        directory_report(r, &x, defect);
+        directory_report_error(r, &x, defect);
     else
         objects_add(&r->desired, x);
 }
@@ -158,7 +158,7 @@ static void read_section(struct loader *l, const struct kind *kind, const struct
 
 static void read_field(struct loader *l, const struct jdoc *field, bool is_manifest)
 {
-    const struct kind *kind = directory_find_kind(field->name);
+    const struct kind *kind = directory_find_object_kind(field->name);
     if (kind) {
         if (field->type != JDOC_NULL)
             read_section(l, kind, field);
@@ -185,10 +185,10 @@ static bool refuse_respelled(void *context, const struct yaml_number *n)
 {
     struct loader *l = context;
     if (!span_equal(n->written, n->json) && count_error(l->run))
-        cli_complain(EXIT_USAGE,
-                     "%s: line %zu, column %zu: %.*s would be stored as %.*s; write that, or "
-                     "quote the value",
-                     l->file->path, n->line, n->column, SPAN_ARG(n->written), SPAN_ARG(n->json));
+        cli_error(EXIT_USAGE,
+                  "%s: line %zu, column %zu: %.*s would be stored as %.*s; write that, or "
+                  "quote the value",
+                  l->file->path, n->line, n->column, SPAN_ARG(n->written), SPAN_ARG(n->json));
     return false;
 }
 
@@ -240,7 +240,7 @@ static bool has_extension(const char *name, const char *extension)
     return dot && strcasecmp(dot + 1, extension) == 0;
 }
 
-bool directory_ignores(const char *file_name)
+bool directory_is_ignored_file(const char *file_name)
 {
     return file_name[0] == '.' || has_extension(file_name, "md") ||
            word_is_listed("README LICENSE CODEOWNERS OWNERS", file_name);
@@ -296,7 +296,7 @@ static void read_folder(struct loader *l, const char *folder, int depth)
     }
     bool empty = true;
     for (int i = 0; i < n; i++) {
-        if (!directory_ignores(entries[i]->d_name)) {
+        if (!directory_is_ignored_file(entries[i]->d_name)) {
             read_entry(l, folder, entries[i]->d_name, depth);
             empty = false;
         }
@@ -321,21 +321,21 @@ int directory_load(struct run *r, const char *path)
 {
     struct loader l = { .run = r };
     if (!path[0] || !has_manifest(path, r->arena))
-        return cli_complain(EXIT_USAGE,
-                            "%s is not a directory with a file " DIRECTORY_MANIFEST
-                            ".yaml; confman export --dir writes one",
-                            path);
+        return cli_error(EXIT_USAGE,
+                         "%s is not a directory with a file " DIRECTORY_MANIFEST
+                         ".yaml; confman export --dir writes one",
+                         path);
     read_folder(&l, path, 0);
-    directory_finish_owning(r);
+    directory_finalize_managed_scopes(r);
     objects_sort(&r->desired);
     for (size_t i = 1; i < r->desired.n; i++) {
         const struct object *x = &r->desired.items[i];
         arena_reset(&r->scratch);
         if (object_compare(x - 1, x) == 0)
-            directory_report(
+            directory_report_error(
                 r, x,
                 (struct defect){ .message = arena_format(&r->scratch, "is also defined in %s",
                                                          x[-1].file->path) });
     }
-    return directory_errors_status(r);
+    return directory_exit_status_for_errors(r);
 }

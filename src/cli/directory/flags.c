@@ -26,12 +26,12 @@ static struct span find_value(struct view *v, const struct kind *kind, struct sp
 {
     const struct run *r = v->run;
     const struct object *x = objects_find(&r->desired, kind, name);
-    if (x || directory_owns(r, kind, name)) {
+    if (x || directory_manages_object(r, kind, name)) {
         x = v->after ? x : objects_find(&r->current, kind, name);
     } else if (kind == KIND(ENVIRONMENT) && objects_find(&r->environments, kind, name)) {
         x = objects_find(&r->environments, kind, name);
     } else {
-        x = directory_read_other(v->run, kind, name);
+        x = directory_fetch_object_cached(v->run, kind, name);
         v->uncertain |= !x || x->revision < 0;
     }
     return x ? x->value : SPAN_NONE;
@@ -53,14 +53,14 @@ static const struct jdoc *find_flag(struct view *v, struct span at, struct span 
     for (int i = 0; at.len && i < ENVIRONMENT_LEVELS_MAX; i++, at = find_parent(v, at)) {
         struct span definition = find_own_flag(v, at, name);
         if (definition.len)
-            return directory_parse(definition, v->arena);
+            return directory_parse_json(definition, v->arena);
     }
     return NULL;
 }
 
 /* ---- one reference ---- */
 
-bool directory_has_variant(const struct jdoc *flag, struct span variant)
+bool directory_flag_has_variant(const struct jdoc *flag, struct span variant)
 {
     const struct jdoc *variants = jdoc_get_typed(flag, "variants", JDOC_OBJECT);
     return variants ? jdoc_member(variants, variant) != NULL
@@ -70,9 +70,10 @@ bool directory_has_variant(const struct jdoc *flag, struct span variant)
 static bool has_target(struct view *v, struct span at, struct target t)
 {
     if (t.is_flag)
-        return directory_has_variant(find_flag(v, at, t.name), t.variant);
+        return directory_flag_has_variant(find_flag(v, at, t.name), t.variant);
     for (int i = 0; at.len && i < ENVIRONMENT_LEVELS_MAX; i++, at = find_parent(v, at)) {
-        const struct jdoc *all = directory_parse(find_value(v, KIND(SHARED_RULES), at), v->arena);
+        const struct jdoc *all =
+            directory_parse_json(find_value(v, KIND(SHARED_RULES), at), v->arena);
         const struct jdoc *rules = jdoc_get_typed(all, "$evaluators", JDOC_OBJECT);
         if (rules && jdoc_member(rules, t.name))
             return true;
@@ -125,7 +126,7 @@ static void check_target(struct view *v, const struct object *x, const struct jd
     struct view before = { .run = r, .arena = v->arena };
     struct span environment;
     struct buf pointer;
-    (void)directory_split_name(x->kind, x->name, &environment);
+    (void)directory_split_env_and_name(x->kind, x->name, &environment);
     v->uncertain = false;
     if (is_provided(v, environment, t, 0) ||
         (!x->change && !is_provided(&before, environment, t, 0)))
@@ -135,12 +136,12 @@ static void check_target(struct view *v, const struct object *x, const struct jd
         directory_warn(
             r, arena_format(v->arena,
                             "%s: %s, unless it is in a part of the cluster that was not read",
-                            directory_label(x->kind, x->name, v->arena), missing));
+                            directory_object_label(x->kind, x->name, v->arena), missing));
         return;
     }
     buf_open(&pointer, &cli_heap);
     jdoc_pointer(node, &pointer);
-    directory_report(r, x, (struct defect){ missing, arena_take(v->arena, &pointer) });
+    directory_report_error(r, x, (struct defect){ missing, arena_take(v->arena, &pointer) });
 }
 
 /* ---- one flag ---- */
@@ -174,19 +175,20 @@ static void check_flag(struct view *v, const struct object *x)
 {
     struct span environment;
     arena_reset(v->arena);
-    const struct jdoc *flag = directory_parse(x->value, v->arena);
+    const struct jdoc *flag = directory_parse_json(x->value, v->arena);
     const struct jdoc *list = jdoc_get_typed(flag, "prerequisites", JDOC_ARRAY);
     check_rule(v, x, jdoc_get(flag, "targeting"));
     for (uint32_t i = 0; list && i < list->n; i++)
         check_target(v, x, &list->items[i],
                      (struct target){ true, jdoc_get_text(&list->items[i], "flag"),
                                       jdoc_get_text(&list->items[i], "variant") });
-    (void)directory_split_name(x->kind, x->name, &environment);
+    (void)directory_split_env_and_name(x->kind, x->name, &environment);
     v->steps = FLAG_PREREQUISITE_STEPS_MAX;
     if (x->change && is_too_deep(v, environment, flag, 0))
-        directory_report(v->run, x,
-                         (struct defect){ "they form a cycle, or a chain of more than 8 flags",
-                                          SPAN("/prerequisites") });
+        directory_report_error(
+            v->run, x,
+            (struct defect){ "they form a cycle, or a chain of more than 8 flags",
+                             SPAN("/prerequisites") });
 }
 
 /* ---- all flags ---- */
@@ -198,9 +200,9 @@ static bool may_break_others(const struct planned *c, struct arena *arena)
     if (c->kind != KIND(FLAG) || !c->before || !c->after)
         return c->kind == KIND(ENVIRONMENT) && c->before;
     const struct jdoc *from =
-        jdoc_get_typed(directory_parse(c->before->value, arena), "variants", JDOC_OBJECT);
+        jdoc_get_typed(directory_parse_json(c->before->value, arena), "variants", JDOC_OBJECT);
     const struct jdoc *to =
-        jdoc_get_typed(directory_parse(c->after->value, arena), "variants", JDOC_OBJECT);
+        jdoc_get_typed(directory_parse_json(c->after->value, arena), "variants", JDOC_OBJECT);
     for (uint32_t i = 0; from && to && i < from->n; i++)
         if (!jdoc_member(to, from->items[i].name))
             return true;
@@ -211,9 +213,10 @@ static void check_other_flags(struct view *v)
 {
     struct run *r = v->run;
     struct objects all = { 0 };
-    bool hushed = cli_hush(true);
-    int status = directory_read_stored(r, (struct selection){ KIND(FLAG), SPAN_NONE, true }, &all);
-    cli_hush(hushed);
+    bool hushed = cli_mute_errors(true);
+    int status =
+        directory_fetch_stored_objects(r, (struct selection){ KIND(FLAG), SPAN_NONE, true }, &all);
+    cli_mute_errors(hushed);
     if (status != EXIT_DONE)
         directory_warn(r, "flags outside the directory could not be read, so their shared rules "
                           "and prerequisites were not checked");
@@ -223,7 +226,7 @@ static void check_other_flags(struct view *v)
     VEC_CLOSE(&all, &cli_heap);
 }
 
-void directory_check_flags(struct run *r)
+void directory_validate_feature_flags(struct run *r)
 {
     struct arena arena; /* Use a separate arena, because requests reset r->scratch. */
     struct view v = { .run = r, .arena = &arena, .after = true };

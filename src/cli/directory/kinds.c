@@ -13,7 +13,7 @@
 void directory_write_txn_item(struct jsonw *w, const struct kind *kind, struct span name,
                               struct span value, int64_t version)
 {
-    struct span environment, key = directory_split_name(kind, name, &environment);
+    struct span environment, key = directory_split_env_and_name(kind, name, &environment);
     const char *type = NULL;
     jsonw_object(w);
     jsonw_put_string(w, "kind", kind->txn_kind);
@@ -25,14 +25,15 @@ void directory_write_txn_item(struct jsonw *w, const struct kind *kind, struct s
         jsonw_put_string(w, "op", "delete");
     else
         jsonw_put_raw(w, "value",
-                      kind == KIND(CONFIG) ? directory_unwrap_config(value, &type) : value);
+                      kind == KIND(CONFIG) ? directory_config_value_and_type(value, &type) : value);
     jsonw_put_string_if_set(w, "type", type);
     if (version >= 0)
         jsonw_put_number(w, "if_version", version);
     jsonw_object_end(w);
 }
 
-const char *directory_path(const struct kind *kind, struct span name, struct arena *arena)
+const char *directory_object_url_path(const struct kind *kind, struct span name,
+                                      struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -43,26 +44,27 @@ const char *directory_path(const struct kind *kind, struct span name, struct are
 
 /* Builds the body that writes one object. A Vault policy is always sent in base64, because Vault's
  * API decodes any text that happens to be valid base64. */
-struct span directory_body(const struct kind *kind, struct span value, struct arena *arena)
+struct span directory_build_put_body(const struct kind *kind, struct span value,
+                                     struct arena *arena)
 {
     struct buf b;
     if (!kind->body_field || !value.len)
         return value;
     buf_open(&b, &cli_heap);
     buf_format(&b, "{\"%s\":\"", kind->body_field);
-    base64_encode(directory_parse(value, arena)->text, false, &b);
+    base64_encode(directory_parse_json(value, arena)->text, false, &b);
     buf_text(&b, "\"}");
     return arena_take(arena, &b);
 }
 
-const struct rest_call *directory_parse_put(const char *path, struct span body, struct arena *arena,
-                                            struct defect *defect)
+const struct rest_call *directory_parse_put_request(const char *path, struct span body,
+                                                    struct arena *arena, struct defect *defect)
 {
     struct http_request *http = ARENA_NEW(arena, struct http_request);
     struct rest_call *call = ARENA_NEW(arena, struct rest_call);
     const char *detail = NULL;
     *http = (struct http_request){ .method = SPAN("PUT"), .path = span_text(path), .body = body };
-    enum err e = rest_call(http, arena, call, &detail);
+    enum err e = rest_parse_request(http, arena, call, &detail);
     if (e == ERR_OK)
         return call;
     defect->message = detail ? detail : err_native_text(e);
@@ -76,7 +78,8 @@ static bool is_type_marker(struct span name)
     return span_is(name, "$bytes") || span_is(name, "$json");
 }
 
-struct span directory_wrap_config(const struct jdoc *value, struct span type, struct arena *arena)
+struct span directory_normalize_config(const struct jdoc *value, struct span type,
+                                       struct arena *arena)
 {
     struct span text = jdoc_serialize(value, arena);
     bool ambiguous =
@@ -88,7 +91,7 @@ struct span directory_wrap_config(const struct jdoc *value, struct span type, st
     return ambiguous ? ARENA_JOIN(arena, SPAN("{\"$json\":"), text, SPAN("}")) : text;
 }
 
-struct span directory_unwrap_config(struct span normal, const char **type)
+struct span directory_config_value_and_type(struct span normal, const char **type)
 {
     *type = span_starts(normal, SPAN("{\"$bytes\":"))  ? "bytes"
             : span_starts(normal, SPAN("{\"$json\":")) ? "json"
@@ -102,20 +105,20 @@ static struct span normalize_config(const struct jdoc *value, struct arena *aren
 {
     struct buf b;
     if (value->type != JDOC_OBJECT || value->n != 1 || !is_type_marker(value->items[0].name))
-        return directory_wrap_config(value, SPAN_NONE, arena);
+        return directory_normalize_config(value, SPAN_NONE, arena);
     value = &value->items[0];
     if (span_is(value->name, "$json"))
-        return directory_wrap_config(value, SPAN("json"), arena);
+        return directory_normalize_config(value, SPAN("json"), arena);
     buf_open(&b, &cli_heap);
     if (value->type != JDOC_STRING || !base64_decode(value->text, false, &b))
         defect->message = "$bytes must be a string in base64";
     struct jdoc text = { .type = JDOC_STRING, .text = arena_take(arena, &b) };
     if (utf8_valid(text.text)) /* The server returns bytes that are valid UTF-8 as a string. */
-        return directory_wrap_config(&text, SPAN_NONE, arena);
+        return directory_normalize_config(&text, SPAN_NONE, arena);
     buf_open(&b, &cli_heap);
     base64_encode(text.text, false, &b);
     text.text = arena_take(arena, &b);
-    return directory_wrap_config(&text, SPAN("bytes"), arena);
+    return directory_normalize_config(&text, SPAN("bytes"), arena);
 }
 
 /* ---- the other kinds ---- */
@@ -131,7 +134,7 @@ static struct span normalize_environment(const struct jdoc *value, struct arena 
     return empty ? SPAN("{}") : jdoc_serialize(value, arena);
 }
 
-struct span directory_quota_limits(const struct jdoc *quota, struct arena *arena)
+struct span directory_encode_quota_limits(const struct jdoc *quota, struct arena *arena)
 {
     static const char *const limits[] = { "max_keys", "max_bytes", "rate", "burst" };
     struct buf b;
@@ -139,7 +142,7 @@ struct span directory_quota_limits(const struct jdoc *quota, struct arena *arena
     buf_open(&b, &cli_heap);
     jsonw_object(&w);
     for (size_t i = 0; i < sizeof(limits) / sizeof(*limits); i++)
-        jsonw_put_number_if_set(&w, limits[i], jdoc_get_count(quota, limits[i], 0));
+        jsonw_put_number_if_set(&w, limits[i], jdoc_get_uint(quota, limits[i], 0));
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }
@@ -147,8 +150,9 @@ struct span directory_quota_limits(const struct jdoc *quota, struct arena *arena
 static struct span normalize_quota(const struct jdoc *value, struct arena *arena,
                                    struct defect *defect)
 {
-    (void)directory_parse_put("/v1/quotas/prefix/p", jdoc_serialize(value, arena), arena, defect);
-    return directory_quota_limits(value, arena);
+    (void)directory_parse_put_request("/v1/quotas/prefix/p", jdoc_serialize(value, arena), arena,
+                                      defect);
+    return directory_encode_quota_limits(value, arena);
 }
 
 static void check_txn_item(const struct object *x, struct arena *arena, struct defect *defect)
@@ -163,7 +167,7 @@ static void check_txn_item(const struct object *x, struct arena *arena, struct d
     change_set_init(set, arena);
     set->environment = SPAN("default");
     set->list_at = "";
-    set->list = directory_parse(arena_take(arena, &b), arena);
+    set->list = directory_parse_json(arena_take(arena, &b), arena);
     if (set->list)
         change_set_parse_items(set, arena);
     defect->message = !set->list      ? "the value is nested too deeply"
@@ -173,7 +177,8 @@ static void check_txn_item(const struct object *x, struct arena *arena, struct d
 
 static void check_put(const struct object *x, struct arena *arena, struct defect *defect)
 {
-    (void)directory_parse_put(directory_path(x->kind, x->name, arena), x->value, arena, defect);
+    (void)directory_parse_put_request(directory_object_url_path(x->kind, x->name, arena), x->value,
+                                      arena, defect);
 }
 
 static void check_schema(const struct object *x, struct arena *arena, struct defect *defect)
@@ -211,7 +216,7 @@ static bool is_policy_name(struct span name)
 
 static void check_policy(const struct object *x, struct arena *arena, struct defect *defect)
 {
-    const struct jdoc *text = directory_parse(x->value, arena);
+    const struct jdoc *text = directory_parse_json(x->value, arena);
     char *why = arena_alloc(arena, POLICY_WHY_MAX);
     if (!is_policy_name(x->name)) {
         defect->message = "the name must have 1 to 128 bytes without capital letters, commas and "
@@ -236,40 +241,40 @@ static void check_policy(const struct object *x, struct arena *arena, struct def
 const struct kind directory_kinds[KIND_COUNT] = {
     [KIND_ENVIRONMENT] = { "environments", "environment", SCOPE_CLUSTER, 1, 8,
         .txn_kind = "environment", .stored = "confman/env/", .versioned = true,
-        .read = directory_read_stored, .normalize = normalize_environment,
+        .read = directory_fetch_stored_objects, .normalize = normalize_environment,
         .check = check_txn_item },
     [KIND_CONFIG] = { "configs", "config", SCOPE_IN_ENVIRONMENT, 6, 7,
         .txn_kind = "config", .versioned = true, .rolls_out = true,
-        .read = directory_read_configs, .normalize = normalize_config, .check = check_txn_item },
+        .read = directory_fetch_configs, .normalize = normalize_config, .check = check_txn_item },
     [KIND_FLAG] = { "flags", "flag", SCOPE_IN_ENVIRONMENT, 3, 4,
         .txn_kind = "flag", .stored = "confman/flag/", .versioned = true, .rolls_out = true,
-        .read = directory_read_stored, .check = check_txn_item },
+        .read = directory_fetch_stored_objects, .check = check_txn_item },
     [KIND_SHARED_RULES] = { "shared_rules", "shared rules", SCOPE_PER_ENVIRONMENT, 2, 5,
         .txn_kind = "flagset", .stored = "confman/flagset/", .versioned = true,
-        .read = directory_read_stored, .check = check_txn_item },
+        .read = directory_fetch_stored_objects, .check = check_txn_item },
     [KIND_SCHEMA] = { "schemas", "schema", SCOPE_CLUSTER, 0, 0,
         .path = "/v1/schemas/", .dry_run_prefix = "", .stored = "confman/schema/",
-        .versioned = true, .read = directory_read_stored, .check = check_schema },
+        .versioned = true, .read = directory_fetch_stored_objects, .check = check_schema },
     [KIND_GUARD] = { "guards", "guard", SCOPE_CLUSTER, 9, 10,
         .path = "/v1/guards/", .dry_run_prefix = "", .stored = "confman/guard/",
-        .versioned = true, .read = directory_read_stored, .check = check_guard },
+        .versioned = true, .read = directory_fetch_stored_objects, .check = check_guard },
     [KIND_ROLE] = { "roles", "role", SCOPE_CLUSTER, 11, 12,
         .path = "/v1/roles/", .dry_run_prefix = DRY_RUN_PATH_PREFIX,
-        .read = directory_read_roles, .normalize = directory_normalize_role, .check = check_put },
+        .read = directory_fetch_roles, .normalize = directory_normalize_role, .check = check_put },
     [KIND_POLICY] = { "policies", "policy", SCOPE_CLUSTER, 11, 12,
         .path = "/v1/vault/sys/policies/acl/", .body_field = "policy",
         .stored = "confman/policy/", .permanent = "default",
-        .read = directory_read_stored, .check = check_policy },
+        .read = directory_fetch_stored_objects, .check = check_policy },
     [KIND_PREFIX_QUOTA] = { "prefix_quotas", "prefix quota", SCOPE_CLUSTER, 14, 13,
         .path = "/v1/quotas/prefix/", .dry_run_prefix = DRY_RUN_PATH_PREFIX,
-        .read = directory_read_quotas, .normalize = normalize_quota, .check = check_put },
+        .read = directory_fetch_quotas, .normalize = normalize_quota, .check = check_put },
     [KIND_USER_QUOTA] = { "user_quotas", "user quota", SCOPE_CLUSTER, 14, 13,
         .path = "/v1/quotas/user/", .dry_run_prefix = DRY_RUN_PATH_PREFIX,
-        .read = directory_read_quotas, .normalize = normalize_quota, .check = check_put },
+        .read = directory_fetch_quotas, .normalize = normalize_quota, .check = check_put },
 };
 /* clang-format on */
 
-const struct kind *directory_find_kind(struct span section)
+const struct kind *directory_find_object_kind(struct span section)
 {
     for (const struct kind *k = directory_kinds; k < directory_kinds + KIND_COUNT; k++)
         if (span_is(section, k->section))

@@ -17,10 +17,10 @@ static bool adds(const struct run *r, const struct kind *kind)
 static void read_existing(struct run *r, const struct kind *kind, struct objects *out)
 {
     size_t n = out->n;
-    bool hushed = cli_hush(true);
+    bool hushed = cli_mute_errors(true);
     bool listed =
         r->client && kind->read(r, (struct selection){ kind, SPAN(""), true }, out) == EXIT_DONE;
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     if (listed)
         return;
     out->n = n;
@@ -53,7 +53,7 @@ static void check_count(struct run *r, const struct kind *kind, size_t max)
             continue;
         const char *text = arena_format(
             &r->scratch, "there would be more than %zu %s; delete some first", max, kind->section);
-        directory_report(r, added, (struct defect){ .message = text });
+        directory_report_error(r, added, (struct defect){ .message = text });
         return;
     }
 }
@@ -93,7 +93,7 @@ static void check_quota_table(struct run *r)
                 ? arena_format(&r->scratch, "there would be more than %d quotas", LIMITS_MAX)
                 : arena_format(&r->scratch, "prefix quotas would be nested more than %d deep",
                                LIMIT_DEPTH_MAX);
-        directory_report(r, c->after, (struct defect){ .message = text });
+        directory_report_error(r, c->after, (struct defect){ .message = text });
         break;
     }
     limit_close(table);

@@ -25,7 +25,7 @@ static const struct object *find_environment(const struct model *m, struct span 
 {
     const struct run *r = m->run;
     const struct object *x = objects_find(m->objects, KIND(ENVIRONMENT), name);
-    return x || directory_owns(r, KIND(ENVIRONMENT), name)
+    return x || directory_manages_object(r, KIND(ENVIRONMENT), name)
                ? x
                : objects_find(&r->environments, KIND(ENVIRONMENT), name);
 }
@@ -40,8 +40,8 @@ static bool defines_objects_in(const struct run *r, struct span name)
 {
     struct span environment;
     for (size_t i = 0; i < r->desired.n; i++) {
-        (void)directory_split_name(r->desired.items[i].kind, r->desired.items[i].name,
-                                   &environment);
+        (void)directory_split_env_and_name(r->desired.items[i].kind, r->desired.items[i].name,
+                                           &environment);
         if (span_equal(environment, name))
             return true;
     }
@@ -57,7 +57,7 @@ static void check_parent(struct model *m, const struct object *x, struct span pa
     const char *problem;
     if (!parent.len || find_environment(m, parent))
         return;
-    if (!r->client && directory_owns(r, KIND(ENVIRONMENT), parent))
+    if (!r->client && directory_manages_object(r, KIND(ENVIRONMENT), parent))
         problem =
             "is owned but not declared; if the cluster declares it, apply refuses to delete it";
     else if (r->knows_environments && !objects_find(&r->environments, KIND(ENVIRONMENT), parent) &&
@@ -66,8 +66,8 @@ static void check_parent(struct model *m, const struct object *x, struct span pa
     else
         return;
     directory_warn(r, arena_format(&r->scratch, "%s: its parent %.*s %s",
-                                   directory_label(x->kind, x->name, &r->scratch), SPAN_ARG(parent),
-                                   problem));
+                                   directory_object_label(x->kind, x->name, &r->scratch),
+                                   SPAN_ARG(parent), problem));
 }
 
 static void check_environment(struct model *m, const struct object *x)
@@ -77,9 +77,10 @@ static void check_environment(struct model *m, const struct object *x)
     for (int i = 1; at.len && i < ENVIRONMENT_LEVELS_MAX; i++)
         at = parent_of(m, at);
     if (at.len)
-        directory_report(m->run, x,
-                         (struct defect){ .message = "it would be its own ancestor, or have more "
-                                                     "than 7 ancestors" });
+        directory_report_error(m->run, x,
+                               (struct defect){ .message =
+                                                    "it would be its own ancestor, or have more "
+                                                    "than 7 ancestors" });
 }
 
 /* ---- references ---- */
@@ -87,7 +88,8 @@ static void check_environment(struct model *m, const struct object *x)
 bool directory_encode_config(const struct object *x, struct arena *arena, struct kv_put *out)
 {
     const char *type, *field, *detail;
-    const struct jdoc *value = directory_parse(directory_unwrap_config(x->value, &type), arena);
+    const struct jdoc *value =
+        directory_parse_json(directory_config_value_and_type(x->value, &type), arena);
     const struct jdoc name = { .type = JDOC_STRING, .text = span_text(type ? type : "") };
     *out = (struct kv_put){ .key = ARENA_JOIN(arena, SPAN(DIRECTORY_CONFIG_KEYS), x->name) };
     return value && config_value_from_json(value, type ? &name : NULL, arena, &out->value,
@@ -100,7 +102,7 @@ static void store_object(struct model *m, const struct object *x, struct arena *
     struct kv_put_result result;
     arena_reset(arena);
     if (x->kind == KIND(ENVIRONMENT))
-        put.key = environment_key(arena, x->name);
+        put.key = environment_record_key(arena, x->name);
     else if (x->kind != KIND(CONFIG) || !directory_encode_config(x, arena, &put))
         return;
     enum err e = kv_put(m->kv, &put, &result);
@@ -120,7 +122,7 @@ static void open_store(struct model *m)
         store_object(m, &m->objects->items[i], &arena);
     for (size_t i = 0; i < others->n; i++)
         if (!objects_find(m->objects, KIND(ENVIRONMENT), others->items[i].name) &&
-            !directory_owns(m->run, KIND(ENVIRONMENT), others->items[i].name))
+            !directory_manages_object(m->run, KIND(ENVIRONMENT), others->items[i].name))
             store_object(m, &others->items[i], &arena);
     kv_end(m->kv, &changes, &n);
     arena_close(&arena);
@@ -133,10 +135,10 @@ static void on_lookup(void *context, struct span key)
     struct span environment, name = span_from(key, strlen(DIRECTORY_CONFIG_KEYS));
     const struct object *x = objects_find(m->objects, KIND(CONFIG), name);
     const struct object *stored = objects_find(&r->current, KIND(CONFIG), name);
-    (void)directory_split_name(KIND(CONFIG), name, &environment);
+    (void)directory_split_env_and_name(KIND(CONFIG), name, &environment);
     bool knows_parent = r->knows_environments || find_environment(m, environment) ||
-                        directory_owns(r, KIND(ENVIRONMENT), environment);
-    m->uncertain |= !x && !(knows_parent && directory_owns(r, KIND(CONFIG), name));
+                        directory_manages_object(r, KIND(ENVIRONMENT), environment);
+    m->uncertain |= !x && !(knows_parent && directory_manages_object(r, KIND(CONFIG), name));
     bool changes = (x && x->change) || (stored && stored->change) || m->changes_environments;
     m->affected |= changes;
     if (m->subject->change) {
@@ -169,8 +171,9 @@ static bool resolve_config(struct model *m, struct span environment, struct kv_p
                            .on_lookup_context = m };
     enum err e = resolve(&r, config->key, environment, config->value, config->type, &config->value);
     if (e != ERR_OK && m->affected && !m->uncertain)
-        directory_report(m->run, m->subject,
-                         (struct defect){ r.detail ? r.detail : err_native_text(e), r.pointer });
+        directory_report_error(
+            m->run, m->subject,
+            (struct defect){ r.detail ? r.detail : err_native_text(e), r.pointer });
     return e == ERR_OK && !m->uncertain;
 }
 
@@ -179,7 +182,7 @@ static bool resolve_config(struct model *m, struct span environment, struct kv_p
 static void check_schemas(struct model *m, struct span key, const struct kv_put *resolved)
 {
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_ends_schema_name(key, len))
+        if (!directory_is_schema_prefix_length(key, len))
             continue;
         struct span name = span_of(key.data, len);
         struct object *schema = objects_find(m->objects, KIND(SCHEMA), name);
@@ -189,16 +192,16 @@ static void check_schemas(struct model *m, struct span key, const struct kv_put 
             m->subject->change->needs_earlier = true;
         if (!schema || !resolved || !(changes || m->affected))
             continue;
-        struct defect defect = directory_find_violation(schema, resolved, &m->run->scratch);
+        struct defect defect = directory_find_schema_violation(schema, resolved, &m->run->scratch);
         if (defect.message)
-            directory_report(m->run, m->subject, defect);
+            directory_report_error(m->run, m->subject, defect);
     }
 }
 
 static void check_config(struct model *m, const struct object *x)
 {
     struct mesh_reader mesh = { .arena = &m->run->scratch };
-    struct span environment, key = directory_split_name(x->kind, x->name, &environment);
+    struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
     struct kv_put config;
     m->subject = x;
     m->affected = x->change != NULL;
@@ -207,8 +210,8 @@ static void check_config(struct model *m, const struct object *x)
         return;
     if (x->change && span_is(environment, MESH_ENVIRONMENT) &&
         !mesh_validate_config(&mesh, key, config.value, false))
-        directory_report(m->run, x,
-                         (struct defect){ .message = arena_text(&m->run->scratch, mesh.first) });
+        directory_report_error(
+            m->run, x, (struct defect){ .message = arena_text(&m->run->scratch, mesh.first) });
     bool known = resolve_config(m, environment, &config);
     check_schemas(m, key, known ? &config : NULL);
 }
@@ -243,7 +246,7 @@ static void warn_of_wildcard(struct run *r, const struct object *x)
         directory_warn(r, arena_format(&r->scratch,
                                        "%s: * is not a wildcard here; a prefix is written without "
                                        "it, as in \"app/\"",
-                                       directory_label(x->kind, x->name, &r->scratch)));
+                                       directory_object_label(x->kind, x->name, &r->scratch)));
 }
 
 /* A write creates its environment, so a mistyped name is valid. Warns of a name that is neither
@@ -251,7 +254,7 @@ static void warn_of_wildcard(struct run *r, const struct object *x)
 static void warn_of_new_environment(struct run *r, const struct object *x, struct objects *seen)
 {
     struct span name;
-    (void)directory_split_name(x->kind, x->name, &name);
+    (void)directory_split_env_and_name(x->kind, x->name, &name);
     if (!name.len || !r->knows_environments || objects_find(seen, KIND(ENVIRONMENT), name) ||
         objects_find(&r->environments, KIND(ENVIRONMENT), name) ||
         objects_find(&r->desired, KIND(ENVIRONMENT), name))
@@ -270,7 +273,7 @@ static void warn_of_new_environment(struct run *r, const struct object *x, struc
                             given, near));
 }
 
-void directory_check(struct run *r)
+void directory_validate_changes(struct run *r)
 {
     struct objects seen = { 0 };
     for (size_t i = 0; i < r->changes.n; i++) {
@@ -283,12 +286,12 @@ void directory_check(struct run *r)
         warn_of_new_environment(r, x, &seen);
         x->kind->check(x, &r->scratch, &defect);
         if (defect.message)
-            directory_report(r, x, defect);
+            directory_report_error(r, x, defect);
     }
     VEC_CLOSE(&seen, &cli_heap);
     if (!r->changes.n)
         return;
     if (!r->errors) /* The next check requires well-formed flags. */
-        directory_check_flags(r);
+        directory_validate_feature_flags(r);
     check_desired(r);
 }

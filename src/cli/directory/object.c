@@ -80,7 +80,7 @@ struct object *objects_find(const struct objects *list, const struct kind *kind,
 
 /* ---- ownership ---- */
 
-void directory_own(struct run *r, struct selection s)
+void directory_add_managed_scope(struct run *r, struct selection s)
 {
     objects_add(s.is_prefix ? &r->owned_prefixes : &r->owned_names,
                 (struct object){ .kind = s.kind, .name = s.name });
@@ -94,7 +94,7 @@ static bool has_prefix_of(const struct objects *prefixes, const struct kind *kin
 
 /* Removes the owned names and prefixes that a wider prefix covers, so that no object is read
  * twice. */
-void directory_finish_owning(struct run *r)
+void directory_finalize_managed_scopes(struct run *r)
 {
     struct objects *prefixes = &r->owned_prefixes, *names = &r->owned_names;
     size_t n_prefixes = prefixes->n, n_names = names->n;
@@ -105,11 +105,11 @@ void directory_finish_owning(struct run *r)
         if (!has_prefix_of(prefixes, prefixes->items[i].kind, prefixes->items[i].name))
             prefixes->items[prefixes->n++] = prefixes->items[i];
     for (size_t i = 0; i < n_names; i++)
-        if (!directory_owns(r, names->items[i].kind, names->items[i].name))
+        if (!directory_manages_object(r, names->items[i].kind, names->items[i].name))
             names->items[names->n++] = names->items[i];
 }
 
-bool directory_owns(const struct run *r, const struct kind *kind, struct span name)
+bool directory_manages_object(const struct run *r, const struct kind *kind, struct span name)
 {
     return has_prefix_of(&r->owned_prefixes, kind, name) ||
            objects_find(&r->owned_names, kind, name);
@@ -117,8 +117,8 @@ bool directory_owns(const struct run *r, const struct kind *kind, struct span na
 
 /* ---- names and values ---- */
 
-struct span directory_split_name(const struct kind *kind, struct span name,
-                                 struct span *environment)
+struct span directory_split_env_and_name(const struct kind *kind, struct span name,
+                                         struct span *environment)
 {
     *environment = kind->scope == SCOPE_CLUSTER ? SPAN_NONE : name;
     if (kind->scope != SCOPE_IN_ENVIRONMENT)
@@ -130,7 +130,7 @@ struct span directory_split_name(const struct kind *kind, struct span name,
     return span_from(name, environment->len + 1);
 }
 
-const char *directory_label(const struct kind *kind, struct span name, struct arena *arena)
+const char *directory_object_label(const struct kind *kind, struct span name, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -139,7 +139,7 @@ const char *directory_label(const struct kind *kind, struct span name, struct ar
     return arena_take_text(arena, &b);
 }
 
-const struct jdoc *directory_parse(struct span json, struct arena *arena)
+const struct jdoc *directory_parse_json(struct span json, struct arena *arena)
 {
     struct jdoc_fault fault;
     struct jdoc *tree;

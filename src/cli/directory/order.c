@@ -87,7 +87,7 @@ static void watch(struct orderer *o, struct tracked *t, struct planned *c)
  * the result, or to NULL. */
 static struct evaluation evaluate(struct orderer *o, struct tracked *t, struct planned **next)
 {
-    struct evaluation e = state_evaluate(&o->state, t->value);
+    struct evaluation e = plan_simulation_evaluate_value(&o->state, t->value);
     *next = NULL;
     for (size_t i = o->state.consulted.n; i-- > 0;) {
         struct planned *c = o->state.consulted.items[i];
@@ -123,7 +123,7 @@ static void join_group(struct orderer *o, struct planned *c, struct load *load)
 {
     o->group[o->n_group++] = c;
     add_load(o->run, load, c);
-    state_simulate(&o->state, c, true);
+    plan_simulation_set_applied(&o->state, c, true);
 }
 
 /* Adds changes to the current group until the value is valid again. Returns false if it stays
@@ -210,7 +210,7 @@ static bool run_pass(struct orderer *o, enum pass pass)
         }
         c->failed_in_pass = o->pass;
         while (o->n_group)
-            state_simulate(&o->state, o->group[--o->n_group], false);
+            plan_simulation_set_applied(&o->state, o->group[--o->n_group], false);
     }
     o->waiting.n = 0;
     for (size_t i = 0; i < n; i++)
@@ -223,7 +223,7 @@ static void report_broken(const struct orderer *o)
 {
     struct run *r = o->run;
     const struct value *v = o->broken;
-    const char *label = directory_label(v->kind, v->key, r->arena);
+    const char *label = directory_object_label(v->kind, v->key, r->arena);
     const char *text = arena_format(
         r->arena,
         "no order of steps was found that keeps %s in environment %.*s valid, and the changes that "
@@ -239,7 +239,7 @@ static void find_order(struct run *r, struct step all, bool changes_schemas)
 {
     struct orderer o = { .run = r, .taken = all.changes, .changes_schemas = changes_schemas };
     struct planned *next;
-    state_open(&o.state, r);
+    plan_simulation_open(&o.state, r);
     for (size_t i = 0; i < all.n; i++)
         VEC_PUSH(&o.waiting, &cli_heap, all.changes[i]);
     for (size_t i = 0; i < o.state.values.n; i++) {
@@ -254,7 +254,7 @@ static void find_order(struct run *r, struct step all, bool changes_schemas)
     if (o.broken)
         report_broken(&o);
     VEC_CLOSE(&o.waiting, &cli_heap);
-    state_close(&o.state);
+    plan_simulation_close(&o.state);
 }
 
 /* ---- steps ---- */
@@ -288,7 +288,7 @@ static size_t count_fitting(const struct run *r, struct step rest)
     return n;
 }
 
-void directory_divide(struct run *r)
+void directory_split_plan_into_steps(struct run *r)
 {
     struct planned **changes = r->changes.items;
     struct load load = { 0 };
@@ -304,7 +304,7 @@ void directory_divide(struct run *r)
     }
     bool is_one = load.changes <= 1 || fits(r, load);
     if (load.changes && (!is_one || r->changes.n > load.changes))
-        directory_read_schemas(r);
+        directory_fetch_schemas(r);
     if (load.changes && (!is_one || first))
         find_order(r, (struct step){ changes + first, load.changes }, first > 0);
     for (size_t i = 0, n; i < r->changes.n; i += n) {
@@ -317,7 +317,7 @@ void directory_divide(struct run *r)
 
 /* ---- steps that are too large for the server ---- */
 
-size_t directory_find_cut(struct step step)
+size_t directory_find_step_split_point(struct step step)
 {
     size_t cut = 0;
     for (size_t i = 1; i < step.n && (!cut || i <= step.n / 2); i++)
@@ -327,25 +327,25 @@ size_t directory_find_cut(struct step step)
 
 /* A step can be too large despite count_fitting, which only estimates. The server's limits depend
  * on its settings, and on environments and configs outside the directory. */
-bool directory_must_split(const struct run *r, struct step step)
+bool directory_step_may_be_too_large(const struct run *r, struct step step)
 {
     bool too_large = r->http_status == 413 ? !span_is(r->error_code, "guard_size")
                                            : span_is(r->error_code, "reference_limit") ||
                                                  span_is(r->error_code, "schema_steps");
-    return too_large && !r->keeps_steps && directory_find_cut(step);
+    return too_large && !r->keeps_steps && directory_find_step_split_point(step);
 }
 
 void directory_split_step(struct run *r, size_t i)
 {
     struct step step = r->steps.items[i];
     if (r->steps.n == 1 && !step.changes[0]->ordered) {
-        directory_read_schemas(r);
-        directory_check_undo(r);
+        directory_fetch_schemas(r);
+        directory_warn_if_undo_breaks_schema(r);
     }
     /* Order the changes now; that was skipped while they fitted into one transaction. */
     if (!step.changes[0]->ordered)
         find_order(r, step, false);
-    size_t cut = directory_find_cut(step);
+    size_t cut = directory_find_step_split_point(step);
     if (!cut)
         return;
     VEC_PUSH(&r->steps, &cli_heap, step);

@@ -13,16 +13,16 @@ static bool report_deleted_parent(struct run *r, const struct object *child)
         return false;
     const char *text =
         arena_format(r->arena, "%s would be deleted, but %.*s inherits from it",
-                     directory_label(parent->kind, name, r->arena), SPAN_ARG(child->name));
+                     directory_object_label(parent->kind, name, r->arena), SPAN_ARG(child->name));
     if (option_flag(&r->options, "force")) {
         directory_warn(r, text);
         return false;
     }
-    cli_complain(EXIT_REFUSED, "%s; declare it, change the child's parent, or add --force", text);
+    cli_error(EXIT_REFUSED, "%s; declare it, change the child's parent, or add --force", text);
     return true;
 }
 
-int directory_check_deleted_parents(struct run *r)
+int directory_check_parent_env_deletes(struct run *r)
 {
     size_t refused = 0;
     for (size_t i = 0; i < r->desired.n; i++)
@@ -30,13 +30,14 @@ int directory_check_deleted_parents(struct run *r)
             refused += report_deleted_parent(r, &r->desired.items[i]);
     for (size_t i = 0; i < r->environments.n; i++) {
         const struct object *x = &r->environments.items[i];
-        if (!directory_owns(r, x->kind, x->name) && !objects_find(&r->desired, x->kind, x->name))
+        if (!directory_manages_object(r, x->kind, x->name) &&
+            !objects_find(&r->desired, x->kind, x->name))
             refused += report_deleted_parent(r, x);
     }
     return refused ? EXIT_REFUSED : EXIT_DONE;
 }
 
-bool directory_declares_existing_parent(struct run *r, const struct planned *c)
+bool directory_new_env_has_children(struct run *r, const struct planned *c)
 {
     if (c->kind != KIND(ENVIRONMENT) || c->before)
         return false;
@@ -58,8 +59,8 @@ static bool leaves_parent(struct run *r, struct step step)
     return false;
 }
 
-void directory_note_dependents(struct run *r, struct step step, const struct jdoc *answer,
-                               struct dependents *out)
+void directory_collect_dependent_configs(struct run *r, struct step step, const struct jdoc *answer,
+                                         struct dependents *out)
 {
     const struct jdoc *all = jdoc_get_typed(answer, "reaches", JDOC_ARRAY);
     if (!leaves_parent(r, step))
@@ -83,12 +84,13 @@ void directory_note_dependents(struct run *r, struct step step, const struct jdo
 static void simulate_all(struct state *s, bool applied)
 {
     for (size_t i = 0; i < s->run->changes.n; i++)
-        state_simulate(s, s->run->changes.items[i], applied);
+        plan_simulation_set_applied(s, s->run->changes.items[i], applied);
 }
 
 static bool is_unresolved(struct state *s, const struct value *v)
 {
-    return v->kind == KIND(CONFIG) && state_evaluate(s, v).faults & (FAULT_REFERENCE | FAULT_CYCLE);
+    return v->kind == KIND(CONFIG) &&
+           plan_simulation_evaluate_value(s, v).faults & (FAULT_REFERENCE | FAULT_CYCLE);
 }
 
 /* Returns true if the config is a reason to refuse the changes. */
@@ -97,17 +99,17 @@ static bool report_unresolved(struct run *r, const struct value *v, bool uncerta
     const char *text = arena_format(
         r->arena,
         "with the changed parents, the references of %s %s not resolve in environment %.*s",
-        directory_label(v->kind, v->key, r->arena), uncertain ? "may" : "would",
+        directory_object_label(v->kind, v->key, r->arena), uncertain ? "may" : "would",
         SPAN_ARG(v->environment->name));
     bool refuses = !uncertain && !option_flag(&r->options, "force");
     if (!refuses)
         directory_warn(r, text);
     else if (!quiet)
-        cli_complain(EXIT_REFUSED, "%s; define what it refers to, or add --force", text);
+        cli_error(EXIT_REFUSED, "%s; define what it refers to, or add --force", text);
     return refuses;
 }
 
-int directory_check_dependents(struct run *r, const struct dependents *d)
+int directory_validate_dependent_configs(struct run *r, const struct dependents *d)
 {
     struct state s;
     size_t refused = 0;
@@ -116,8 +118,8 @@ int directory_check_dependents(struct run *r, const struct dependents *d)
     if (d->incomplete)
         directory_warn(r, "the change of a parent has too many dependents to check all of those "
                           "outside the directory; their references may no longer resolve");
-    state_open(&s, r);
-    state_add_outside(&s, &d->configs);
+    plan_simulation_open(&s, r);
+    plan_simulation_add_configs(&s, &d->configs);
     bool *was_unresolved = ARENA_ARRAY(&s.arena, bool, s.values.n + 1);
     simulate_all(&s, false);
     for (size_t i = 0; i < s.values.n; i++)
@@ -127,7 +129,7 @@ int directory_check_dependents(struct run *r, const struct dependents *d)
         if (!was_unresolved[i] && is_unresolved(&s, &s.values.items[i]))
             refused += report_unresolved(r, &s.values.items[i], s.result.uncertain,
                                          refused >= DIRECTORY_ERRORS_MAX);
-    state_close(&s);
+    plan_simulation_close(&s);
     r->http_status = 0;
     return refused ? EXIT_REFUSED : EXIT_DONE;
 }

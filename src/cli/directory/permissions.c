@@ -23,7 +23,7 @@ static bool is_like(const struct planned *a, const struct planned *b)
 
 static bool is_denied(struct run *r, const struct planned *c, const char *verb)
 {
-    struct span environment, key = directory_split_name(c->kind, c->name, &environment);
+    struct span environment, key = directory_split_env_and_name(c->kind, c->name, &environment);
     const struct jdoc *answer;
     struct buf path;
     buf_open(&path, &cli_heap);
@@ -32,7 +32,7 @@ static bool is_denied(struct run *r, const struct planned *c, const char *verb)
     buf_text(&path, "&resource=");
     percent_encode(key, "", &path);
     int status =
-        directory_request(r, "GET", arena_take_text(&r->scratch, &path), SPAN_NONE, &answer);
+        directory_send_request(r, "GET", arena_take_text(&r->scratch, &path), SPAN_NONE, &answer);
     r->http_status = 0;
     return status == EXIT_DONE && !jdoc_get_bool(answer, "allowed") &&
            !span_is(jdoc_get_text(answer, "decided_by"), "guard");
@@ -53,10 +53,11 @@ void directory_check_undo_permissions(struct run *r)
         questions++;
         if (!is_denied(r, c, verb))
             continue;
-        directory_warn(r, arena_format(&r->scratch,
-                                       "you may not %s %s, so a failed apply could not be undone "
-                                       "completely; get the verb write",
-                                       verb, directory_label(c->kind, c->name, &r->scratch)));
+        directory_warn(r,
+                       arena_format(&r->scratch,
+                                    "you may not %s %s, so a failed apply could not be undone "
+                                    "completely; get the verb write",
+                                    verb, directory_object_label(c->kind, c->name, &r->scratch)));
         return;
     }
 }

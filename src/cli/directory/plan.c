@@ -12,19 +12,19 @@
 
 /* ---- changes ---- */
 
-bool directory_differs(const struct run *r, const struct object *stored,
-                       const struct object *desired)
+bool directory_objects_differ(const struct run *r, const struct object *stored,
+                              const struct object *desired)
 {
     if (desired)
         return !stored || !span_equal(stored->value, desired->value);
-    return stored && directory_owns(r, stored->kind, stored->name) &&
+    return stored && directory_manages_object(r, stored->kind, stored->name) &&
            !(stored->kind->permanent && span_is(stored->name, stored->kind->permanent));
 }
 
 static void add_change(struct run *r, struct object *before, struct object *after)
 {
     const struct object *x = after ? after : before;
-    if (!directory_differs(r, before, after))
+    if (!directory_objects_differ(r, before, after))
         return;
     struct planned *c = ARENA_NEW(r->arena, struct planned);
     *c = (struct planned){ .kind = x->kind, .name = x->name, .before = before, .after = after };
@@ -35,7 +35,7 @@ static void add_change(struct run *r, struct object *before, struct object *afte
     VEC_PUSH(&r->changes, &cli_heap, c);
 }
 
-void directory_compare(struct run *r)
+void directory_compute_changes(struct run *r)
 {
     for (size_t i = 0; i < r->desired.n; i++) {
         struct object *x = &r->desired.items[i];
@@ -48,8 +48,8 @@ void directory_compare(struct run *r)
     }
     for (size_t i = 0; i < r->rolling.n; i++) {
         struct rolling *x = &r->rolling.items[i];
-        x->unplanned = !directory_differs(r, objects_find(&r->current, x->kind, x->name),
-                                          objects_find(&r->desired, x->kind, x->name));
+        x->unplanned = !directory_objects_differ(r, objects_find(&r->current, x->kind, x->name),
+                                                 objects_find(&r->desired, x->kind, x->name));
     }
 }
 
@@ -60,10 +60,10 @@ static int check_empty_path(struct run *r)
     for (size_t i = 0; r->empty_path && i < r->changes.n; i++) {
         const struct planned *c = r->changes.items[i];
         if (!c->after)
-            return cli_complain(EXIT_USAGE,
-                                "%s is empty, and objects such as %s would be deleted; restore its "
-                                "contents, or remove it",
-                                r->empty_path, directory_label(c->kind, c->name, &r->scratch));
+            return cli_error(EXIT_USAGE,
+                             "%s is empty, and objects such as %s would be deleted; restore its "
+                             "contents, or remove it",
+                             r->empty_path, directory_object_label(c->kind, c->name, &r->scratch));
     }
     return EXIT_DONE;
 }
@@ -88,12 +88,12 @@ static int read_change_log(struct run *r)
         r->change_log = text[0] ? arena_format_span(r->arena, "%s (commit %s)", text, commit)
                                 : arena_format_span(r->arena, "commit %s", commit);
     if (r->change_log.len > CHANGE_LOG_MAX || !utf8_valid(r->change_log))
-        return cli_complain(EXIT_USAGE, "--change-log and --commit must be at most 1000 bytes of "
-                                        "UTF-8 together");
+        return cli_error(EXIT_USAGE, "--change-log and --commit must be at most 1000 bytes of "
+                                     "UTF-8 together");
     return EXIT_DONE;
 }
 
-int directory_prepare(struct run *r)
+int directory_build_plan(struct run *r)
 {
     int status = read_change_log(r);
     if (status == EXIT_DONE)
@@ -101,31 +101,31 @@ int directory_prepare(struct run *r)
     /* Read the rollouts before the objects, so that a rollout that ends in between is not
      * missed. */
     if (status == EXIT_DONE)
-        status = directory_read_rollouts(r);
+        status = directory_fetch_rollouts(r);
     if (status == EXIT_DONE)
-        status = directory_read_cluster(r);
+        status = directory_fetch_current_state(r);
     if (status == EXIT_DONE)
-        status = directory_read_cluster_id(r);
+        status = directory_fetch_cluster_id(r);
     if (status != EXIT_DONE)
         return status;
-    directory_compare(r);
+    directory_compute_changes(r);
     status = check_empty_path(r);
     if (status != EXIT_DONE)
         return status;
     if (r->changes.n)
-        directory_read_environments(r);
-    directory_check(r);
+        directory_fetch_environments(r);
+    directory_validate_changes(r);
     if (r->errors)
-        return directory_errors_status(r);
-    directory_divide(r);
-    directory_check_undo(r);
+        return directory_exit_status_for_errors(r);
+    directory_split_plan_into_steps(r);
+    directory_warn_if_undo_breaks_schema(r);
     directory_check_limits(r);
-    return directory_errors_status(r);
+    return directory_exit_status_for_errors(r);
 }
 
 /* ---- requests ---- */
 
-const char *directory_change_path(struct run *r, const char *path)
+const char *directory_add_write_query_params(struct run *r, const char *path)
 {
     static const char *const options[] = { "confirm", "force", "now" };
     struct buf b;
@@ -161,14 +161,15 @@ static struct span encode_changes(struct run *r, struct step step, bool undo, st
     return arena_take(&r->scratch, &b);
 }
 
-struct span directory_txn_body(struct run *r, struct step step, bool undo)
+struct span directory_build_txn_body(struct run *r, struct step step, bool undo)
 {
     return encode_changes(r, step, undo, SPAN_NONE);
 }
 
-struct span directory_draft_body(struct run *r, struct step step)
+struct span directory_build_draft_body(struct run *r, struct step step)
 {
-    const char *first = directory_label(step.changes[0]->kind, step.changes[0]->name, &r->scratch);
+    const char *first =
+        directory_object_label(step.changes[0]->kind, step.changes[0]->name, &r->scratch);
     struct span title = r->change_log;
     if (!title.len && step.n > 1)
         title = arena_format_span(&r->scratch, "Change %s and %zu more", first, step.n - 1);
@@ -177,21 +178,21 @@ struct span directory_draft_body(struct run *r, struct step step)
     return encode_changes(r, step, false, utf8_truncate(title, DRAFT_TITLE_MAX));
 }
 
-void directory_explain_quota(struct run *r, struct step step)
+void directory_explain_quota_error(struct run *r, struct step step)
 {
     const struct planned *first = step.changes[0];
     if (!span_is(r->error_code, "quota_exceeded"))
         return;
-    cli_complain(EXIT_REFUSED,
-                 "a quota has no room for the step that starts with %s (changes: %zu); see confman "
-                 "quota list",
-                 directory_label(first->kind, first->name, &r->scratch), step.n);
+    cli_error(EXIT_REFUSED,
+              "a quota has no room for the step that starts with %s (changes: %zu); see confman "
+              "quota list",
+              directory_object_label(first->kind, first->name, &r->scratch), step.n);
     bool deletes_later = false;
     for (struct planned **c = step.changes + step.n; c < r->changes.items + r->changes.n; c++)
         deletes_later |= !(*c)->after;
     if (deletes_later)
-        cli_complain(EXIT_REFUSED, "each step must fit into the quota, and deletions come last; "
-                                   "apply them first, or raise the quota");
+        cli_error(EXIT_REFUSED, "each step must fit into the quota, and deletions come last; "
+                                "apply them first, or raise the quota");
 }
 
 /* ---- what changes reach ---- */
@@ -235,7 +236,7 @@ static void read_reaches(struct run *r, const struct jdoc *answer, struct reache
             add_reach(r, out,
                       (struct reach){ environment, jdoc_get_text(g, "name"), true,
                                       !jdoc_get(g, "name"), jdoc_get_bool(g, "rollout"),
-                                      jdoc_get_count(g, "approvals", 0) });
+                                      jdoc_get_uint(g, "approvals", 0) });
         }
     }
 }
@@ -256,8 +257,8 @@ static int dry_run(const struct checker *k, struct step step, const char *more,
     struct run *r = k->run;
     const char *path =
         arena_format(&r->scratch, "/v1/txn?dry_run=%s%s", k->as_draft ? "draft" : "true", more);
-    return directory_request(r, "POST", directory_change_path(r, path),
-                             directory_txn_body(r, step, false), answer);
+    return directory_send_request(r, "POST", directory_add_write_query_params(r, path),
+                                  directory_build_txn_body(r, step, false), answer);
 }
 
 /* True if the last refusal could be due to an earlier step that has not been applied. */
@@ -316,12 +317,12 @@ static int check_guards(const struct checker *k, struct step step, const struct 
         r->http_status = 0; /* Keeps the response's other errors from being printed. */
         r->error_code = approvals ? SPAN("guard_approvals") : SPAN_NONE;
         if (!guarded)
-            return cli_complain(EXIT_REFUSED, "a guard asks for approvals");
-        return cli_complain(EXIT_REFUSED, "%s refuses the change of %.*s/%.*s: %.*s",
-                            directory_label(KIND(GUARD), jdoc_get_text(guarded, "guard"), r->arena),
-                            SPAN_ARG(jdoc_get_text(guarded, "environment")),
-                            SPAN_ARG(jdoc_get_text(guarded, "key")),
-                            SPAN_ARG(jdoc_get_text(guarded, "detail")));
+            return cli_error(EXIT_REFUSED, "a guard asks for approvals");
+        return cli_error(
+            EXIT_REFUSED, "%s refuses the change of %.*s/%.*s: %.*s",
+            directory_object_label(KIND(GUARD), jdoc_get_text(guarded, "guard"), r->arena),
+            SPAN_ARG(jdoc_get_text(guarded, "environment")),
+            SPAN_ARG(jdoc_get_text(guarded, "key")), SPAN_ARG(jdoc_get_text(guarded, "detail")));
     }
     /* If the error list is full, the server has not checked the guards, so retry each half of the
      * step. */
@@ -346,10 +347,10 @@ static int check_transaction(struct checker *k, struct step step, bool is_first)
     const struct jdoc *answer;
     bool deletes = false;
     int status = dry_run(k, step, "", &answer);
-    if (directory_must_split(r, step))
+    if (directory_step_may_be_too_large(r, step))
         return status;
     read_reaches(r, answer, &r->reaches);
-    directory_note_dependents(r, step, answer, &k->dependents);
+    directory_collect_dependent_configs(r, step, answer, &k->dependents);
     /* A change to an environment counts as a deletion too, because a new parent can remove
      * inherited values. */
     for (size_t i = 0; i < step.n; i++)
@@ -379,7 +380,7 @@ static int check_and_split(struct checker *k, size_t i)
     const size_t unchecked = r->unchecked, deleting_steps = k->deleting_steps;
     for (;;) {
         int status = check_transaction(k, r->steps.items[i], i == 0);
-        if (status != EXIT_REFUSED || !directory_must_split(r, r->steps.items[i]))
+        if (status != EXIT_REFUSED || !directory_step_may_be_too_large(r, r->steps.items[i]))
             return status;
         directory_split_step(r, i);
         r->unchecked = unchecked;
@@ -395,17 +396,17 @@ static int check_write(struct run *r, const struct planned *c)
         r->unchecked++;
         return EXIT_DONE;
     }
-    const char *path =
-        arena_format(&r->scratch, "%s%s%s", prefix, directory_path(c->kind, c->name, &r->scratch),
-                     prefix[0] ? "" : "?dry_run=true");
-    int status = directory_request(r, c->after ? "PUT" : "DELETE", path,
-                                   c->after ? c->after->value : SPAN_NONE, &answer);
+    const char *path = arena_format(&r->scratch, "%s%s%s", prefix,
+                                    directory_object_url_path(c->kind, c->name, &r->scratch),
+                                    prefix[0] ? "" : "?dry_run=true");
+    int status = directory_send_request(r, c->after ? "PUT" : "DELETE", path,
+                                        c->after ? c->after->value : SPAN_NONE, &answer);
     /* A 403 is an error only for apply, because a read-only user may run plan. */
     bool is_apply = strcmp(r->options.of->name, "apply") == 0;
     if (status == EXIT_REFUSED && (r->http_status != 403 || is_apply))
-        cli_complain(status, "%s is refused:", directory_label(c->kind, c->name, &r->scratch));
+        cli_error(status, "%s is refused:", directory_object_label(c->kind, c->name, &r->scratch));
     if (status == EXIT_DONE && c->kind == KIND(SCHEMA) && c->after)
-        directory_check_stored(r, c->after, jdoc_get(answer, "values"));
+        directory_warn_of_stored_violations(r, c->after, jdoc_get(answer, "values"));
     return status;
 }
 
@@ -422,20 +423,21 @@ static int check_deletion_limits(const struct checker *k)
         if (!x->guarded)
             continue;
         if (!x->hidden &&
-            directory_request(r, "GET", directory_path(KIND(GUARD), x->guard, &r->scratch),
-                              SPAN_NONE, &answer) == EXIT_DONE &&
+            directory_send_request(r, "GET",
+                                   directory_object_url_path(KIND(GUARD), x->guard, &r->scratch),
+                                   SPAN_NONE, &answer) == EXIT_DONE &&
             !jdoc_get(jdoc_get(answer, "guard"), "max_deleted_percent"))
             continue;
         r->http_status = 0;
         r->keeps_steps = true; /* A later split would evade the limit too. */
         if (k->deleting_steps < 2)
             return EXIT_DONE;
-        return cli_complain(EXIT_REFUSED,
-                            "the deletions take several steps, and may exceed the limit of %s in "
-                            "environment %.*s; check them, and add --confirm",
-                            x->hidden ? "a guard"
-                                      : directory_label(KIND(GUARD), x->guard, r->arena),
-                            SPAN_ARG(x->environment));
+        return cli_error(EXIT_REFUSED,
+                         "the deletions take several steps, and may exceed the limit of %s in "
+                         "environment %.*s; check them, and add --confirm",
+                         x->hidden ? "a guard"
+                                   : directory_object_label(KIND(GUARD), x->guard, r->arena),
+                         SPAN_ARG(x->environment));
     }
     return EXIT_DONE;
 }
@@ -450,43 +452,43 @@ static int check_deleted_roles(struct run *r)
         deletes |= r->changes.items[i]->kind == KIND(ROLE) && !r->changes.items[i]->after;
     if (!deletes)
         return EXIT_DONE;
-    int status = directory_request(r, "GET", "/v1/users", SPAN_NONE, &answer);
+    int status = directory_send_request(r, "GET", "/v1/users", SPAN_NONE, &answer);
     const struct jdoc *users = jdoc_get_typed(answer, "users", JDOC_ARRAY);
     for (uint32_t i = 0; users && i < users->n; i++) {
         const struct jdoc *roles = jdoc_get_typed(&users->items[i], "roles", JDOC_ARRAY);
         for (uint32_t k = 0; roles && k < roles->n; k++) {
             const struct object *x = objects_find(&r->current, KIND(ROLE), roles->items[k].text);
             if (x && x->change && !x->change->after)
-                status = cli_complain(EXIT_REFUSED,
-                                      "%s cannot be deleted while user %.*s has it; see confman "
-                                      "user revoke-role",
-                                      directory_label(x->kind, x->name, &r->scratch),
-                                      SPAN_ARG(jdoc_get_text(&users->items[i], "name")));
+                status = cli_error(EXIT_REFUSED,
+                                   "%s cannot be deleted while user %.*s has it; see confman "
+                                   "user revoke-role",
+                                   directory_object_label(x->kind, x->name, &r->scratch),
+                                   SPAN_ARG(jdoc_get_text(&users->items[i], "name")));
         }
     }
     return status;
 }
 
-int directory_check_steps(struct run *r, bool as_draft)
+int directory_dry_run_steps(struct run *r, bool as_draft)
 {
     struct checker k = { .run = r, .as_draft = as_draft };
-    int status = directory_check_deleted_parents(r);
+    int status = directory_check_parent_env_deletes(r);
     r->http_status = 0;
     if (r->disorder)
-        return cli_complain(EXIT_REFUSED,
-                            "%s; split the change, so that one apply adds the new objects or rules "
-                            "and a later one removes the old",
-                            r->disorder);
+        return cli_error(EXIT_REFUSED,
+                         "%s; split the change, so that one apply adds the new objects or rules "
+                         "and a later one removes the old",
+                         r->disorder);
     for (size_t i = 0; status == EXIT_DONE && i < r->changes.n; i++)
         if (r->changes.items[i]->before)
-            status = directory_load_version(r, r->changes.items[i]->before);
+            status = directory_fetch_object_version(r, r->changes.items[i]->before);
     for (size_t i = 0; status == EXIT_DONE && i < r->steps.n; i++) {
         const struct planned *first = r->steps.items[i].changes[0];
         status = first->kind->txn_kind ? check_and_split(&k, i) : check_write(r, first);
-        directory_explain_quota(r, r->steps.items[i]);
+        directory_explain_quota_error(r, r->steps.items[i]);
     }
     if (status == EXIT_DONE)
-        status = directory_check_dependents(r, &k.dependents);
+        status = directory_validate_dependent_configs(r, &k.dependents);
     if (status == EXIT_DONE)
         status = directory_check_quotas(r);
     if (status == EXIT_DONE)
@@ -496,7 +498,7 @@ int directory_check_steps(struct run *r, bool as_draft)
     if (status == EXIT_DONE)
         directory_check_undo_permissions(r);
     if (status == EXIT_DONE)
-        directory_check_undo_sizes(r);
+        directory_warn_if_undo_too_large(r);
     VEC_CLOSE(&k.deleted, &cli_heap);
     VEC_CLOSE(&k.dependents.configs, &cli_heap);
     return status;
@@ -519,14 +521,15 @@ static void find_reach_of_each(struct run *r)
 
 /* ---- drafts and rollouts ---- */
 
-const char *directory_find_obstacle(struct run *r, bool rollout)
+const char *directory_find_draft_blocker(struct run *r, bool rollout)
 {
     const char *proposal = rollout ? "rollout" : "draft";
     for (size_t i = 0; i < r->changes.n; i++) {
         const struct planned *c = r->changes.items[i];
         if (!c->kind->txn_kind || (rollout && !c->kind->rolls_out))
             return arena_format(r->arena, "a %s cannot change %s, such as %s", proposal,
-                                c->kind->section, directory_label(c->kind, c->name, r->arena));
+                                c->kind->section,
+                                directory_object_label(c->kind, c->name, r->arena));
     }
     if (r->steps.n <= 1)
         return NULL;
@@ -536,16 +539,17 @@ const char *directory_find_obstacle(struct run *r, bool rollout)
                         r->changes.n, proposal);
 }
 
-const char *directory_explain_obstacle(struct run *r, bool rollout)
+const char *directory_explain_draft_blocker(struct run *r, bool rollout)
 {
-    const char *obstacle = directory_find_obstacle(r, rollout);
+    const char *obstacle = directory_find_draft_blocker(r, rollout);
     const struct jdoc *answer;
     if (obstacle)
         return arena_format(r->arena, "%s: split the change into separate applies", obstacle);
     if (!rollout)
         return NULL;
-    int status = directory_request(r, "POST", directory_change_path(r, "/v1/rollouts?dry_run=true"),
-                                   directory_txn_body(r, r->steps.items[0], false), &answer);
+    int status = directory_send_request(
+        r, "POST", directory_add_write_query_params(r, "/v1/rollouts?dry_run=true"),
+        directory_build_txn_body(r, r->steps.items[0], false), &answer);
     /* A 403 is no obstacle, because another user may run the apply. */
     if (status != EXIT_REFUSED || r->http_status == 403)
         return NULL;
@@ -559,9 +563,9 @@ const char *directory_explain_obstacle(struct run *r, bool rollout)
 static bool lacks_approvals(struct run *r)
 {
     const size_t unchecked = r->unchecked, warnings = r->warnings.n;
-    bool hushed = cli_hush(true);
-    int status = directory_check_steps(r, false);
-    cli_hush(hushed);
+    bool hushed = cli_mute_errors(true);
+    int status = directory_dry_run_steps(r, false);
+    cli_mute_errors(hushed);
     r->unchecked = unchecked;
     r->warnings.n = warnings;
     return status == EXIT_REFUSED && span_is(r->error_code, "guard_approvals");
@@ -584,9 +588,9 @@ static int advise(struct run *r)
         (r->steps.n == 1 && dry_run(&plain, r->steps.items[0], "", &answer) == EXIT_DONE))
         return EXIT_DONE;
     const char *demand = draft ? "A guard asks for approvals" : "A guard requires a rollout";
-    const char *obstacle = directory_explain_obstacle(r, !draft);
+    const char *obstacle = directory_explain_draft_blocker(r, !draft);
     if (draft && obstacle && lacks_approvals(r))
-        return cli_complain(EXIT_REFUSED, "a guard asks for approvals, but %s", obstacle);
+        return cli_error(EXIT_REFUSED, "a guard asks for approvals, but %s", obstacle);
     r->advice = obstacle ? arena_format(r->arena, "%s, but %s", demand, obstacle)
                          : arena_format(r->arena, "%s: apply with --%s", demand,
                                         draft ? "draft" : "rollout");
@@ -595,7 +599,7 @@ static int advise(struct run *r)
 
 /* ---- saved plans ---- */
 
-struct span directory_digest(const struct objects *list, struct arena *arena)
+struct span directory_hash_objects(const struct objects *list, struct arena *arena)
 {
     uint8_t digest[32] = { 0 }, *hex = arena_alloc(arena, 2 * sizeof(digest));
     struct buf b;
@@ -623,7 +627,7 @@ static int write_plan(struct run *r, bool valid, const char *file)
     int status = EXIT_DONE;
     buf_open(&b, &cli_heap);
     jsonw_object(&w);
-    directory_write_json(r, valid, &w);
+    directory_write_plan_json(r, valid, &w);
     jsonw_put_string_if_set(&w, "commit", option_text(&r->options, "commit"));
     jsonw_put_string_if_set(&w, "change_log", option_text(&r->options, "change-log"));
     jsonw_object_end(&w);
@@ -631,7 +635,7 @@ static int write_plan(struct run *r, bool valid, const char *file)
     if (!file)
         write_bytes(buf_all(&b));
     else if (!cli_replace_file(file, buf_all(&b)))
-        status = cli_complain(EXIT_USAGE, "%s cannot be written: %s", file, strerror(errno));
+        status = cli_error(EXIT_USAGE, "%s cannot be written: %s", file, strerror(errno));
     buf_close(&b);
     return status;
 }
@@ -642,23 +646,23 @@ static int plan(struct run *r)
 {
     const struct options *o = &r->options;
     if (o->json && option_flag(o, "markdown"))
-        return cli_complain(EXIT_USAGE, "--json and --markdown exclude each other");
+        return cli_error(EXIT_USAGE, "--json and --markdown exclude each other");
     struct buf messages;
     buf_open(&messages, &cli_heap);
-    cli_record(&messages);
-    int status = directory_prepare(r);
+    cli_capture_errors(&messages);
+    int status = directory_build_plan(r);
     bool prepared = status == EXIT_DONE;
     if (prepared) {
-        status = directory_check_steps(r, true);
+        status = directory_dry_run_steps(r, true);
         /* Detecting drift needs only the permission to read. */
         r->forbidden = status == EXIT_REFUSED && r->http_status == 403;
-        status = r->forbidden ? EXIT_DONE : directory_print_refusal(r, status);
+        status = r->forbidden ? EXIT_DONE : directory_print_server_error(r, status);
     }
     if (status == EXIT_DONE && !r->forbidden) {
         find_reach_of_each(r);
         status = advise(r);
     }
-    cli_record(NULL);
+    cli_capture_errors(NULL);
     r->messages = arena_take(r->arena, &messages);
     if (!prepared) {
         directory_print_errors(r);
@@ -668,9 +672,9 @@ static int plan(struct run *r)
     if (o->json)
         (void)write_plan(r, valid, NULL);
     else if (option_flag(o, "markdown"))
-        directory_print_markdown(r, valid);
+        directory_print_plan_markdown(r, valid);
     else
-        directory_print_text(r, valid);
+        directory_print_plan_text(r, valid);
     if (valid && option_text(o, "out"))
         status = write_plan(r, valid, option_text(o, "out"));
     return status == EXIT_DONE && (r->changes.n || r->rolling.n) ? EXIT_DRIFT : status;
@@ -691,18 +695,19 @@ int directory_validate(const struct options *o, struct arena *arena)
     struct buf messages;
     directory_open(&r, o, arena);
     buf_open(&messages, &cli_heap);
-    cli_record(&messages);
+    cli_capture_errors(&messages);
     int status = directory_load(&r, o->args[0]);
     if (status == EXIT_DONE) {
-        directory_compare(&r); /* Without a server connection, every object counts as new. */
-        directory_check(&r);
+        /* Without a server connection, every object counts as new. */
+        directory_compute_changes(&r);
+        directory_validate_changes(&r);
         directory_check_limits(&r);
-        status = directory_errors_status(&r);
+        status = directory_exit_status_for_errors(&r);
     }
-    cli_record(NULL);
+    cli_capture_errors(NULL);
     r.messages = arena_take(arena, &messages);
     for (size_t i = 0; i < r.warnings.n; i++)
-        cli_complain(EXIT_DONE, "warning: %s", r.warnings.items[i]);
+        cli_error(EXIT_DONE, "warning: %s", r.warnings.items[i]);
     if (status == EXIT_DONE && o->json)
         printf("{\"valid\":true,\"objects\":%zu}\n", r.desired.n);
     else if (status == EXIT_DONE)

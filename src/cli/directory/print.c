@@ -24,7 +24,7 @@ static struct span last_line(struct span text)
 /* Returns the lines of a value in YAML, each with some indentation. */
 static struct span render(const struct object *x, struct arena *arena)
 {
-    const struct jdoc *value = x ? directory_parse(x->value, arena) : NULL;
+    const struct jdoc *value = x ? directory_parse_json(x->value, arena) : NULL;
     struct buf b;
     if (!value)
         return x ? SPAN("  (not UTF-8)\n") : SPAN_NONE;
@@ -97,7 +97,7 @@ static void write_change(struct run *r, const struct planned *c, struct buf *out
     struct arena *arena = &r->scratch;
     arena_reset(arena);
     const char *sign = !c->before ? "+" : c->after ? "~" : "-";
-    buf_format(out, "%s %s\n", sign, directory_label(c->kind, c->name, arena));
+    buf_format(out, "%s %s\n", sign, directory_object_label(c->kind, c->name, arena));
     write_difference(render(c->before, arena), render(c->after, arena), out);
     if (c->reaches.n > 1) /* A single affected environment is already part of the object's name. */
         write_reaches(&c->reaches, "      reaches", out);
@@ -120,10 +120,10 @@ static struct totals count(const struct run *r)
     return t;
 }
 
-const char *directory_describe_rolling(const struct rolling *x, struct arena *arena)
+const char *directory_describe_active_rollout(const struct rolling *x, struct arena *arena)
 {
     const char *text = arena_format(arena, "%lld is changing %s", (long long)x->rollout,
-                                    directory_label(x->kind, x->name, arena));
+                                    directory_object_label(x->kind, x->name, arena));
     return x->unplanned ? arena_format(arena,
                                        "%s, but the directory does not; make the same change "
                                        "there, or run confman rollout abort %lld",
@@ -137,7 +137,7 @@ static void write_summary(struct run *r, bool valid, const char *start, struct b
     struct totals t = count(r);
     for (size_t i = 0; i < r->rolling.n && i < DIRECTORY_ERRORS_MAX; i++)
         buf_format(out, "%sRollout %s.\n", start,
-                   directory_describe_rolling(&r->rolling.items[i], &r->scratch));
+                   directory_describe_active_rollout(&r->rolling.items[i], &r->scratch));
     if (!r->changes.n) {
         if (!r->rolling.n)
             buf_format(out, "%sNo changes: the cluster matches the directory.\n", start);
@@ -184,7 +184,7 @@ static void print_colored(struct span text)
     }
 }
 
-void directory_print_text(struct run *r, bool valid)
+void directory_print_plan_text(struct run *r, bool valid)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -209,7 +209,7 @@ static void write_markdown_errors(const struct run *r, struct buf *out)
 
 /* Names and values cannot close the Markdown code block, because any line that starts with a
  * backtick is indented by at least four spaces. */
-void directory_print_markdown(struct run *r, bool valid)
+void directory_print_plan_markdown(struct run *r, bool valid)
 {
     struct buf b;
     size_t omitted = 0;
@@ -304,7 +304,7 @@ void directory_print_errors(struct run *r)
     buf_close(&b);
 }
 
-void directory_write_json(struct run *r, bool valid, struct jsonw *w)
+void directory_write_plan_json(struct run *r, bool valid, struct jsonw *w)
 {
     struct totals t = count(r);
     jsonw_put_bool(w, "valid", valid);
@@ -319,9 +319,9 @@ void directory_write_json(struct run *r, bool valid, struct jsonw *w)
     jsonw_put_number(w, "steps", (int64_t)r->steps.n);
     jsonw_put_bool(w, "atomic", r->steps.n <= 1);
     jsonw_put_number(w, "unchecked", (int64_t)(r->forbidden ? r->changes.n : r->unchecked));
-    jsonw_put_text(w, "directory_digest", directory_digest(&r->desired, r->arena));
+    jsonw_put_text(w, "directory_digest", directory_hash_objects(&r->desired, r->arena));
     jsonw_put_text(w, "cluster_id", r->cluster_id);
-    jsonw_put_text(w, "cluster_digest", directory_digest(&r->current, r->arena));
+    jsonw_put_text(w, "cluster_digest", directory_hash_objects(&r->current, r->arena));
     put_reaches(w, &r->reaches);
     jsonw_put_array(w, "rollouts");
     for (size_t i = 0; i < r->rolling.n; i++) {

@@ -39,8 +39,7 @@ static int check_quota(struct run *r, const struct jdoc *quota, struct arena *ar
                                                                                 "max_bytes" };
     struct span prefix = jdoc_get_text(quota, "prefix");
     for (size_t k = 0; k < 2; k++) {
-        int64_t max = jdoc_get_count(quota, limits[k], 0),
-                used = jdoc_get_count(quota, units[k], 0);
+        int64_t max = jdoc_get_uint(quota, limits[k], 0), used = jdoc_get_uint(quota, units[k], 0);
         int64_t peak = 0;
         bool blocks_undo = false;
         for (size_t i = 0; max && i < r->steps.n; i++) {
@@ -51,16 +50,16 @@ static int check_quota(struct run *r, const struct jdoc *quota, struct arena *ar
             peak = more > 0 && used > peak ? used : peak;
         }
         if (peak > max)
-            return cli_complain(EXIT_REFUSED, "the steps need %lld %s, but %s allows %lld; %s",
-                                (long long)peak, units[k],
-                                directory_label(KIND(PREFIX_QUOTA), prefix, arena), (long long)max,
-                                used > max ? "raise the quota in a separate apply first"
-                                           : "deletions come last, so apply them first");
+            return cli_error(
+                EXIT_REFUSED, "the steps need %lld %s, but %s allows %lld; %s", (long long)peak,
+                units[k], directory_object_label(KIND(PREFIX_QUOTA), prefix, arena), (long long)max,
+                used > max ? "raise the quota in a separate apply first"
+                           : "deletions come last, so apply them first");
         if (blocks_undo)
             directory_warn(
                 r, arena_format(
                        arena, "an undo cannot restore all old values, because they exceed %s of %s",
-                       limits[k], directory_label(KIND(PREFIX_QUOTA), prefix, arena)));
+                       limits[k], directory_object_label(KIND(PREFIX_QUOTA), prefix, arena)));
     }
     return EXIT_DONE;
 }
@@ -77,7 +76,7 @@ int directory_check_quotas(struct run *r)
     }
     if (transactions < 2)
         return EXIT_DONE;
-    int status = directory_request(r, "GET", "/v1/quotas", SPAN_NONE, &answer);
+    int status = directory_send_request(r, "GET", "/v1/quotas", SPAN_NONE, &answer);
     if (r->http_status == 403) {
         if (growing > 1)
             directory_warn(r, "only the role root can read quotas, so the steps were checked "
@@ -99,30 +98,32 @@ static const struct planned *find_oversized(struct run *r, const struct reach *x
     size_t n = r->changes.n - r->steps.items[r->steps.n - 1].n;
     for (size_t i = 0; i < n; i++) {
         const struct planned *c = r->changes.items[i];
-        struct span environment, key = directory_split_name(c->kind, c->name, &environment);
+        struct span environment, key = directory_split_env_and_name(c->kind, c->name, &environment);
         arena_reset(&r->scratch);
         if (c->kind == KIND(CONFIG) && span_equal(environment, x->environment) &&
-            span_starts(key, x->guard) && directory_ends_schema_name(key, x->guard.len) &&
+            span_starts(key, x->guard) && directory_is_schema_prefix_length(key, x->guard.len) &&
             stored_bytes(c->before, SPAN_NONE, &r->scratch) > max)
             return c;
     }
     return NULL;
 }
 
-void directory_check_undo_sizes(struct run *r)
+void directory_warn_if_undo_too_large(struct run *r)
 {
     for (size_t i = 0; r->steps.n > 1 && i < r->reaches.n; i++) {
         const struct reach *x = &r->reaches.items[i];
-        const struct object *guard =
-            x->guarded && !x->hidden ? directory_read_other(r, KIND(GUARD), x->guard) : NULL;
-        const struct jdoc *limits = guard ? directory_parse(guard->value, &r->scratch) : NULL;
-        int64_t max = jdoc_get_count(limits, "max_value_bytes", -1);
+        const struct object *guard = x->guarded && !x->hidden
+                                         ? directory_fetch_object_cached(r, KIND(GUARD), x->guard)
+                                         : NULL;
+        const struct jdoc *limits = guard ? directory_parse_json(guard->value, &r->scratch) : NULL;
+        int64_t max = jdoc_get_uint(limits, "max_value_bytes", -1);
         const struct planned *c = max < 0 ? NULL : find_oversized(r, x, max);
         if (c)
-            directory_warn(r, arena_format(&r->scratch,
-                                           "an undo cannot restore old values that exceed "
-                                           "max_value_bytes of %s, such as that of %s",
-                                           directory_label(KIND(GUARD), x->guard, &r->scratch),
-                                           directory_label(c->kind, c->name, &r->scratch)));
+            directory_warn(r,
+                           arena_format(&r->scratch,
+                                        "an undo cannot restore old values that exceed "
+                                        "max_value_bytes of %s, such as that of %s",
+                                        directory_object_label(KIND(GUARD), x->guard, &r->scratch),
+                                        directory_object_label(c->kind, c->name, &r->scratch)));
     }
 }

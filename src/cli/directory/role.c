@@ -26,7 +26,7 @@ static const struct place {
 
 static const struct auth_goal *expand(struct span role, struct arena *arena, struct defect *defect)
 {
-    const struct rest_call *call = directory_parse_put("/v1/roles/r", role, arena, defect);
+    const struct rest_call *call = directory_parse_put_request("/v1/roles/r", role, arena, defect);
     return call ? &call->access->goal : NULL;
 }
 
@@ -70,7 +70,7 @@ static bool use_grant(struct permissions *all, struct span grant)
 static void write_grant(struct jsonw *w, struct permissions *all, const struct place *place,
                         struct span rest, struct arena *arena)
 {
-    struct span name, prefix = directory_split_name(KIND(CONFIG), rest, &name);
+    struct span name, prefix = directory_split_env_and_name(KIND(CONFIG), rest, &name);
     struct buf b;
     struct jsonw head = { &b, false };
     size_t n = 0;

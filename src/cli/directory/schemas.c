@@ -3,8 +3,8 @@
 #include "core/config/config.h"
 #include "core/schema/schema.h"
 
-struct defect directory_find_violation(struct object *schema, const struct kv_put *config,
-                                       struct arena *arena)
+struct defect directory_find_schema_violation(struct object *schema, const struct kv_put *config,
+                                              struct arena *arena)
 {
     static const struct schema_options options = { .draft = DRAFT_2020_12, .formats = true };
     struct schema_report report = { .arena = arena };
@@ -20,37 +20,38 @@ struct defect directory_find_violation(struct object *schema, const struct kv_pu
     struct schema_error first =
         report.n ? report.items[0] : (struct schema_error){ .message = SPAN("too many steps") };
     return (struct defect){ arena_format(arena, "%.*s (%s)", SPAN_ARG(first.message),
-                                         directory_label(schema->kind, schema->name, arena)),
+                                         directory_object_label(schema->kind, schema->name, arena)),
                             first.pointer };
 }
 
-bool directory_ends_schema_name(struct span key, size_t len)
+bool directory_is_schema_prefix_length(struct span key, size_t len)
 {
     return !len || len == key.len || key.data[len - 1] == '/';
 }
 
-void directory_read_schemas(struct run *r)
+void directory_fetch_schemas(struct run *r)
 {
     /* Print no errors, because the caller may lack permission to read schemas. */
-    bool hushed = cli_hush(true);
-    (void)directory_read_stored(r, (struct selection){ KIND(SCHEMA), SPAN_NONE, true },
-                                &r->schemas);
-    cli_hush(hushed);
+    bool hushed = cli_mute_errors(true);
+    (void)directory_fetch_stored_objects(r, (struct selection){ KIND(SCHEMA), SPAN_NONE, true },
+                                         &r->schemas);
+    cli_mute_errors(hushed);
     objects_sort(&r->schemas);
 }
 
-uint32_t directory_violations(struct run *r, struct span key, const struct kv_put *config,
-                              bool after, struct arena *arena)
+uint32_t directory_violated_schemas_mask(struct run *r, struct span key,
+                                         const struct kv_put *config, bool after,
+                                         struct arena *arena)
 {
     uint32_t all = 0, bit = 1;
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_ends_schema_name(key, len))
+        if (!directory_is_schema_prefix_length(key, len))
             continue;
         struct span name = span_of(key.data, len);
         struct object *schema = after ? objects_find(&r->desired, KIND(SCHEMA), name) : NULL;
-        if (!schema && !(after && directory_owns(r, KIND(SCHEMA), name)))
+        if (!schema && !(after && directory_manages_object(r, KIND(SCHEMA), name)))
             schema = objects_find(&r->schemas, KIND(SCHEMA), name);
-        if (schema && directory_find_violation(schema, config, arena).message)
+        if (schema && directory_find_schema_violation(schema, config, arena).message)
             all |= bit;
         bit = bit << 1 ? bit << 1 : bit;
     }
@@ -63,15 +64,15 @@ uint32_t directory_violations(struct run *r, struct span key, const struct kv_pu
  * because an undo restores those first. */
 static bool can_restore(struct run *r, const struct object *x)
 {
-    struct span environment, key = directory_split_name(x->kind, x->name, &environment);
+    struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
     struct kv_put config;
     arena_reset(&r->scratch);
     return !directory_encode_config(x, &r->scratch, &config) ||
            resolve_has_references(config.value) ||
-           !directory_violations(r, key, &config, false, &r->scratch);
+           !directory_violated_schemas_mask(r, key, &config, false, &r->scratch);
 }
 
-void directory_check_undo(struct run *r)
+void directory_warn_if_undo_breaks_schema(struct run *r)
 {
     const struct planned *example = NULL;
     size_t n = 0;
@@ -81,11 +82,11 @@ void directory_check_undo(struct run *r)
             example = c;
     }
     if (example)
-        directory_warn(r,
-                       arena_format(&r->scratch,
-                                    "an undo cannot restore old values that violate a schema "
-                                    "(configs: %zu), such as that of %s",
-                                    n, directory_label(example->kind, example->name, &r->scratch)));
+        directory_warn(
+            r, arena_format(&r->scratch,
+                            "an undo cannot restore old values that violate a schema "
+                            "(configs: %zu), such as that of %s",
+                            n, directory_object_label(example->kind, example->name, &r->scratch)));
 }
 
 /* ---- stored values under a new schema ---- */
@@ -93,7 +94,8 @@ void directory_check_undo(struct run *r)
 /* True if the apply leaves this config alone, because the directory neither defines nor owns it. */
 static bool stays_as_stored(const struct run *r, const struct object *x)
 {
-    return !objects_find(&r->desired, x->kind, x->name) && !directory_owns(r, x->kind, x->name);
+    return !objects_find(&r->desired, x->kind, x->name) &&
+           !directory_manages_object(r, x->kind, x->name);
 }
 
 /* Reads the stored configs that a schema covers. Returns false if some could not be read. If the
@@ -110,25 +112,26 @@ static bool read_covered(struct run *r, struct span name, const struct jdoc *sur
             objects_add(&named, (struct object){ .name = arena_copy(r->arena, environment) });
     }
     const struct objects *environments = complete ? &r->environments : &named;
-    bool hushed = cli_hush(true);
+    bool hushed = cli_mute_errors(true);
     for (size_t i = 0; i < environments->n; i++) {
         const struct selection s = {
             KIND(CONFIG), ARENA_JOIN(r->arena, environments->items[i].name, SPAN("/"), name),
             !name.len || name.data[name.len - 1] == '/'
         };
-        complete &= directory_read_configs(r, s, out) == EXIT_DONE;
+        complete &= directory_fetch_configs(r, s, out) == EXIT_DONE;
     }
-    cli_hush(hushed);
+    cli_mute_errors(hushed);
     VEC_CLOSE(&named, &cli_heap);
     return complete;
 }
 
-void directory_check_stored(struct run *r, struct object *schema, const struct jdoc *survey)
+void directory_warn_of_stored_violations(struct run *r, struct object *schema,
+                                         const struct jdoc *survey)
 {
     struct objects stored = { 0 };
     struct span example = SPAN_NONE;
     size_t n = 0;
-    if (jdoc_get_bool(survey, "complete") && !jdoc_get_count(survey, "broken", 0))
+    if (jdoc_get_bool(survey, "complete") && !jdoc_get_uint(survey, "broken", 0))
         return;
     bool complete = read_covered(r, schema->name, survey, &stored);
     for (size_t i = 0; i < stored.n; i++) {
@@ -139,16 +142,16 @@ void directory_check_stored(struct run *r, struct object *schema, const struct j
             continue;
         if (resolve_has_references(config.value))
             complete = false;
-        else if (directory_find_violation(schema, &config, &r->scratch).message && !n++)
+        else if (directory_find_schema_violation(schema, &config, &r->scratch).message && !n++)
             example = stored.items[i].name;
     }
-    const char *label = directory_label(schema->kind, schema->name, &r->scratch);
+    const char *label = directory_object_label(schema->kind, schema->name, &r->scratch);
     if (n)
-        directory_warn(r,
-                       arena_format(&r->scratch,
-                                    "stored values violate the new %s (configs: %zu), such as "
-                                    "that of %s",
-                                    label, n, directory_label(KIND(CONFIG), example, &r->scratch)));
+        directory_warn(r, arena_format(&r->scratch,
+                                       "stored values violate the new %s (configs: %zu), such as "
+                                       "that of %s",
+                                       label, n,
+                                       directory_object_label(KIND(CONFIG), example, &r->scratch)));
     if (!complete)
         directory_warn(r, arena_format(&r->scratch,
                                        "stored values that have references, or that you cannot "

@@ -60,8 +60,8 @@ static struct span find_value(struct state *s, const struct kind *kind, struct s
         consult(s, x->change);
         return value_of(x->change->simulated ? x->change->after : x->change->before);
     }
-    if (!x && !directory_owns(s->run, kind, name)) {
-        x = may_read ? directory_read_other(s->run, kind, name) : NULL;
+    if (!x && !directory_manages_object(s->run, kind, name)) {
+        x = may_read ? directory_fetch_object_cached(s->run, kind, name) : NULL;
         s->result.uncertain |= !x || x->revision < 0;
     }
     return value_of(x);
@@ -72,7 +72,7 @@ static struct span find_value(struct state *s, const struct kind *kind, struct s
 static const struct jdoc *parse(struct state *s, struct span json)
 {
     const struct jdoc *tree = json.len ? map_get(&s->parsed, (uintptr_t)json.data) : NULL;
-    if (!tree && (tree = directory_parse(json, &s->arena)) != NULL)
+    if (!tree && (tree = directory_parse_json(json, &s->arena)) != NULL)
         map_set(&s->parsed, (uintptr_t)json.data, (void *)(uintptr_t)tree);
     return tree;
 }
@@ -86,9 +86,9 @@ static struct environment_node *find_environment(struct state *s, struct span na
         if (span_equal(s->environments.items[i]->name, name))
             return s->environments.items[i];
     const struct object *x = find_described(r, KIND(ENVIRONMENT), name);
-    if (!x && !directory_owns(r, KIND(ENVIRONMENT), name))
+    if (!x && !directory_manages_object(r, KIND(ENVIRONMENT), name))
         x = r->knows_environments ? objects_find(&r->environments, KIND(ENVIRONMENT), name)
-                                  : directory_read_other(r, KIND(ENVIRONMENT), name);
+                                  : directory_fetch_object_cached(r, KIND(ENVIRONMENT), name);
     struct environment_node *e = ARENA_NEW(&s->arena, struct environment_node);
     *e = (struct environment_node){ .name = arena_copy(&s->arena, name),
                                     .change = x ? x->change : NULL };
@@ -156,7 +156,7 @@ static void on_lookup(void *context, struct span key)
     struct kv_put config;
     bool exists = directory_encode_config(&x, &s->scratch, &config);
     store(s, config, exists);
-    (void)directory_split_name(KIND(CONFIG), name, &environment);
+    (void)directory_split_env_and_name(KIND(CONFIG), name, &environment);
     if (!exists)
         (void)parent_of(s, find_environment(s, environment));
 }
@@ -177,7 +177,8 @@ static uint64_t evaluate_config(struct state *s, const struct value *v, struct s
         e = resolve(&r, c.key, v->environment->name, c.value, c.type, &c.value);
     if (e != ERR_OK)
         return e == ERR_CYCLE ? FAULT_CYCLE : FAULT_REFERENCE;
-    return FAULT_SCHEMA * (uint64_t)directory_violations(s->run, v->key, &c, true, &s->scratch);
+    return FAULT_SCHEMA *
+           (uint64_t)directory_violated_schemas_mask(s->run, v->key, &c, true, &s->scratch);
 }
 
 /* ---- flags and shared rules ---- */
@@ -230,7 +231,7 @@ static uint64_t evaluate_prerequisites(struct state *s, struct environment_node 
         const struct jdoc *other = parse(s, find_inherited(s, &target, true));
         if (!other)
             faults |= FAULT_REFERENCE;
-        else if (!directory_has_variant(other, jdoc_get_text(&list->items[i], "variant")))
+        else if (!directory_flag_has_variant(other, jdoc_get_text(&list->items[i], "variant")))
             faults |= FAULT_VARIANT;
         if (depth >= FLAG_CHAIN_MAX || evaluate_prerequisites(s, e, other, depth + 1) & FAULT_CYCLE)
             return faults | FAULT_CYCLE;
@@ -248,7 +249,7 @@ static uint64_t evaluate_flag(struct state *s, const struct value *v, struct spa
     const struct jdoc *flag = parse(s, definition);
     uint64_t faults = evaluate_rule(s, v->environment, jdoc_get(flag, "targeting"), 0);
     if (!faults && contains(definition, "$ref") &&
-        variant_is_missing(s->kv, v->environment->name, definition, &s->scratch))
+        flag_uses_undefined_variant(s->kv, v->environment->name, definition, &s->scratch))
         faults = FAULT_RULE;
     return faults | evaluate_prerequisites(s, v->environment, flag, 0);
 }
@@ -282,7 +283,7 @@ static uint64_t evaluate(struct state *s, const struct value *v)
     return v->kind == KIND(CONFIG) ? evaluate_config(s, v, value) : evaluate_flag(s, v, value);
 }
 
-struct evaluation state_evaluate(struct state *s, const struct value *v)
+struct evaluation plan_simulation_evaluate_value(struct state *s, const struct value *v)
 {
     arena_reset(&s->scratch);
     s->result = (struct evaluation){ 0 };
@@ -293,7 +294,7 @@ struct evaluation state_evaluate(struct state *s, const struct value *v)
     return s->result;
 }
 
-void state_simulate(struct state *s, struct planned *c, bool applied)
+void plan_simulation_set_applied(struct state *s, struct planned *c, bool applied)
 {
     c->simulated = applied;
     if (c->kind == KIND(ENVIRONMENT))
@@ -311,12 +312,12 @@ static bool may_be_invalid(struct state *s, const struct object *x, struct span 
         return contains(x->value, "$ref") || contains(x->value, "prerequisites");
     return resolve_has_references(x->value) ||
            (!x->file && directory_encode_config(x, &s->scratch, &config) &&
-            directory_violations(s->run, key, &config, true, &s->scratch));
+            directory_violated_schemas_mask(s->run, key, &config, true, &s->scratch));
 }
 
 static void add_values(struct state *s, const struct object *x)
 {
-    struct span name, key = directory_split_name(x->kind, x->name, &name);
+    struct span name, key = directory_split_env_and_name(x->kind, x->name, &name);
     const struct environment_node *e = find_environment(s, name);
     bool invalid = may_be_invalid(s, x, key), deleted = x->change && !x->change->after;
     const struct jdoc *rules = x->kind == KIND(SHARED_RULES) ? rules_in(s, x->value) : NULL;
@@ -334,7 +335,7 @@ static void describe_environment(struct state *s, const struct object *x)
 {
     struct span name = x->name;
     if (x->kind != KIND(ENVIRONMENT))
-        (void)directory_split_name(x->kind, x->name, &name);
+        (void)directory_split_env_and_name(x->kind, x->name, &name);
     struct environment_node *e = find_environment(s, name);
     if (e->described)
         return;
@@ -376,7 +377,7 @@ static void visit_objects(struct state *s, void (*visit)(struct state *, const s
         }
 }
 
-void state_open(struct state *s, struct run *r)
+void plan_simulation_open(struct state *s, struct run *r)
 {
     *s = (struct state){ .run = r, .kv = kv_open(&cli_heap) };
     arena_open(&s->arena, &cli_heap);
@@ -389,11 +390,11 @@ void state_open(struct state *s, struct run *r)
     remove_duplicates(s);
 }
 
-void state_add_outside(struct state *s, const struct objects *configs)
+void plan_simulation_add_configs(struct state *s, const struct objects *configs)
 {
     for (size_t i = 0; i < configs->n; i++) {
         const struct object *x = &configs->items[i];
-        struct span environment, key = directory_split_name(x->kind, x->name, &environment);
+        struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
         struct value v = { x->kind, find_environment(s, environment), key };
         VEC_PUSH(&s->values, &cli_heap, v);
         objects_add(&s->outside, *x);
@@ -402,7 +403,7 @@ void state_add_outside(struct state *s, const struct objects *configs)
     remove_duplicates(s);
 }
 
-void state_close(struct state *s)
+void plan_simulation_close(struct state *s)
 {
     VEC_CLOSE(&s->outside, &cli_heap);
     for (size_t i = 0; i < s->environments.n; i++)

@@ -53,9 +53,9 @@ struct state {
     int steps; /* remaining budget for following flags' prerequisites */
 };
 
-void state_open(struct state *s, struct run *r);
+void plan_simulation_open(struct state *s, struct run *r);
 /* Adds configs to s->values, so that they are validated too. They need not be in the directory. */
-void state_add_outside(struct state *s, const struct objects *configs);
-void state_close(struct state *s);
-void state_simulate(struct state *s, struct planned *c, bool applied);
-struct evaluation state_evaluate(struct state *s, const struct value *v);
+void plan_simulation_add_configs(struct state *s, const struct objects *configs);
+void plan_simulation_close(struct state *s);
+void plan_simulation_set_applied(struct state *s, struct planned *c, bool applied);
+struct evaluation plan_simulation_evaluate_value(struct state *s, const struct value *v);

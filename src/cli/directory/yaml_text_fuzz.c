@@ -23,7 +23,7 @@ static void check_round_trip(const struct jdoc *value, struct arena *arena)
     buf_open(&b, arena->alloc);
     yaml_text_write_field(SPAN("v"), value, 0, &b);
     struct span text = arena_take(arena, &b);
-    yaml_locate(text, SPAN("/v/0/a~1b"), &line, &column);
+    yaml_locate_json_pointer(text, SPAN("/v/0/a~1b"), &line, &column);
     /* The reader has limits on nesting, keys and numbers; the export then writes JSON. */
     if (!has_long_number(value) &&
         docfile_read(text, (struct docfile_options){ .format = DOCFILE_YAML }, arena, &again) ==
@@ -45,7 +45,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         check_round_trip(&(struct jdoc){ .type = JDOC_STRING, .text = text }, &arena);
     if (docfile_read(text, (struct docfile_options){ .format = DOCFILE_YAML }, &arena, &file) ==
         ERR_OK) {
-        yaml_locate(text, SPAN("/a/1/~0"), &line, &column);
+        yaml_locate_json_pointer(text, SPAN("/a/1/~0"), &line, &column);
         CHECK(line >= 1 && column >= 1);
         check_round_trip(file.root, &arena);
     }

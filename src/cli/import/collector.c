@@ -7,7 +7,7 @@
 #include "core/config/file_value.h"
 #include "wire/protobuf/protobuf.h"
 
-const char *import_printable(struct arena *arena, struct span name)
+const char *import_printable_name(struct arena *arena, struct span name)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -19,14 +19,14 @@ const char *import_printable(struct arena *arena, struct span name)
 bool collector_set_error(struct import_collector *h, struct span name, const char *why)
 {
     if (!h->fault.why[0])
-        sink_set_error(&h->fault, true, "%.200s: %s", import_printable(&h->arena, name), why);
+        sink_set_error(&h->fault, true, "%.200s: %s", import_printable_name(&h->arena, name), why);
     return false;
 }
 
 void collector_print_note(struct import_collector *h, struct span name, const char *text)
 {
     if (!h->quiet)
-        fprintf(stderr, "%s: %s\n", terminal_escape(import_printable(&h->arena, name)), text);
+        fprintf(stderr, "%s: %s\n", terminal_escape(import_printable_name(&h->arena, name)), text);
 }
 
 static struct span prefix_of(const struct import_collector *h)
@@ -111,7 +111,7 @@ void collector_add_jdoc(struct import_collector *h, struct span environment, str
 {
     struct buf b;
     buf_open(&b, &cli_heap);
-    bool wrapped = file_value_needs_wrapper(value);
+    bool wrapped = export_value_needs_json_wrapper(value);
     buf_text(&b, wrapped ? "{\"$json\":" : "");
     write_value(value, &b);
     buf_text(&b, wrapped ? "}" : "");
@@ -217,7 +217,7 @@ void collector_encode_values(json_t *unit, struct buf *out)
     json_object_foreach(unit, name, value)
     {
         jsonw_key(&w, span_text(name));
-        jsonw_raw(&w, jsonr_span(value));
+        jsonw_raw(&w, jsonr_string_to_span(value));
     }
     jsonw_object_end(&w);
 }

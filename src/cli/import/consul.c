@@ -35,7 +35,7 @@ static int connect_both(struct move *m)
     int status = client_http(m->rest.client, "GET", "/v1/roles", SPAN_NONE, &answer);
     if (status == EXIT_REFUSED && client_http_status(m->rest.client)) {
         (void)client_report_refusal(m->rest.client);
-        return cli_complain(status, "import consul: --to needs the role root");
+        return cli_error(status, "import consul: --to needs the role root");
     }
     if (status != EXIT_DONE)
         return status;
@@ -43,8 +43,8 @@ static int connect_both(struct move *m)
     m->consul.options.token = token.len ? arena_text(m->arena, token) : NULL;
     m->consul.client = client_open(&m->consul.options);
     if (!m->consul.client && connection_forces_tls(&m->consul.options))
-        cli_complain(EXIT_UNREACHABLE,
-                     "import consul: if the Consul API has no TLS, write --to http://HOST:PORT");
+        cli_error(EXIT_UNREACHABLE,
+                  "import consul: if the Consul API has no TLS, write --to http://HOST:PORT");
     m->rest.used_ms = m->consul.used_ms = loop_lasting_ms();
     return m->consul.client ? EXIT_DONE : EXIT_UNREACHABLE;
 }
@@ -53,29 +53,30 @@ static int connect_both(struct move *m)
 static struct client *client_for(struct move *m, enum move_api api)
 {
     struct move_connection *c = api == MOVE_CONSUL ? &m->consul : &m->rest;
-    if (!move_has_failed(m) && (!c->client || loop_lasting_ms() - c->used_ms > IDLE_MAX_MS))
+    if (!migration_has_failed(m) && (!c->client || loop_lasting_ms() - c->used_ms > IDLE_MAX_MS))
         m->status = connect_both(m);
     c->used_ms = loop_lasting_ms();
-    return move_has_failed(m) ? NULL : c->client;
+    return migration_has_failed(m) ? NULL : c->client;
 }
 
 /* ---- reading ---- */
 
-bool move_has_failed(const struct move *m)
+bool migration_has_failed(const struct move *m)
 {
     return m->status != EXIT_DONE || m->source->fault.why[0];
 }
 
-const struct jdoc *move_read_source(struct move *m, enum jdoc_type type, const char *format, ...)
+const struct jdoc *migration_read_source(struct move *m, enum jdoc_type type, const char *format,
+                                         ...)
 {
     va_list args;
     va_start(args, format);
     const char *path = arena_text(m->arena, arena_vformat(m->arena, format, args));
     va_end(args);
-    return move_has_failed(m) ? &null_value : import_get_from_consul(m->source, path, type);
+    return migration_has_failed(m) ? &null_value : import_get_from_consul(m->source, path, type);
 }
 
-const struct jdoc *move_read_target(struct move *m, enum move_api api, const char *format, ...)
+const struct jdoc *migration_read_target(struct move *m, enum move_api api, const char *format, ...)
 {
     struct client *c = client_for(m, api);
     struct jdoc_fault fault;
@@ -93,27 +94,27 @@ const struct jdoc *move_read_target(struct move *m, enum move_api api, const cha
     if (status == EXIT_DONE &&
         jdoc_read_large(arena_copy(m->arena, answer), m->arena, &doc, &fault) == ERR_OK)
         return doc;
-    m->status = cli_complain(status == EXIT_DONE ? EXIT_UNREACHABLE : status,
-                             "import consul: nothing was changed, because %s cannot be read: %s",
-                             path, terminal_escape(arena_text(m->arena, answer)));
+    m->status = cli_error(status == EXIT_DONE ? EXIT_UNREACHABLE : status,
+                          "import consul: nothing was changed, because %s cannot be read: %s", path,
+                          terminal_escape(arena_text(m->arena, answer)));
     if (api == MOVE_CONSUL && span_is(answer, "ACL not found"))
-        cli_complain(m->status, "import consul: the member at --to does not know your login; run "
-                                "confman login again, and check that it belongs to this cluster");
+        cli_error(m->status, "import consul: the member at --to does not know your login; run "
+                             "confman login again, and check that it belongs to this cluster");
     return &null_value;
 }
 
-const struct jdoc *move_list(const struct jdoc *object, const char *name)
+const struct jdoc *migration_get_json_array(const struct jdoc *object, const char *name)
 {
     const struct jdoc *list = jdoc_get_typed(object, name, JDOC_ARRAY);
     return list ? list : &null_value;
 }
 
-const char *move_text(struct move *m, const struct jdoc *object, const char *name)
+const char *migration_printable_field(struct move *m, const struct jdoc *object, const char *name)
 {
-    return import_printable(m->arena, jdoc_get_text(object, name));
+    return import_printable_name(m->arena, jdoc_get_text(object, name));
 }
 
-const char *move_escape(struct move *m, struct span text)
+const char *migration_url_escape(struct move *m, struct span text)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -121,7 +122,7 @@ const char *move_escape(struct move *m, struct span text)
     return arena_take_text(m->arena, &b);
 }
 
-bool move_is_same(const struct jdoc *a, const struct jdoc *b)
+bool migration_json_equal(const struct jdoc *a, const struct jdoc *b)
 {
     uint64_t steps = 0;
     return jdoc_compare(a ? a : &null_value, b ? b : &null_value, &steps, UINT64_MAX) == 0;
@@ -129,13 +130,13 @@ bool move_is_same(const struct jdoc *a, const struct jdoc *b)
 
 /* ---- planning ---- */
 
-void move_leave_out(struct move *m, const char *kind, const char *name, const char *why)
+void migration_skip_item(struct move *m, const char *kind, const char *name, const char *why)
 {
     json_object_set_new_nocheck(m->left_out, arena_format(m->arena, "%s %s", kind, name),
                                 json_string_nocheck(why));
 }
 
-void move_warn(struct move *m, const char *format, ...)
+void migration_warn(struct move *m, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -144,22 +145,22 @@ void move_warn(struct move *m, const char *format, ...)
     VEC_PUSH(&m->warnings, &cli_heap, text);
 }
 
-bool move_name_is_address(struct move *m, struct span node, struct catalog_address *ip)
+bool migration_node_name_to_address(struct move *m, struct span node, struct catalog_address *ip)
 {
-    return catalog_address_read(
+    return catalog_parse_address(
         catalog_agent_key_for_node(m->members, SPAN(CATALOG_NS), node, m->arena), ip);
 }
 
 static void read_members(struct move *m)
 {
-    const struct jdoc *all = move_read_target(m, MOVE_CONSUL, "/v1/agent/members");
+    const struct jdoc *all = migration_read_target(m, MOVE_CONSUL, "/v1/agent/members");
     struct catalog_member *members = ARENA_ARRAY(m->arena, struct catalog_member, all->n + 1);
     struct catalog_address ip;
     size_t n = 0;
     for (uint32_t i = 0; i < all->n; i++) {
         members[n] = (struct catalog_member){ .name = jdoc_get_text(&all->items[i], "Name"),
                                               .address = jdoc_get_text(&all->items[i], "Addr") };
-        n += catalog_address_read(members[n].address, &ip);
+        n += catalog_parse_address(members[n].address, &ip);
     }
     catalog_set_members(m->members, members, n);
 }
@@ -175,62 +176,64 @@ static bool has_datacenter(const struct move *m, struct span name)
 static void warn_about_source(struct move *m)
 {
     const char *warning = import_check_consul_token(m->source);
-    const struct jdoc *self = import_try_consul(m->source, "/v1/agent/self");
+    const struct jdoc *self = import_try_get_from_consul(m->source, "/v1/agent/self");
     struct span name = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
     if (warning)
-        move_warn(m, "%s", warning);
+        migration_warn(m, "%s", warning);
     if (name.len && !has_datacenter(m, name))
-        move_warn(m,
-                  "requests and DNS names with Consul's datacenter \"%.*s\" fail here, unless "
-                  "the members run with --datacenter %.*s",
-                  SPAN_ARG(name), SPAN_ARG(name));
+        migration_warn(m,
+                       "requests and DNS names with Consul's datacenter \"%.*s\" fail here, unless "
+                       "the members run with --datacenter %.*s",
+                       SPAN_ARG(name), SPAN_ARG(name));
 }
 
-bool move_parse_write(struct move *m, const struct move_write *w, struct consul_call *out)
+bool migration_parse_write_request(struct move *m, const struct move_write *w,
+                                   struct consul_call *out)
 {
     struct http_request r = { .method = span_text(w->method), .body = w->body };
     struct http_answer refusal;
     http_target(span_text(w->path), &r.path, &r.query);
-    if (consul_call(&r, m->arena, out, &refusal))
+    if (consul_parse_request(&r, m->arena, out, &refusal))
         return true;
-    move_leave_out(m, w->kind, w->name, arena_text(m->arena, refusal.body));
+    migration_skip_item(m, w->kind, w->name, arena_text(m->arena, refusal.body));
     return false;
 }
 
-void move_plan(struct move *m, struct move_write w)
+void migration_plan_write(struct move *m, struct move_write w)
 {
     struct consul_call call;
-    if (w.api != MOVE_CONSUL || move_parse_write(m, &w, &call))
+    if (w.api != MOVE_CONSUL || migration_parse_write_request(m, &w, &call))
         VEC_PUSH(&m->writes, &cli_heap, w);
 }
 
 static void plan_key(struct move *m, const struct jdoc *entry)
 {
     struct span key = jdoc_get_text(entry, "Key");
-    const char *name = move_text(m, entry, "Key"), *path = move_escape(m, key);
+    const char *name = migration_printable_field(m, entry, "Key"),
+               *path = migration_url_escape(m, key);
     struct move_write w = { "create",    "key", name,
                             MOVE_CONSUL, "PUT", arena_format(m->arena, "/v1/kv/%s", path),
                             SPAN_NONE };
     struct consul_call call;
     if (import_check_consul_key(key)) {
-        move_leave_out(m, "key", name, import_check_consul_key(key));
+        migration_skip_item(m, "key", name, import_check_consul_key(key));
         return;
     }
     /* Skip a key that the Consul API rejects, because even reading it would fail and stop the
      * import. */
-    if (!move_parse_write(m, &w, &call))
+    if (!migration_parse_write_request(m, &w, &call))
         return;
     const struct jdoc *flags = jdoc_get_typed(entry, "Flags", JDOC_NUMBER);
     struct span value = jdoc_get_text(entry, "Value");
-    const struct jdoc *found = move_read_target(m, MOVE_CONSUL, "/v1/kv/%s", path);
+    const struct jdoc *found = migration_read_target(m, MOVE_CONSUL, "/v1/kv/%s", path);
     const struct jdoc *old = found->n ? &found->items[0] : NULL;
     struct buf b;
     if (jdoc_get_text(entry, "Session").len || jdoc_get_text(old, "Session").len) {
-        move_leave_out(m, "key", name, "it is a lock that a session holds");
+        migration_skip_item(m, "key", name, "it is a lock that a session holds");
         return;
     }
     if (old && span_equal(value, jdoc_get_text(old, "Value")) &&
-        move_is_same(flags, jdoc_get(old, "Flags")))
+        migration_json_equal(flags, jdoc_get(old, "Flags")))
         return;
     buf_open(&b, &cli_heap);
     if (!flags || !base64_decode_any(value, &b)) {
@@ -239,7 +242,7 @@ static void plan_key(struct move *m, const struct jdoc *entry)
         w.action = old ? "update" : "create";
         w.path = arena_format(m->arena, "%s?flags=%.*s", w.path, SPAN_ARG(flags->text));
         w.body = arena_copy(m->arena, buf_all(&b));
-        move_plan(m, w);
+        migration_plan_write(m, w);
     }
     buf_close(&b);
 }
@@ -247,8 +250,8 @@ static void plan_key(struct move *m, const struct jdoc *entry)
 static void plan_keys(struct move *m)
 {
     const char *prefix = option_text_or(m->source->o, "source-prefix", "");
-    const struct jdoc *all = move_read_source(m, JDOC_ARRAY, "/v1/kv/%s?recurse&consistent",
-                                              move_escape(m, span_text(prefix)));
+    const struct jdoc *all = migration_read_source(m, JDOC_ARRAY, "/v1/kv/%s?recurse&consistent",
+                                                   migration_url_escape(m, span_text(prefix)));
     for (uint32_t i = 0; i < all->n; i++)
         plan_key(m, &all->items[i]);
 }
@@ -256,17 +259,22 @@ static void plan_keys(struct move *m)
 /* Plans the import of a prepared query. It keeps its ID, because clients can execute it by ID. */
 static void plan_query(struct move *m, const struct jdoc *query, const struct jdoc *existing)
 {
-    struct move_write w = { "create", "query",     move_text(m, query, "Name"),    MOVE_CONSUL,
-                            "POST",   "/v1/query", jdoc_serialize(query, m->arena) };
-    const char *id = move_text(m, query, "ID");
+    struct move_write w = { "create",
+                            "query",
+                            migration_printable_field(m, query, "Name"),
+                            MOVE_CONSUL,
+                            "POST",
+                            "/v1/query",
+                            jdoc_serialize(query, m->arena) };
+    const char *id = migration_printable_field(m, query, "ID");
     struct consul_call wanted, held;
     w.name = w.name[0] ? w.name : id;
-    if (!move_parse_write(m, &w, &wanted))
+    if (!migration_parse_write_request(m, &w, &wanted))
         return;
     for (uint32_t i = 0; i < existing->n; i++) {
         struct move_write old = w;
         old.body = jdoc_serialize(&existing->items[i], m->arena);
-        if (!move_parse_write(m, &old, &held))
+        if (!migration_parse_write_request(m, &old, &held))
             return;
         if (span_equal(held.id, wanted.id)) {
             if (span_equal(held.definition, wanted.definition))
@@ -276,23 +284,24 @@ static void plan_query(struct move *m, const struct jdoc *query, const struct jd
             w.path = arena_format(m->arena, "/v1/query/%s", id);
         } else if (span_equal(catalog_escape_name(held.query_name, m->arena),
                               catalog_escape_name(wanted.query_name, m->arena))) {
-            move_leave_out(m, w.kind, w.name, "another query has this name here");
+            migration_skip_item(m, w.kind, w.name, "another query has this name here");
             return;
         }
     }
-    move_plan(m, w);
+    migration_plan_write(m, w);
     const struct jdoc *failover =
-        move_list(jdoc_get(jdoc_get(query, "Service"), "Failover"), "Datacenters");
+        migration_get_json_array(jdoc_get(jdoc_get(query, "Service"), "Failover"), "Datacenters");
     for (uint32_t i = 0; i < failover->n; i++)
         if (!has_datacenter(m, failover->items[i].text))
-            move_warn(m, "query %s: it cannot fail over to \"%.*s\" until a region has that name",
-                      w.name, SPAN_ARG(failover->items[i].text));
+            migration_warn(m,
+                           "query %s: it cannot fail over to \"%.*s\" until a region has that name",
+                           w.name, SPAN_ARG(failover->items[i].text));
 }
 
 static bool is_left_out(struct move *m, const struct jdoc *query)
 {
-    return json_object_get(m->left_out,
-                           arena_format(m->arena, "query %s", move_text(m, query, "Name")));
+    return json_object_get(m->left_out, arena_format(m->arena, "query %s",
+                                                     migration_printable_field(m, query, "Name")));
 }
 
 /* Returns the query template in `list` whose name is the longest prefix of `name`, or `best` if
@@ -326,16 +335,17 @@ static void warn_of_template(struct move *m, const struct jdoc *query, const str
     const struct jdoc *found =
         find_template(m, all, true, name, find_template(m, existing, false, name, NULL));
     if (found)
-        move_warn(m,
-                  "query %.*s: it is left out, so the template \"%s\" answers its name, possibly "
-                  "with other instances",
-                  SPAN_ARG(name), move_text(m, found, "Name"));
+        migration_warn(
+            m,
+            "query %.*s: it is left out, so the template \"%s\" answers its name, possibly "
+            "with other instances",
+            SPAN_ARG(name), migration_printable_field(m, found, "Name"));
 }
 
 static void plan_queries(struct move *m)
 {
-    const struct jdoc *all = move_read_source(m, JDOC_ARRAY, "/v1/query?consistent");
-    const struct jdoc *existing = all->n ? move_read_target(m, MOVE_CONSUL, "/v1/query") : all;
+    const struct jdoc *all = migration_read_source(m, JDOC_ARRAY, "/v1/query?consistent");
+    const struct jdoc *existing = all->n ? migration_read_target(m, MOVE_CONSUL, "/v1/query") : all;
     for (uint32_t i = 0; i < all->n; i++)
         plan_query(m, &all->items[i], existing);
     for (uint32_t i = 0; i < all->n; i++)
@@ -345,9 +355,9 @@ static void plan_queries(struct move *m)
 static const struct part {
     const char *name;
     void (*plan)(struct move *m);
-} parts[] = { { "acls", move_plan_acls },
+} parts[] = { { "acls", migration_plan_acls },
               { "keys", plan_keys },
-              { "services", move_plan_services },
+              { "services", migration_plan_services },
               { "queries", plan_queries } };
 enum { PARTS = sizeof(parts) / sizeof(*parts) };
 
@@ -380,7 +390,7 @@ static int send_write(struct move *m, const struct move_write *w)
                                       : client_http(c, w->method, w->path, w->body, &answer);
     if (status == EXIT_DONE)
         return status;
-    return cli_complain(
+    return cli_error(
         status, "import consul: stopped at the %s; a second run continues there",
         terminal_escape(arena_format(m->arena, "%s %s: %.*s", w->kind, w->name, SPAN_ARG(answer))));
 }
@@ -410,7 +420,7 @@ static void print_report_as_json(const struct move *m, bool dry_run)
     json_object_foreach(m->left_out, name, why)
     {
         jsonw_key(&w, span_text(name));
-        jsonw_text(&w, jsonr_span(why));
+        jsonw_text(&w, jsonr_string_to_span(why));
     }
     jsonw_object_end(&w);
     jsonw_put_array(&w, "warnings");
@@ -465,9 +475,9 @@ static int read_options(const struct options *o, struct arena *arena, bool chose
     for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
         other = option_text(o, texts[i]) ? texts[i] : other;
     if (other)
-        return cli_complain(EXIT_USAGE,
-                            "import consul: --%s is for an import of configs; remove it or --to",
-                            other);
+        return cli_error(EXIT_USAGE,
+                         "import consul: --%s is for an import of configs; remove it or --to",
+                         other);
     char *rest =
         arena_text(arena, span_text(option_text_or(o, "only", "acls,keys,services,queries")));
     for (const char *word; (word = strsep(&rest, ",")) != NULL;) {
@@ -475,8 +485,8 @@ static int read_options(const struct options *o, struct arena *arena, bool chose
         while (i < PARTS && strcmp(word, parts[i].name) != 0)
             i++;
         if (i == PARTS)
-            return cli_complain(EXIT_USAGE,
-                                "import consul: --only takes acls, keys, services and queries");
+            return cli_error(EXIT_USAGE,
+                             "import consul: --only takes acls, keys, services and queries");
         chosen[i] = true;
     }
     return EXIT_DONE;
@@ -484,30 +494,29 @@ static int read_options(const struct options *o, struct arena *arena, bool chose
 
 static int plan_and_write(struct move *m, const bool chosen[PARTS])
 {
-    m->datacenters = move_read_target(m, MOVE_CONSUL, "/v1/catalog/datacenters");
-    if (m->datacenters->type != JDOC_ARRAY && !move_has_failed(m))
-        return cli_complain(EXIT_USAGE,
-                            "import consul: --to must be an address of --listen-consul");
+    m->datacenters = migration_read_target(m, MOVE_CONSUL, "/v1/catalog/datacenters");
+    if (m->datacenters->type != JDOC_ARRAY && !migration_has_failed(m))
+        return cli_error(EXIT_USAGE, "import consul: --to must be an address of --listen-consul");
     read_members(m);
-    if (!move_has_failed(m))
+    if (!migration_has_failed(m))
         warn_about_source(m);
     for (size_t i = 0; i < PARTS; i++)
         if (chosen[i])
             parts[i].plan(m);
     const struct sink_fault *fault = &m->source->fault;
     if (m->status == EXIT_DONE && fault->why[0])
-        return cli_complain(fault->refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import consul: %s",
-                            terminal_escape(fault->why));
+        return cli_error(fault->refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import consul: %s",
+                         terminal_escape(fault->why));
     if (m->status != EXIT_DONE)
         return m->status;
     int status = carry_out(m);
     fflush(stdout); /* The warnings come last, so that a long report does not bury them. */
     for (size_t i = 0; i < m->warnings.n; i++)
-        cli_complain(EXIT_DONE, "warning: %s", terminal_escape(m->warnings.items[i]));
+        cli_error(EXIT_DONE, "warning: %s", terminal_escape(m->warnings.items[i]));
     return status;
 }
 
-int import_move_consul(struct import_collector *source)
+int import_migrate_from_consul(struct import_collector *source)
 {
     struct move m = { .source = source, .arena = &source->arena, .rest.options = *source->o };
     struct options *consul = &m.consul.options;

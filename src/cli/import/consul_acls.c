@@ -44,21 +44,21 @@ static const struct jdoc *read_linked(struct acls *x, const char *kind, const st
 {
     struct move *m = x->m;
     const char *path = arena_format(m->arena, "/v1/acl/%s/%s?consistent", kind,
-                                    move_escape(m, jdoc_get_text(link, "ID")));
+                                    migration_url_escape(m, jdoc_get_text(link, "ID")));
     const json_t *known = json_object_get(x->documents, path);
     struct jdoc_fault fault;
     struct jdoc *copy;
-    if (known && jdoc_read(jsonr_span(known), m->arena, &copy, &fault) == ERR_OK)
+    if (known && jdoc_read(jsonr_string_to_span(known), m->arena, &copy, &fault) == ERR_OK)
         return copy;
-    const struct jdoc *doc = move_read_source(m, JDOC_OBJECT, "%s", path);
-    json_object_set_new(x->documents, path, jsonr_string(jdoc_serialize(doc, m->arena)));
+    const struct jdoc *doc = migration_read_source(m, JDOC_OBJECT, "%s", path);
+    json_object_set_new(x->documents, path, jsonr_new_string(jdoc_serialize(doc, m->arena)));
     return doc;
 }
 
 /* True if a policy or identity applies in this datacenter. If so, appends its name to t->label. */
 static bool applies(struct acls *x, struct token *t, const struct jdoc *item, const char *field)
 {
-    const struct jdoc *list = move_list(item, "Datacenters");
+    const struct jdoc *list = migration_get_json_array(item, "Datacenters");
     struct span only = jdoc_get_text(item, "Datacenter"), name = jdoc_get_text(item, field);
     bool scoped = list->n || only.len, here = !scoped || span_equal(only, x->datacenter);
     for (uint32_t i = 0; i < list->n; i++)
@@ -84,14 +84,15 @@ static void add_policy(struct token *t, const struct jdoc *holder, bool legacy, 
 static size_t add_links(struct acls *x, struct token *t, const struct jdoc *holder)
 {
     struct move *m = x->m;
-    const struct jdoc *policies = move_list(holder, "Policies");
-    const struct jdoc *services = move_list(holder, "ServiceIdentities");
-    const struct jdoc *nodes = move_list(holder, "NodeIdentities");
+    const struct jdoc *policies = migration_get_json_array(holder, "Policies");
+    const struct jdoc *services = migration_get_json_array(holder, "ServiceIdentities");
+    const struct jdoc *nodes = migration_get_json_array(holder, "NodeIdentities");
     for (uint32_t i = 0; i < policies->n; i++) {
         const struct jdoc *policy = read_linked(x, "policy", &policies->items[i]);
         if (applies(x, t, policy, "Name"))
-            add_policy(t, policy, false,
-                       arena_format(m->arena, "policy %s", move_text(m, policy, "Name")));
+            add_policy(
+                t, policy, false,
+                arena_format(m->arena, "policy %s", migration_printable_field(m, policy, "Name")));
     }
     for (uint32_t i = 0; i < services->n; i++)
         if (applies(x, t, &services->items[i], "ServiceName"))
@@ -99,21 +100,22 @@ static size_t add_links(struct acls *x, struct token *t, const struct jdoc *hold
     for (uint32_t i = 0; i < nodes->n; i++)
         if (applies(x, t, &nodes->items[i], "NodeName"))
             acl_add_node_identity(&t->acl, jdoc_get_text(&nodes->items[i], "NodeName"));
-    if (move_list(holder, "TemplatedPolicies")->n)
+    if (migration_get_json_array(holder, "TemplatedPolicies")->n)
         t->fault = "it has a templated policy; link an ordinary policy or an identity instead";
     return (size_t)policies->n + services->n + nodes->n;
 }
 
 static void collect_rules(struct acls *x, struct token *t, const struct jdoc *token)
 {
-    const struct jdoc *roles = move_list(token, "Roles");
+    const struct jdoc *roles = migration_get_json_array(token, "Roles");
     size_t links = add_links(x, t, token) + roles->n;
     for (uint32_t i = 0; i < roles->n; i++)
         (void)add_links(x, t, read_linked(x, "role", &roles->items[i]));
     if (!links && jdoc_get_text(token, "Rules").len) {
         buf_text(&t->label, "legacy");
         add_policy(t, token, true,
-                   arena_format(x->m->arena, "token %s", move_text(x->m, token, "AccessorID")));
+                   arena_format(x->m->arena, "token %s",
+                                migration_printable_field(x->m, token, "AccessorID")));
     }
     if (jdoc_get_bool(token, "Local") && x->has_regions)
         t->fault = "it is local to one datacenter, but a service account holds in all regions";
@@ -176,14 +178,18 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     hex_encode(span_of(hash, ROLE_HASH_BYTES), hex);
     label = label.len ? utf8_truncate(label, LABEL_MAX) : SPAN("default");
     const char *name = arena_format(m->arena, ROLE_PREFIX "%.*s:%s", SPAN_ARG(label), hex);
-    const char *path = arena_format(m->arena, "/v1/roles/%s", move_escape(m, span_text(name)));
+    const char *path =
+        arena_format(m->arena, "/v1/roles/%s", migration_url_escape(m, span_text(name)));
     if (!is_first_time(x, name))
         return span_text(name);
-    const struct jdoc *old = jdoc_get(move_read_target(m, MOVE_REST, "%s", path), "permissions");
-    if (jdoc_read(permissions, m->arena, &wanted, &fault) != ERR_OK || !move_is_same(old, wanted))
-        move_plan(m, (struct move_write){
-                         old ? "update" : "create", "role", name, MOVE_REST, "PUT", path,
-                         ARENA_JOIN(m->arena, SPAN("{\"permissions\":"), permissions, SPAN("}")) });
+    const struct jdoc *old =
+        jdoc_get(migration_read_target(m, MOVE_REST, "%s", path), "permissions");
+    if (jdoc_read(permissions, m->arena, &wanted, &fault) != ERR_OK ||
+        !migration_json_equal(old, wanted))
+        migration_plan_write(m, (struct move_write){ old ? "update" : "create", "role", name,
+                                                     MOVE_REST, "PUT", path,
+                                                     ARENA_JOIN(m->arena, SPAN("{\"permissions\":"),
+                                                                permissions, SPAN("}")) });
     return span_text(name);
 }
 
@@ -195,8 +201,8 @@ static void omit_rules_on_addresses(struct move *m, const struct acl *a)
     for (size_t i = 0; i < a->rules.n; i++) {
         const struct acl_rule *r = &a->rules.items[i];
         if (r->kind == ACL_NODE && !r->prefix && r->policy == ACL_WRITE &&
-            move_name_is_address(m, r->name, &ip))
-            move_leave_out(
+            migration_node_name_to_address(m, r->name, &ip))
+            migration_skip_item(
                 m, "rule",
                 arena_format(m->arena, "node \"%.*s\" write of %s", SPAN_ARG(r->name), r->origin),
                 arena_format(m->arena,
@@ -209,14 +215,15 @@ static void omit_rules_on_addresses(struct move *m, const struct acl *a)
 static void plan_roles(struct acls *x, struct token *t)
 {
     omit_rules_on_addresses(x->m, &t->acl);
-    acl_translate(&t->acl);
+    acl_translate_to_permissions(&t->acl);
     size_t n = t->acl.permissions.n;
     if (n > (size_t)TOKEN_ROLES_MAX * ROLE_PERMISSIONS_MAX) {
         t->fault = "its rules need too many ranges of keys";
         return;
     }
     for (size_t i = 0; i < t->acl.omissions.n; i++)
-        move_leave_out(x->m, "rule", t->acl.omissions.items[i].rule, t->acl.omissions.items[i].why);
+        migration_skip_item(x->m, "rule", t->acl.omissions.items[i].rule,
+                            t->acl.omissions.items[i].why);
     for (size_t at = 0; at < n; at += ROLE_PERMISSIONS_MAX)
         t->roles[t->n_roles++] = plan_role(
             x, buf_all(&t->label),
@@ -240,7 +247,7 @@ static bool has_role(const struct jdoc *roles, struct span name)
  * imported roles. */
 static struct span encode_account(struct move *m, const struct token *t, const struct jdoc *old)
 {
-    const struct jdoc *held = move_list(old, "roles");
+    const struct jdoc *held = migration_get_json_array(old, "roles");
     size_t imported = 0;
     bool same = old->type == JDOC_OBJECT;
     struct jsonw w;
@@ -274,7 +281,7 @@ static void plan_account(struct move *m, const struct token *t, const struct con
     const char *path = arena_format(m->arena, "/v1/service-accounts/%.*s", SPAN_ARG(key->account));
     const char *name =
         arena_format(m->arena, "%.*s for token %s", SPAN_ARG(key->account), token_name);
-    const struct jdoc *old = move_read_target(m, MOVE_REST, "%s", path);
+    const struct jdoc *old = migration_read_target(m, MOVE_REST, "%s", path);
     bool exists = old->type == JDOC_OBJECT;
     if (!exists && t->fault)
         return;
@@ -288,19 +295,19 @@ static void plan_account(struct move *m, const struct token *t, const struct con
         buf_open(&b, &cli_heap);
         account_write(&a, &b);
         const char *record = arena_text(m->arena, account_place(key->account, m->arena));
-        move_plan(m, (struct move_write){ NULL, "account", name, MOVE_RAW, NULL, record,
-                                          arena_take(m->arena, &b) });
+        migration_plan_write(m, (struct move_write){ NULL, "account", name, MOVE_RAW, NULL, record,
+                                                     arena_take(m->arena, &b) });
     }
     struct span body = encode_account(m, t, old);
     if (body.len)
-        move_plan(m, (struct move_write){ exists ? "update" : "create", "account", name, MOVE_REST,
-                                          "PUT", path, body });
+        migration_plan_write(m, (struct move_write){ exists ? "update" : "create", "account", name,
+                                                     MOVE_REST, "PUT", path, body });
 }
 
 static const char *name_token(struct move *m, const struct jdoc *token)
 {
-    return arena_format(m->arena, "%s (%s)", move_text(m, token, "AccessorID"),
-                        move_text(m, token, "Description"));
+    return arena_format(m->arena, "%s (%s)", migration_printable_field(m, token, "AccessorID"),
+                        migration_printable_field(m, token, "Description"));
 }
 
 /* Sets *expires_ms to 0 for a token that never expires. */
@@ -308,7 +315,8 @@ static bool has_expired(const struct jdoc *token, int64_t *expires_ms)
 {
     struct span end = jdoc_get_text(token, "ExpirationTime");
     *expires_ms = 0;
-    return end.len && (!rfc3339_read(end, expires_ms) || *expires_ms <= (int64_t)time(NULL) * 1000);
+    return end.len &&
+           (!rfc3339_parse(end, expires_ms) || *expires_ms <= (int64_t)time(NULL) * 1000);
 }
 
 static void plan_token(struct acls *x, struct token *t, const struct jdoc *token)
@@ -341,7 +349,7 @@ static void plan_token(struct acls *x, struct token *t, const struct jdoc *token
                                 "%.*s to a token for them, and to --dns-user",
                                 SPAN_ARG(t->roles[0]));
     if (t->fault)
-        move_leave_out(m, "token", name, t->fault);
+        migration_skip_item(m, "token", name, t->fault);
     if (derived && is_first_time(x, arena_text(m->arena, key.account)))
         plan_account(m, t, &key, name, expires_ms);
 }
@@ -349,11 +357,12 @@ static void plan_token(struct acls *x, struct token *t, const struct jdoc *token
 static void warn_of_other_accounts(struct acls *x)
 {
     struct move *m = x->m;
-    const struct jdoc *users = move_list(move_read_target(m, MOVE_REST, "/v1/users"), "users");
+    const struct jdoc *users =
+        migration_get_json_array(migration_read_target(m, MOVE_REST, "/v1/users"), "users");
     const struct span prefix = SPAN(ACCOUNT_USER_PREFIX CONSUL_TOKEN_ACCOUNTS);
-    for (uint32_t i = 0; i < users->n && !move_has_failed(m); i++) {
-        const struct jdoc *roles = move_list(&users->items[i], "roles");
-        const char *name = move_text(m, &users->items[i], "name");
+    for (uint32_t i = 0; i < users->n && !migration_has_failed(m); i++) {
+        const struct jdoc *roles = migration_get_json_array(&users->items[i], "roles");
+        const char *name = migration_printable_field(m, &users->items[i], "name");
         bool imported = false;
         for (uint32_t k = 0; k < roles->n; k++)
             imported = imported || span_starts(roles->items[k].text, SPAN(ROLE_PREFIX));
@@ -361,10 +370,10 @@ static void warn_of_other_accounts(struct acls *x)
             continue;
         name += strlen(ACCOUNT_USER_PREFIX);
         if (!json_object_get(x->planned, name))
-            move_warn(m,
-                      "this Consul has no token for an imported account; "
-                      "to revoke it: confman service-account delete %s",
-                      name);
+            migration_warn(m,
+                           "this Consul has no token for an imported account; "
+                           "to revoke it: confman service-account delete %s",
+                           name);
     }
 }
 
@@ -375,13 +384,14 @@ static void warn_of_other_accounts(struct acls *x)
 static bool read_settings(struct acls *x)
 {
     struct move *m = x->m;
-    const struct jdoc *self = move_read_source(m, JDOC_OBJECT, "/v1/agent/self");
+    const struct jdoc *self = migration_read_source(m, JDOC_OBJECT, "/v1/agent/self");
     const struct jdoc *config = jdoc_get(self, "DebugConfig");
     const struct jdoc *resolver = jdoc_get(config, "ACLResolverSettings");
     struct span policy = jdoc_get_text(resolver ? resolver : config, "ACLDefaultPolicy");
     if (!jdoc_get_bool(config, "ACLsEnabled"))
         return false;
-    const struct jdoc *names = move_read_source(m, JDOC_OBJECT, "/v1/catalog/services?consistent");
+    const struct jdoc *names =
+        migration_read_source(m, JDOC_OBJECT, "/v1/catalog/services?consistent");
     struct span *services = ARENA_ARRAY(m->arena, struct span, names->n + 1);
     for (uint32_t i = 0; i < names->n; i++)
         services[i] = names->items[i].name;
@@ -391,7 +401,9 @@ static bool read_settings(struct acls *x)
                                 .services = services,
                                 .n_services = names->n };
     x->datacenter = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
-    x->has_regions = move_list(move_read_target(m, MOVE_REST, "/v1/regions"), "regions")->n > 1;
+    x->has_regions =
+        migration_get_json_array(migration_read_target(m, MOVE_REST, "/v1/regions"), "regions")->n >
+        1;
     return true;
 }
 
@@ -409,33 +421,34 @@ static void report_unsupported(struct move *m)
         { "/v1/connect/intentions", "intention", "SourceName", " to ", "DestinationName",
           "Connect is not supported; write a rule for confman's mesh" },
     };
-    for (size_t k = 0; k < sizeof(lists) / sizeof(*lists) && !move_has_failed(m); k++) {
-        const struct jdoc *all = import_try_consul(m->source, lists[k].path);
+    for (size_t k = 0; k < sizeof(lists) / sizeof(*lists) && !migration_has_failed(m); k++) {
+        const struct jdoc *all = import_try_get_from_consul(m->source, lists[k].path);
         for (uint32_t i = 0; all->type == JDOC_ARRAY && i < all->n; i++) {
-            const char *name =
-                arena_format(m->arena, "%s%s%s", move_text(m, &all->items[i], lists[k].name_field),
-                             lists[k].joint, move_text(m, &all->items[i], lists[k].other_field));
-            move_leave_out(m, lists[k].kind, name, lists[k].why);
+            const char *name = arena_format(
+                m->arena, "%s%s%s",
+                migration_printable_field(m, &all->items[i], lists[k].name_field), lists[k].joint,
+                migration_printable_field(m, &all->items[i], lists[k].other_field));
+            migration_skip_item(m, lists[k].kind, name, lists[k].why);
         }
     }
 }
 
-void move_plan_acls(struct move *m)
+void migration_plan_acls(struct move *m)
 {
     struct acls x = { .m = m };
     report_unsupported(m);
     if (!read_settings(&x))
         return;
-    const struct jdoc *all = move_read_source(m, JDOC_ARRAY, "/v1/acl/tokens?consistent");
+    const struct jdoc *all = migration_read_source(m, JDOC_ARRAY, "/v1/acl/tokens?consistent");
     x.documents = json_object();
     x.planned = json_object();
-    for (uint32_t i = 0; i < all->n && !move_has_failed(m); i++) {
+    for (uint32_t i = 0; i < all->n && !migration_has_failed(m); i++) {
         struct span accessor = jdoc_get_text(&all->items[i], "AccessorID");
         struct token t = { .acl = x.settings };
         int64_t expires_ms;
         /* Consul refuses to read an expired token. */
         if (has_expired(&all->items[i], &expires_ms)) {
-            move_leave_out(m, "token", name_token(m, &all->items[i]), "it has expired");
+            migration_skip_item(m, "token", name_token(m, &all->items[i]), "it has expired");
             continue;
         }
         if (!accessor.len) {
@@ -443,19 +456,19 @@ void move_plan_acls(struct move *m)
                                 "it has no accessor yet; let Consul finish upgrading its ACLs");
             break;
         }
-        const struct jdoc *token = move_read_source(m, JDOC_OBJECT, "/v1/acl/token/%s?consistent",
-                                                    move_escape(m, accessor));
+        const struct jdoc *token = migration_read_source(
+            m, JDOC_OBJECT, "/v1/acl/token/%s?consistent", migration_url_escape(m, accessor));
         buf_open(&t.label, &cli_heap);
-        if (!move_has_failed(m))
+        if (!migration_has_failed(m))
             plan_token(&x, &t, token);
         buf_close(&t.label);
         acl_close(&t.acl);
     }
     warn_of_other_accounts(&x);
-    if (!jdoc_get_bool(move_read_target(m, MOVE_REST, "/v1/login"), "required") &&
-        !move_has_failed(m))
-        move_warn(m, "authentication is off, so every client may do "
-                     "everything; enable it before the import, with confman auth enable");
+    if (!jdoc_get_bool(migration_read_target(m, MOVE_REST, "/v1/login"), "required") &&
+        !migration_has_failed(m))
+        migration_warn(m, "authentication is off, so every client may do "
+                          "everything; enable it before the import, with confman auth enable");
     json_decref(x.documents);
     json_decref(x.planned);
 }

@@ -35,30 +35,31 @@ struct move {
     struct catalog *members;        /* has only the members' nodes */
 };
 
-bool move_has_failed(const struct move *m);
+bool migration_has_failed(const struct move *m);
 /* Reads from Consul. The result has the given type, unless it is JSON null. */
 __attribute__((format(printf, 3, 4))) const struct jdoc *
-move_read_source(struct move *m, enum jdoc_type type, const char *format, ...);
+migration_read_source(struct move *m, enum jdoc_type type, const char *format, ...);
 /* Reads from the cluster. Returns JSON null if the path is not found, or after an error. */
 __attribute__((format(printf, 3, 4))) const struct jdoc *
-move_read_target(struct move *m, enum move_api api, const char *format, ...);
+migration_read_target(struct move *m, enum move_api api, const char *format, ...);
 /* Returns the array in that field, or an empty one. */
-const struct jdoc *move_list(const struct jdoc *object, const char *name);
-/* Returns a field's text for the report, with NUL bytes escaped by import_printable. */
-const char *move_text(struct move *m, const struct jdoc *object, const char *name);
+const struct jdoc *migration_get_json_array(const struct jdoc *object, const char *name);
+/* Returns a field's text for the report, with NUL bytes escaped by import_printable_name. */
+const char *migration_printable_field(struct move *m, const struct jdoc *object, const char *name);
 /* Percent-encodes text for one segment of a URL path. */
-const char *move_escape(struct move *m, struct span text);
-bool move_is_same(const struct jdoc *a, const struct jdoc *b);
+const char *migration_url_escape(struct move *m, struct span text);
+bool migration_json_equal(const struct jdoc *a, const struct jdoc *b);
 /* Adds a write to the plan. If confman's Consul API would reject it, skips it and reports the API's
  * reason. */
-void move_plan(struct move *m, struct move_write w);
+void migration_plan_write(struct move *m, struct move_write w);
 /* Parses a write of the Consul API as the server would. If that fails, leaves the item out. */
-bool move_parse_write(struct move *m, const struct move_write *w, struct consul_call *out);
-__attribute__((format(printf, 2, 3))) void move_warn(struct move *m, const char *format, ...);
+bool migration_parse_write_request(struct move *m, const struct move_write *w,
+                                   struct consul_call *out);
+__attribute__((format(printf, 2, 3))) void migration_warn(struct move *m, const char *format, ...);
 /* True if confman maps this node name to an IP address, as it does with a member's name. Sets
  * *ip. */
-bool move_name_is_address(struct move *m, struct span node, struct catalog_address *ip);
-void move_leave_out(struct move *m, const char *kind, const char *name, const char *why);
+bool migration_node_name_to_address(struct move *m, struct span node, struct catalog_address *ip);
+void migration_skip_item(struct move *m, const char *kind, const char *name, const char *why);
 
-void move_plan_acls(struct move *m);
-void move_plan_services(struct move *m);
+void migration_plan_acls(struct move *m);
+void migration_plan_services(struct move *m);

@@ -19,14 +19,14 @@ struct instance {
 static bool is_address(struct span text, const struct catalog_address *ip)
 {
     struct catalog_address a;
-    return catalog_address_read(text, &a) && a.host == ip->host &&
+    return catalog_parse_address(text, &a) && a.host == ip->host &&
            memcmp(a.bytes, ip->bytes, sizeof(a.bytes)) == 0;
 }
 
 static bool is_special(struct span text)
 {
     struct catalog_address ip;
-    return catalog_address_read(text, &ip) && catalog_address_is_special(&ip);
+    return catalog_parse_address(text, &ip) && catalog_is_special_purpose_ip(&ip);
 }
 
 static bool has_check(const struct instance *i, const char *field, const char *value)
@@ -56,17 +56,17 @@ static const char *find_obstacle(struct move *m, const struct instance *i)
         return "it is a proxy or gateway of Consul's mesh";
     if (ascii_has_control(i->address) || ascii_has_control(jdoc_get_text(i->service, "Address")))
         return "its address has a control character";
-    if (i->has_agent && !jdoc_get_count(i->service, "Port", 0))
+    if (i->has_agent && !jdoc_get_uint(i->service, "Port", 0))
         return "it has no port to check; register it from its host";
     if (i->has_agent && has_check(i, "Status", "critical"))
         return "it is critical; register it from its host";
-    if (i->by_address && catalog_address_is_special(&i->ip) &&
-        !catalog_node(m->members, SPAN(CATALOG_NS), i->node_name))
+    if (i->by_address && catalog_is_special_purpose_ip(&i->ip) &&
+        !catalog_find_node(m->members, SPAN(CATALOG_NS), i->node_name))
         return "its node has a loopback or link-local address; register it from its host";
     if (i->by_address)
         return is_address(i->address, &i->ip) ? NULL : "its node has another address here";
-    const struct jdoc *here =
-        move_read_target(m, MOVE_CONSUL, "/v1/catalog/node/%s", move_escape(m, i->node_name));
+    const struct jdoc *here = migration_read_target(m, MOVE_CONSUL, "/v1/catalog/node/%s",
+                                                    migration_url_escape(m, i->node_name));
     struct span address = jdoc_get_text(jdoc_get(here, "Node"), "Address");
     if (address.len && !span_equal(address, i->address))
         return "its node has another address here";
@@ -79,7 +79,7 @@ static const char *endpoint_of(struct move *m, const struct instance *i)
     host = host.len ? host : i->address;
     bool ipv6 = host.len && memchr(host.data, ':', host.len);
     return arena_format(m->arena, "%s%.*s%s:%lld", ipv6 ? "[" : "", SPAN_ARG(host), ipv6 ? "]" : "",
-                        (long long)jdoc_get_count(i->service, "Port", 0));
+                        (long long)jdoc_get_uint(i->service, "Port", 0));
 }
 
 /* Writes a TCP check of the instance's port, which the members run until `confman agent` takes over
@@ -143,13 +143,13 @@ static const char *predict_failure(struct move *m, const struct instance *i,
     struct probe_target t;
     enum probe_kind kind;
     struct span target = tcp_resolve_port(c->target, c->type, m->arena);
-    if (!probe_kind_read(c->type, &kind) || !probe_target_read(kind, target, c->tls, &t))
+    if (!probe_parse_kind(c->type, &kind) || !probe_parse_target(kind, target, c->tls, &t))
         return "members cannot read its target";
     if (kind >= PROBE_SCRIPT)
         return kind == PROBE_SCRIPT ? "members run only the scripts in --check-scripts" : NULL;
-    if (probe_options_error(&options))
-        return probe_options_error(&options);
-    bool numeric = catalog_address_read(t.host, &ip);
+    if (probe_validate_options(&options))
+        return probe_validate_options(&options);
+    bool numeric = catalog_parse_address(t.host, &ip);
     bool of_node = numeric ? is_address(i->address, &ip) : span_equal(t.host, i->address);
     bool of_service = numeric ? is_address(own, &ip) : span_equal(t.host, own);
     if (of_node && i->by_address)
@@ -178,10 +178,11 @@ static void warn_about_check(struct move *m, const struct instance *i, const cha
     const char *removal = "; if it stays critical, its DeregisterCriticalServiceAfter deletes the "
                           "instance";
     if (why)
-        move_warn(m, "instance %s: check \"%.*s\" may turn critical, because %s%s", name,
-                  SPAN_ARG(c->id), why, removes ? removal : "");
+        migration_warn(m, "instance %s: check \"%.*s\" may turn critical, because %s%s", name,
+                       SPAN_ARG(c->id), why, removes ? removal : "");
     else if (removes && c->status == CATALOG_CRITICAL)
-        move_warn(m, "instance %s: check \"%.*s\" is critical%s", name, SPAN_ARG(c->id), removal);
+        migration_warn(m, "instance %s: check \"%.*s\" is critical%s", name, SPAN_ARG(c->id),
+                       removal);
 }
 
 /* True if the output of one of Consul's checks, such as "TCP connect 10.0.0.5:80: Success", shows
@@ -196,7 +197,7 @@ static bool was_reached(struct move *m, const struct instance *i, const char *en
     for (size_t f = 0; f < sizeof(forms) / sizeof(*forms); f++) {
         const char *sign = arena_format(m->arena, "%s%s%s", forms[f][0], endpoint, forms[f][1]);
         for (uint32_t k = 0; k < i->checks->n; k++)
-            if (strstr(move_text(m, &i->checks->items[k], "Output"), sign))
+            if (strstr(migration_printable_field(m, &i->checks->items[k], "Output"), sign))
                 return true;
     }
     return false;
@@ -206,15 +207,17 @@ static void warn_about_port_check(struct move *m, const struct instance *i, cons
 {
     const char *endpoint = endpoint_of(m, i);
     if (!was_reached(m, i, endpoint))
-        move_warn(m,
-                  "instance %s: until confman agent runs there, it is critical unless %s accepts "
-                  "TCP from the members; a UDP or loopback-only service does not",
-                  name, endpoint);
+        migration_warn(
+            m,
+            "instance %s: until confman agent runs there, it is critical unless %s accepts "
+            "TCP from the members; a UDP or loopback-only service does not",
+            name, endpoint);
     if (has_check(i, "Status", "warning"))
-        move_warn(m,
-                  "instance %s: its warning ends, because only its port is checked until confman "
-                  "agent runs there",
-                  name);
+        migration_warn(
+            m,
+            "instance %s: its warning ends, because only its port is checked until confman "
+            "agent runs there",
+            name);
 }
 
 /* Warns that `confman agent` will remove the instances that its files do not define. All instances
@@ -229,20 +232,20 @@ static void warn_about_takeover(struct move *m, json_t *ids_by_node)
         buf_open(&list, &cli_heap);
         for (size_t k = 0; k < json_array_size(ids); k++)
             buf_format(&list, "%s%s", k ? ", " : "", json_string_value(json_array_get(ids, k)));
-        move_warn(m,
-                  "node %s: confman agent removes the instances that its files do not define; "
-                  "register again those that came through Consul's API, among: %s",
-                  node, arena_take_text(m->arena, &list));
+        migration_warn(m,
+                       "node %s: confman agent removes the instances that its files do not define; "
+                       "register again those that came through Consul's API, among: %s",
+                       node, arena_take_text(m->arena, &list));
     }
 }
 
 static void note_for_takeover(struct move *m, const struct instance *i, json_t *ids_by_node)
 {
-    const char *node = import_printable(m->arena, i->node_name);
+    const char *node = import_printable_name(m->arena, i->node_name);
     if (!json_object_get(ids_by_node, node))
         json_object_set_new_nocheck(ids_by_node, node, json_array());
     json_array_append_new(json_object_get(ids_by_node, node),
-                          json_string_nocheck(import_printable(m->arena, i->id)));
+                          json_string_nocheck(import_printable_name(m->arena, i->id)));
 }
 
 /* ---- planning ---- */
@@ -254,12 +257,12 @@ static void plan_instance(struct move *m, const struct jdoc *entry, const struct
 {
     struct instance i = { .node = jdoc_get(entry, "Node"),
                           .service = jdoc_get(entry, "Service"),
-                          .checks = move_list(entry, "Checks") };
+                          .checks = migration_get_json_array(entry, "Checks") };
     i.id = jdoc_get_text(i.service, "ID");
     i.address = jdoc_get_text(i.node, "Address");
     i.has_agent = has_check(&i, "CheckID", "serfHealth");
     i.node_name = jdoc_get_text(i.node, "Node");
-    i.by_address = move_name_is_address(m, i.node_name, &i.ip);
+    i.by_address = migration_node_name_to_address(m, i.node_name, &i.ip);
     if (is_registered(&i, existing))
         return;
     if (i.has_agent && i.by_address && is_address(i.address, &i.ip)) {
@@ -268,8 +271,8 @@ static void plan_instance(struct move *m, const struct jdoc *entry, const struct
         if (is_registered(&i, existing))
             return;
     }
-    const char *name = arena_format(m->arena, "%s on %s", import_printable(m->arena, i.id),
-                                    import_printable(m->arena, i.node_name));
+    const char *name = arena_format(m->arena, "%s on %s", import_printable_name(m->arena, i.id),
+                                    import_printable_name(m->arena, i.node_name));
     const char *obstacle = find_obstacle(m, &i);
     struct move_write w = { "create",
                             "instance",
@@ -280,10 +283,10 @@ static void plan_instance(struct move *m, const struct jdoc *entry, const struct
                             encode_registration(m, &i) };
     struct consul_call call;
     if (obstacle)
-        move_leave_out(m, "instance", name, obstacle);
-    if (obstacle || !move_parse_write(m, &w, &call))
+        migration_skip_item(m, "instance", name, obstacle);
+    if (obstacle || !migration_parse_write_request(m, &w, &call))
         return;
-    move_plan(m, w);
+    migration_plan_write(m, w);
     for (size_t k = 0; k < call.entry->n_checks; k++)
         warn_about_check(m, &i, name, &call.entry->checks[k]);
     if (i.has_agent) {
@@ -292,23 +295,24 @@ static void plan_instance(struct move *m, const struct jdoc *entry, const struct
     }
 }
 
-void move_plan_services(struct move *m)
+void migration_plan_services(struct move *m)
 {
-    const struct jdoc *names = move_read_source(m, JDOC_OBJECT, "/v1/catalog/services?consistent");
+    const struct jdoc *names =
+        migration_read_source(m, JDOC_OBJECT, "/v1/catalog/services?consistent");
     json_t *ids_by_node = json_object();
     for (uint32_t s = 0; s < names->n; s++) {
         struct span name = names->items[s].name;
         if (span_is(name, CATALOG_MEMBERS))
             continue;
         if (ascii_has_control(name)) {
-            move_leave_out(m, "service", import_printable(m->arena, name),
-                           "Consul refuses to look up a name with a control character");
+            migration_skip_item(m, "service", import_printable_name(m->arena, name),
+                                "Consul refuses to look up a name with a control character");
             continue;
         }
-        const struct jdoc *all = move_read_source(m, JDOC_ARRAY, "/v1/health/service/%s?consistent",
-                                                  move_escape(m, name));
-        const struct jdoc *existing = move_read_target(
-            m, MOVE_CONSUL, "/v1/catalog/service/%s?consistent", move_escape(m, name));
+        const struct jdoc *all = migration_read_source(
+            m, JDOC_ARRAY, "/v1/health/service/%s?consistent", migration_url_escape(m, name));
+        const struct jdoc *existing = migration_read_target(
+            m, MOVE_CONSUL, "/v1/catalog/service/%s?consistent", migration_url_escape(m, name));
         /* Use only instances with exactly this name. Consul's lookup ignores letter case, but its
          * list of services has each spelling separately. */
         bool found = false;
@@ -319,8 +323,8 @@ void move_plan_services(struct move *m)
             plan_instance(m, &all->items[i], existing, ids_by_node);
         }
         if (!found)
-            move_leave_out(m, "service", import_printable(m->arena, name),
-                           "Consul lists it, but returns no instance under that name");
+            migration_skip_item(m, "service", import_printable_name(m->arena, name),
+                                "Consul lists it, but returns no instance under that name");
     }
     warn_about_takeover(m, ids_by_node);
     json_decref(ids_by_node);

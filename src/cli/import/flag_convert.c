@@ -258,26 +258,25 @@ int flag_convert(const char *format, const json_t *file, const json_t *known_rul
             f = &formats[i];
     *shared = NULL;
     if (!f) {
-        cli_complain(EXIT_USAGE,
-                     "flag import: --format \"%s\" is not one of flagd, launchdarkly, "
-                     "unleash, growthbook, goff",
-                     format);
+        cli_error(EXIT_USAGE,
+                  "flag import: --format \"%s\" is not one of flagd, launchdarkly, "
+                  "unleash, growthbook, goff",
+                  format);
         return -1;
     }
     if (!json_is_object(file) || (f->member && !json_object_get(file, f->member))) {
-        cli_complain(
-            EXIT_USAGE,
-            "flag import: the file has no \"%s\", which an export of %s has; check --format",
-            f->member ? f->member : "{", f->name);
+        cli_error(EXIT_USAGE,
+                  "flag import: the file has no \"%s\", which an export of %s has; check --format",
+                  f->member ? f->member : "{", f->name);
         return -1;
     }
     /* The other converters handle names, salts and operands as C strings. */
     const char *field = f->convert == convert_flagd ? NULL : find_zero_byte(file, "");
     if (field) {
-        cli_complain(EXIT_USAGE,
-                     "flag import: a field \"%s\" has a zero byte (\\u0000), which cannot be "
-                     "converted; remove it",
-                     field);
+        cli_error(EXIT_USAGE,
+                  "flag import: a field \"%s\" has a zero byte (\\u0000), which cannot be "
+                  "converted; remove it",
+                  field);
         return -1;
     }
     c.shared = json_object();
@@ -288,10 +287,9 @@ int flag_convert(const char *format, const json_t *file, const json_t *known_rul
     if (f->member && !says_nothing(json_object_get(file, f->member)) && !json_object_size(flags) &&
         !c.left_out) {
         json_decref(c.shared);
-        cli_complain(
-            EXIT_USAGE,
-            "flag import: \"%s\" does not have the form of an export of %s; check --format",
-            f->member, f->name);
+        cli_error(EXIT_USAGE,
+                  "flag import: \"%s\" does not have the form of an export of %s; check --format",
+                  f->member, f->name);
         return -1;
     }
     if (json_object_size(c.shared))

@@ -21,7 +21,7 @@ static void build_body(json_t *flags, const json_t *shared, struct buf *out)
     json_t *file = json_object();
     json_object_set(file, "flags", flags);
     json_object_update(file, (json_t *)(uintptr_t)shared);
-    jsonr_write_exact(file, out);
+    jsonr_write_lossless(file, out);
     json_decref(file);
 }
 
@@ -120,9 +120,9 @@ static int write_flags(const struct options *o, json_t *flags, const json_t *sha
     buf_open(&body, &cli_heap);
     build_path(&path, o, option_flag(o, "dry-run"));
     build_body(flags, shared, &body);
-    int status = option_flag(o, "dry-run") ? EXIT_DONE : environment_check(o);
+    int status = option_flag(o, "dry-run") ? EXIT_DONE : cli_check_environment_typo(o);
     if (status == EXIT_DONE)
-        status = change_request(o, &path, buf_all(&body), false, &a);
+        status = cli_send_bulk_write(o, &path, buf_all(&body), false, &a);
     if (status == EXIT_DONE) {
         print_result(o, a, json_object_size(flags), shared != NULL);
         json_decref(a);
@@ -145,9 +145,9 @@ static json_t *rules_after_import(const struct options *o, const json_t *file)
     buf_text(&path, "/v1/flags?rules=true");
     path_query(&path, "environment", option_text(o, "environment"));
     /* Print no errors here; the import request will report an unreachable server. */
-    cli_hush(true);
+    cli_mute_errors(true);
     (void)door_read(&quiet, "GET", &path, SPAN_NONE, &answer);
-    cli_hush(false);
+    cli_mute_errors(false);
     const json_t *levels = json_object_get(answer, "rules");
     for (size_t i = json_object_size(rules) ? 1 : 0; i < json_array_size(levels); i++)
         json_object_update_missing(rules,
@@ -174,7 +174,7 @@ static int import(const struct options *o, struct arena *arena, const json_t *fi
     json_decref(gone);
     json_decref(shared);
     if (status == EXIT_DONE && left_out > 0)
-        status = cli_complain(EXIT_REFUSED, "flag import: %d were left out, see above", left_out);
+        status = cli_error(EXIT_REFUSED, "flag import: %d were left out, see above", left_out);
     return status;
 }
 
@@ -192,9 +192,9 @@ int flag_import(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE) {
         enum err e = jsonr_read_file(buf_all(&text), strcmp(format, "flagd") == 0, &file, why);
         if (e == ERR_BODY_TOO_LARGE)
-            status = cli_complain(EXIT_USAGE, "flag import: %s has too many values", name);
+            status = cli_error(EXIT_USAGE, "flag import: %s has too many values", name);
         else if (e != ERR_OK)
-            status = cli_complain(EXIT_USAGE, "flag import: %s is not JSON: %s", name, why);
+            status = cli_error(EXIT_USAGE, "flag import: %s is not JSON: %s", name, why);
     }
     if (status == EXIT_DONE)
         status = import(o, arena, file, format);

@@ -138,7 +138,7 @@ static const struct jdoc *try_request(struct http_source *s, const char *path)
     return answer;
 }
 
-const struct jdoc *import_try_consul(struct import_collector *h, const char *path)
+const struct jdoc *import_try_get_from_consul(struct import_collector *h, const char *path)
 {
     struct http_source s = consul_source(h);
     return try_request(&s, path);
@@ -199,7 +199,7 @@ void import_read_consul(struct import_collector *h)
     struct http_source s = consul_source(h);
     const char *warning = h->quiet ? NULL : import_check_consul_token(h);
     if (warning)
-        cli_complain(EXIT_DONE, "warning: %s", warning);
+        cli_error(EXIT_DONE, "warning: %s", warning);
     const struct jdoc *all =
         GET(&s, "/v1/kv/%s?recurse&consistent", escaped(&s, option_text(h->o, "source-prefix")));
     struct buf value;
@@ -282,7 +282,7 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
         if (!is_file)
             config = ARENA_JOIN(&h->arena, config, SPAN("/"), values->items[i].name);
         for (size_t k = 0; k < json_array_size(p->environments); k++)
-            collector_add_jdoc(h, jsonr_span(json_array_get(p->environments, k)), config,
+            collector_add_jdoc(h, jsonr_string_to_span(json_array_get(p->environments, k)), config,
                                &values->items[i]);
     }
 }

@@ -3,8 +3,9 @@
 #include "cli/options.h"
 #include "wire/json/json.h"
 
-int import_system(const struct options *o, struct arena *arena); /* import KIND SOURCE */
-void import_warn_of_partial(const struct options *o);
+/* import KIND SOURCE */
+int import_from_external_system(const struct options *o, struct arena *arena);
+void import_warn_partial_option_ignored(const struct options *o);
 int secret_import(const struct options *o, struct arena *arena);
 /* Converts another system's export. Adds the flags to `flags` by name, in confman's format, and
  * sets *shared to their shared rules, or to NULL. Returns the number of flags that could not be

@@ -41,7 +41,7 @@ void collector_add_secret(struct import_collector *h, struct span environment, s
 void collector_add_flag(struct import_collector *h, struct span environment, struct span name,
                         struct span json);
 /* Returns a name for a message. A zero byte, which would end the text, is written as \x00. */
-const char *import_printable(struct arena *arena, struct span name);
+const char *import_printable_name(struct arena *arena, struct span name);
 /* Prints a note about the named config to stderr, but only during the first pass over the
  * source. */
 void collector_print_note(struct import_collector *h, struct span name, const char *text);
@@ -65,9 +65,10 @@ const struct jdoc *import_get_from_consul(struct import_collector *h, const char
                                           enum jdoc_type type);
 /* Reads a JSON object from Consul. An HTTP error status gives JSON null, and does not fail the
  * import. */
-const struct jdoc *import_try_consul(struct import_collector *h, const char *path);
+const struct jdoc *import_try_get_from_consul(struct import_collector *h, const char *path);
 /* Returns why a key in Consul's list may not be the real name, or else NULL. */
 const char *import_check_consul_key(struct span key);
 /* Returns a warning if Consul may hide data from the token, or else NULL. */
 const char *import_check_consul_token(struct import_collector *h);
-int import_move_consul(struct import_collector *source); /* import consul URL --to ADDRESS */
+/* import consul URL --to ADDRESS */
+int import_migrate_from_consul(struct import_collector *source);

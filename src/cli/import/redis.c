@@ -27,7 +27,7 @@ static void on_cache_key(void *context, struct span key, struct span text)
     struct jdoc *doc;
     struct jdoc_fault fault;
     const struct jdoc *value = NULL, *type = NULL;
-    if (!text.data || !sink_redis_key_read(key, &h->arena, &c))
+    if (!text.data || !sink_redis_parse_key(key, &h->arena, &c))
         return;
     if (jdoc_read(text, &h->scratch, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT) {
         value = jdoc_member(doc, SPAN("value"));

@@ -89,7 +89,7 @@ static json_t *request_vault(struct import *im, const char *path, const char *qu
         e = fetch_do(f);
     }
     if (e != ERR_OK) {
-        im->status = cli_complain(EXIT_UNREACHABLE, "Vault at %s: %s", im->url, f->why);
+        im->status = cli_error(EXIT_UNREACHABLE, "Vault at %s: %s", im->url, f->why);
         return NULL;
     }
     json_t *data = data_of(im, f->status == 200, buf_all(f->body));
@@ -108,7 +108,7 @@ static json_t *request_confman(struct import *im, const char *path, const json_t
         return NULL;
     buf_open(&b, &cli_heap);
     if (body)
-        jsonr_write_exact(body, &b);
+        jsonr_write_lossless(body, &b);
     int status = client_http(im->client, body ? "PUT" : "GET", escaped(im, "/v1/vault/", path, ""),
                              buf_all(&b), &answer);
     buf_close(&b);
@@ -259,9 +259,9 @@ static void each_in(struct import *im, const char *folder,
         struct arena scratch, *outer = im->arena;
         const char *name = json_string_value(json_array_get(names, i));
         arena_open(im->arena = &scratch, &cli_heap);
-        struct span whole = jsonr_span(json_array_get(names, i));
+        struct span whole = jsonr_string_to_span(json_array_get(names, i));
         if (name && strlen(name) != whole.len)
-            report_skipped(im, TEXT(im, "%s%s", folder, import_printable(im->arena, whole)),
+            report_skipped(im, TEXT(im, "%s%s", folder, import_printable_name(im->arena, whole)),
                            "its name has a zero byte");
         else if (name && name[0])
             each(im, TEXT(im, "%s%s", folder, name));
@@ -356,7 +356,7 @@ static void send_batch(struct import *im)
     json_t *outcomes = request_confman(im, TEXT(im, "sys/import/%s", im->mount), body);
     if (!outcomes && im->status == EXIT_DONE)
         im->status =
-            cli_complain(EXIT_REFUSED, "confman takes no secrets for %s: %s", im->mount, im->why);
+            cli_error(EXIT_REFUSED, "confman takes no secrets for %s: %s", im->mount, im->why);
     json_object_foreach(outcomes, path, value)
     {
         if (strchr(jsonr_get_string(outcomes, path), ' '))
@@ -445,7 +445,7 @@ static const char *kind_of(const json_t *mount)
 
 static bool is_untuned(const json_t *v)
 {
-    return is_unset(v) || span_is(jsonr_span(v), "default-service");
+    return is_unset(v) || span_is(jsonr_string_to_span(v), "default-service");
 }
 
 /* Copies Vault's tuning settings to a mount that already exists in confman, such as auth/token/. */
@@ -554,8 +554,8 @@ static void copy_engines(struct import *im, bool auth)
     if (!there && auth)
         report_skipped(im, table, im->why);
     else if (!there && im->status == EXIT_DONE)
-        im->status = cli_complain(EXIT_REFUSED, "cannot list the mounts of %s: %s",
-                                  here ? "Vault" : "confman", im->why);
+        im->status = cli_error(EXIT_REFUSED, "cannot list the mounts of %s: %s",
+                               here ? "Vault" : "confman", im->why);
     json_object_foreach(there, name, mount)
     {
         copy_engine(im, auth, name, mount, json_object_get(here, name));
@@ -606,11 +606,10 @@ static int open_source(struct import *im)
     const char *url = option_text(&im->options, "from-vault");
     size_t len = strlen(url);
     if (!fetch_allows(url))
-        return cli_complain(EXIT_USAGE,
-                            "--from-vault wants https://HOST:PORT, or http:// on this machine");
+        return cli_error(EXIT_USAGE,
+                         "--from-vault wants https://HOST:PORT, or http:// on this machine");
     if (!add_header(im, "X-Vault-Token", getenv("VAULT_TOKEN")))
-        return cli_complain(EXIT_USAGE,
-                            "set VAULT_TOKEN to a token that may read all of that Vault");
+        return cli_error(EXIT_USAGE, "set VAULT_TOKEN to a token that may read all of that Vault");
     add_header(im, "X-Vault-Namespace", getenv("VAULT_NAMESPACE"));
     im->url = TEXT(im, "%.*s/v1/", (int)(len - (url[len - 1] == '/')), url);
     im->source.ca_file = getenv("VAULT_CACERT");
@@ -623,20 +622,20 @@ static int open_source(struct import *im)
 
 static int confirm_overwrite(const struct options *o)
 {
-    if (!option_flag(o, "overwrite") || !dry_run_should_confirm(o))
+    if (!option_flag(o, "overwrite") || !cli_needs_confirmation(o))
         return EXIT_DONE;
     fputs("This will replace what differs in confman with Vault's copy: secrets with all their "
           "versions, transit keys, mount TTLs, policies and roles\n"
           "--dry-run without --overwrite lists them\n",
           stderr);
-    return dry_run_confirm(o);
+    return cli_prompt_confirmation(o);
 }
 
 int secret_import(const struct options *o, struct arena *arena)
 {
     struct import im = { .options = *o, .arena = arena, .why = "" };
     if (!option_text(o, "from-vault"))
-        return cli_complain(EXIT_USAGE, "secret import: wants --from-vault URL");
+        return cli_error(EXIT_USAGE, "secret import: wants --from-vault URL");
     im.options.quiet = im.options.patient = true;
     int status = open_source(&im);
     if (status == EXIT_DONE)

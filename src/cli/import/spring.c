@@ -364,7 +364,7 @@ static char *take_condition(json_t *document, struct arena *arena)
         if (!is_named(root, "spring.config.activate.onprofile") &&
             !is_named(root, "spring.profiles"))
             continue;
-        buf_span(&b, jsonr_span(value));
+        buf_span(&b, jsonr_string_to_span(value));
         json_object_del(document, name);
     }
     char *profiles = arena_take_text(arena, &b);

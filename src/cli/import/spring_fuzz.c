@@ -6,7 +6,7 @@
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 /* Fuzz targets do not link the command line, and print no warnings. */
-int cli_complain(int status, const char *format, ...)
+int cli_error(int status, const char *format, ...)
 {
     (void)format;
     return status;
@@ -24,7 +24,7 @@ static void check_document(json_t *document, struct arena *arena)
         struct jdoc *tree;
         struct jdoc_fault fault;
         CHECK(len > 0 && len == strlen(name) && utf8_valid(span_text(name)));
-        CHECK(jdoc_read(jsonr_span(value), arena, &tree, &fault) == ERR_OK);
+        CHECK(jdoc_read(jsonr_string_to_span(value), arena, &tree, &fault) == ERR_OK);
         names += len;
     }
     CHECK(names <= FUZZ_BYTES_MAX);

@@ -237,9 +237,9 @@ static const char *take_document(void *context, struct span json)
                 jdoc_read_large(json, &scratch, &root, &fault) == ERR_OK &&
                 flatten(r, root, &name, document);
     /* Only warn about a Kubernetes Secret, because Spring serves such a file like any other. */
-    if (fits && docfile_check_kubernetes(&(struct docfile){ .root = root }))
-        cli_complain(EXIT_DONE, "warning: a file of the repository has a Kubernetes Secret, whose "
-                                "values become unencrypted configs");
+    if (fits && docfile_reject_kubernetes_secret(&(struct docfile){ .root = root }))
+        cli_error(EXIT_DONE, "warning: a file of the repository has a Kubernetes Secret, whose "
+                             "values become unencrypted configs");
     buf_close(&name);
     arena_close(&scratch);
     return fits ? NULL : SPRING_FILE_TOO_LARGE;

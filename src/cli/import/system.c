@@ -75,7 +75,7 @@ static int read_marker(struct import_state *m)
                 json_is_object(m->owned);
     for (void *at = json_object_iter(m->owned); at; at = json_object_iter_next(m->owned, at))
         good = good && strchr(json_object_iter_key(at), '/');
-    return good ? EXIT_DONE : cli_complain(EXIT_REFUSED, "%s is not an import's mark", m->mark);
+    return good ? EXIT_DONE : cli_error(EXIT_REFUSED, "%s is not an import's mark", m->mark);
 }
 
 static int write_marker(struct import_state *m, const char *id)
@@ -149,8 +149,8 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     buf_text(&body, flags ? "{\"flags\":" : "");
     collector_encode_values(json_object_get(m->h.units, id), &body);
     buf_text(&body, flags ? "}" : "");
-    int status = how & SHOW ? change_many(m->o, &path, buf_all(&body))
-                            : change_request(m->o, &path, buf_all(&body), false, &answer);
+    int status = how & SHOW ? cli_run_bulk_write(m->o, &path, buf_all(&body))
+                            : cli_send_bulk_write(m->o, &path, buf_all(&body), false, &answer);
     *changed += jsonr_get_integer(answer, "changed");
     if (json_object_get(m->owned, id)) {
         m->added += jsonr_get_integer(answer, "added");
@@ -175,18 +175,17 @@ static int dry_run_unit(struct import_state *m, const char *id, int64_t *changed
     int status = send_unit(m, id, DRY | replace_mode(m), &all);
     *changed += all;
     if (status == EXIT_REFUSED)
-        cli_complain(status, "that is about the environment %s",
-                     terminal_escape(environment_of(id)));
+        cli_error(status, "that is about the environment %s", terminal_escape(environment_of(id)));
     if (status != EXIT_DONE || !guarded || !all)
         return status;
     status = send_unit(m, id, DRY, &puts);
     if (status != EXIT_DONE || all <= puts)
         return status;
-    return cli_complain(EXIT_REFUSED,
-                        "%s has %lld %s that the source does not have; --overwrite deletes them, "
-                        "and --below imports beside them",
-                        environment_of(id), (long long)(all - puts),
-                        has_flags(id) ? "flags" : "configs");
+    return cli_error(EXIT_REFUSED,
+                     "%s has %lld %s that the source does not have; --overwrite deletes them, "
+                     "and --below imports beside them",
+                     environment_of(id), (long long)(all - puts),
+                     has_flags(id) ? "flags" : "configs");
 }
 
 /* Makes "default" the parent of an environment, because a Spring profile adds to the properties
@@ -213,7 +212,7 @@ static int set_default_parent(struct import_state *m, const char *environment)
                                      ? "keeps its parent; make sure that it inherits from default"
                                      : "inherits from default, as a profile does");
     } else {
-        cli_complain(status, "the parent of the environment %s cannot be read", environment);
+        cli_error(status, "the parent of the environment %s cannot be read", environment);
     }
     json_decref(record);
     json_decref(answer);
@@ -273,8 +272,8 @@ static int read_source(struct import_state *m)
     if (!json_object_size(h->units))
         collector_set_error(h, SPAN("the source"), "it has nothing to import; nothing was changed");
     if (h->fault.why[0])
-        return cli_complain(h->fault.refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import %s: %s",
-                            m->kind->name, terminal_escape(h->fault.why));
+        return cli_error(h->fault.refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import %s: %s",
+                         m->kind->name, terminal_escape(h->fault.why));
     for (void *at = json_object_iter(m->owned); at; at = json_object_iter_next(m->owned, at))
         if (!json_object_get(h->units, json_object_iter_key(at)))
             json_object_set_new(h->units, json_object_iter_key(at), json_object());
@@ -292,13 +291,13 @@ static int check_deletions(const struct import_state *m)
     if (m->removed <= 1 || m->removed <= kept || option_flag(m->o, "confirm"))
         return EXIT_DONE;
     if (kept > 0 || 2 * m->added >= m->removed)
-        return cli_complain(EXIT_DONE, "warning: the source no longer has %lld of %lld values",
-                            (long long)m->removed, (long long)(m->removed + kept));
-    return cli_complain(EXIT_REFUSED,
-                        "import %s: the source lacks %lld of %lld values, so it may have lost "
-                        "data; nothing was changed. To delete them, run once with "
-                        "--until-caught-up --confirm",
-                        m->kind->name, (long long)m->removed, (long long)(m->removed + kept));
+        return cli_error(EXIT_DONE, "warning: the source no longer has %lld of %lld values",
+                         (long long)m->removed, (long long)(m->removed + kept));
+    return cli_error(EXIT_REFUSED,
+                     "import %s: the source lacks %lld of %lld values, so it may have lost "
+                     "data; nothing was changed. To delete them, run once with "
+                     "--until-caught-up --confirm",
+                     m->kind->name, (long long)m->removed, (long long)(m->removed + kept));
 }
 
 static int run_pass(struct import_state *m, int64_t *changed)
@@ -345,8 +344,8 @@ static int run(struct import_state *m)
     for (int i = 0; i < CATCH_UP_PASSES_MAX && status == EXIT_DONE && changed; i++)
         status = run_pass(m, &changed);
     if (status == EXIT_DONE && changed)
-        return cli_complain(EXIT_REFUSED, "%lld values differed again; somebody is still writing",
-                            (long long)changed);
+        return cli_error(EXIT_REFUSED, "%lld values differed again; somebody is still writing",
+                         (long long)changed);
     if (status == EXIT_DONE && !m->o->json)
         puts("caught up: every value is the same");
     return status;
@@ -382,17 +381,17 @@ static int check_label(const struct import_state *m)
         option_text(m->o, "source-prefix"))
         return EXIT_DONE;
     if (label.len < 3 || label.data[label.len - 1] != '/')
-        return cli_complain(EXIT_USAGE, "import spring: write a label as --below @LABEL/");
+        return cli_error(EXIT_USAGE, "import spring: write a label as --below @LABEL/");
     label = span_of(label.data + 1, label.len - 2);
     if (span_is(label, "main") || span_is(label, "master"))
-        return cli_complain(EXIT_USAGE,
-                            "import spring: the labels main and master serve the configs without a "
-                            "prefix; leave out --below, or choose another label");
+        return cli_error(EXIT_USAGE,
+                         "import spring: the labels main and master serve the configs without a "
+                         "prefix; leave out --below, or choose another label");
     if (number_read(label, &number) && number > 0)
-        return cli_complain(EXIT_USAGE,
-                            "import spring: a label that is a number means a revision; choose "
-                            "another, such as --below @v%lld/",
-                            (long long)number);
+        return cli_error(EXIT_USAGE,
+                         "import spring: a label that is a number means a revision; choose "
+                         "another, such as --below @v%lld/",
+                         (long long)number);
     return EXIT_DONE;
 }
 
@@ -404,11 +403,11 @@ static int prepare(struct import_state *m, struct arena *arena)
             m->kind = &kinds[i];
     CHECK(m->kind);
     const char *scheme = m->kind->scheme;
-    if (scheme && (!sink_url_read(o->args[1], arena, &m->h.url) ||
+    if (scheme && (!sink_url_parse(o->args[1], arena, &m->h.url) ||
                    strncmp(m->h.url.scheme, scheme, strlen(scheme)) != 0))
-        return cli_complain(
-            EXIT_USAGE, "import %s: wants a URL such as %s; percent-encode / ? @ %% in a password",
-            m->kind->name, m->kind->example);
+        return cli_error(EXIT_USAGE,
+                         "import %s: wants a URL such as %s; percent-encode / ? @ %% in a password",
+                         m->kind->name, m->kind->example);
     const char *shown = scheme ? sink_url_format_redacted(&m->h.url, arena) : o->args[1];
     m->below = option_text_or(o, "below", option_text(o, "source-prefix"));
     const char *const scope[] = { shown,
@@ -428,25 +427,25 @@ static int prepare(struct import_state *m, struct arena *arena)
     return status == EXIT_DONE ? read_credentials(&m->h, arena) : status;
 }
 
-void import_warn_of_partial(const struct options *o)
+void import_warn_partial_option_ignored(const struct options *o)
 {
     if (option_flag(o, "partial"))
-        cli_complain(EXIT_DONE, "warning: --partial has no effect; an import is always complete");
+        cli_error(EXIT_DONE, "warning: --partial has no effect; an import is always complete");
 }
 
-int import_system(const struct options *o, struct arena *arena)
+int import_from_external_system(const struct options *o, struct arena *arena)
 {
     struct import_state m = { .o = o, .h = { .o = o, .address = o->args[1] } };
-    import_warn_of_partial(o);
+    import_warn_partial_option_ignored(o);
     int status = prepare(&m, arena);
     if (status != EXIT_DONE)
         return status;
     arena_open(&m.h.arena, &cli_heap);
     arena_open(&m.h.scratch, &cli_heap);
     if (option_text_if_declared(o, "to"))
-        status = import_move_consul(&m.h);
+        status = import_migrate_from_consul(&m.h);
     else if (option_text_if_declared(o, "only"))
-        status = cli_complain(EXIT_USAGE, "import consul: --only needs --to");
+        status = cli_error(EXIT_USAGE, "import consul: --only needs --to");
     else if (!m.mirrors || (status = read_marker(&m)) == EXIT_DONE)
         status = run(&m);
     json_decref(m.owned);

@@ -11,7 +11,7 @@ static void layout(struct codec *c, struct authority *a)
     number(c, &a->epoch);
     number(c, &a->step);
     number(c, &a->step_until_s);
-    for (struct authority_signer *s = a->signers; s < a->signers + authority_signer_count(a); s++) {
+    for (struct authority_signer *s = a->signers; s < a->signers + ca_signer_count(a); s++) {
         text(c, &s->root);
         text(c, &s->root_key);
         text(c, &s->issuer);
@@ -30,7 +30,7 @@ static void layout(struct codec *c, struct authority *a)
     }
 }
 
-bool authority_read(struct span value, struct arena *arena, struct authority *out)
+bool ca_decode_state(struct span value, struct arena *arena, struct authority *out)
 {
     struct codec c = { .in = value };
     *out =
@@ -40,7 +40,7 @@ bool authority_read(struct span value, struct arena *arena, struct authority *ou
     return !c.bad && !c.in.len;
 }
 
-void authority_write(const struct authority *a, struct buf *out)
+void ca_encode_state(const struct authority *a, struct buf *out)
 {
     struct authority copy = *a;
     layout(&(struct codec){ .out = out }, &copy);
@@ -55,14 +55,14 @@ static void join_layout(struct codec *c, struct authority_join *j)
     text(c, &j->last);
 }
 
-bool authority_decode_join_token(struct span value, struct authority_join *out)
+bool ca_decode_join_token(struct span value, struct authority_join *out)
 {
     struct codec c = { .in = value };
     join_layout(&c, out);
     return !c.bad && !c.in.len;
 }
 
-void authority_encode_join_token(const struct authority_join *j, struct buf *out)
+void ca_encode_join_token(const struct authority_join *j, struct buf *out)
 {
     struct authority_join copy = *j;
     join_layout(&(struct codec){ .out = out }, &copy);
@@ -70,17 +70,17 @@ void authority_encode_join_token(const struct authority_join *j, struct buf *out
 
 /* ---- rotation steps ---- */
 
-size_t authority_signer_count(const struct authority *a)
+size_t ca_signer_count(const struct authority *a)
 {
     return a->step == AUTHORITY_STEADY ? 1 : 2;
 }
 
-const struct authority_signer *authority_active_signer(const struct authority *a)
+const struct authority_signer *ca_active_signer(const struct authority *a)
 {
     return &a->signers[a->step == AUTHORITY_SWITCHED];
 }
 
-struct span authority_concat_pem(struct span first, struct span second, struct arena *arena)
+struct span ca_concat_pem(struct span first, struct span second, struct arena *arena)
 {
     if (!first.len)
         return second;
@@ -91,17 +91,18 @@ struct span authority_concat_pem(struct span first, struct span second, struct a
     return span_of(out, first.len + second.len);
 }
 
-void authority_trust(const struct authority *a, struct arena *arena, struct authority_trust *out)
+void ca_build_trust_bundle(const struct authority *a, struct arena *arena,
+                           struct authority_trust *out)
 {
-    const struct authority_signer *old = a->signers, *new = old + authority_signer_count(a) - 1;
+    const struct authority_signer *old = a->signers, *new = old + ca_signer_count(a) - 1;
     out->version = a->version;
-    out->roots = authority_concat_pem(old->root, new->root, arena);
-    out->revocations = authority_concat_pem(old->revocations, new->revocations, arena);
-    out->issuers = authority_concat_pem(old->issuer, new->issuer, arena);
-    out->renewers = authority_concat_pem(out->issuers, a->retired, arena);
+    out->roots = ca_concat_pem(old->root, new->root, arena);
+    out->revocations = ca_concat_pem(old->revocations, new->revocations, arena);
+    out->issuers = ca_concat_pem(old->issuer, new->issuer, arena);
+    out->renewers = ca_concat_pem(out->issuers, a->retired, arena);
 }
 
-enum authority_task authority_next_rotation_task(const struct authority *a, int64_t now_s)
+enum authority_task ca_next_rotation_task(const struct authority *a, int64_t now_s)
 {
     const struct authority_signer *s = &a->signers[0];
     /* Advance early if the old issuer has expired, because its certificates have expired too. */
@@ -116,7 +117,7 @@ enum authority_task authority_next_rotation_task(const struct authority *a, int6
                                                               : AUTHORITY_WAIT;
 }
 
-void authority_advance_rotation(struct authority *a, int64_t now_s, bool forced)
+void ca_advance_rotation(struct authority *a, int64_t now_s, bool forced)
 {
     a->epoch++;
     /* Never move the step's deadline earlier: certificates issued before may have a longer TTL. */
@@ -130,7 +131,7 @@ void authority_advance_rotation(struct authority *a, int64_t now_s, bool forced)
     a->signers[0] = a->signers[1];
 }
 
-bool authority_is_revoked(const struct authority *a, struct span serial)
+bool ca_is_revoked(const struct authority *a, struct span serial)
 {
     for (size_t i = 0; i < a->n_revoked; i++)
         if (span_equal(a->revoked[i], serial))
@@ -138,7 +139,7 @@ bool authority_is_revoked(const struct authority *a, struct span serial)
     return false;
 }
 
-bool authority_revoke_serial(struct authority *a, struct span serial, int64_t now_s, bool drop)
+bool ca_revoke_serial(struct authority *a, struct span serial, int64_t now_s, bool drop)
 {
     size_t kept = 0;
     for (size_t i = 0; i < a->n_revoked; i++)

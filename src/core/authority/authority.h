@@ -58,31 +58,32 @@ struct authority {
     size_t n_revoked;
 };
 
-bool authority_read(struct span value, struct arena *arena, struct authority *out);
-void authority_write(const struct authority *a, struct buf *out);
+bool ca_decode_state(struct span value, struct arena *arena, struct authority *out);
+void ca_encode_state(const struct authority *a, struct buf *out);
 
 /* Returns the number of signers in use: 1, or 2 during a rotation. */
-size_t authority_signer_count(const struct authority *a);
-const struct authority_signer *authority_active_signer(const struct authority *a);
+size_t ca_signer_count(const struct authority *a);
+const struct authority_signer *ca_active_signer(const struct authority *a);
 struct authority_trust {
     struct span roots, revocations, issuers;
     /* Issuers whose certificates can be renewed, including the retired issuer. */
     struct span renewers;
     int64_t version; /* increases whenever the roots, revocation lists or issuers change */
 };
-void authority_trust(const struct authority *a, struct arena *arena, struct authority_trust *out);
+void ca_build_trust_bundle(const struct authority *a, struct arena *arena,
+                           struct authority_trust *out);
 
 enum authority_task { AUTHORITY_WAIT, AUTHORITY_ADVANCE, AUTHORITY_NEW_ISSUER, AUTHORITY_NEW_ROOT };
-enum authority_task authority_next_rotation_task(const struct authority *a, int64_t now_s);
+enum authority_task ca_next_rotation_task(const struct authority *a, int64_t now_s);
 /* Moves the CA to the next rotation step. To start a rotation from AUTHORITY_STEADY, the caller
  * must first put the new signer in signers[1]. Set `forced` if the old issuer may be compromised.
  * Its certificates then cannot be renewed after it is removed. */
-void authority_advance_rotation(struct authority *a, int64_t now_s, bool forced);
+void ca_advance_rotation(struct authority *a, int64_t now_s, bool forced);
 
-bool authority_is_revoked(const struct authority *a, struct span serial);
+bool ca_is_revoked(const struct authority *a, struct span serial);
 /* Revokes a serial. With `drop`, also drops the serials of certificates that have expired. Returns
  * false if AUTHORITY_REVOKED_MAX is reached. */
-bool authority_revoke_serial(struct authority *a, struct span serial, int64_t now_s, bool drop);
+bool ca_revoke_serial(struct authority *a, struct span serial, int64_t now_s, bool drop);
 
 /* A join token's record. */
 struct authority_join {
@@ -91,8 +92,8 @@ struct authority_join {
     /* Hash of the last CSR that used the token, so that a retry does not use it up again. */
     struct span last;
 };
-bool authority_decode_join_token(struct span value, struct authority_join *out);
-void authority_encode_join_token(const struct authority_join *j, struct buf *out);
+bool ca_decode_join_token(struct span value, struct authority_join *out);
+void ca_encode_join_token(const struct authority_join *j, struct buf *out);
 
 /* ---- regions ----
  *
@@ -142,44 +143,44 @@ struct authority_regions {
 };
 
 /* Parses a region's record. Leaves out->name unchanged. */
-bool authority_region_read(struct span value, struct authority_region *out);
-void authority_region_write(const struct authority_region *r, struct buf *out);
+bool ca_decode_region_record(struct span value, struct authority_region *out);
+void ca_encode_region_record(const struct authority_region *r, struct buf *out);
 
 /* Returns the region's own issuer that corresponds to the given shared (all-region) issuer, or
  * NULL. */
-const struct authority_issuer *authority_find_regional_issuer(const struct authority_region *r,
-                                                              struct span shared_issuer);
-/* Adds a regional issuer. Call authority_prune_region_record first to guarantee a free slot. */
-void authority_add_regional_issuer(struct authority_region *r, struct span shared_issuer,
-                                   const struct authority_signer *regional);
+const struct authority_issuer *ca_find_regional_issuer(const struct authority_region *r,
+                                                       struct span shared_issuer);
+/* Adds a regional issuer. Call ca_prune_region_record first to guarantee a free slot. */
+void ca_add_regional_issuer(struct authority_region *r, struct span shared_issuer,
+                            const struct authority_signer *regional);
 /* Returns the regional issuer that signs now, or NULL if the shared issuer signs. */
-const struct authority_issuer *authority_active_regional_issuer(const struct authority *a,
-                                                                const struct authority_regions *all,
-                                                                int64_t now_s);
-/* Adds the regional issuers and their revocation lists to the result of authority_trust. */
-void authority_add_regional_trust(const struct authority *a, const struct authority_regions *all,
-                                  struct arena *arena, struct authority_trust *trust);
+const struct authority_issuer *ca_active_regional_issuer(const struct authority *a,
+                                                         const struct authority_regions *all,
+                                                         int64_t now_s);
+/* Adds the regional issuers and their revocation lists to the result of ca_build_trust_bundle. */
+void ca_add_regional_trust(const struct authority *a, const struct authority_regions *all,
+                           struct arena *arena, struct authority_trust *trust);
 
 /* Returns false if the region's list of revoked serials is full. */
-bool authority_revoke_in_region(struct authority_region *r, struct span serial);
-bool authority_is_revoked_anywhere(const struct authority *a, const struct authority_regions *all,
-                                   struct span serial);
+bool ca_revoke_in_region(struct authority_region *r, struct span serial);
+bool ca_is_revoked_in_any_region(const struct authority *a, const struct authority_regions *all,
+                                 struct span serial);
 struct authority_serials {
     struct span *items; /* revoked in any region, without duplicates */
     size_t n;
     int64_t mark; /* hash of the serials, independent of their order */
 };
-struct authority_serials authority_list_revoked_serials(const struct authority *a,
-                                                        const struct authority_regions *all,
-                                                        struct arena *arena);
+struct authority_serials ca_list_revoked_serials(const struct authority *a,
+                                                 const struct authority_regions *all,
+                                                 struct arena *arena);
 
 /* Removes from the region's record the issuers whose shared (all-region) issuer no longer exists,
  * and the revoked serials that the home region has already stored. */
-void authority_prune_region_record(const struct authority *a, struct authority_region *regional);
+void ca_prune_region_record(const struct authority *a, struct authority_region *regional);
 /* Updates this region's CA record from the all-region record and those of the other regions.
  * Returns true if this region can finish the current rotation step as soon as all its sidecars have
  * received that step. */
-bool authority_update_region_record(const struct authority *a, struct authority_regions *all,
-                                    int64_t now_s);
+bool ca_update_region_record(const struct authority *a, struct authority_regions *all,
+                             int64_t now_s);
 /* True if a rotation is waiting for this region. */
-bool authority_rotation_awaits_region(const struct authority *a, const struct authority_region *r);
+bool ca_rotation_awaits_region(const struct authority *a, const struct authority_region *r);

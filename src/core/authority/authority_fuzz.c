@@ -14,25 +14,24 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     buf_open(&b, &heap);
-    authority_decode_join_token(span_of(data, size), &(struct authority_join){ 0 });
+    ca_decode_join_token(span_of(data, size), &(struct authority_join){ 0 });
     struct authority_region region = { 0 };
-    if (authority_region_read(span_of(data, size), &region)) {
+    if (ca_decode_region_record(span_of(data, size), &region)) {
         a = (struct authority){ .signers[0].issuer = SPAN("shared") };
-        authority_prune_region_record(&a, &region);
+        ca_prune_region_record(&a, &region);
         region.version %= INT32_MAX;
-        authority_update_region_record(&a, &(struct authority_regions){ &region, 1 }, 0);
-        authority_region_write(&region, &b);
-        CHECK(authority_region_read(buf_all(&b), &region));
+        ca_update_region_record(&a, &(struct authority_regions){ &region, 1 }, 0);
+        ca_encode_region_record(&region, &b);
+        CHECK(ca_decode_region_record(buf_all(&b), &region));
         buf_reset(&b);
     }
-    if (authority_read(span_of(data, size), &arena, &a) && a.epoch < INT32_MAX) {
-        authority_trust(&a, &arena, &(struct authority_trust){ 0 });
-        bool revoked = authority_revoke_serial(&a, SPAN("01"), 0, true);
+    if (ca_decode_state(span_of(data, size), &arena, &a) && a.epoch < INT32_MAX) {
+        ca_build_trust_bundle(&a, &arena, &(struct authority_trust){ 0 });
+        bool revoked = ca_revoke_serial(&a, SPAN("01"), 0, true);
         if (a.step != AUTHORITY_STEADY)
-            authority_advance_rotation(&a, 0, false);
-        authority_write(&a, &b);
-        CHECK(authority_read(buf_all(&b), &arena, &a) &&
-              authority_is_revoked(&a, SPAN("01")) == revoked);
+            ca_advance_rotation(&a, 0, false);
+        ca_encode_state(&a, &b);
+        CHECK(ca_decode_state(buf_all(&b), &arena, &a) && ca_is_revoked(&a, SPAN("01")) == revoked);
     }
     buf_close(&b);
     arena_close(&arena);

@@ -35,4 +35,4 @@ static inline void format(struct codec *c)
 }
 
 /* Concatenates two PEM texts, or returns one copy if they are equal. */
-struct span authority_concat_pem(struct span first, struct span second, struct arena *arena);
+struct span ca_concat_pem(struct span first, struct span second, struct arena *arena);

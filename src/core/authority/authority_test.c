@@ -13,10 +13,9 @@ TEST(authority_renews_itself_in_time)
                                               .root_until_s = AUTHORITY_ROOT_S,
                                               .issuer_until_s = AUTHORITY_ISSUER_S };
     for (int64_t now = 0; now < 2 * AUTHORITY_ROOT_S; now += 3600) {
-        enum authority_task task = authority_next_rotation_task(&a, now);
-        EXPECT(authority_active_signer(&a)->issuer_until_s - now > AUTHORITY_WARN_S);
-        EXPECT(authority_active_signer(&a)->issuer_until_s <=
-               authority_active_signer(&a)->root_until_s);
+        enum authority_task task = ca_next_rotation_task(&a, now);
+        EXPECT(ca_active_signer(&a)->issuer_until_s - now > AUTHORITY_WARN_S);
+        EXPECT(ca_active_signer(&a)->issuer_until_s <= ca_active_signer(&a)->root_until_s);
         if (task == AUTHORITY_WAIT)
             continue;
         EXPECT(task != AUTHORITY_ADVANCE || now - stepped_s >= a.ttl_s);
@@ -27,7 +26,7 @@ TEST(authority_renews_itself_in_time)
         if (task == AUTHORITY_NEW_ROOT)
             a.signers[1].root_until_s = now + AUTHORITY_ROOT_S;
         roots += task == AUTHORITY_NEW_ROOT;
-        authority_advance_rotation(&a, now, false);
+        ca_advance_rotation(&a, now, false);
         stepped_s = now;
     }
     EXPECT(roots == 2);
@@ -41,11 +40,11 @@ TEST(authority_bounds_revocations)
     int64_t longest_s = AUTHORITY_TTL_MAX_S + AUTHORITY_GRACE_S;
     for (int i = 0; i < AUTHORITY_REVOKED_MAX; i++) {
         numbers[i] = i;
-        EXPECT(authority_revoke_serial(&a, span_of(&numbers[i], sizeof(*numbers)), 0, true));
+        EXPECT(ca_revoke_serial(&a, span_of(&numbers[i], sizeof(*numbers)), 0, true));
     }
-    EXPECT(!authority_revoke_serial(&a, SPAN("more"), longest_s - 1, true));
-    EXPECT(!authority_revoke_serial(&a, SPAN("more"), longest_s, false));
-    EXPECT(authority_revoke_serial(&a, SPAN("more"), longest_s, true) && a.n_revoked == 1);
+    EXPECT(!ca_revoke_serial(&a, SPAN("more"), longest_s - 1, true));
+    EXPECT(!ca_revoke_serial(&a, SPAN("more"), longest_s, false));
+    EXPECT(ca_revoke_serial(&a, SPAN("more"), longest_s, true) && a.n_revoked == 1);
 }
 
 static struct authority_region two[2];
@@ -53,7 +52,7 @@ static struct authority_regions regions = { two, 2 };
 
 static void give_issuer(struct authority_region *r, struct span shared, const char *name)
 {
-    authority_add_regional_issuer(
+    ca_add_regional_issuer(
         r, shared,
         &(struct authority_signer){ .issuer = span_text(name), .revocations = span_text(name) });
 }
@@ -62,7 +61,7 @@ static void give_issuer(struct authority_region *r, struct span shared, const ch
 static void update_other_region(const struct authority *a, int64_t now_s)
 {
     struct authority_region swapped[2] = { two[1], two[0] };
-    authority_update_region_record(a, &(struct authority_regions){ swapped, 2 }, now_s);
+    ca_update_region_record(a, &(struct authority_regions){ swapped, 2 }, now_s);
     two[1] = swapped[0];
 }
 
@@ -71,17 +70,17 @@ TEST(authority_region_signs_when_all_have_its_list)
     struct authority a = { .ttl_s = 100, .signers[0].issuer = SPAN("S") };
     memset(two, 0, sizeof(two));
     give_issuer(&two[0], SPAN("S"), "eu");
-    authority_update_region_record(&a, &regions, 1000);
-    EXPECT(two[0].version == 1000 && !authority_active_regional_issuer(&a, &regions, 5000));
+    ca_update_region_record(&a, &regions, 1000);
+    EXPECT(two[0].version == 1000 && !ca_active_regional_issuer(&a, &regions, 5000));
     update_other_region(&a, 5000);
-    authority_update_region_record(&a, &regions, 5000);
-    EXPECT(two[0].version == 1000 && !authority_active_regional_issuer(&a, &regions, 5099));
-    EXPECT(authority_active_regional_issuer(&a, &regions, 5100) == two[0].issuers);
+    ca_update_region_record(&a, &regions, 5000);
+    EXPECT(two[0].version == 1000 && !ca_active_regional_issuer(&a, &regions, 5099));
+    EXPECT(ca_active_regional_issuer(&a, &regions, 5100) == two[0].issuers);
     give_issuer(&two[1], SPAN("S"), "us");
-    authority_update_region_record(&a, &regions, 900); /* the clock was set back */
+    ca_update_region_record(&a, &regions, 900); /* the clock was set back */
     EXPECT(two[0].version == 1001);
     two[1] = (struct authority_region){ 0 }; /* a new region that knows no issuer yet */
-    EXPECT(!authority_active_regional_issuer(&a, &regions, 5100));
+    EXPECT(!ca_active_regional_issuer(&a, &regions, 5100));
 }
 
 TEST(authority_region_issuers_go_with_the_shared_one)
@@ -98,12 +97,12 @@ TEST(authority_region_issuers_go_with_the_shared_one)
         give_issuer(&two[1], SPAN("S"), "b");
         give_issuer(&two[1], SPAN("T"), "c");
         for (int step = 0; step < 3; step++)
-            authority_advance_rotation(&a, 0, forced);
-        authority_trust(&a, &arena, &trust);
-        authority_add_regional_trust(&a, &regions, &arena, &trust);
+            ca_advance_rotation(&a, 0, forced);
+        ca_build_trust_bundle(&a, &arena, &trust);
+        ca_add_regional_trust(&a, &regions, &arena, &trust);
         EXPECT(span_is(trust.issuers, "cT") && span_is(trust.revocations, "c"));
         EXPECT(span_is(trust.renewers, forced ? "cT" : "cTSab"));
-        authority_prune_region_record(&a, &two[1]);
+        ca_prune_region_record(&a, &two[1]);
         EXPECT(two[1].n_issuers == (forced ? 1 : 2));
     }
     arena_close(&arena);
@@ -116,9 +115,9 @@ TEST(authority_region_bounds_revocations)
     struct span taken = span_of(numbers, sizeof(*numbers));
     for (int i = 0; i < AUTHORITY_REGION_REVOKED_MAX; i++) {
         numbers[i] = i;
-        EXPECT(authority_revoke_in_region(&r, span_of(&numbers[i], sizeof(*numbers))));
+        EXPECT(ca_revoke_in_region(&r, span_of(&numbers[i], sizeof(*numbers))));
     }
-    EXPECT(authority_revoke_in_region(&r, taken) && !authority_revoke_in_region(&r, SPAN("more")));
-    authority_prune_region_record(&(struct authority){ .revoked = &taken, .n_revoked = 1 }, &r);
-    EXPECT(authority_revoke_in_region(&r, SPAN("more")));
+    EXPECT(ca_revoke_in_region(&r, taken) && !ca_revoke_in_region(&r, SPAN("more")));
+    ca_prune_region_record(&(struct authority){ .revoked = &taken, .n_revoked = 1 }, &r);
+    EXPECT(ca_revoke_in_region(&r, SPAN("more")));
 }

@@ -41,7 +41,7 @@ static void layout(struct codec *c, struct authority_region *r)
         text(c, &r->revoked[i]);
 }
 
-bool authority_region_read(struct span value, struct authority_region *out)
+bool ca_decode_region_record(struct span value, struct authority_region *out)
 {
     struct codec c = { .in = value };
     struct authority_region r = { .name = out->name, .stored = true };
@@ -52,7 +52,7 @@ bool authority_region_read(struct span value, struct authority_region *out)
     return true;
 }
 
-void authority_region_write(const struct authority_region *r, struct buf *out)
+void ca_encode_region_record(const struct authority_region *r, struct buf *out)
 {
     struct authority_region copy = *r;
     layout(&(struct codec){ .out = out }, &copy);
@@ -60,8 +60,8 @@ void authority_region_write(const struct authority_region *r, struct buf *out)
 
 /* ---- issuers ---- */
 
-const struct authority_issuer *authority_find_regional_issuer(const struct authority_region *r,
-                                                              struct span shared)
+const struct authority_issuer *ca_find_regional_issuer(const struct authority_region *r,
+                                                       struct span shared)
 {
     for (size_t i = 0; shared.len && i < r->n_issuers; i++)
         if (r->issuers[i].parent == hash_of(shared))
@@ -69,10 +69,10 @@ const struct authority_issuer *authority_find_regional_issuer(const struct autho
     return NULL;
 }
 
-void authority_add_regional_issuer(struct authority_region *r, struct span shared,
-                                   const struct authority_signer *own)
+void ca_add_regional_issuer(struct authority_region *r, struct span shared,
+                            const struct authority_signer *own)
 {
-    CHECK(r->n_issuers < AUTHORITY_ISSUERS_MAX && !authority_find_regional_issuer(r, shared));
+    CHECK(r->n_issuers < AUTHORITY_ISSUERS_MAX && !ca_find_regional_issuer(r, shared));
     r->issuers[r->n_issuers++] = (struct authority_issuer){ hash_of(shared), own->issuer,
                                                             own->issuer_key, own->revocations, 0 };
 }
@@ -90,36 +90,34 @@ static bool others_know(const struct authority_regions *all, const struct author
     return true;
 }
 
-const struct authority_issuer *authority_active_regional_issuer(const struct authority *a,
-                                                                const struct authority_regions *all,
-                                                                int64_t now_s)
+const struct authority_issuer *ca_active_regional_issuer(const struct authority *a,
+                                                         const struct authority_regions *all,
+                                                         int64_t now_s)
 {
     const struct authority_issuer *own =
-        all->n ? authority_find_regional_issuer(all->items, authority_active_signer(a)->issuer)
-               : NULL;
+        all->n ? ca_find_regional_issuer(all->items, ca_active_signer(a)->issuer) : NULL;
     return own && own->from_s && now_s >= own->from_s && others_know(all, own) ? own : NULL;
 }
 
-void authority_add_regional_trust(const struct authority *a, const struct authority_regions *all,
-                                  struct arena *arena, struct authority_trust *trust)
+void ca_add_regional_trust(const struct authority *a, const struct authority_regions *all,
+                           struct arena *arena, struct authority_trust *trust)
 {
     struct span issuers = SPAN_NONE, retired = SPAN_NONE;
     for (const struct authority_region *r = all->items; r < all->items + all->n; r++) {
-        const struct authority_issuer *one = authority_find_regional_issuer(r, a->retired);
+        const struct authority_issuer *one = ca_find_regional_issuer(r, a->retired);
         if (one)
-            retired = authority_concat_pem(retired, one->certificate, arena);
-        for (size_t s = 0; s < authority_signer_count(a); s++) {
-            one = authority_find_regional_issuer(r, a->signers[s].issuer);
+            retired = ca_concat_pem(retired, one->certificate, arena);
+        for (size_t s = 0; s < ca_signer_count(a); s++) {
+            one = ca_find_regional_issuer(r, a->signers[s].issuer);
             if (!one)
                 continue;
-            issuers = authority_concat_pem(issuers, one->certificate, arena);
-            trust->revocations = authority_concat_pem(trust->revocations, one->revocations, arena);
+            issuers = ca_concat_pem(issuers, one->certificate, arena);
+            trust->revocations = ca_concat_pem(trust->revocations, one->revocations, arena);
         }
     }
     /* Regional issuers come first, because they sign most certificates. */
-    trust->issuers = authority_concat_pem(issuers, trust->issuers, arena);
-    trust->renewers =
-        authority_concat_pem(authority_concat_pem(issuers, trust->renewers, arena), retired, arena);
+    trust->issuers = ca_concat_pem(issuers, trust->issuers, arena);
+    trust->renewers = ca_concat_pem(ca_concat_pem(issuers, trust->renewers, arena), retired, arena);
     trust->version += all->n ? all->items->version : 0;
 }
 
@@ -133,16 +131,16 @@ static bool has_revoked(const struct authority_region *r, struct span serial)
     return false;
 }
 
-bool authority_is_revoked_anywhere(const struct authority *a, const struct authority_regions *all,
-                                   struct span serial)
+bool ca_is_revoked_in_any_region(const struct authority *a, const struct authority_regions *all,
+                                 struct span serial)
 {
     for (size_t i = 0; i < all->n; i++)
         if (has_revoked(&all->items[i], serial))
             return true;
-    return authority_is_revoked(a, serial);
+    return ca_is_revoked(a, serial);
 }
 
-bool authority_revoke_in_region(struct authority_region *r, struct span serial)
+bool ca_revoke_in_region(struct authority_region *r, struct span serial)
 {
     if (has_revoked(r, serial))
         return true;
@@ -152,9 +150,9 @@ bool authority_revoke_in_region(struct authority_region *r, struct span serial)
     return true;
 }
 
-struct authority_serials authority_list_revoked_serials(const struct authority *a,
-                                                        const struct authority_regions *all,
-                                                        struct arena *arena)
+struct authority_serials ca_list_revoked_serials(const struct authority *a,
+                                                 const struct authority_regions *all,
+                                                 struct arena *arena)
 {
     struct authority_serials out = {
         .items = ARENA_ARRAY(arena, struct span,
@@ -165,7 +163,7 @@ struct authority_serials authority_list_revoked_serials(const struct authority *
     for (struct authority_regions before = { all->items, 0 }; before.n < all->n; before.n++) {
         const struct authority_region *r = &all->items[before.n];
         for (size_t i = 0; i < r->n_revoked; i++)
-            if (!authority_is_revoked_anywhere(a, &before, r->revoked[i]))
+            if (!ca_is_revoked_in_any_region(a, &before, r->revoked[i]))
                 out.items[out.n++] = r->revoked[i];
     }
     for (size_t i = 0; i < out.n; i++)
@@ -175,7 +173,7 @@ struct authority_serials authority_list_revoked_serials(const struct authority *
 
 /* ---- periodic updates by a region's leader ---- */
 
-void authority_prune_region_record(const struct authority *a, struct authority_region *own)
+void ca_prune_region_record(const struct authority *a, struct authority_region *own)
 {
     const struct span shared[AUTHORITY_ISSUERS_MAX] = {
         a->signers[0].issuer, a->step == AUTHORITY_STEADY ? SPAN_NONE : a->signers[1].issuer,
@@ -184,12 +182,12 @@ void authority_prune_region_record(const struct authority *a, struct authority_r
     const struct authority_region before = *own;
     own->n_issuers = own->n_revoked = 0;
     for (size_t i = 0; i < AUTHORITY_ISSUERS_MAX; i++) {
-        const struct authority_issuer *one = authority_find_regional_issuer(&before, shared[i]);
-        if (one && !authority_find_regional_issuer(own, shared[i]))
+        const struct authority_issuer *one = ca_find_regional_issuer(&before, shared[i]);
+        if (one && !ca_find_regional_issuer(own, shared[i]))
             own->issuers[own->n_issuers++] = *one;
     }
     for (size_t i = 0; i < before.n_revoked; i++)
-        if (!authority_is_revoked(a, before.revoked[i]))
+        if (!ca_is_revoked(a, before.revoked[i]))
             own->revoked[own->n_revoked++] = before.revoked[i];
 }
 
@@ -199,9 +197,8 @@ static void note_issuers(const struct authority *a, struct authority_regions *al
     int64_t mark = 0;
     own->n_known = 0;
     for (const struct authority_region *r = all->items; r < all->items + all->n; r++)
-        for (size_t s = 0; s < authority_signer_count(a); s++) {
-            const struct authority_issuer *one =
-                authority_find_regional_issuer(r, a->signers[s].issuer);
+        for (size_t s = 0; s < ca_signer_count(a); s++) {
+            const struct authority_issuer *one = ca_find_regional_issuer(r, a->signers[s].issuer);
             if (!one || own->n_known == AUTHORITY_KNOWN_MAX)
                 continue;
             own->known[own->n_known++] = hash_of(one->certificate);
@@ -214,8 +211,8 @@ static void note_issuers(const struct authority *a, struct authority_regions *al
     own->lists_mark = mark;
 }
 
-bool authority_update_region_record(const struct authority *a, struct authority_regions *all,
-                                    int64_t now_s)
+bool ca_update_region_record(const struct authority *a, struct authority_regions *all,
+                             int64_t now_s)
 {
     struct authority_region *own = all->items;
     CHECK(all->n > 0);
@@ -232,7 +229,7 @@ bool authority_update_region_record(const struct authority *a, struct authority_
     return own->done_epoch != a->epoch && now_s >= until_s;
 }
 
-bool authority_rotation_awaits_region(const struct authority *a, const struct authority_region *r)
+bool ca_rotation_awaits_region(const struct authority *a, const struct authority_region *r)
 {
     return r->stored && a->step != AUTHORITY_STEADY && r->done_epoch < a->epoch;
 }

@@ -84,7 +84,7 @@ void catalog_free_service_if_unused(struct catalog *c, struct catalog_service *s
 {
     if (s->instances.n || s->hidden.n || s->n_tombstones)
         return;
-    catalog_list_hash_remove(c, s);
+    catalog_remove_from_service_list_hash(c, s);
     tree_remove(&s->ns->services, &s->key);
     mem_free(c->alloc, s, sizeof(*s) + s->key.len);
 }
@@ -99,7 +99,7 @@ struct catalog_agent *catalog_find_or_add_agent(struct catalog *c, struct catalo
     a = new_named(c, sizeof(*a), text, &copy);
     a->text = copy;
     a->ns = ns;
-    a->named = !catalog_address_read(text, &a->address);
+    a->named = !catalog_parse_address(text, &a->address);
     tree_insert(&ns->agents, &text, &a->node);
     if (a->named)
         tree_insert(&ns->spellings, &text, &a->spelling);
@@ -206,8 +206,8 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     catalog_set_instance_address(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
     if (i->service) {
         struct catalog_service *s = i->service;
-        if (!i->hidden && !catalog_has_twin(i))
-            catalog_list_hash_invalidate(c, s);
+        if (!i->hidden && !catalog_neighbor_has_same_tags(i))
+            catalog_invalidate_service_list_hash(c, s);
         catalog_list_remove(&s->by_id, c->alloc, i, catalog_compare_by_id_and_agent);
         catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i,
                             catalog_compare_by_agent);
@@ -237,7 +237,7 @@ static bool index_record(struct catalog *c, struct catalog_instance *i,
     i->warning = r->warning;
     struct catalog_address address = i->agent->address;
     if (r->address.len)
-        (void)catalog_address_read(r->address, &address);
+        (void)catalog_parse_address(r->address, &address);
     catalog_set_instance_address(c, i, &address);
     i->n_checks = (uint8_t)r->n_checks;
     i->own = CATALOG_PASSING;
@@ -253,7 +253,7 @@ static bool index_record(struct catalog *c, struct catalog_instance *i,
         if (i->own < r->checks[k].status)
             i->own = (uint8_t)r->checks[k].status;
     }
-    if (i->maintenance && catalog_maintenance_read(kv_value(i->maintenance), &c->spare, NULL))
+    if (i->maintenance && catalog_decode_maintenance(kv_value(i->maintenance), &c->spare, NULL))
         i->own = CATALOG_MAINTENANCE;
     return same_tags;
 }
@@ -281,7 +281,7 @@ static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
 {
     const struct kv_version *keys[] = { node->record, node->health, node->maintenance };
     for (size_t k = 0; k < CATALOG_KEY_KINDS; k++)
-        if (keys[k] && !kv_is_detached(keys[k]))
+        if (keys[k] && !kv_is_standalone_version(keys[k]))
             touch_service(c, s, keys[k]->mod_revision);
 }
 
@@ -296,7 +296,7 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     struct catalog_health h = { .hidden = false };
     bool fresh = !i;
     if (l->health)
-        catalog_health_read(kv_value(l->health), &c->spare, r, &h);
+        catalog_decode_health(kv_value(l->health), &c->spare, r, &h);
     if (fresh) {
         i = mem_zero(c->alloc, sizeof(*i));
         i->agent = a;
@@ -319,9 +319,9 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     place_instance(c, i, s, fresh, h.hidden);
     /* Invalidate the service list hash only if it may change, because recomputing it visits all of
      * the service's instances. */
-    if (fresh ? h.hidden || !catalog_has_twin(i)
+    if (fresh ? h.hidden || !catalog_neighbor_has_same_tags(i)
               : !had_record || !same_tags || h.hidden != was_hidden)
-        catalog_list_hash_invalidate(c, s);
+        catalog_invalidate_service_list_hash(c, s);
     if (h.hidden || was_hidden)
         touch_missing(c, ns, h.hidden ? l->revision : 0);
     if (fresh && a->itself)
@@ -339,7 +339,7 @@ struct span catalog_last_tombstone_key(const struct catalog *c, const struct cat
 {
     const struct catalog_tombstone *t = map_get(&c->last_tombstones, id_hash(p));
     struct catalog_key_parts at;
-    bool same = t && catalog_key_read(kv_key(t->record), CATALOG_SERVICES, &at) &&
+    bool same = t && catalog_parse_key(kv_key(t->record), CATALOG_SERVICES, &at) &&
                 span_equal(at.ns, p->ns) && span_equal(at.agent, p->agent) &&
                 span_equal(at.id, p->id);
     return same ? kv_key(t->record) : SPAN_NONE;
@@ -444,7 +444,7 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
     struct catalog_instance *i = a ? find_instance(a, p->service, p->id) : NULL;
     if (i && i->record == l.record && i->health == l.health && i->maintenance == l.maintenance)
         return;
-    if (l.record && catalog_record_read(kv_value(l.record), &c->spare, &r) &&
+    if (l.record && catalog_decode_record(kv_value(l.record), &c->spare, &r) &&
         name_matches_key(c, &r, p)) {
         set_instance(c, p, &l, &r);
     } else if (i && i->record) {
@@ -453,7 +453,7 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
         bool of_member = a->member != NULL;
         catalog_instance_remove(c, i);
         if (of_member)
-            catalog_member_instance_add(c, a);
+            catalog_add_consul_server_instance(c, a);
     }
     touch_all(c, p, l.revision);
 }
@@ -466,7 +466,7 @@ void catalog_reindex_instance(struct catalog *c, const struct kv *kv,
     arena_reset(&c->spare);
 }
 
-void catalog_clear_changed_queries(struct catalog *c)
+void catalog_clear_invalidated_queries(struct catalog *c)
 {
     c->touched.n = 0;
     c->turn++;
@@ -487,7 +487,7 @@ static void list_changed(struct catalog *c, struct span name, const struct kv_ve
         return;
     }
     ns->list = now->mod_revision;
-    ns->told = catalog_list_hash_read(kv_value(now));
+    ns->told = catalog_decode_service_list_hash(kv_value(now));
     if (c->ready)
         touch_ns(c, ns)->lists = true;
 }
@@ -497,14 +497,14 @@ void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
 {
     struct span lists = SPAN(CATALOG_LISTS);
     struct catalog_key_parts p;
-    catalog_clear_changed_queries(c);
+    catalog_clear_invalidated_queries(c);
     for (size_t i = 0; i < n; i++) {
         struct span key = kv_key(changes[i].now);
         if (span_starts(key, lists))
             list_changed(c, span_from(key, lists.len), changes[i].now);
         else if (span_is(key, CATALOG_PROBERS))
             catalog_reload_prober_list(c, kv);
-        enum catalog_key_kind kind = catalog_key_kind(key, &p);
+        enum catalog_key_kind kind = catalog_classify_key(key, &p);
         if (kind == CATALOG_KEY_KINDS)
             continue;
         if (kind == CATALOG_KEY_RECORD && remove_tombstone(c, changes[i].replaced) &&
@@ -515,7 +515,7 @@ void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
     }
 }
 
-size_t catalog_get_changed_queries(const struct catalog *c, const struct catalog_touch **out)
+size_t catalog_get_invalidated_queries(const struct catalog *c, const struct catalog_touch **out)
 {
     *out = c->touched.items;
     return c->touched.n;
@@ -638,7 +638,7 @@ bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget)
     CHECK(kv_page(kv, buf_all(&c->at), end, kv_revision(kv), budget, &c->spare, &page) == ERR_OK);
     for (size_t i = 0; i < page.n; i++) {
         struct span key = kv_key(page.items[i]);
-        if (catalog_key_read(key, CATALOG_SERVICES, &p))
+        if (catalog_parse_key(key, CATALOG_SERVICES, &p))
             refresh(c, kv, &p, 0);
         else if (span_starts(key, lists))
             list_changed(c, span_from(key, lists.len), page.items[i]);

@@ -62,7 +62,7 @@ enum catalog_status {
 };
 const char *catalog_status_text(enum catalog_status s); /* for example "passing" */
 /* Parses "passing", "warning" or "critical". Returns false for any other text. */
-bool catalog_status_read(struct span text, enum catalog_status *out);
+bool catalog_parse_status(struct span text, enum catalog_status *out);
 
 /* The components of an instance's keys, in their stored (escaped) form. */
 struct catalog_key_parts {
@@ -87,7 +87,7 @@ enum catalog_held {
     CATALOG_DAMPED,
     CATALOG_HELDS
 };
-const char *catalog_hold_reason_text(enum catalog_held h); /* for example "unconfirmed" */
+const char *catalog_status_delay_reason_text(enum catalog_held h); /* for example "unconfirmed" */
 
 struct catalog_check {
     struct span id, name, notes, type; /* type is "ttl" or a probe kind, such as "http" */
@@ -268,22 +268,23 @@ struct catalog_touch {
     bool nodes;              /* true if the namespace's nodes or lists of checks may have changed */
     bool missing;            /* true if responses for services that do not exist may have changed */
 };
-size_t catalog_get_changed_queries(const struct catalog *c, const struct catalog_touch **out);
-/* Clears the list of changed responses that catalog_get_changed_queries returns. Call it before
+size_t catalog_get_invalidated_queries(const struct catalog *c, const struct catalog_touch **out);
+/* Clears the list of changed responses that catalog_get_invalidated_queries returns. Call it before
  * applying provisional (uncommitted) writes. */
-void catalog_clear_changed_queries(struct catalog *c);
+void catalog_clear_invalidated_queries(struct catalog *c);
 
 /* ---- queries; service and namespace names are unescaped and case-insensitive ---- */
 
 /* Returns NULL if the service has no visible instance. */
-const struct catalog_service *catalog_service(const struct catalog *c, struct span ns,
-                                              struct span name);
+const struct catalog_service *catalog_find_service(const struct catalog *c, struct span ns,
+                                                   struct span name);
 /* Returns the name in the client's spelling, such as "Web". */
 struct span catalog_service_name(const struct catalog_service *s, struct arena *arena);
 struct span catalog_instance_id(const struct catalog_instance *i);
 int64_t
-catalog_create_revision(const struct catalog_instance *i); /* the record's create revision */
-int64_t catalog_mod_revision(const struct catalog_instance *i);
+/* the record's create revision */
+catalog_instance_create_revision(const struct catalog_instance *i);
+int64_t catalog_instance_mod_revision(const struct catalog_instance *i);
 /* Returns the worse of the instance's own status and its agent's status. */
 enum catalog_status catalog_instance_status(const struct catalog_instance *i);
 /* True if any key of the instance has an uncommitted value. */
@@ -313,32 +314,33 @@ const struct catalog_service *catalog_next_service(struct catalog_walk *w);
 void catalog_iterate_agents(const struct catalog *c, struct span ns, struct catalog_walk *out);
 const struct catalog_agent *catalog_next_agent(struct catalog_walk *w);
 
-const struct catalog_agent *catalog_agent(const struct catalog *c, struct span ns,
-                                          struct span address);
+const struct catalog_agent *catalog_find_agent(const struct catalog *c, struct span ns,
+                                               struct span address);
 struct span
 catalog_agent_namespace(const struct catalog_agent *a); /* the namespace as stored in keys */
 /* Buffer size for a node's name. A node is named after the cluster member on that host, or else
  * after its address, as in "ip-10-0-0-5". */
 enum { CATALOG_NODE_NAME = 256 };
 struct span catalog_node_name(const struct catalog_agent *a, char out[CATALOG_NODE_NAME]);
-const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns, struct span name);
-/* Like catalog_node, but ignores letter case, as DNS does. If several nodes match, returns the last
- * in byte order, so an all-lower-case name wins. */
-const struct catalog_agent *catalog_node_ignoring_case(const struct catalog *c, struct span ns,
-                                                       struct span name);
+const struct catalog_agent *catalog_find_node(const struct catalog *c, struct span ns,
+                                              struct span name);
+/* Like catalog_find_node, but ignores letter case, as DNS does. If several nodes match, returns the
+ * last in byte order, so an all-lower-case name wins. */
+const struct catalog_agent *catalog_find_node_ignoring_case(const struct catalog *c, struct span ns,
+                                                            struct span name);
 /* Returns the AGENT key component for a node name, whether or not the node exists. The name must
  * not contain a slash. */
 struct span catalog_agent_key_for_node(const struct catalog *c, struct span ns, struct span name,
                                        struct arena *arena);
 /* Reads the host's own record: address, metadata, tagged addresses and checks. */
-void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
-                        struct catalog_record *out);
+void catalog_read_agent_record(const struct catalog_agent *a, struct arena *arena,
+                               struct catalog_record *out);
 /* Returns the service's instances with this ID, including hidden ones. The list is valid until the
  * catalog changes. If `agent` is not empty, only the instance on that host is returned. */
-struct catalog_list catalog_service_find_id(const struct catalog_service *s, struct span id,
-                                            struct span agent);
+struct catalog_list catalog_service_instances_with_id(const struct catalog_service *s,
+                                                      struct span id, struct span agent);
 /* Returns the agent's newest instance with this ID, even if it is hidden, or NULL. */
-const struct catalog_instance *catalog_instance(const struct catalog_agent *a, struct span id);
+const struct catalog_instance *catalog_find_instance(const struct catalog_agent *a, struct span id);
 /* True if the host has instances of several services with this ID. */
 bool catalog_has_duplicate_id(const struct catalog_agent *a, struct span id);
 
@@ -390,7 +392,7 @@ void catalog_set_clock(struct catalog *c, int64_t now_ms);
 void catalog_set_wall_clock(struct catalog *c, int64_t wall_ms);
 /* Sets whether changes come from replaying the log. A replayed registration does not count as a
  * heartbeat. */
-void catalog_set_replaying(struct catalog *c, bool is_replaying);
+void catalog_set_replaying_log(struct catalog *c, bool is_replaying);
 /* Records a heartbeat, received `ms_ago`, for the instance's check at index `at`. Does nothing if a
  * newer heartbeat is known or the check has no TTL. */
 void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t at,
@@ -438,16 +440,16 @@ struct catalog_probers {
     struct catalog_prober items[CATALOG_PROBERS_MAX];
 };
 
-const struct catalog_probers *catalog_probers(const struct catalog *c);
+const struct catalog_probers *catalog_get_prober_list(const struct catalog *c);
 void catalog_encode_prober_list(const struct catalog_probers *p, struct buf *out);
 void catalog_set_member_id(struct catalog *c, uint64_t member); /* sets this member's ID */
 /* Returns the ID of the member that probes the instance; 0 means the leader. */
 uint64_t catalog_get_probing_member(const struct catalog *c, const struct catalog_instance *i);
 /* True if the latest assignment of probes moved the instance from another member to this member. */
-bool catalog_is_newly_assigned(const struct catalog *c, const struct catalog_instance *i);
+bool catalog_is_probe_newly_assigned(const struct catalog *c, const struct catalog_instance *i);
 /* Schedules an early probe for each check of a newly assigned instance that is failing or whose
  * last probe may have been missed. */
-void catalog_schedule_takeover_probes(struct catalog *c, const struct catalog_instance *i);
+void catalog_schedule_reassigned_probes(struct catalog *c, const struct catalog_instance *i);
 /* True if any instance has been registered, so that there is probing work to assign. */
 bool catalog_has_records(const struct catalog *c);
 
@@ -457,7 +459,7 @@ int64_t catalog_next_probe_ms(const struct catalog *c);
  * catalog_schedule_probe or catalog_retry_probe. */
 struct catalog_ttl *catalog_next_due_probe(struct catalog *c);
 /* Returns the timer of the check at index `at`, or NULL if it has none or i is NULL. */
-struct catalog_ttl *catalog_find_timer(const struct catalog_instance *i, size_t at);
+struct catalog_ttl *catalog_find_check_timer(const struct catalog_instance *i, size_t at);
 /* Schedules the check's next regular probe. */
 void catalog_schedule_probe(struct catalog *c, struct catalog_ttl *t);
 /* Schedules a probe within 2 seconds, unless the check's stored result changes first. */
@@ -468,13 +470,13 @@ bool catalog_must_store_probe_result(const struct catalog_instance *i, size_t at
 
 /* True if a result with an unchanged status should be stored for its output. The output must differ
  * from the stored one, and the rate limits of the check and the cluster must allow the write. */
-bool catalog_should_store_output(const struct catalog *c, const struct catalog_instance *i,
-                                 size_t at, struct span output);
+bool catalog_should_store_check_output(const struct catalog *c, const struct catalog_instance *i,
+                                       size_t at, struct span output);
 
 /* Returns the member that must confirm a probe timeout reported by the member with ID `first`.
  * Returns `first` itself only if no other member runs probes. */
-uint64_t catalog_pick_confirming_member(const struct catalog *c, const struct catalog_instance *i,
-                                        uint64_t first);
+uint64_t catalog_pick_second_prober(const struct catalog *c, const struct catalog_instance *i,
+                                    uint64_t first);
 bool catalog_is_prober(const struct catalog *c, uint64_t member);
 
 /* A member's probe result for one check. When decoded, the spans point into the input. */
@@ -501,9 +503,10 @@ bool catalog_decode_probe_report(struct span *in, struct catalog_report *f);
 /* ---- protection against mass failure; see guard.c ---- */
 
 struct catalog_guard;
-struct catalog_guard *catalog_failure_guard_open(struct alloc *alloc);
-void catalog_failure_guard_close(struct catalog_guard *g);
-void catalog_failure_guard_tick(struct catalog_guard *g, int64_t now_ms); /* call periodically */
+struct catalog_guard *catalog_mass_failure_guard_open(struct alloc *alloc);
+void catalog_mass_failure_guard_close(struct catalog_guard *g);
+/* call periodically */
+void catalog_mass_failure_guard_tick(struct catalog_guard *g, int64_t now_ms);
 /* True if one member's timed-out probe is enough to mark this instance critical, without
  * confirmation by a second member. Each service has a limit on such failures, and a true result
  * counts against it. */
@@ -511,18 +514,18 @@ bool catalog_may_mark_critical(struct catalog_guard *g, const struct catalog_ins
                                int64_t now_ms, int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
-bool catalog_can_delay_recovery(const struct catalog_instance *i);
+bool catalog_may_dampen_flapping(const struct catalog_instance *i);
 
 struct span catalog_format_member_id(uint64_t id,
                                      char out[CATALOG_MEMBER_TEXT]); /* in hexadecimal */
 uint64_t catalog_parse_member_id(struct span text); /* returns 0 if the text is invalid */
 
 /* Encodes, for other members, the age of the last heartbeat of the check at index `at`. */
-void catalog_heartbeat_write(const struct catalog_instance *i, size_t at, int64_t ms_ago,
-                             struct buf *out);
+void catalog_encode_heartbeat(const struct catalog_instance *i, size_t at, int64_t ms_ago,
+                              struct buf *out);
 /* Decodes one heartbeat and advances *in. Returns false if the input is empty or malformed. */
-bool catalog_heartbeat_read(struct span *in, struct catalog_key_parts *place, size_t *at,
-                            int64_t *ms_ago);
+bool catalog_decode_heartbeat(struct span *in, struct catalog_key_parts *place, size_t *at,
+                              int64_t *ms_ago);
 
 /* catalog_visit_instances visits up to budget instances per call, including hidden ones and agents'
  * own records, and returns true while more remain. Start with an empty cursor. Instances that are
@@ -552,8 +555,8 @@ uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns
                                          struct span service);
 /* Returns the blocking-query index of a response with this revision. The index rises whenever the
  * response changes, even if the cause is a dropped provisional write. */
-uint64_t catalog_query_index(const struct catalog *c, struct span ns, struct span service,
-                             int64_t revision);
+uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
+                                      int64_t revision);
 
 /* ---- keys ---- */
 
@@ -562,21 +565,21 @@ struct span catalog_escape_name(struct span name, struct arena *arena);
 /* Builds a key. prefix is CATALOG_SERVICES, CATALOG_HEALTH or CATALOG_MAINTENANCES. */
 struct span catalog_build_key(const char *prefix, struct span ns, struct span service,
                               struct span agent, struct span id, struct arena *arena);
-bool catalog_key_read(struct span key, const char *prefix, struct catalog_key_parts *out);
+bool catalog_parse_key(struct span key, const char *prefix, struct catalog_key_parts *out);
 /* Parses an IP address; an IPv4-mapped IPv6 address becomes IPv4. Returns false for a host name or
  * empty text. */
-bool catalog_address_read(struct span text, struct catalog_address *out);
+bool catalog_parse_address(struct span text, struct catalog_address *out);
 enum { CATALOG_ADDRESS_TEXT = 40 };
-size_t catalog_address_text(const struct catalog_address *a, char out[CATALOG_ADDRESS_TEXT]);
+size_t catalog_format_address(const struct catalog_address *a, char out[CATALOG_ADDRESS_TEXT]);
 /* True for loopback, link-local, multicast and unspecified addresses, and for IPv6 addresses that
  * embed an IPv4 address. */
-bool catalog_address_is_special(const struct catalog_address *a);
+bool catalog_is_special_purpose_ip(const struct catalog_address *a);
 
 /* ---- records ---- */
 
 /* Parses a stored record. Returns false if it is malformed or a tombstone. */
-bool catalog_record_read(struct span value, struct arena *arena, struct catalog_record *out);
-void catalog_record_write(const struct catalog_record *r, struct buf *out);
+bool catalog_decode_record(struct span value, struct arena *arena, struct catalog_record *out);
+void catalog_encode_record(const struct catalog_record *r, struct buf *out);
 /* Validates a registration. Returns an error message, or NULL if it is valid. The ID is empty for
  * an agent's own record. */
 const char *catalog_validate_record(const struct catalog_record *r, struct span id);
@@ -750,4 +753,4 @@ void catalog_put_service_list_hashes(struct catalog *c, struct txn *out);
 /* Provisional writes can leave this member with a higher blocking-query index than the other
  * members. Adds writes to the empty transaction `out` that make the indexes equal again. Call it
  * periodically. */
-void catalog_realign_indexes(struct catalog *c, struct txn *out);
+void catalog_resync_query_indexes(struct catalog *c, struct txn *out);

@@ -11,10 +11,10 @@ static void check_record(struct span value, struct arena *arena)
     struct buf once, again;
     buf_open(&once, arena->alloc);
     buf_open(&again, arena->alloc);
-    if (catalog_record_read(value, arena, &r)) {
-        catalog_record_write(&r, &once);
-        CHECK(catalog_record_read(buf_all(&once), arena, &r));
-        catalog_record_write(&r, &again);
+    if (catalog_decode_record(value, arena, &r)) {
+        catalog_encode_record(&r, &once);
+        CHECK(catalog_decode_record(buf_all(&once), arena, &r));
+        catalog_encode_record(&r, &again);
         CHECK(span_equal(buf_all(&once), buf_all(&again)));
     }
     buf_close(&once);
@@ -79,7 +79,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     size_t n = count(c, &arena), at;
     int64_t ago;
     rest = span_of(data, size);
-    while (catalog_heartbeat_read(&rest, &place, &at, &ago))
+    while (catalog_decode_heartbeat(&rest, &place, &at, &ago))
         if (catalog_find_by_key(c, &place))
             catalog_on_heartbeat(c, catalog_find_by_key(c, &place), at, ago, 1);
     catalog_begin_rebuild(c);

@@ -7,8 +7,8 @@
 /* Writes a name in its key form and returns the length. out must hold 3 * name.len bytes. */
 size_t catalog_escape_name_into(struct span name, uint8_t *out);
 
-/* The three keys of an instance. CATALOG_KEY_KINDS is their number; catalog_key_kind returns it for
- * any other key. */
+/* The three keys of an instance. CATALOG_KEY_KINDS is their number; catalog_classify_key returns it
+ * for any other key. */
 enum catalog_key_kind {
     CATALOG_KEY_RECORD,
     CATALOG_KEY_HEALTH,
@@ -16,7 +16,7 @@ enum catalog_key_kind {
     CATALOG_KEY_KINDS
 };
 extern const char *const catalog_prefixes[CATALOG_KEY_KINDS];
-enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_key_parts *out);
+enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_parts *out);
 
 /* The JSON prefix of a value that was accepted without a quorum and committed later. The field
  * holds the milliseconds from the client's request to the commit. */
@@ -52,16 +52,16 @@ void catalog_apply_probe_result(struct catalog_check *c, struct catalog_health *
 bool catalog_must_store_next_result(const struct catalog_check *c);
 
 /* Parses a health record and copies its results into the matching checks of r. */
-void catalog_health_read(struct span value, struct arena *arena, struct catalog_record *r,
-                         struct catalog_health *out);
-void catalog_health_write(const struct catalog_record *r, const struct catalog_health *h,
-                          struct buf *out);
+void catalog_decode_health(struct span value, struct arena *arena, struct catalog_record *r,
+                           struct catalog_health *out);
+void catalog_encode_health(const struct catalog_record *r, const struct catalog_health *h,
+                           struct buf *out);
 bool catalog_is_tombstone(struct span value);
 /* The value stored when maintenance ends. The key is not deleted, so that it keeps a revision. */
 #define CATALOG_NOT_MAINTAINED "{\"on\":false}"
-void catalog_maintenance_write(struct span reason, struct buf *out);
+void catalog_encode_maintenance(struct span reason, struct buf *out);
 /* True if the value turns maintenance on. reason may be NULL. */
-bool catalog_maintenance_read(struct span value, struct arena *arena, struct span *reason);
+bool catalog_decode_maintenance(struct span value, struct arena *arena, struct span *reason);
 
 /* ---- the index ---- */
 
@@ -182,8 +182,8 @@ void catalog_overlay_close(struct catalog *c);
  * namespace's services and nodes never report a revision below this key's revision. */
 #define CATALOG_FLOOR_SUFFIX "/floor"
 /* Like catalog_service_revision, for an escaped name. */
-int64_t catalog_service_key_revision(const struct catalog_ns *ns, struct span key);
-void catalog_list_hash_write(const struct catalog_ns *ns, uint64_t hash, struct txn *out);
+int64_t catalog_service_revision_by_key(const struct catalog_ns *ns, struct span key);
+void catalog_put_service_list_hash(const struct catalog_ns *ns, uint64_t hash, struct txn *out);
 const struct kv_version *catalog_get_through_overlay(const struct catalog *c, const struct kv *kv,
                                                      struct span key);
 /* Overrides a key's committed value with an uncommitted value (a shadow), and adds the shadow to
@@ -202,11 +202,12 @@ void catalog_overlay_remove(struct catalog *c, const struct kv *kv, struct catal
 void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_record *r);
 
 /* Returns a check's output, truncated to CATALOG_OUTPUT_MAX bytes. */
-struct span catalog_truncate_output(const struct catalog_scope *x, struct span output);
+struct span catalog_truncate_check_output(const struct catalog_scope *x, struct span output);
 /* Extends a registration's transaction so that it also puts the instance in maintenance. An
  * existing maintenance keeps its reason. */
-enum err catalog_add_maintenance(const struct catalog_scope *x, struct span service, struct span id,
-                                 struct span reason, struct txn *t) MUST_CHECK;
+enum err catalog_add_maintenance_to_txn(const struct catalog_scope *x, struct span service,
+                                        struct span id, struct span reason,
+                                        struct txn *t) MUST_CHECK;
 
 /* Adds the instance's checks to the index by agent and check ID. Checks whose ID contains the
  * instance's ID need no entry. */
@@ -221,8 +222,8 @@ void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
                                   const struct catalog_address *address);
 
 /* query.c */
-bool catalog_parse_node_name_address(struct span name,
-                                     struct catalog_address *out); /* parses "ip-10-0-0-5" */
+bool catalog_address_from_node_name(struct span name,
+                                    struct catalog_address *out); /* parses "ip-10-0-0-5" */
 /* Returns NULL if the namespace is unknown. */
 const struct catalog_ns *catalog_find_namespace(const struct catalog *c, struct span name);
 /* Finds an agent by its address, or returns NULL. ns must already be escaped as in keys. */
@@ -236,10 +237,10 @@ size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span i
 /* ---- expire.c ---- */
 /* This hash must be identical in every build, because it is stored and members must agree on it. */
 uint64_t catalog_hash(struct span s, uint64_t hash);
-void catalog_list_hash_invalidate(struct catalog *c, struct catalog_service *s);
+void catalog_invalidate_service_list_hash(struct catalog *c, struct catalog_service *s);
 /* Removes a service that is about to be freed from the service list hash. */
-void catalog_list_hash_remove(struct catalog *c, struct catalog_service *s);
-uint64_t catalog_list_hash_read(struct span value);
+void catalog_remove_from_service_list_hash(struct catalog *c, struct catalog_service *s);
+uint64_t catalog_decode_service_list_hash(struct span value);
 
 /* heartbeat.c */
 void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
@@ -254,7 +255,7 @@ void catalog_reload_prober_list(struct catalog *c, const struct kv *kv);
 void catalog_members_reindex(struct catalog *c);
 /* Adds a cluster member's built-in "consul" instance to its agent, unless a client has registered
  * an instance with the same service name and ID there. */
-void catalog_member_instance_add(struct catalog *c, struct catalog_agent *a);
+void catalog_add_consul_server_instance(struct catalog *c, struct catalog_agent *a);
 void catalog_members_close(struct catalog *c);
 
 /* list.c */
@@ -264,7 +265,7 @@ int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
                                     const struct catalog_instance *b);
 /* True if an adjacent instance in the service's list has the same tags as this visible instance.
  * Adding or removing this instance then does not change the hash of the service list. */
-bool catalog_has_twin(const struct catalog_instance *i);
+bool catalog_neighbor_has_same_tags(const struct catalog_instance *i);
 typedef int catalog_order(const struct catalog_instance *a, const struct catalog_instance *b);
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                       catalog_order *order);

@@ -34,7 +34,7 @@ static void apply_changes(struct fixture *w)
     size_t n;
     kv_end(w->kv, &changes, &n);
     catalog_apply_kv_changes(w->c, w->kv, changes, n);
-    w->n_touched = catalog_get_changed_queries(w->c, &w->touched);
+    w->n_touched = catalog_get_invalidated_queries(w->c, &w->touched);
 }
 
 static void put(struct fixture *w, const char *key, const char *value)
@@ -65,7 +65,7 @@ static bool was_touched(const struct fixture *w, const char *service)
 
 static const struct catalog_service *service(const struct fixture *w, const char *name)
 {
-    return catalog_service(w->c, SPAN("default"), span_text(name));
+    return catalog_find_service(w->c, SPAN("default"), span_text(name));
 }
 
 #define ROOT "confman/service/default/"
@@ -86,22 +86,22 @@ TEST(catalog_finds_instances)
     EXPECT(catalog_has_tag(i, SPAN("blue")) && !catalog_has_tag(i, SPAN("v2")));
     EXPECT(s->instances.items[0]->address.bytes[3] == 4);
     struct catalog_address at;
-    EXPECT(catalog_address_read(SPAN("1.2.3.4"), &at));
+    EXPECT(catalog_parse_address(SPAN("1.2.3.4"), &at));
     EXPECT(catalog_find_by_address(w.c, SPAN("Default"), &at) == s->instances.items[0]);
-    EXPECT(catalog_address_read(SPAN("10.0.0.5"), &at));
+    EXPECT(catalog_parse_address(SPAN("10.0.0.5"), &at));
     EXPECT(catalog_find_by_address(w.c, SPAN("default"), &at) == i);
-    EXPECT(catalog_address_read(SPAN("10.0.0.6"), &at));
+    EXPECT(catalog_parse_address(SPAN("10.0.0.6"), &at));
     EXPECT(!catalog_find_by_address(w.c, SPAN("default"), &at));
     EXPECT(catalog_instance_status(i) == CATALOG_PASSING);
     struct catalog_record r;
     catalog_read_instance(i, &w.arena, &r);
     EXPECT(r.n_meta == 1 && span_is(r.meta[0].value, "b") && span_is(r.name, "Web"));
-    const struct catalog_agent *a = catalog_agent(w.c, SPAN("default"), SPAN("10.0.0.5"));
-    EXPECT(a && catalog_instance(a, SPAN("a/b")) == s->instances.items[0]);
-    EXPECT(!catalog_instance(a, SPAN("none")));
+    const struct catalog_agent *a = catalog_find_agent(w.c, SPAN("default"), SPAN("10.0.0.5"));
+    EXPECT(a && catalog_find_instance(a, SPAN("a/b")) == s->instances.items[0]);
+    EXPECT(!catalog_find_instance(a, SPAN("none")));
     delete_key(&w, ROOT "web/10.0.0.5/a/b");
     delete_key(&w, ROOT "web/10.0.0.5/web-1");
-    EXPECT(!service(&w, "web") && !catalog_agent(w.c, SPAN("default"), SPAN("10.0.0.5")));
+    EXPECT(!service(&w, "web") && !catalog_find_agent(w.c, SPAN("default"), SPAN("10.0.0.5")));
     EXPECT(teardown(&w));
 }
 
@@ -215,7 +215,8 @@ TEST(catalog_index_with_a_shadow_is_above_that_of_older_results)
     put(&w, ROOT "web/10.0.0.5/1", "{\"port\":2}");
     uint64_t older = (uint64_t)kv_revision(w.kv) << 8;
     put(&w, ROOT "web/10.0.0.5/1", "{\"port\":3}");
-    EXPECT(catalog_query_index(w.c, SPAN("default"), SPAN("web"), kv_revision(w.kv)) > older);
+    EXPECT(catalog_blocking_query_index(w.c, SPAN("default"), SPAN("web"), kv_revision(w.kv)) >
+           older);
     catalog_overlay_remove(w.c, w.kv, &list);
     EXPECT(teardown(&w));
 }
@@ -234,22 +235,23 @@ TEST(catalog_members_are_nodes)
     put(&w, ROOT "web/2001:db8::5/1", "{}");
     catalog_set_members(w.c, members, 3);
     EXPECT(service(&w, "consul")->instances.n == 2);
-    const struct catalog_agent *a = catalog_node(w.c, ns, SPAN("M1"));
-    EXPECT(a && a == catalog_agent(w.c, ns, SPAN("10.0.0.1")));
-    EXPECT(span_is(catalog_node_name(a, out), "m1") && !catalog_node(w.c, ns, SPAN("m2")));
-    EXPECT(catalog_instance(a, SPAN("consul"))->port == 2380);
-    a = catalog_node(w.c, ns, SPAN("ip-10-0-0-5"));
+    const struct catalog_agent *a = catalog_find_node(w.c, ns, SPAN("M1"));
+    EXPECT(a && a == catalog_find_agent(w.c, ns, SPAN("10.0.0.1")));
+    EXPECT(span_is(catalog_node_name(a, out), "m1") && !catalog_find_node(w.c, ns, SPAN("m2")));
+    EXPECT(catalog_find_instance(a, SPAN("consul"))->port == 2380);
+    a = catalog_find_node(w.c, ns, SPAN("ip-10-0-0-5"));
     EXPECT(a && span_is(catalog_node_name(a, out), "ip-10-0-0-5"));
-    a = catalog_node(w.c, ns, SPAN("ip-2001-db8-0-0-0-0-0-5"));
+    a = catalog_find_node(w.c, ns, SPAN("ip-2001-db8-0-0-0-0-0-5"));
     EXPECT(a && span_is(catalog_node_name(a, out), "ip-2001-db8-0-0-0-0-0-5"));
-    EXPECT(!catalog_node(w.c, ns, SPAN("ip-10-0-0-1")) && !catalog_node(w.c, ns, SPAN("ip-")));
+    EXPECT(!catalog_find_node(w.c, ns, SPAN("ip-10-0-0-1")) &&
+           !catalog_find_node(w.c, ns, SPAN("ip-")));
     catalog_begin_rebuild(w.c);
     while (catalog_rebuild_step(w.c, w.kv, 10))
         ;
     EXPECT(service(&w, "consul")->instances.n == 2);
     catalog_set_members(w.c, members, 1);
     EXPECT(service(&w, "consul")->instances.n == 1);
-    EXPECT(!catalog_agent(w.c, ns, SPAN("fe80::1")));
+    EXPECT(!catalog_find_agent(w.c, ns, SPAN("fe80::1")));
     EXPECT(teardown(&w));
 }
 
@@ -260,7 +262,7 @@ TEST(catalog_address_index_forgets_instances_of_named_nodes)
     setup(&w);
     put(&w, ROOT "/db/", "{\"address\":\"10.0.0.7\"}");
     put(&w, ROOT "pg/db/pg", "{\"name\":\"pg\"}");
-    EXPECT(catalog_address_read(SPAN("10.0.0.7"), &at));
+    EXPECT(catalog_parse_address(SPAN("10.0.0.7"), &at));
     EXPECT(catalog_find_by_address(w.c, SPAN("default"), &at));
     delete_key(&w, ROOT "pg/db/pg");
     const struct catalog_instance *node = catalog_find_by_address(w.c, SPAN("default"), &at);
@@ -277,7 +279,7 @@ TEST(catalog_instances_that_share_an_address_leave_in_any_order)
     struct fixture w;
     struct catalog_address at;
     setup(&w);
-    EXPECT(catalog_address_read(SPAN("10.0.0.7"), &at));
+    EXPECT(catalog_parse_address(SPAN("10.0.0.7"), &at));
     for (size_t first = 0; first < 3; first++) {
         for (size_t i = 0; i < 3; i++)
             put(&w, keys[i], "{\"name\":\"pg\",\"address\":\"10.0.0.7\"}");
@@ -298,13 +300,13 @@ TEST(catalog_finds_the_instances_of_a_service_by_id)
     put(&w, ROOT "pg/10.0.0.1/b", "{\"name\":\"pg\"}");
     put(&w, ROOT "pg/10.0.0.1/a", "{\"name\":\"pg\"}");
     const struct catalog_service *pg = service(&w, "pg");
-    EXPECT(catalog_service_find_id(pg, SPAN("a"), SPAN_NONE).n == 2);
-    struct catalog_list one = catalog_service_find_id(pg, SPAN("a"), SPAN("10.0.0.2"));
+    EXPECT(catalog_service_instances_with_id(pg, SPAN("a"), SPAN_NONE).n == 2);
+    struct catalog_list one = catalog_service_instances_with_id(pg, SPAN("a"), SPAN("10.0.0.2"));
     EXPECT(one.n == 1 && span_is(one.items[0]->agent->text, "10.0.0.2"));
-    EXPECT(!catalog_service_find_id(pg, SPAN("b"), SPAN("10.0.0.2")).n);
+    EXPECT(!catalog_service_instances_with_id(pg, SPAN("b"), SPAN("10.0.0.2")).n);
     delete_key(&w, ROOT "pg/10.0.0.1/a");
-    EXPECT(catalog_service_find_id(pg, SPAN("a"), SPAN_NONE).n == 1);
-    EXPECT(!catalog_service_find_id(pg, SPAN("c"), SPAN_NONE).n);
+    EXPECT(catalog_service_instances_with_id(pg, SPAN("a"), SPAN_NONE).n == 1);
+    EXPECT(!catalog_service_instances_with_id(pg, SPAN("c"), SPAN_NONE).n);
     EXPECT(teardown(&w));
 }
 

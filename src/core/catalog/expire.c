@@ -39,7 +39,7 @@ static enum err deregister(const struct catalog_scope *x, const struct catalog_i
     struct span id = catalog_instance_id(i);
     enum err e = catalog_deregister(x, id, out);
     if (e == ERR_OK)
-        txn_if_revision(
+        txn_require_mod_revision(
             out, catalog_build_key(CATALOG_HEALTH, x->ns, i->service->key, x->agent, id, x->arena),
             i->health ? i->health->mod_revision : 0);
     return e;
@@ -89,7 +89,7 @@ void catalog_purge_tombstones(const struct catalog_scope *x, struct txn *out)
         if (is_needed(t))
             continue;
         struct span key = kv_key(t->record);
-        txn_if_revision(out, key, t->record->mod_revision);
+        txn_require_mod_revision(out, key, t->record->mod_revision);
         txn_delete(out, key, SPAN_NONE);
     }
 }
@@ -153,7 +153,7 @@ static uint64_t service_hash(struct catalog *c, const struct catalog_service *s)
     return any ? sum : 0;
 }
 
-void catalog_list_hash_invalidate(struct catalog *c, struct catalog_service *s)
+void catalog_invalidate_service_list_hash(struct catalog *c, struct catalog_service *s)
 {
     if (s->stale)
         return;
@@ -161,7 +161,7 @@ void catalog_list_hash_invalidate(struct catalog *c, struct catalog_service *s)
     VEC_PUSH(&c->stale, c->alloc, s);
 }
 
-void catalog_list_hash_remove(struct catalog *c, struct catalog_service *s)
+void catalog_remove_from_service_list_hash(struct catalog *c, struct catalog_service *s)
 {
     s->ns->listed -= s->listed;
     for (size_t i = 0; s->stale && i < c->stale.n; i++)
@@ -171,7 +171,7 @@ void catalog_list_hash_remove(struct catalog *c, struct catalog_service *s)
         }
 }
 
-uint64_t catalog_list_hash_read(struct span value)
+uint64_t catalog_decode_service_list_hash(struct span value)
 {
     uint64_t told = 0;
     for (size_t i = 0; i < value.len && value.data[i] >= '0' && value.data[i] <= '9'; i++)
@@ -179,7 +179,7 @@ uint64_t catalog_list_hash_read(struct span value)
     return told;
 }
 
-void catalog_list_hash_write(const struct catalog_ns *ns, uint64_t hash, struct txn *out)
+void catalog_put_service_list_hash(const struct catalog_ns *ns, uint64_t hash, struct txn *out)
 {
     struct buf key, value;
     buf_open(&key, out->arena->alloc);
@@ -204,5 +204,5 @@ void catalog_put_service_list_hashes(struct catalog *c, struct txn *out)
     for (const struct catalog_ns *ns;
          out->n_ops < TXN_MAX && (ns = (const struct catalog_ns *)tree_path_next(&path));)
         if (ns->listed != ns->told)
-            catalog_list_hash_write(ns, ns->listed, out);
+            catalog_put_service_list_hash(ns, ns->listed, out);
 }

@@ -22,7 +22,7 @@ struct catalog_guard {
     struct burst *first;
 };
 
-struct catalog_guard *catalog_failure_guard_open(struct alloc *alloc)
+struct catalog_guard *catalog_mass_failure_guard_open(struct alloc *alloc)
 {
     struct catalog_guard *g = mem_zero(alloc, sizeof(*g));
     g->alloc = alloc;
@@ -45,14 +45,14 @@ static void end_bursts(struct catalog_guard *g, int64_t before_ms)
     }
 }
 
-void catalog_failure_guard_close(struct catalog_guard *g)
+void catalog_mass_failure_guard_close(struct catalog_guard *g)
 {
     end_bursts(g, INT64_MAX);
     map_close(&g->bursts);
     mem_free(g->alloc, g, sizeof(*g));
 }
 
-void catalog_failure_guard_tick(struct catalog_guard *g, int64_t now_ms)
+void catalog_mass_failure_guard_tick(struct catalog_guard *g, int64_t now_ms)
 {
     end_bursts(g, now_ms - BURST_MS);
 }
@@ -122,7 +122,7 @@ bool catalog_may_mark_critical(struct catalog_guard *g, const struct catalog_ins
     return true;
 }
 
-bool catalog_can_delay_recovery(const struct catalog_instance *i)
+bool catalog_may_dampen_flapping(const struct catalog_instance *i)
 {
     size_t n = 1;
     if (!i->service)

@@ -137,7 +137,7 @@ static void set_probe_timer(struct catalog *c, struct catalog_ttl *t,
         catalog_schedule_probe(c, t);
 }
 
-void catalog_schedule_takeover_probes(struct catalog *c, const struct catalog_instance *i)
+void catalog_schedule_reassigned_probes(struct catalog *c, const struct catalog_instance *i)
 {
     for (struct catalog_ttl *t = i->ttl; t; t = t->next)
         if (t->active && (catalog_get_check_status(i, t->at) == CATALOG_CRITICAL || i->open ||
@@ -196,10 +196,10 @@ static void note_output(struct catalog *c, struct catalog_ttl *t, const struct c
 
 /* The output of a hidden instance is never stored, because the write would postpone its
  * deregistration. */
-bool catalog_should_store_output(const struct catalog *c, const struct catalog_instance *i,
-                                 size_t at, struct span output)
+bool catalog_should_store_check_output(const struct catalog *c, const struct catalog_instance *i,
+                                       size_t at, struct span output)
 {
-    const struct catalog_ttl *t = catalog_find_timer(i, at);
+    const struct catalog_ttl *t = catalog_find_check_timer(i, at);
     return t && !i->hidden &&
            t->output_ms - c->now_ms <= (int64_t)(OUTPUT_CHECK_BURST - 1) * OUTPUT_CHECK_PERIOD_MS &&
            c->output_ms - c->now_ms <=
@@ -209,7 +209,7 @@ bool catalog_should_store_output(const struct catalog *c, const struct catalog_i
 
 /* ---- creating and freeing an instance's timers ---- */
 
-struct catalog_ttl *catalog_find_timer(const struct catalog_instance *i, size_t at)
+struct catalog_ttl *catalog_find_check_timer(const struct catalog_instance *i, size_t at)
 {
     struct catalog_ttl *t = i ? i->ttl : NULL;
     while (t && t->at != at)
@@ -295,7 +295,7 @@ void catalog_set_wall_clock(struct catalog *c, int64_t wall_ms)
     c->wall_ms = wall_ms - c->now_ms;
 }
 
-void catalog_set_replaying(struct catalog *c, bool replays)
+void catalog_set_replaying_log(struct catalog *c, bool replays)
 {
     c->replays = replays;
 }
@@ -303,7 +303,7 @@ void catalog_set_replaying(struct catalog *c, bool replays)
 void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t at,
                           int64_t ms_ago, uint8_t via)
 {
-    struct catalog_ttl *t = catalog_find_timer(i, at);
+    struct catalog_ttl *t = catalog_find_check_timer(i, at);
     int64_t at_ms = ms_ago < c->now_ms ? c->now_ms - ms_ago : 0;
     if (!t || t->active || at_ms < t->heard_ms)
         return;
@@ -339,8 +339,8 @@ struct catalog_ttl *catalog_next_expired_ttl(struct catalog *c)
 
 /* ---- heartbeat messages between members ---- */
 
-void catalog_heartbeat_write(const struct catalog_instance *i, size_t at, int64_t ms_ago,
-                             struct buf *out)
+void catalog_encode_heartbeat(const struct catalog_instance *i, size_t at, int64_t ms_ago,
+                              struct buf *out)
 {
     const struct span parts[] = { i->agent->ns->name, i->service ? i->service->key : SPAN_NONE,
                                   i->agent->text, catalog_instance_id(i) };
@@ -354,8 +354,8 @@ void catalog_heartbeat_write(const struct catalog_instance *i, size_t at, int64_
     buf_varint(out, (uint64_t)ms_ago);
 }
 
-bool catalog_heartbeat_read(struct span *in, struct catalog_key_parts *place, size_t *at,
-                            int64_t *ms_ago)
+bool catalog_decode_heartbeat(struct span *in, struct catalog_key_parts *place, size_t *at,
+                              int64_t *ms_ago)
 {
     uint64_t len, ago;
     uint8_t check;
@@ -365,7 +365,7 @@ bool catalog_heartbeat_read(struct span *in, struct catalog_key_parts *place, si
         return false;
     *at = check;
     *ms_ago = (int64_t)ago;
-    return catalog_key_read(key, "", place);
+    return catalog_parse_key(key, "", place);
 }
 
 /* ---- incremental iteration over all instances ---- */
@@ -472,7 +472,7 @@ bool catalog_visit_instances(const struct catalog *c, struct buf *cursor, size_t
     struct catalog_key_parts p = { .ns = SPAN_NONE };
     struct visit v = { visit, context, budget };
     CHECK(budget > 0);
-    bool begun = cursor->len > 0 && catalog_key_read(buf_all(cursor), "", &p);
+    bool begun = cursor->len > 0 && catalog_parse_key(buf_all(cursor), "", &p);
     struct catalog_ns *ns = (struct catalog_ns *)lower_bound(&c->namespaces, p.ns);
     bool here = begun && ns && span_equal(ns->name, p.ns);
     for (; ns; ns = (struct catalog_ns *)upper_bound(&c->namespaces, ns->name), here = false) {

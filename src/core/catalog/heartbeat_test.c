@@ -41,8 +41,8 @@ static const struct catalog_instance *add(struct fixture *w, const char *id, int
     kv_end(w->kv, &changes, &n);
     catalog_apply_kv_changes(w->c, w->kv, changes, n);
     struct catalog_key_parts place;
-    return catalog_key_read(p.key, CATALOG_SERVICES, &place) ? catalog_find_by_key(w->c, &place)
-                                                             : NULL;
+    return catalog_parse_key(p.key, CATALOG_SERVICES, &place) ? catalog_find_by_key(w->c, &place)
+                                                              : NULL;
 }
 
 /* Returns an instance whose TTL has expired at now_ms, and cancels its timer. */

@@ -63,7 +63,7 @@ static bool take_segment(struct span *rest, struct span *out)
     return true;
 }
 
-bool catalog_key_read(struct span key, const char *prefix, struct catalog_key_parts *out)
+bool catalog_parse_key(struct span key, const char *prefix, struct catalog_key_parts *out)
 {
     struct span front = span_text(prefix);
     if (!span_starts(key, front))
@@ -76,7 +76,7 @@ bool catalog_key_read(struct span key, const char *prefix, struct catalog_key_pa
 
 /* ---- addresses ---- */
 
-bool catalog_address_read(struct span text, struct catalog_address *out)
+bool catalog_parse_address(struct span text, struct catalog_address *out)
 {
     static const uint8_t mapped[12] = { [10] = 0xff, [11] = 0xff };
     char copy[INET6_ADDRSTRLEN + 1];
@@ -100,7 +100,7 @@ bool catalog_address_read(struct span text, struct catalog_address *out)
     return true;
 }
 
-size_t catalog_address_text(const struct catalog_address *a, char out[CATALOG_ADDRESS_TEXT])
+size_t catalog_format_address(const struct catalog_address *a, char out[CATALOG_ADDRESS_TEXT])
 {
     char text[INET6_ADDRSTRLEN];
     int family = a->host == CATALOG_IPV4 ? AF_INET : AF_INET6;
@@ -111,7 +111,7 @@ size_t catalog_address_text(const struct catalog_address *a, char out[CATALOG_AD
     return (size_t)n;
 }
 
-bool catalog_address_is_special(const struct catalog_address *a)
+bool catalog_is_special_purpose_ip(const struct catalog_address *a)
 {
     const uint8_t *b = a->bytes;
     if (a->host == CATALOG_IPV4)
@@ -127,10 +127,10 @@ bool catalog_address_is_special(const struct catalog_address *a)
 const char *const catalog_prefixes[CATALOG_KEY_KINDS] = { CATALOG_SERVICES, CATALOG_HEALTH,
                                                           CATALOG_MAINTENANCES };
 
-enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_key_parts *out)
+enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_parts *out)
 {
     enum catalog_key_kind kind = CATALOG_KEY_RECORD;
-    while (kind < CATALOG_KEY_KINDS && !catalog_key_read(key, catalog_prefixes[kind], out))
+    while (kind < CATALOG_KEY_KINDS && !catalog_parse_key(key, catalog_prefixes[kind], out))
         kind++;
     return kind;
 }

@@ -29,8 +29,8 @@ int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
     return compare_id_and_agent(a, catalog_instance_id(b), b->agent->text);
 }
 
-struct catalog_list catalog_service_find_id(const struct catalog_service *s, struct span id,
-                                            struct span agent)
+struct catalog_list catalog_service_instances_with_id(const struct catalog_service *s,
+                                                      struct span id, struct span agent)
 {
     const struct catalog_list *l = &s->by_id;
     uint32_t low = 0, high = l->n;
@@ -64,7 +64,7 @@ static uint32_t lower_bound(const struct catalog_list *l, const struct catalog_i
     return low;
 }
 
-bool catalog_has_twin(const struct catalog_instance *i)
+bool catalog_neighbor_has_same_tags(const struct catalog_instance *i)
 {
     const struct catalog_list *l = &i->service->instances;
     uint32_t at = lower_bound(l, i, catalog_compare_by_agent);

@@ -8,16 +8,16 @@ struct span catalog_agent_key_for_node(const struct catalog *c, struct span ns, 
 {
     char text[CATALOG_ADDRESS_TEXT];
     struct catalog_address a;
-    const struct catalog_agent *known = catalog_node(c, ns, name);
+    const struct catalog_agent *known = catalog_find_node(c, ns, name);
     if (known)
         return arena_copy(arena, known->text);
-    if (!catalog_parse_node_name_address(name, &a) && !catalog_address_read(name, &a))
+    if (!catalog_address_from_node_name(name, &a) && !catalog_parse_address(name, &a))
         return name;
-    return arena_copy(arena, span_of(text, catalog_address_text(&a, text)));
+    return arena_copy(arena, span_of(text, catalog_format_address(&a, text)));
 }
 
-void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
-                        struct catalog_record *out)
+void catalog_read_agent_record(const struct catalog_agent *a, struct arena *arena,
+                               struct catalog_record *out)
 {
     *out = (struct catalog_record){ .passing = 1, .warning = 1 };
     if (a->itself)
@@ -30,7 +30,7 @@ void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
  * own record. */
 void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_record *r)
 {
-    if (a->named && !(r && catalog_address_read(r->address, &a->address)))
+    if (a->named && !(r && catalog_parse_address(r->address, &a->address)))
         a->address = (struct catalog_address){ .host = CATALOG_HOST_NAME };
 }
 
@@ -38,7 +38,7 @@ static void put_check(const struct catalog_scope *x, struct catalog_record *r,
                       const struct catalog_check *check)
 {
     struct catalog_check *old = catalog_record_find_check(r, check->id), c = *check;
-    c.output = catalog_truncate_output(x, c.output);
+    c.output = catalog_truncate_check_output(x, c.output);
     bool same = old && old->status == c.status && span_equal(old->output, c.output);
     c.since_ms = same ? old->since_ms : x->now_ms;
     c.initial = old ? old->initial : c.status;
@@ -50,7 +50,9 @@ enum err catalog_register_external(const struct catalog_scope *x, struct span id
                                    const struct catalog_check *checks, size_t n, struct txn *out)
 {
     const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
-    const struct catalog_instance *i = !a ? NULL : id.len ? catalog_instance(a, id) : a->itself;
+    const struct catalog_instance *i = !a       ? NULL
+                                       : id.len ? catalog_find_instance(a, id)
+                                                : a->itself;
     struct catalog_record old = { .passing = 1, .warning = 1 };
     *out = (struct txn){ .arena = x->arena };
     if (i && i->record)
@@ -69,6 +71,6 @@ enum err catalog_register_external(const struct catalog_scope *x, struct span id
     struct span reason;
     if (e == ERR_OK && i && !span_equal(old.name, now.name) &&
         catalog_in_maintenance(i, x->arena, &reason))
-        e = catalog_add_maintenance(x, now.name, id, reason, out);
+        e = catalog_add_maintenance_to_txn(x, now.name, id, reason, out);
     return e;
 }

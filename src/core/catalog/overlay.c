@@ -73,7 +73,8 @@ const struct kv_version *catalog_get_through_overlay(const struct catalog *c, co
 
 bool catalog_is_provisional(const struct catalog_instance *i)
 {
-    return kv_is_detached(i->record) || kv_is_detached(i->health) || kv_is_detached(i->maintenance);
+    return kv_is_standalone_version(i->record) || kv_is_standalone_version(i->health) ||
+           kv_is_standalone_version(i->maintenance);
 }
 
 /* ---- tracking which responses include uncommitted values ---- */
@@ -129,7 +130,7 @@ static void set_floor(struct catalog *c, struct span ns, struct span service, ui
 static void mark(struct catalog *c, struct span key, int more)
 {
     struct catalog_key_parts p;
-    CHECK(catalog_key_kind(key, &p) != CATALOG_KEY_KINDS);
+    CHECK(catalog_classify_key(key, &p) != CATALOG_KEY_KINDS);
     const uint64_t keys[] = { mark_key(p.ns, ALL_SERVICES), mark_key(p.ns, p.service) };
     const struct catalog_ns *in = catalog_find_or_add_namespace(c, p.ns);
     int64_t newest = in->newest > in->list ? in->newest : in->list;
@@ -193,8 +194,8 @@ static uint64_t floor_index(const struct index_floor *f, int64_t revision)
     return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
 }
 
-uint64_t catalog_query_index(const struct catalog *c, struct span ns, struct span service,
-                             int64_t revision)
+uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
+                                      int64_t revision)
 {
     uint64_t index = catalog_uncommitted_query_index(c, ns, service);
     if (index)
@@ -225,10 +226,10 @@ static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
 {
     if (span_equal(service, ALL_SERVICES))
         return in->newest;
-    return service.len ? catalog_service_key_revision(in, service) : in->floor;
+    return service.len ? catalog_service_revision_by_key(in, service) : in->floor;
 }
 
-void catalog_realign_indexes(struct catalog *c, struct txn *out)
+void catalog_resync_query_indexes(struct catalog *c, struct txn *out)
 {
     const struct catalog_ns *lagging = NULL;
     if (!c->overlay.floors.n)
@@ -243,7 +244,8 @@ void catalog_realign_indexes(struct catalog *c, struct txn *out)
             continue;
         const struct catalog_ns *in = catalog_find_or_add_namespace(c, ns);
         if (span_equal(service, ALL_SERVICES) && floor_is_ahead(f, in->list))
-            catalog_list_hash_write(in, in->told, out); /* The leader corrects an outdated hash. */
+            catalog_put_service_list_hash(in, in->told,
+                                          out); /* The leader corrects an outdated hash. */
         if (floor_is_ahead(f, lowest_revision(in, service)))
             lagging = in;
     }
@@ -270,8 +272,8 @@ struct catalog_shadow *catalog_overlay_put(struct catalog *c, const struct catal
     struct catalog_shadow *s = (struct catalog_shadow *)tree_find(&c->overlay.shadows, &key);
     const struct kv_version *stored = kv_get(x->kv, key, 0);
     int64_t next = kv_revision(x->kv) + 1;
-    struct kv_version *v = kv_detached_open(c->alloc, key, value, next,
-                                            stored ? kv_create_revision(stored) : next, x->now_ms);
+    struct kv_version *v = kv_alloc_standalone_version(
+        c->alloc, key, value, next, stored ? kv_create_revision(stored) : next, x->now_ms);
     mark(c, key, !s);
     if (s) {
         VEC_PUSH(&c->overlay.retired, c->alloc, s->version);
@@ -289,7 +291,7 @@ struct catalog_shadow *catalog_overlay_put(struct catalog *c, const struct catal
 static void refresh(struct catalog *c, const struct kv *kv, const struct kv_version *v)
 {
     struct catalog_key_parts p;
-    CHECK(catalog_key_kind(kv_key(v), &p) != CATALOG_KEY_KINDS);
+    CHECK(catalog_classify_key(kv_key(v), &p) != CATALOG_KEY_KINDS);
     if (kv)
         catalog_reindex_instance(c, kv, &p);
 }
@@ -302,7 +304,7 @@ void catalog_overlay_reindex(struct catalog *c, const struct kv *kv,
     for (size_t i = 0; i < c->overlay.retired.n; i++)
         refresh(c, kv, c->overlay.retired.items[i]);
     while (c->overlay.retired.n)
-        kv_detached_close(c->alloc, c->overlay.retired.items[--c->overlay.retired.n]);
+        kv_free_standalone_version(c->alloc, c->overlay.retired.items[--c->overlay.retired.n]);
 }
 
 void catalog_overlay_remove(struct catalog *c, const struct kv *kv, struct catalog_shadow **list)

@@ -8,7 +8,10 @@
 
 static void guard_key(struct txn *t, struct span key, const struct kv_version *now)
 {
-    txn_if_revision(t, key, kv_is_detached(now) ? INT64_MAX : now ? now->mod_revision : 0);
+    txn_require_mod_revision(t, key,
+                             kv_is_standalone_version(now) ? INT64_MAX
+                             : now                         ? now->mod_revision
+                                                           : 0);
 }
 
 static void put(struct txn *t, struct span key, struct span value)
@@ -51,9 +54,9 @@ static void open_draft(const struct catalog_scope *x, struct span service, struc
         d->key[i] = catalog_build_key(catalog_prefixes[i], x->ns, service, x->agent, id, x->arena);
         d->was[i] = catalog_get_through_overlay(x->catalog, x->kv, d->key[i]);
     }
-    d->there = d->was[RECORD] && catalog_record_read(kv_value(d->was[RECORD]), x->arena, &d->r);
+    d->there = d->was[RECORD] && catalog_decode_record(kv_value(d->was[RECORD]), x->arena, &d->r);
     if (d->there && d->was[HEALTH])
-        catalog_health_read(kv_value(d->was[HEALTH]), x->arena, &d->r, &d->h);
+        catalog_decode_health(kv_value(d->was[HEALTH]), x->arena, &d->r, &d->h);
 }
 
 /* Loads the instance into the working copy d, with capacity for one more check. */
@@ -71,7 +74,7 @@ static void open_instance(const struct catalog_scope *x, const struct catalog_in
 static bool maintained(const struct catalog_scope *x, const struct draft *d)
 {
     return d->was[MAINTENANCE] &&
-           catalog_maintenance_read(kv_value(d->was[MAINTENANCE]), x->arena, NULL);
+           catalog_decode_maintenance(kv_value(d->was[MAINTENANCE]), x->arena, NULL);
 }
 
 static void write_tombstone(struct txn *p, const struct draft *d)
@@ -87,9 +90,9 @@ static struct span encode_draft(const struct catalog_scope *x, const struct draf
     struct buf b;
     buf_open(&b, x->arena->alloc);
     if (which == RECORD)
-        catalog_record_write(&d->r, &b);
+        catalog_encode_record(&d->r, &b);
     else
-        catalog_health_write(&d->r, &d->h, &b);
+        catalog_encode_health(&d->r, &d->h, &b);
     return arena_take(x->arena, &b);
 }
 
@@ -110,7 +113,7 @@ static enum err save(const struct catalog_scope *x, const struct draft *d, struc
     if (same && same_health)
         return ERR_OK;
     if (d->r.n_checks > CATALOG_CHECKS_MAX || record.len > CATALOG_RECORD_MAX ||
-        !catalog_record_read(record, x->arena, &back))
+        !catalog_decode_record(record, x->arena, &back))
         return ERR_BAD_REQUEST;
     guard_key(p, d->key[RECORD], d->was[RECORD]);
     guard_key(p, d->key[HEALTH], d->was[HEALTH]);
@@ -287,7 +290,7 @@ static bool is_valid_name_and_id(struct span service, struct span id)
 static bool open_by_id(const struct catalog_scope *x, struct span id, struct draft *d)
 {
     const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
-    const struct catalog_instance *i = a ? catalog_instance(a, id) : NULL;
+    const struct catalog_instance *i = a ? catalog_find_instance(a, id) : NULL;
     if (!i)
         return false;
     open_draft(x, i->service->key, id, d);
@@ -318,8 +321,8 @@ enum err catalog_register(const struct catalog_scope *x, struct span id,
         e = save(x, &d, out);
     struct span reason;
     if (e == ERR_OK && inherits && !replace && former.was[MAINTENANCE] &&
-        catalog_maintenance_read(kv_value(former.was[MAINTENANCE]), x->arena, &reason))
-        e = catalog_add_maintenance(x, r->name, id, reason, out);
+        catalog_decode_maintenance(kv_value(former.was[MAINTENANCE]), x->arena, &reason))
+        e = catalog_add_maintenance_to_txn(x, r->name, id, reason, out);
     if (e == ERR_OK && replace && d.there && maintained(x, &d)) {
         guard_key(out, d.key[MAINTENANCE], d.was[MAINTENANCE]);
         put(out, d.key[MAINTENANCE], SPAN(CATALOG_NOT_MAINTAINED));
@@ -377,7 +380,9 @@ enum err catalog_register_overwrite(const struct catalog_scope *x, struct span i
 static const struct catalog_instance *find_instance(const struct catalog_scope *x, struct span id)
 {
     const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
-    const struct catalog_instance *i = !a ? NULL : id.len ? catalog_instance(a, id) : a->itself;
+    const struct catalog_instance *i = !a       ? NULL
+                                       : id.len ? catalog_find_instance(a, id)
+                                                : a->itself;
     return i && i->record ? i : NULL;
 }
 
@@ -436,7 +441,7 @@ static struct span maintenance_value(const struct catalog_scope *x, bool on, str
     if (!on)
         return SPAN(CATALOG_NOT_MAINTAINED);
     buf_open(&b, x->arena->alloc);
-    catalog_maintenance_write(reason, &b);
+    catalog_encode_maintenance(reason, &b);
     return arena_take(x->arena, &b);
 }
 
@@ -450,7 +455,8 @@ enum err catalog_set_maintenance(const struct catalog_scope *x, struct span id, 
     if (e != ERR_OK || (!on && !maintained(x, &d)) ||
         (d.there && stored_equals(d.was[MAINTENANCE], value)))
         return e;
-    if (value.len > CATALOG_RECORD_MAX || (on && !catalog_maintenance_read(value, x->arena, &why)))
+    if (value.len > CATALOG_RECORD_MAX ||
+        (on && !catalog_decode_maintenance(value, x->arena, &why)))
         return ERR_BAD_REQUEST;
     if (!on && !id.len && !has_content(&d.r)) {
         write_tombstone(out, &d);
@@ -464,8 +470,8 @@ enum err catalog_set_maintenance(const struct catalog_scope *x, struct span id, 
     return ERR_OK;
 }
 
-enum err catalog_add_maintenance(const struct catalog_scope *x, struct span service, struct span id,
-                                 struct span reason, struct txn *t)
+enum err catalog_add_maintenance_to_txn(const struct catalog_scope *x, struct span service,
+                                        struct span id, struct span reason, struct txn *t)
 {
     struct draft d;
     open_draft(x, catalog_escape_name(service, x->arena), id, &d);
@@ -533,7 +539,7 @@ enum err catalog_remove_check(const struct catalog_scope *x, struct span check, 
 }
 
 /* Truncates at a UTF-8 character boundary and appends a note, as Consul does. */
-struct span catalog_truncate_output(const struct catalog_scope *x, struct span output)
+struct span catalog_truncate_check_output(const struct catalog_scope *x, struct span output)
 {
     if (output.len <= CATALOG_OUTPUT_MAX)
         return output;
@@ -557,8 +563,8 @@ enum err catalog_update_check(const struct catalog_scope *x, struct span check,
     if (c->status == status && !shows && !c->held)
         return ERR_OK;
     if (c->status != status)
-        catalog_change_check_status(c, &d.h, status, catalog_truncate_output(x, output), x->now_ms,
-                                    x->arena);
+        catalog_change_check_status(c, &d.h, status, catalog_truncate_check_output(x, output),
+                                    x->now_ms, x->arena);
     c->held = CATALOG_NOT_HELD;
     c->held_ms = 0;
     c->second = 0;
@@ -575,7 +581,7 @@ enum err catalog_set_check_output(const struct catalog_scope *x, struct span che
     *out = (struct txn){ .arena = x->arena };
     if (!open_check(x, check, &d, &i, &c))
         return ERR_CHECK_NOT_FOUND;
-    c->output = catalog_truncate_output(x, output);
+    c->output = catalog_truncate_check_output(x, output);
     return save(x, &d, out);
 }
 
@@ -589,9 +595,9 @@ enum err catalog_store_probe_result(const struct catalog_scope *x, const struct 
     *out = (struct txn){ .arena = x->arena };
     if (!open_check(x, r->check, &d, &i, &c))
         return ERR_CHECK_NOT_FOUND;
-    found.output = catalog_truncate_output(x, r->output);
+    found.output = catalog_truncate_check_output(x, r->output);
     bool fails = r->status == CATALOG_CRITICAL, was_out = c->status == CATALOG_CRITICAL;
-    int64_t alive = d.h.alive ? d.h.alive : catalog_mod_revision(i);
+    int64_t alive = d.h.alive ? d.h.alive : catalog_instance_mod_revision(i);
     if (d.h.hidden && was_out && !fails && catalog_is_address_reused(x->catalog, i, alive)) {
         /* A newer instance now has this address and answered the probe, so deregister the old
          * one. */
@@ -606,7 +612,7 @@ enum err catalog_store_probe_result(const struct catalog_scope *x, const struct 
     d.h.hidden = d.h.hidden && fails;
     enum err e = save(x, &d, out);
     if (e == ERR_OK && out->n_ops && r->assignment.len)
-        txn_if_revision(out, r->assignment, r->assigned);
+        txn_require_mod_revision(out, r->assignment, r->assigned);
     return e;
 }
 

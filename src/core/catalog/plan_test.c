@@ -79,8 +79,8 @@ static bool update_check(struct fixture *w, const char *check, enum catalog_stat
 
 static const struct catalog_instance *get(const struct fixture *w, const char *id)
 {
-    const struct catalog_agent *a = catalog_agent(w->c, SPAN("default"), w->x.agent);
-    return !a ? NULL : *id ? catalog_instance(a, span_text(id)) : a->itself;
+    const struct catalog_agent *a = catalog_find_agent(w->c, SPAN("default"), w->x.agent);
+    return !a ? NULL : *id ? catalog_find_instance(a, span_text(id)) : a->itself;
 }
 
 static struct catalog_check check_at(struct fixture *w, const char *id, size_t at)
@@ -118,7 +118,7 @@ TEST(catalog_moves_an_id_to_another_service)
     struct fixture w;
     setup(&w);
     EXPECT(add(&w, "web", "1", "") && add(&w, "shop", "1", ""));
-    EXPECT(!catalog_service(w.c, SPAN("default"), SPAN("web")));
+    EXPECT(!catalog_find_service(w.c, SPAN("default"), SPAN("web")));
     EXPECT(span_is(get(&w, "1")->service->key, "shop"));
     /* A check moves to another instance too, together with its results. */
     EXPECT(add(&w, "web", "2", "disk") && update_check(&w, "disk", CATALOG_WARNING));
@@ -211,7 +211,7 @@ TEST(catalog_hides_until_a_sign_of_life)
     setup(&w);
     EXPECT(add(&w, "web", "1", "a"));
     EXPECT(commit(&w, catalog_hide_instance(&w.x, get(&w, "1"), &w.plan)));
-    EXPECT(!catalog_service(w.c, SPAN("default"), SPAN("web")) && get(&w, "1"));
+    EXPECT(!catalog_find_service(w.c, SPAN("default"), SPAN("web")) && get(&w, "1"));
     EXPECT(update_check(&w, "a", CATALOG_CRITICAL) && !get(&w, "1")->hidden);
     EXPECT(commit(&w, catalog_hide_instance(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(add(&w, "web", "1", "a") && !get(&w, "1")->hidden);
@@ -341,7 +341,7 @@ TEST(catalog_hashes_a_service_only_if_its_tags_may_have_changed)
     struct fixture w;
     setup(&w);
     EXPECT(add(&w, "web", "1", "") && update_list_hash(&w).len);
-    const struct catalog_service *web = catalog_service(w.c, SPAN("default"), SPAN("web"));
+    const struct catalog_service *web = catalog_find_service(w.c, SPAN("default"), SPAN("web"));
     EXPECT(add(&w, "web", "2", "c") && add(&w, "web", "0", "") && !web->stale);
     EXPECT(update_check(&w, "c", CATALOG_PASSING) && !web->stale);
     EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("1"), &w.plan)) && !web->stale);
@@ -469,18 +469,18 @@ TEST(catalog_limits_writes_of_output)
     setup(&w);
     EXPECT(add(&w, "web", "1", "a"));
     for (int i = 0; i < 3; i++) {
-        EXPECT(catalog_should_store_output(w.c, get(&w, "1"), 0, outputs[i]));
+        EXPECT(catalog_should_store_check_output(w.c, get(&w, "1"), 0, outputs[i]));
         EXPECT(commit(&w, catalog_set_check_output(&w.x, SPAN("a"), outputs[i], &w.plan)));
-        EXPECT(!catalog_should_store_output(w.c, get(&w, "1"), 0, outputs[i]));
+        EXPECT(!catalog_should_store_check_output(w.c, get(&w, "1"), 0, outputs[i]));
     }
-    EXPECT(!catalog_should_store_output(w.c, get(&w, "1"), 0, outputs[3]));
+    EXPECT(!catalog_should_store_check_output(w.c, get(&w, "1"), 0, outputs[3]));
     catalog_set_clock(w.c, INT64_C(5) * 60 * 1000);
-    EXPECT(catalog_should_store_output(w.c, get(&w, "1"), 0, outputs[3]));
+    EXPECT(catalog_should_store_check_output(w.c, get(&w, "1"), 0, outputs[3]));
     /* Output that is not UTF-8 is stored in another form, but is not new. */
     catalog_set_clock(w.c, INT64_C(60) * 60 * 1000);
     EXPECT(commit(&w, catalog_set_check_output(&w.x, SPAN("a"), SPAN("caf\xe9"), &w.plan)));
-    EXPECT(!catalog_should_store_output(w.c, get(&w, "1"), 0, SPAN("caf\xe9")));
-    EXPECT(catalog_should_store_output(w.c, get(&w, "1"), 0, SPAN("caf\xc3\xa9")));
+    EXPECT(!catalog_should_store_check_output(w.c, get(&w, "1"), 0, SPAN("caf\xe9")));
+    EXPECT(catalog_should_store_check_output(w.c, get(&w, "1"), 0, SPAN("caf\xc3\xa9")));
     EXPECT(teardown(&w));
 }
 
@@ -542,7 +542,7 @@ TEST(catalog_nodes_by_name)
     struct catalog_record r = {
         .name = SPAN("web"), .address = SPAN("10.7.0.1"), .passing = 1, .warning = 1
     };
-    EXPECT(catalog_address_read(host.address, &at));
+    EXPECT(catalog_parse_address(host.address, &at));
     EXPECT(span_is(catalog_agent_key_for_node(w.c, w.x.ns, SPAN("ip-10-0-0-5"), &w.arena),
                    "10.0.0.5"));
     EXPECT(span_is(catalog_agent_key_for_node(w.c, w.x.ns, SPAN("far"), &w.arena), "far"));
@@ -551,7 +551,7 @@ TEST(catalog_nodes_by_name)
            ERR_INSTANCE_NOT_FOUND);
     EXPECT(commit(&w, catalog_register_external(&w.x, SPAN("w1"), &r, NULL, 0, &w.plan)));
     EXPECT(commit(&w, catalog_register_external(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
-    const struct catalog_agent *a = catalog_node(w.c, w.x.ns, SPAN("far"));
+    const struct catalog_agent *a = catalog_find_node(w.c, w.x.ns, SPAN("far"));
     EXPECT(a && a->named && memcmp(&a->address, &at, sizeof(at)) == 0);
     const struct catalog_instance *i = catalog_find_by_address(w.c, w.x.ns, &at);
     EXPECT(i && i->service && catalog_instance_status(i) == CATALOG_PASSING);
@@ -564,10 +564,11 @@ TEST(catalog_nodes_by_name)
     EXPECT(!commit(&w, catalog_register_external(&w.x, SPAN_NONE, &host, &up, 1, &w.plan)) &&
            w.err == ERR_OK);
     EXPECT(commit(&w, catalog_remove_check(&w.x, SPAN("up"), &w.plan)));
-    catalog_agent_read(a, &w.arena, &r);
+    catalog_read_agent_record(a, &w.arena, &r);
     EXPECT(r.n_checks == 0 && r.n_meta == 1 && span_is(r.address, "far.example"));
     EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("w1"), &w.plan)));
     EXPECT(commit(&w, catalog_deregister(&w.x, SPAN_NONE, &w.plan)));
-    EXPECT(!catalog_node(w.c, w.x.ns, SPAN("far")) && !catalog_find_by_address(w.c, w.x.ns, &at));
+    EXPECT(!catalog_find_node(w.c, w.x.ns, SPAN("far")) &&
+           !catalog_find_by_address(w.c, w.x.ns, &at));
     EXPECT(teardown(&w));
 }

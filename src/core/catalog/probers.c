@@ -35,7 +35,7 @@ void catalog_encode_prober_list(const struct catalog_probers *p, struct buf *out
                    (const char *)catalog_format_member_id(m->id, id).data);
         if (m->address.host != CATALOG_HOST_NAME)
             buf_format(out, ",\"address\":\"%.*s\"",
-                       (int)catalog_address_text(&m->address, address), address);
+                       (int)catalog_format_address(&m->address, address), address);
         buf_text(out, m->asks ? ",\"asks\":true}" : "}");
     }
     buf_text(out, "]}");
@@ -48,7 +48,7 @@ static void read_prober(const struct jdoc *v, struct catalog_probers *out)
     struct catalog_prober m = { .id = id ? catalog_parse_member_id(id->text) : 0,
                                 .asks = asks && asks->truth };
     if (address)
-        (void)catalog_address_read(address->text, &m.address);
+        (void)catalog_parse_address(address->text, &m.address);
     if (m.id && out->n < CATALOG_PROBERS_MAX)
         out->items[out->n++] = m;
 }
@@ -76,7 +76,7 @@ void catalog_reload_prober_list(struct catalog *c, const struct kv *kv)
         read_probers(kv_value(v), &c->spare, &c->probers);
 }
 
-const struct catalog_probers *catalog_probers(const struct catalog *c)
+const struct catalog_probers *catalog_get_prober_list(const struct catalog *c)
 {
     return &c->probers;
 }
@@ -114,7 +114,7 @@ uint64_t catalog_get_probing_member(const struct catalog *c, const struct catalo
     return owner(&c->probers, i);
 }
 
-bool catalog_is_newly_assigned(const struct catalog *c, const struct catalog_instance *i)
+bool catalog_is_probe_newly_assigned(const struct catalog *c, const struct catalog_instance *i)
 {
     return i->record && owner(&c->probers, i) == c->self && owner(&c->before, i) != c->self;
 }
@@ -139,8 +139,8 @@ bool catalog_has_records(const struct catalog *c)
 
 /* ---- confirmation by a second member ---- */
 
-uint64_t catalog_pick_confirming_member(const struct catalog *c, const struct catalog_instance *i,
-                                        uint64_t first)
+uint64_t catalog_pick_second_prober(const struct catalog *c, const struct catalog_instance *i,
+                                    uint64_t first)
 {
     struct catalog_probers others = c->probers;
     for (size_t k = 0; k < others.n; k++)

@@ -74,17 +74,17 @@ TEST(catalog_probers_share)
     uint64_t before[N];
     size_t count[4] = { 0 }, moved = 0, more[4] = { 0 };
     setup(&w, N, "passing");
-    const struct catalog_service *s = catalog_service(w.c, SPAN("default"), SPAN("web"));
+    const struct catalog_service *s = catalog_find_service(w.c, SPAN("default"), SPAN("web"));
     EXPECT(catalog_get_probing_member(w.c, s->instances.items[0]) == 0 &&
-           !catalog_probers(w.c)->revision);
+           !catalog_get_prober_list(w.c)->revision);
     catalog_set_member_id(w.c, 2);
     assign(&w, true, true, true);
-    EXPECT(catalog_probers(w.c)->revision > 0 && catalog_is_prober(w.c, 0xa1) &&
+    EXPECT(catalog_get_prober_list(w.c)->revision > 0 && catalog_is_prober(w.c, 0xa1) &&
            !catalog_is_prober(w.c, 9));
     for (int i = 0; i < N; i++) {
         before[i] = catalog_get_probing_member(w.c, s->instances.items[i]);
         count[before[i] & 3]++;
-        uint64_t second = catalog_pick_confirming_member(w.c, s->instances.items[i], before[i]);
+        uint64_t second = catalog_pick_second_prober(w.c, s->instances.items[i], before[i]);
         EXPECT(second != before[i] && catalog_is_prober(w.c, second));
     }
     for (int i = 1; i < 4; i++)
@@ -93,14 +93,14 @@ TEST(catalog_probers_share)
     for (int i = 0; i < N; i++) {
         uint64_t now = catalog_get_probing_member(w.c, s->instances.items[i]);
         EXPECT(before[i] == 3 ? now != 3 : now == before[i]);
-        EXPECT(catalog_is_newly_assigned(w.c, s->instances.items[i]) ==
+        EXPECT(catalog_is_probe_newly_assigned(w.c, s->instances.items[i]) ==
                (before[i] == 3 && now == 2));
         moved += before[i] == 3;
         more[now & 3] += before[i] == 3;
     }
     EXPECT(moved == count[3] && more[1] > moved / 3 && more[2] > moved / 3);
     assign(&w, false, true, false);
-    EXPECT(catalog_pick_confirming_member(w.c, s->instances.items[0], 2) ==
+    EXPECT(catalog_pick_second_prober(w.c, s->instances.items[0], 2) ==
            2); /* No other member probes. */
     EXPECT(teardown(&w));
 }
@@ -148,8 +148,8 @@ TEST(catalog_probes_no_faster_than_the_minimum_interval)
         "{\"name\":\"web\",\"checks\":["
         "{\"id\":\"a\",\"type\":\"tcp\",\"target\":\"a:1\",\"interval_ms\":1}]}");
     const struct catalog_instance *i =
-        catalog_service(w.c, SPAN("default"), SPAN("web"))->instances.items[0];
-    EXPECT(catalog_find_timer(i, 0)->ttl_ms == CATALOG_PROBE_INTERVAL_MS_MIN);
+        catalog_find_service(w.c, SPAN("default"), SPAN("web"))->instances.items[0];
+    EXPECT(catalog_find_check_timer(i, 0)->ttl_ms == CATALOG_PROBE_INTERVAL_MS_MIN);
     EXPECT(teardown(&w));
 }
 
@@ -164,8 +164,8 @@ TEST(catalog_retry_survives_the_result_of_another_check)
     setup(&w, 0, "critical");
     put(&w, CATALOG_SERVICES "default/web/10.0.0.1/web", record);
     const struct catalog_instance *i =
-        catalog_service(w.c, SPAN("default"), SPAN("web"))->instances.items[0];
-    struct catalog_ttl *a = catalog_find_timer(i, 0), *b = catalog_find_timer(i, 1);
+        catalog_find_service(w.c, SPAN("default"), SPAN("web"))->instances.items[0];
+    struct catalog_ttl *a = catalog_find_check_timer(i, 0), *b = catalog_find_check_timer(i, 1);
     catalog_retry_probe(w.c, a);
     catalog_retry_probe(w.c, b);
     int64_t retry_ms = b->due_ms;
@@ -189,29 +189,29 @@ TEST(catalog_guard_lets_a_fifth_go)
 {
     struct fixture w;
     setup(&w, 20, "passing");
-    const struct catalog_service *s = catalog_service(w.c, SPAN("default"), SPAN("web"));
-    struct catalog_guard *g = catalog_failure_guard_open(&w.heap);
+    const struct catalog_service *s = catalog_find_service(w.c, SPAN("default"), SPAN("web"));
+    struct catalog_guard *g = catalog_mass_failure_guard_open(&w.heap);
     int out = 0;
     for (uint32_t i = 0; i < 20; i++)
         out += catalog_may_mark_critical(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
     /* This instance was already allowed to fail. */
     EXPECT(catalog_may_mark_critical(g, s->instances.items[0], 50000, 9000000));
-    catalog_failure_guard_tick(g, 110000);
+    catalog_mass_failure_guard_tick(g, 110000);
     EXPECT(!catalog_may_mark_critical(g, s->instances.items[10], 110000, 9000000));
-    catalog_failure_guard_tick(g, 170001); /* a minute without timeouts */
+    catalog_mass_failure_guard_tick(g, 170001); /* a minute without timeouts */
     EXPECT(catalog_may_mark_critical(g, s->instances.items[10], 170001, 9000000));
-    catalog_failure_guard_close(g);
+    catalog_mass_failure_guard_close(g);
     EXPECT(teardown(&w));
     for (int n = 1; n < 4; n++) { /* one instance may fail, but never the last */
         setup(&w, n, "passing");
-        s = catalog_service(w.c, SPAN("default"), SPAN("web"));
-        g = catalog_failure_guard_open(&w.heap);
+        s = catalog_find_service(w.c, SPAN("default"), SPAN("web"));
+        g = catalog_mass_failure_guard_open(&w.heap);
         out = 0;
         for (int i = 0; i < n; i++)
             out += catalog_may_mark_critical(g, s->instances.items[i], 1000, 9000000);
         EXPECT(out == (n > 1));
-        catalog_failure_guard_close(g);
+        catalog_mass_failure_guard_close(g);
         EXPECT(teardown(&w));
     }
 }

@@ -38,8 +38,8 @@ static struct span name_of(struct provisional *p, const struct catalog_key_parts
     return catalog_build_key("", at->ns, SPAN_NONE, at->agent, at->id, &p->scratch);
 }
 
-struct provisional_group *provisional_group(struct provisional *p,
-                                            const struct catalog_key_parts *at)
+struct provisional_group *provisional_find_instance_writes(struct provisional *p,
+                                                           const struct catalog_key_parts *at)
 {
     if (!p->groups.root)
         return NULL;
@@ -59,13 +59,13 @@ static struct provisional_group *open_group(struct provisional *p,
     return g;
 }
 
-void provisional_update_group(struct provisional *p, struct provisional_group *g)
+void provisional_show_instance_writes(struct provisional *p, struct provisional_group *g)
 {
     struct span name = span_of(g->name, g->size);
     if (g->entries.n) {
         g->stale = !p->now.kv;
         if (p->now.kv)
-            provisional_replay_group(p, g, false);
+            provisional_replay_instance_writes(p, g, false);
         return;
     }
     catalog_overlay_remove(p->catalog, p->now.kv, &g->shadows);
@@ -161,9 +161,9 @@ enum err provisional_insert_entry(struct provisional *p, struct provisional_entr
                                   struct span body)
 {
     struct provisional_body b;
-    if (!provisional_body_read(body, &p->scratch, &b))
+    if (!provisional_decode_body(body, &p->scratch, &b))
         return ERR_CORRUPT;
-    struct provisional_group *g = provisional_group(p, &b.place);
+    struct provisional_group *g = provisional_find_instance_writes(p, &b.place);
     if (is_full(p, g, head.verdict))
         return ERR_JOURNAL_FULL;
     if (g && is_known(p, g, &head))
@@ -191,7 +191,7 @@ enum err provisional_insert_entry(struct provisional *p, struct provisional_entr
     g->entries.items[at] = e;
     for (size_t younger = 0; younger < g->entries.n; younger++)
         supersede(p, g, g->entries.n - 1 - younger);
-    provisional_update_group(p, g);
+    provisional_show_instance_writes(p, g);
     return ERR_OK;
 }
 
@@ -200,7 +200,7 @@ static enum err add(struct provisional *p, struct provisional_entry head,
 {
     struct buf body;
     buf_open(&body, p->alloc);
-    provisional_body_write(b, &body);
+    provisional_encode_body(b, &body);
     head.id = prng_next(&p->prng);
     head.seen = provisional_committed_revision(
         p, provisional_key_for_op(b->write.op, &b->place, &p->scratch));
@@ -225,10 +225,10 @@ enum err provisional_add_write(struct provisional *p, const struct catalog_write
                &b);
 }
 
-bool provisional_has_entries(struct provisional *p, const struct catalog_write *w)
+bool provisional_has_writes_for_instance(struct provisional *p, const struct catalog_write *w)
 {
     struct catalog_key_parts at = catalog_key_parts_for_write(p->catalog, w, &p->scratch);
-    return provisional_group(p, &at) != NULL;
+    return provisional_find_instance_writes(p, &at) != NULL;
 }
 
 /* ---- heartbeats and local probe results (verdicts) ---- */
@@ -243,13 +243,14 @@ static struct catalog_key_parts place_of(const struct catalog_instance *i)
 void provisional_on_heartbeat(struct provisional *p, const struct catalog_instance *i)
 {
     struct catalog_key_parts at = place_of(i);
-    struct provisional_group *g = provisional_group(p, &at);
+    struct provisional_group *g = provisional_find_instance_writes(p, &at);
     if (!g)
         return;
     g->alive_ms = p->now.clock_ms;
     /* A heartbeat overrides the result of probing the instance's port. */
     for (size_t k = g->entries.n; k-- > 0;)
-        if (g->entries.items[k]->verdict && provisional_body(p, g->entries.items[k]).write.on)
+        if (g->entries.items[k]->verdict &&
+            provisional_get_entry_body(p, g->entries.items[k]).write.on)
             provisional_remove_entry(p, g, k);
 }
 
@@ -285,7 +286,7 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
                                              .status = f->status,
                                              .text = f->output,
                                              .on = f->look } };
-    struct provisional_group *g = provisional_group(p, &b.place);
+    struct provisional_group *g = provisional_find_instance_writes(p, &b.place);
     const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
     struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
     /* A successful probe of the port does not make up for a missing heartbeat. */
@@ -322,7 +323,7 @@ void provisional_update_catalog(struct provisional *p, bool has_leader)
             VEC_PUSH(&stale, p->alloc, g);
     }
     for (size_t i = 0; i < stale.n; i++) {
-        provisional_update_group(p, stale.items[i]);
+        provisional_show_instance_writes(p, stale.items[i]);
         arena_reset(&p->scratch);
     }
     VEC_CLOSE(&stale, p->alloc);
@@ -365,7 +366,7 @@ void provisional_close(struct provisional *p)
         struct provisional_group *g = (struct provisional_group *)p->groups.root;
         while (g->entries.n)
             provisional_remove_entry(p, g, g->entries.n - 1);
-        provisional_update_group(p, g);
+        provisional_show_instance_writes(p, g);
     }
     map_close(&p->arrivals);
     buf_close(&p->round);
@@ -379,12 +380,12 @@ void provisional_set_now(struct provisional *p, struct provisional_now now)
     arena_reset(&p->scratch);
 }
 
-void provisional_set_member_number(struct provisional *p, uint8_t place)
+void provisional_set_member_index(struct provisional *p, uint8_t place)
 {
     p->catalog->overlay.place = place;
 }
 
-const struct provisional_stats *provisional_stats(const struct provisional *p)
+const struct provisional_stats *provisional_get_stats(const struct provisional *p)
 {
     return &p->stats;
 }

@@ -32,7 +32,7 @@ void provisional_close(struct provisional *p);
 /* Sets the store and the clocks. Call it before any other function. */
 void provisional_set_now(struct provisional *p, struct provisional_now now);
 /* Sets this member's 1-based position in the member list. */
-void provisional_set_member_number(struct provisional *p, uint8_t member_number);
+void provisional_set_member_index(struct provisional *p, uint8_t member_number);
 
 struct provisional_stats {
     /* Count and size of the client writes; local probe results are not included. */
@@ -42,7 +42,7 @@ struct provisional_stats {
     /* Number of times that an instance's pending writes have been merged into the store. */
     uint64_t merges;
 };
-const struct provisional_stats *provisional_stats(const struct provisional *p);
+const struct provisional_stats *provisional_get_stats(const struct provisional *p);
 
 /* ---- accepting writes ---- */
 
@@ -57,7 +57,7 @@ struct provisional_origin {
 enum err provisional_add_write(struct provisional *p, const struct catalog_write *w,
                                const struct provisional_origin *o) MUST_CHECK;
 /* True if the instance that this write refers to already has provisional writes pending. */
-bool provisional_has_entries(struct provisional *p, const struct catalog_write *w);
+bool provisional_has_writes_for_instance(struct provisional *p, const struct catalog_write *w);
 /* Records a heartbeat or a passed check for the instance. Does not update the index. */
 void provisional_on_heartbeat(struct provisional *p, const struct catalog_instance *i);
 /* Records a probe result obtained while this member has no leader. Such a result (a "verdict") is

@@ -32,8 +32,8 @@ static void note_arrival(struct provisional *p, uint64_t id, struct provisional_
         map_set(&p->arrivals, id, (void *)((uintptr_t)(a.at_ms + BIAS) << 1 | a.exact));
 }
 
-struct provisional_arrival provisional_arrival(const struct provisional *p, struct span key,
-                                               int64_t revision)
+struct provisional_arrival provisional_get_write_time(const struct provisional *p, struct span key,
+                                                      int64_t revision)
 {
     return get_arrival(p, version_id(key, revision));
 }
@@ -50,8 +50,9 @@ static uint64_t event_id(const struct catalog_key_parts *at, struct span id, int
     return catalog_hash(id, host + at->agent.len);
 }
 
-bool provisional_has_later_status(const struct provisional *p, const struct provisional_entry *e,
-                                  const struct provisional_body *b)
+bool provisional_is_status_superseded(const struct provisional *p,
+                                      const struct provisional_entry *e,
+                                      const struct provisional_body *b)
 {
     int64_t newest_ms = e->accepted_ms;
     bool differs = false;
@@ -99,9 +100,9 @@ static size_t list_overrides(const struct provisional_body *b, bool registered, 
     return n;
 }
 
-bool provisional_has_later_definition(const struct provisional *p,
-                                      const struct provisional_entry *e,
-                                      const struct provisional_body *b, bool registered)
+bool provisional_is_definition_superseded(const struct provisional *p,
+                                          const struct provisional_entry *e,
+                                          const struct provisional_body *b, bool registered)
 {
     uint64_t ids[2];
     for (size_t i = list_overrides(b, registered, ids); i-- > 0;)
@@ -116,11 +117,11 @@ static void forget_events(struct provisional *p, const struct kv_version *replac
     const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at->ns, at->agent);
     struct catalog_record r;
     size_t index;
-    if (!a || !catalog_instance(a, at->id)) {
+    if (!a || !catalog_find_instance(a, at->id)) {
         map_remove(&p->arrivals, event_id(at, at->id, CHECKS_REPLACED));
         map_remove(&p->arrivals, event_id(at, at->id, MAINTENANCE_REPLACED));
     }
-    if (!replaced || !catalog_record_read(kv_value(replaced), &p->scratch, &r))
+    if (!replaced || !catalog_decode_record(kv_value(replaced), &p->scratch, &r))
         return;
     for (size_t k = 0; k < r.n_checks; k++) {
         if (a && catalog_find_check(p->catalog, a, r.checks[k].id, &index, &p->scratch))
@@ -183,7 +184,7 @@ void provisional_request_write_ages(struct provisional *p, struct buf *out)
             continue;
         buf_sized(&p->round, span_of(g->name, g->size));
         for (size_t i = 0; i < g->entries.n; i++) {
-            struct provisional_body b = provisional_body(p, g->entries.items[i]);
+            struct provisional_body b = provisional_get_entry_body(p, g->entries.items[i]);
             request_age(p, CATALOG_REGISTER, &b.place, out);
             request_age(p, CATALOG_MAINTAIN, &b.place, out);
             for (int s = 0; b.write.op == CATALOG_CHECK_UPDATE && s <= CATALOG_CRITICAL; s++)
@@ -212,8 +213,8 @@ void provisional_receive_write_ages(struct provisional *p, struct span answer)
 {
     struct take t = { .rest = answer };
     while (t.rest.len) {
-        uint64_t id = take_id(&t), age = take_number(&t);
-        bool exact = take_byte(&t, 1);
+        uint64_t id = decoder_read_u64(&t), age = decoder_read_varint(&t);
+        bool exact = decoder_read_byte(&t, 1);
         if (t.bad || age > CATALOG_AGE_MS_MAX)
             return;
         note_arrival(p, id, (struct provisional_arrival){ p->now.clock_ms - (int64_t)age, exact });
@@ -222,8 +223,8 @@ void provisional_receive_write_ages(struct provisional *p, struct span answer)
 
 /* ---- committed changes ---- */
 
-bool provisional_is_check_edit(struct provisional *p, const struct kv_version *before,
-                               const struct kv_version *v)
+bool provisional_only_checks_changed(struct provisional *p, const struct kv_version *before,
+                                     const struct kv_version *v)
 {
     if (!before || span_starts(kv_value(v), SPAN(CATALOG_LATE)))
         return false;
@@ -233,10 +234,10 @@ bool provisional_is_check_edit(struct provisional *p, const struct kv_version *b
     for (int i = 0; i < 2; i++) {
         struct catalog_record r;
         buf_open(&text[i], p->alloc);
-        same = same && catalog_record_read(kv_value(both[i]), &p->scratch, &r);
+        same = same && catalog_decode_record(kv_value(both[i]), &p->scratch, &r);
         r.n_checks = 0;
         if (same)
-            catalog_record_write(&r, &text[i]);
+            catalog_encode_record(&r, &text[i]);
     }
     same = same && span_equal(buf_all(&text[0]), buf_all(&text[1]));
     buf_close(&text[0]);
@@ -252,7 +253,7 @@ static void match_own_proposal(struct provisional *p, struct provisional_group *
     size_t done = SIZE_MAX;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
-        struct provisional_body b = provisional_body(p, e);
+        struct provisional_body b = provisional_get_entry_body(p, e);
         if (!provisional_is_last_writer_wins(e->op) ||
             !span_equal(provisional_key_for_op(e->op, &b.place, &p->scratch), kv_key(v)))
             continue;
@@ -293,7 +294,7 @@ static void on_new_version(struct provisional *p, struct provisional_group *g,
     uint64_t old = version_id(key, c->replaced ? c->replaced->mod_revision : 0);
     int64_t late_ms = catalog_parse_commit_delay_ms(kv_value(c->now), &rest);
     struct provisional_arrival a = { fresh ? p->now.clock_ms - late_ms : PROVISIONAL_NEVER, false };
-    bool edits_checks = is_record && provisional_is_check_edit(p, c->replaced, c->now);
+    bool edits_checks = is_record && provisional_only_checks_changed(p, c->replaced, c->now);
     if (edits_checks)
         a = get_arrival(p, old);
     map_remove(&p->arrivals, old);
@@ -313,10 +314,10 @@ void provisional_on_kv_changes(struct provisional *p, const struct kv_change *ch
 {
     for (size_t i = 0; i < n; i++) {
         struct catalog_key_parts at;
-        enum catalog_key_kind kind = catalog_key_kind(kv_key(changes[i].now), &at);
+        enum catalog_key_kind kind = catalog_classify_key(kv_key(changes[i].now), &at);
         if (kind == CATALOG_KEY_KINDS)
             continue;
-        struct provisional_group *g = provisional_group(p, &at);
+        struct provisional_group *g = provisional_find_instance_writes(p, &at);
         if (g && p->now.kv)
             rebase_check_updates(p, g, changes[i].now, &at);
         if (kind != CATALOG_KEY_HEALTH)
@@ -327,7 +328,7 @@ void provisional_on_kv_changes(struct provisional *p, const struct kv_change *ch
             map_remove(&p->arrivals,
                        version_id(provisional_key_for_op(CATALOG_MAINTAIN, &at, &p->scratch), 0));
         if (g)
-            provisional_update_group(p, g);
+            provisional_show_instance_writes(p, g);
         arena_reset(&p->scratch);
     }
 }

@@ -16,16 +16,16 @@ static void write_record(const struct catalog_write *w, struct buf *out)
     else
         check = *w->check;
     buf_open(&json, out->alloc);
-    catalog_record_write(&r, &json);
+    catalog_encode_record(&r, &json);
     buf_sized(out, buf_all(&json));
     buf_reset(&json);
     if (w->anew)
-        catalog_health_write(&r, &(struct catalog_health){ .hidden = false }, &json);
+        catalog_encode_health(&r, &(struct catalog_health){ .hidden = false }, &json);
     buf_sized(out, buf_all(&json));
     buf_close(&json);
 }
 
-void provisional_body_write(const struct provisional_body *b, struct buf *out)
+void provisional_encode_body(const struct provisional_body *b, struct buf *out)
 {
     const struct catalog_write *w = &b->write;
     bool of_check = w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_CHECK_UPDATE;
@@ -45,11 +45,11 @@ static bool read_record(struct take *t, struct provisional_body *b)
 {
     struct catalog_record *r = ARENA_NEW(t->arena, struct catalog_record);
     struct catalog_health h = { .hidden = false };
-    if (!catalog_record_read(take_bytes(t, CATALOG_RECORD_MAX), t->arena, r))
+    if (!catalog_decode_record(decoder_read_bytes(t, CATALOG_RECORD_MAX), t->arena, r))
         return false;
-    struct span health = take_bytes(t, TEXT_MAX);
+    struct span health = decoder_read_bytes(t, TEXT_MAX);
     if (health.len)
-        catalog_health_read(health, t->arena, r, &h);
+        catalog_decode_health(health, t->arena, r, &h);
     b->write.record = r;
     b->write.check = r->checks;
     if (b->write.op == CATALOG_CHECK_ADD)
@@ -60,36 +60,37 @@ static bool read_record(struct take *t, struct provisional_body *b)
 static bool is_valid_key(const struct catalog_key_parts *at, struct arena *arena)
 {
     struct catalog_key_parts back;
-    return catalog_key_read(catalog_build_key("", at->ns, at->service, at->agent, at->id, arena),
-                            "", &back) &&
+    return catalog_parse_key(catalog_build_key("", at->ns, at->service, at->agent, at->id, arena),
+                             "", &back) &&
            span_equal(back.id, at->id);
 }
 
-bool provisional_body_read(struct span in, struct arena *arena, struct provisional_body *out)
+bool provisional_decode_body(struct span in, struct arena *arena, struct provisional_body *out)
 {
     struct take t = { .rest = in, .arena = arena };
     struct catalog_write *w = &out->write;
-    *w = (struct catalog_write){ .op = take_byte(&t, CATALOG_CHECK_UPDATE) };
-    uint8_t flags = take_byte(&t, FLAGS);
+    *w = (struct catalog_write){ .op = decoder_read_byte(&t, CATALOG_CHECK_UPDATE) };
+    uint8_t flags = decoder_read_byte(&t, FLAGS);
     w->replace = flags & REPLACE;
     w->anew = flags & ANEW;
     w->on = flags & ON;
-    w->status = take_byte(&t, CATALOG_CRITICAL);
+    w->status = decoder_read_byte(&t, CATALOG_CRITICAL);
     struct span *texts[] = { &out->place.ns, &out->place.service, &out->place.agent, &out->place.id,
                              &out->author,   &w->check_id,        &w->text };
     for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
-        *texts[i] = take_bytes(&t, TEXT_MAX);
+        *texts[i] = decoder_read_bytes(&t, TEXT_MAX);
     w->agent = out->place.agent;
     w->id = out->place.id;
     if ((w->op == CATALOG_REGISTER || w->op == CATALOG_CHECK_ADD) && !read_record(&t, out))
         return false;
-    return take_is_complete(&t) && w->op != CATALOG_PUT && is_valid_key(&out->place, arena);
+    return decoder_is_complete(&t) && w->op != CATALOG_PUT && is_valid_key(&out->place, arena);
 }
 
-struct provisional_body provisional_body(struct provisional *p, const struct provisional_entry *e)
+struct provisional_body provisional_get_entry_body(struct provisional *p,
+                                                   const struct provisional_entry *e)
 {
     struct provisional_body b;
-    CHECK(provisional_body_read(span_of(e->body, e->size), &p->scratch, &b));
+    CHECK(provisional_decode_body(span_of(e->body, e->size), &p->scratch, &b));
     return b;
 }
 
@@ -116,12 +117,12 @@ enum err provisional_load_entries(struct provisional *p, struct span in, int64_t
     struct take t = { .rest = in };
     enum err e = ERR_OK;
     while (t.rest.len && e == ERR_OK) {
-        struct provisional_entry head = { .id = take_id(&t) };
-        uint64_t age = take_number(&t);
-        head.estimated = take_byte(&t, 1) || estimated;
-        head.seen = (int64_t)take_id(&t);
-        head.stamp = (int64_t)take_id(&t);
-        struct span body = take_bytes(&t, TEXT_MAX);
+        struct provisional_entry head = { .id = decoder_read_u64(&t) };
+        uint64_t age = decoder_read_varint(&t);
+        head.estimated = decoder_read_byte(&t, 1) || estimated;
+        head.seen = (int64_t)decoder_read_u64(&t);
+        head.stamp = (int64_t)decoder_read_u64(&t);
+        struct span body = decoder_read_bytes(&t, TEXT_MAX);
         if (t.bad || age > CATALOG_AGE_MS_MAX)
             return ERR_CORRUPT;
         head.accepted_ms = p->now.clock_ms - since_ms - (int64_t)age;

@@ -8,8 +8,8 @@ int64_t provisional_entry_wall_ms(const struct provisional *p, const struct prov
     return p->now.wall_ms - (p->now.clock_ms - e->accepted_ms);
 }
 
-bool provisional_has_later_timestamp(const struct provisional *p, const struct kv_version *v,
-                                     const struct provisional_entry *e)
+bool provisional_is_stored_version_newer(const struct provisional *p, const struct kv_version *v,
+                                         const struct provisional_entry *e)
 {
     struct span rest;
     return kv_updated_ms(v) - catalog_parse_commit_delay_ms(kv_value(v), &rest) >
@@ -28,14 +28,14 @@ const struct kv_version *provisional_last_registration(struct provisional *p,
 {
     for (int n = 0; n < HISTORY_MAX; n++) {
         const struct kv_version *before = previous_version(p, v);
-        if (!provisional_is_check_edit(p, before, v))
+        if (!provisional_only_checks_changed(p, before, v))
             break;
         v = before;
     }
     return v;
 }
 
-bool provisional_was_edited(const struct provisional_history *h, struct span check)
+bool provisional_was_check_edited(const struct provisional_history *h, struct span check)
 {
     for (const struct provisional_edit *x = h->edits; x; x = x->next)
         if (span_equal(x->check, check))
@@ -46,7 +46,7 @@ bool provisional_was_edited(const struct provisional_history *h, struct span che
 static struct catalog_record read_or_empty(struct provisional *p, const struct kv_version *v)
 {
     struct catalog_record r;
-    if (v && catalog_record_read(kv_value(v), &p->scratch, &r))
+    if (v && catalog_decode_record(kv_value(v), &p->scratch, &r))
         return r;
     return (struct catalog_record){ .n_checks = 0 };
 }
@@ -56,9 +56,9 @@ static bool is_same_definition(struct provisional *p, struct catalog_check a,
 {
     struct buf both;
     buf_open(&both, p->alloc);
-    catalog_record_write(&(struct catalog_record){ .checks = &a, .n_checks = 1 }, &both);
+    catalog_encode_record(&(struct catalog_record){ .checks = &a, .n_checks = 1 }, &both);
     size_t first = both.len;
-    catalog_record_write(&(struct catalog_record){ .checks = &b, .n_checks = 1 }, &both);
+    catalog_encode_record(&(struct catalog_record){ .checks = &b, .n_checks = 1 }, &both);
     bool same = span_equal(span_of(both.data, first), span_from(buf_all(&both), first));
     buf_close(&both);
     return same;
@@ -70,7 +70,7 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
 {
     for (size_t k = 0; k < a->n_checks; k++) {
         const struct catalog_check *c = &a->checks[k], *other = catalog_record_find_check(b, c->id);
-        if (provisional_was_edited(h, c->id) || (other && is_same_definition(p, *c, *other)))
+        if (provisional_was_check_edited(h, c->id) || (other && is_same_definition(p, *c, *other)))
             continue;
         struct provisional_edit *edit = ARENA_NEW(&p->scratch, struct provisional_edit);
         *edit = (struct provisional_edit){ c->id, h->edits };
@@ -84,8 +84,8 @@ static const struct kv_version *committed(struct provisional *p, enum catalog_op
     return kv_get(p->now.kv, provisional_key_for_op(op, at, &p->scratch), 0);
 }
 
-struct catalog_key_parts provisional_committed_place(struct provisional *p,
-                                                     struct catalog_key_parts at)
+struct catalog_key_parts provisional_committed_key_parts(struct provisional *p,
+                                                         struct catalog_key_parts at)
 {
     const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at.ns, at.agent);
     const struct catalog_instance *const *all = NULL;
@@ -114,14 +114,14 @@ struct provisional_history provisional_read_history(struct provisional *p,
                                                     const struct provisional_entry *e,
                                                     const struct catalog_key_parts *at)
 {
-    struct catalog_key_parts now = provisional_committed_place(p, *at);
+    struct catalog_key_parts now = provisional_committed_key_parts(p, *at);
     const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;
     const struct kv_version *own = committed(p, CATALOG_REGISTER, at);
     const struct kv_version *health = committed(p, CATALOG_CHECK_UPDATE, &now);
     struct provisional_history h = { .record = read_or_empty(p, v) };
     if (health)
-        catalog_health_read(kv_value(health), &p->scratch, &h.record,
-                            &(struct catalog_health){ .hidden = false });
+        catalog_decode_health(kv_value(health), &p->scratch, &h.record,
+                              &(struct catalog_health){ .hidden = false });
     h.health_changed = health && health->mod_revision != e->seen;
     for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
         /* Follow the history across a change of the service name. A rename writes the old and the
@@ -132,9 +132,9 @@ struct provisional_history provisional_read_history(struct provisional *p,
             before = own;
         /* Stop at a committed registration. The pending one has already won against it, and so
          * counts as newer whatever the timestamps say. */
-        if (e->op == CATALOG_REGISTER && !provisional_is_check_edit(p, before, v))
+        if (e->op == CATALOG_REGISTER && !provisional_only_checks_changed(p, before, v))
             break;
-        if (!provisional_has_later_timestamp(p, v, e))
+        if (!provisional_is_stored_version_newer(p, v, e))
             continue;
         struct catalog_record old = read_or_empty(p, before), next = read_or_empty(p, v);
         if (catalog_is_tombstone(kv_value(v)) && is_deregistration(e, at, &old))

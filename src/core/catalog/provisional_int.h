@@ -68,14 +68,14 @@ struct provisional {
 };
 
 /* provisional.c */
-struct provisional_group *provisional_group(struct provisional *p,
-                                            const struct catalog_key_parts *at);
+struct provisional_group *provisional_find_instance_writes(struct provisional *p,
+                                                           const struct catalog_key_parts *at);
 /* Adds an entry with the fields of `head` and a copy of the encoded write `body`. */
 enum err provisional_insert_entry(struct provisional *p, struct provisional_entry head,
                                   struct span body) MUST_CHECK;
 void provisional_remove_entry(struct provisional *p, struct provisional_group *g, size_t at);
 /* Updates the catalog to show one instance's pending writes. Frees the group if it has none. */
-void provisional_update_group(struct provisional *p, struct provisional_group *g);
+void provisional_show_instance_writes(struct provisional *p, struct provisional_group *g);
 /* Returns the store key that an operation writes, and on which it may conflict with a committed
  * write. */
 struct span provisional_key_for_op(enum catalog_op op, const struct catalog_key_parts *at,
@@ -87,29 +87,31 @@ int64_t provisional_committed_revision(const struct provisional *p, struct span 
 bool provisional_is_last_writer_wins(enum catalog_op op);
 
 /* provisional_codec.c */
-void provisional_body_write(const struct provisional_body *b, struct buf *out);
-bool provisional_body_read(struct span in, struct arena *arena, struct provisional_body *out);
-struct provisional_body provisional_body(struct provisional *p, const struct provisional_entry *e);
+void provisional_encode_body(const struct provisional_body *b, struct buf *out);
+bool provisional_decode_body(struct span in, struct arena *arena, struct provisional_body *out);
+struct provisional_body provisional_get_entry_body(struct provisional *p,
+                                                   const struct provisional_entry *e);
 
 /* provisional_age.c */
 struct provisional_arrival {
     int64_t at_ms; /* PROVISIONAL_NEVER if unknown */
     bool exact;    /* true if the time comes from the member that accepted the write */
 };
-struct provisional_arrival provisional_arrival(const struct provisional *p, struct span key,
-                                               int64_t revision);
+struct provisional_arrival provisional_get_write_time(const struct provisional *p, struct span key,
+                                                      int64_t revision);
 /* True if the newest known update of the check reported a different status than the pending write
  * e. */
-bool provisional_has_later_status(const struct provisional *p, const struct provisional_entry *e,
-                                  const struct provisional_body *b);
+bool provisional_is_status_superseded(const struct provisional *p,
+                                      const struct provisional_entry *e,
+                                      const struct provisional_body *b);
 /* True if a later write has defined or replaced the check or maintenance that the pending write e
  * sets. */
-bool provisional_has_later_definition(const struct provisional *p,
-                                      const struct provisional_entry *e,
-                                      const struct provisional_body *b, bool registered);
+bool provisional_is_definition_superseded(const struct provisional *p,
+                                          const struct provisional_entry *e,
+                                          const struct provisional_body *b, bool registered);
 /* True if version v of a record only edits the checks of `before`, which may be NULL. */
-bool provisional_is_check_edit(struct provisional *p, const struct kv_version *before,
-                               const struct kv_version *v);
+bool provisional_only_checks_changed(struct provisional *p, const struct kv_version *before,
+                                     const struct kv_version *v);
 
 /* provisional_history.c */
 struct provisional_edit {
@@ -128,9 +130,9 @@ struct provisional_history provisional_read_history(struct provisional *p,
                                                     const struct provisional_entry *e,
                                                     const struct catalog_key_parts *at);
 /* Returns the key parts `at`, with the service name under which that instance ID is committed. */
-struct catalog_key_parts provisional_committed_place(struct provisional *p,
-                                                     struct catalog_key_parts at);
-bool provisional_was_edited(const struct provisional_history *h, struct span check);
+struct catalog_key_parts provisional_committed_key_parts(struct provisional *p,
+                                                         struct catalog_key_parts at);
+bool provisional_was_check_edited(const struct provisional_history *h, struct span check);
 /* Returns the newest version of an instance's record, at or before v, that changed more than its
  * checks. */
 const struct kv_version *provisional_last_registration(struct provisional *p,
@@ -138,12 +140,13 @@ const struct kv_version *provisional_last_registration(struct provisional *p,
 int64_t provisional_entry_wall_ms(const struct provisional *p, const struct provisional_entry *e);
 /* True if the committed version v has a later timestamp than the pending write e. This compares the
  * wall clocks of two members, so use it only if v's age is unknown. */
-bool provisional_has_later_timestamp(const struct provisional *p, const struct kv_version *v,
-                                     const struct provisional_entry *e);
+bool provisional_is_stored_version_newer(const struct provisional *p, const struct kv_version *v,
+                                         const struct provisional_entry *e);
 
 /* Applies one instance's pending writes to the catalog's overlay. If merging is set, applies only
  * the writes that win against the committed state. */
-void provisional_replay_group(struct provisional *p, struct provisional_group *g, bool merging);
+void provisional_replay_instance_writes(struct provisional *p, struct provisional_group *g,
+                                        bool merging);
 /* True if the instance's pending writes can be merged now; false while they wait for a heartbeat or
  * a passed check. */
 bool provisional_is_ready_to_merge(const struct provisional *p, const struct provisional_group *g);

@@ -15,8 +15,8 @@ static bool was_written_later(const struct provisional *p, struct span key,
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     if (!v)
         return false;
-    int64_t at_ms = provisional_arrival(p, key, v->mod_revision).at_ms;
-    return at_ms == PROVISIONAL_NEVER ? provisional_has_later_timestamp(p, v, e)
+    int64_t at_ms = provisional_get_write_time(p, key, v->mod_revision).at_ms;
+    return at_ms == PROVISIONAL_NEVER ? provisional_is_stored_version_newer(p, v, e)
                                       : at_ms > e->accepted_ms;
 }
 
@@ -28,7 +28,7 @@ static bool has_only_later_check_edits(struct provisional *p, struct span key,
     if (e->op != CATALOG_REGISTER)
         return false;
     const struct kv_version *v = provisional_last_registration(p, kv_get(p->now.kv, key, 0));
-    return v->mod_revision <= e->seen || !provisional_has_later_timestamp(p, v, e);
+    return v->mod_revision <= e->seen || !provisional_is_stored_version_newer(p, v, e);
 }
 
 /* Returns the time of the instance's last heartbeat, passed check or client write. */
@@ -66,7 +66,7 @@ static enum provisional_fate compete(struct provisional *p, const struct provisi
                                      const struct provisional_entry *e, struct span key, bool *sure)
 {
     int64_t revision = provisional_committed_revision(p, key);
-    struct provisional_arrival a = provisional_arrival(p, key, revision);
+    struct provisional_arrival a = provisional_get_write_time(p, key, revision);
     bool unchanged = revision == e->seen;
     bool recent = !e->estimated && p->now.clock_ms - e->accepted_ms < CATALOG_TOMBSTONE_MS;
     *sure = a.at_ms > e->accepted_ms && (a.exact || !unchanged);
@@ -112,7 +112,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_group *g
 {
     if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
         return false;
-    if (provisional_has_later_definition(p, e, b, registered))
+    if (provisional_is_definition_superseded(p, e, b, registered))
         return true;
     struct provisional_history h = provisional_read_history(p, e, &b->place);
     struct span record = provisional_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
@@ -120,11 +120,11 @@ static bool is_outdated(struct provisional *p, const struct provisional_group *g
         return h.deregistered && was_written_later(p, record, e);
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
-        return h.deregistered || provisional_was_edited(&h, id);
+        return h.deregistered || provisional_was_check_edited(&h, id);
     /* Drop a status update if its check was removed or redefined since. The health key does not
      * show that, because a new check gets its initial status without a write to it. */
     if ((h.deregistered && !registered) ||
-        (provisional_was_edited(&h, id) && follows_lost_definition(g, e)))
+        (provisional_was_check_edited(&h, id) && follows_lost_definition(g, e)))
         return true;
     const struct catalog_check *c = catalog_record_find_check(&h.record, id);
     return h.health_changed && c && c->since_ms > provisional_entry_wall_ms(p, e);
@@ -140,7 +140,8 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_group 
     for (size_t i = 0; g->entries.items[i] != e; i++) {
         if (g->entries.items[i]->op != CATALOG_CHECK_ADD)
             continue;
-        const struct catalog_check *added = provisional_body(p, g->entries.items[i]).write.check;
+        const struct catalog_check *added =
+            provisional_get_entry_body(p, g->entries.items[i]).write.check;
         c = span_equal(added->id, b->write.check_id) ? added : c;
     }
     int64_t age_ms = p->now.clock_ms - e->accepted_ms;
@@ -157,7 +158,7 @@ static bool is_stale_update(struct provisional *p, const struct provisional_grou
     if (e->op != CATALOG_CHECK_UPDATE)
         return false;
     struct span key = provisional_key_for_op(e->op, &b->place, &p->scratch);
-    if (e->verdict || provisional_has_later_status(p, e, b))
+    if (e->verdict || provisional_is_status_superseded(p, e, b))
         return true;
     if (registered)
         return false;
@@ -175,7 +176,7 @@ static bool decide(struct provisional *p, struct provisional_group *g, bool merg
     bool registered = false, waits = false, sure;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
-        struct provisional_body b = provisional_body(p, e);
+        struct provisional_body b = provisional_get_entry_body(p, e);
         struct span key = provisional_key_for_op(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
         if (merging &&
@@ -236,7 +237,7 @@ static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
         bool puts = op->type == KV_OP_PUT;
         struct span key = puts ? op->put.key : op->del.key;
         struct catalog_key_parts at;
-        enum catalog_key_kind kind = catalog_key_kind(key, &at);
+        enum catalog_key_kind kind = catalog_classify_key(key, &at);
         struct span value = puts ? op->put.value : SPAN_NONE;
         bool ends_maintenance = span_is(value, CATALOG_NOT_MAINTAINED);
         if (!span_equal(at.id, w->id) || (ends_maintenance && w->op == CATALOG_REGISTER && !w->on))
@@ -282,7 +283,7 @@ static bool keep_later_writes(const struct provisional *p, const struct provisio
     for (size_t i = 0; i < t->n_ops; i++) {
         struct span key = t->ops[i].type == KV_OP_PUT ? t->ops[i].put.key : t->ops[i].del.key;
         struct catalog_key_parts at;
-        enum catalog_key_kind kind = catalog_key_kind(key, &at);
+        enum catalog_key_kind kind = catalog_classify_key(key, &at);
         bool later = span_equal(at.id, own->id) && was_written_later(p, key, e);
         bool renamed = !span_equal(at.service, own->service);
         if (later && renamed && (kind == CATALOG_KEY_RECORD || e->op == CATALOG_MAINTAIN))
@@ -380,7 +381,7 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
         return;
     b.write.op = step.op;
     b.write.on =
-        catalog_maintenance_read(kv_value(kv_get(p->now.kv, key, 0)), &p->scratch, &b.write.text);
+        catalog_decode_maintenance(kv_value(kv_get(p->now.kv, key, 0)), &p->scratch, &b.write.text);
     apply(p, g, &step, &b, true);
 }
 
@@ -406,7 +407,7 @@ static void end_earlier_maintenance(struct provisional *p, struct provisional_gr
 static void hide(struct provisional *p, struct provisional_group *g,
                  const struct provisional_entry *e)
 {
-    struct provisional_body b = provisional_body(p, e);
+    struct provisional_body b = provisional_get_entry_body(p, e);
     struct catalog_scope x = scope_of(p, e, &b.place);
     const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b.place);
     struct txn t;
@@ -419,11 +420,12 @@ static void hide(struct provisional *p, struct provisional_group *g,
 static bool is_committed_id(const struct provisional *p, const struct catalog_key_parts *at)
 {
     const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at->ns, at->agent);
-    const struct catalog_instance *i = a ? catalog_instance(a, at->id) : NULL;
-    return i && i->record && !kv_is_detached(i->record);
+    const struct catalog_instance *i = a ? catalog_find_instance(a, at->id) : NULL;
+    return i && i->record && !kv_is_standalone_version(i->record);
 }
 
-void provisional_replay_group(struct provisional *p, struct provisional_group *g, bool merging)
+void provisional_replay_instance_writes(struct provisional *p, struct provisional_group *g,
+                                        bool merging)
 {
     struct catalog_key_parts committed = { .id = SPAN_NONE };
     bool renamed = false;
@@ -432,9 +434,9 @@ void provisional_replay_group(struct provisional *p, struct provisional_group *g
     bool waits = decide(p, g, merging) && g->waiting_ms != PROVISIONAL_NEVER;
     for (size_t k = 0; k < g->entries.n; k++) {
         struct provisional_entry *e = g->entries.items[k];
-        struct provisional_body b = provisional_body(p, e);
+        struct provisional_body b = provisional_get_entry_body(p, e);
         if (k == 0) /* Find the committed service name first, before the pending writes hide it. */
-            committed = provisional_committed_place(p, b.place);
+            committed = provisional_committed_key_parts(p, b.place);
         if (merging && e->fate == PROVISIONAL_LOSES)
             end_earlier_maintenance(p, g, e, b);
         if (e->fate == PROVISIONAL_LOSES || (merging && e->fate == PROVISIONAL_WAITS))
@@ -467,7 +469,7 @@ static bool guard_key(const struct provisional *p, struct span key, struct txn *
             return true;
     if (t->n_compares == TXN_MAX)
         return false;
-    txn_if_unchanged(t, p->now.kv, key);
+    txn_require_unchanged(t, p->now.kv, key);
     return true;
 }
 
@@ -478,7 +480,7 @@ static bool write_shadow(const struct provisional *p, const struct catalog_shado
     struct span key = arena_copy(t->arena, kv_key(s->version)), rest;
     struct catalog_key_parts at;
     struct buf value;
-    enum catalog_key_kind kind = catalog_key_kind(key, &at);
+    enum catalog_key_kind kind = catalog_classify_key(key, &at);
     CHECK(kind != CATALOG_KEY_KINDS);
     for (int k = 0; k < CATALOG_KEY_KINDS; k++)
         if (!guard_key(p,
@@ -510,7 +512,7 @@ static void plan(struct provisional *p, struct provisional_group *g, struct aren
     *out = (struct provisional_merge){ .group = arena_copy(arena, span_of(g->name, g->size)),
                                        .newest = p->stats.newest,
                                        .txn.arena = arena };
-    provisional_replay_group(p, g, true);
+    provisional_replay_instance_writes(p, g, true);
     g->merge_stamp = p->now.wall_ms;
     g->merged_ms = p->now.clock_ms;
     int64_t check_late_ms = 0;
@@ -524,7 +526,7 @@ static void plan(struct provisional *p, struct provisional_group *g, struct aren
     for (size_t i = 0; i < g->entries.n; i++) {
         const struct provisional_entry *e = g->entries.items[i];
         if (fits && e->fate == PROVISIONAL_WINS)
-            out->author = arena_copy(arena, provisional_body(p, e).author);
+            out->author = arena_copy(arena, provisional_get_entry_body(p, e).author);
         else
             out->losers += !e->verdict;
     }
@@ -544,7 +546,7 @@ bool provisional_build_next_merge(struct provisional *p, struct arena *arena,
         }
         if (g && g->waiting_ms == PROVISIONAL_NEVER) {
             g->waiting_ms = p->now.clock_ms;
-            provisional_update_group(p, g);
+            provisional_show_instance_writes(p, g);
         }
     }
     return false;
@@ -560,5 +562,5 @@ void provisional_remove_merged(struct provisional *p, struct span group, uint64_
             provisional_remove_entry(p, g, i);
     g->waiting_ms = PROVISIONAL_NEVER;
     p->stats.merges++;
-    provisional_update_group(p, g);
+    provisional_show_instance_writes(p, g);
 }

@@ -15,12 +15,12 @@ struct span catalog_instance_id(const struct catalog_instance *i)
     return span_from(kv_key(i->record), front);
 }
 
-int64_t catalog_create_revision(const struct catalog_instance *i)
+int64_t catalog_instance_create_revision(const struct catalog_instance *i)
 {
     return i->record ? kv_create_revision(i->record) : 1;
 }
 
-int64_t catalog_mod_revision(const struct catalog_instance *i)
+int64_t catalog_instance_mod_revision(const struct catalog_instance *i)
 {
     return i->record ? i->record->mod_revision : 1;
 }
@@ -67,9 +67,9 @@ void catalog_read_instance(const struct catalog_instance *i, struct arena *arena
         };
         return;
     }
-    CHECK(catalog_record_read(kv_value(i->record), arena, out));
+    CHECK(catalog_decode_record(kv_value(i->record), arena, out));
     if (i->health)
-        catalog_health_read(kv_value(i->health), arena, out, &h);
+        catalog_decode_health(kv_value(i->health), arena, out, &h);
 }
 
 size_t catalog_get_status_history(const struct catalog_instance *i, struct arena *arena,
@@ -78,7 +78,7 @@ size_t catalog_get_status_history(const struct catalog_instance *i, struct arena
     struct catalog_record r = { .n_checks = 0 };
     struct catalog_health h = { .n_changes = 0 };
     if (i->health)
-        catalog_health_read(kv_value(i->health), arena, &r, &h);
+        catalog_decode_health(kv_value(i->health), arena, &r, &h);
     *out = h.changes;
     return h.n_changes;
 }
@@ -87,7 +87,7 @@ bool catalog_in_maintenance(const struct catalog_instance *i, struct arena *aren
                             struct span *reason)
 {
     *reason = SPAN_NONE;
-    return i->maintenance && catalog_maintenance_read(kv_value(i->maintenance), arena, reason);
+    return i->maintenance && catalog_decode_maintenance(kv_value(i->maintenance), arena, reason);
 }
 
 /* ---- lookups by name ---- */
@@ -112,8 +112,8 @@ const struct catalog_ns *catalog_find_namespace(const struct catalog *c, struct 
     return escape_name(name, bytes, &key) ? ns_of(c, key) : NULL;
 }
 
-const struct catalog_service *catalog_service(const struct catalog *c, struct span ns,
-                                              struct span name)
+const struct catalog_service *catalog_find_service(const struct catalog *c, struct span ns,
+                                                   struct span name)
 {
     uint8_t bytes[KEY_BYTES];
     struct span key;
@@ -145,8 +145,8 @@ struct span catalog_agent_namespace(const struct catalog_agent *a)
     return a->ns->name;
 }
 
-const struct catalog_agent *catalog_agent(const struct catalog *c, struct span ns,
-                                          struct span address)
+const struct catalog_agent *catalog_find_agent(const struct catalog *c, struct span ns,
+                                               struct span address)
 {
     const struct catalog_ns *in = catalog_find_namespace(c, ns);
     return in ? (const struct catalog_agent *)tree_find(&in->agents, &address) : NULL;
@@ -171,7 +171,7 @@ struct span catalog_node_name(const struct catalog_agent *a, char out[CATALOG_NO
 }
 
 /* Parses the address out of a generated node name, such as "ip-10-0-0-5". */
-bool catalog_parse_node_name_address(struct span name, struct catalog_address *out)
+bool catalog_address_from_node_name(struct span name, struct catalog_address *out)
 {
     char text[CATALOG_ADDRESS_TEXT];
     size_t dashes = 0;
@@ -182,27 +182,28 @@ bool catalog_parse_node_name_address(struct span name, struct catalog_address *o
         dashes += name.data[i] == '-';
     for (size_t i = 3; i < name.len; i++)
         text[i - 3] = name.data[i] != '-' ? (char)name.data[i] : dashes == 3 ? '.' : ':';
-    return catalog_address_read(span_of(text, name.len - 3), out);
+    return catalog_parse_address(span_of(text, name.len - 3), out);
 }
 
-const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns, struct span name)
+const struct catalog_agent *catalog_find_node(const struct catalog *c, struct span ns,
+                                              struct span name)
 {
     char text[CATALOG_ADDRESS_TEXT];
     struct catalog_address address;
     for (size_t i = 0; i < c->n_members; i++)
         if (c->members[i].agent && equal_ignoring_case(c->members[i].member.name, name))
-            return catalog_agent(c, ns, c->members[i].member.address);
-    if (!catalog_parse_node_name_address(name, &address)) {
-        const struct catalog_agent *other = catalog_agent(c, ns, name);
+            return catalog_find_agent(c, ns, c->members[i].member.address);
+    if (!catalog_address_from_node_name(name, &address)) {
+        const struct catalog_agent *other = catalog_find_agent(c, ns, name);
         return other && other->named ? other : NULL;
     }
     const struct catalog_agent *a =
-        catalog_agent(c, ns, span_of(text, catalog_address_text(&address, text)));
+        catalog_find_agent(c, ns, span_of(text, catalog_format_address(&address, text)));
     return a && a->member && a->member->name.len ? NULL : a;
 }
 
-const struct catalog_agent *catalog_node_ignoring_case(const struct catalog *c, struct span ns,
-                                                       struct span name)
+const struct catalog_agent *catalog_find_node_ignoring_case(const struct catalog *c, struct span ns,
+                                                            struct span name)
 {
     const struct catalog_ns *in = catalog_find_namespace(c, ns);
     const struct tree_node *node = in ? in->spellings.root : NULL;
@@ -212,7 +213,7 @@ const struct catalog_agent *catalog_node_ignoring_case(const struct catalog *c, 
         name = order == 0 ? text : name;
         node = node->child[order >= 0];
     }
-    return catalog_node(c, ns, name);
+    return catalog_find_node(c, ns, name);
 }
 
 size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span id,
@@ -233,12 +234,12 @@ size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span i
     return end - low;
 }
 
-const struct catalog_instance *catalog_instance(const struct catalog_agent *a, struct span id)
+const struct catalog_instance *catalog_find_instance(const struct catalog_agent *a, struct span id)
 {
     const struct catalog_instance *const *all, *found = NULL;
     size_t n = catalog_find_instances_by_id(a, id, &all);
     for (size_t i = 0; i < n; i++)
-        if (!found || catalog_mod_revision(found) < catalog_mod_revision(all[i]))
+        if (!found || catalog_instance_mod_revision(found) < catalog_instance_mod_revision(all[i]))
             found = all[i];
     return found;
 }
@@ -313,7 +314,7 @@ static int64_t service_revision(const struct catalog_ns *ns, const struct catalo
     return at_least_one(revision > ns->floor ? revision : ns->floor);
 }
 
-int64_t catalog_service_key_revision(const struct catalog_ns *ns, struct span key)
+int64_t catalog_service_revision_by_key(const struct catalog_ns *ns, struct span key)
 {
     return service_revision(ns, (const struct catalog_service *)tree_find(&ns->services, &key));
 }
@@ -321,7 +322,7 @@ int64_t catalog_service_key_revision(const struct catalog_ns *ns, struct span ke
 int64_t catalog_service_revision(const struct catalog *c, struct span ns, struct span service)
 {
     const struct catalog_ns *in = catalog_find_namespace(c, ns);
-    return in ? service_revision(in, catalog_service(c, ns, service)) : 1;
+    return in ? service_revision(in, catalog_find_service(c, ns, service)) : 1;
 }
 
 int64_t catalog_service_list_revision(const struct catalog *c, struct span ns)

@@ -10,7 +10,7 @@ static const char *const statuses[CATALOG_STATUSES] = { "passing", "warning", "c
 
 static const char *const helds[CATALOG_HELDS] = { "", "unconfirmed", "damped" };
 
-const char *catalog_hold_reason_text(enum catalog_held h)
+const char *catalog_status_delay_reason_text(enum catalog_held h)
 {
     CHECK(h < CATALOG_HELDS);
     return helds[h];
@@ -22,7 +22,7 @@ const char *catalog_status_text(enum catalog_status s)
     return statuses[s];
 }
 
-bool catalog_status_read(struct span text, enum catalog_status *out)
+bool catalog_parse_status(struct span text, enum catalog_status *out)
 {
     for (int i = 0; i < CATALOG_MAINTENANCE; i++)
         if (span_is(text, statuses[i])) {
@@ -53,7 +53,7 @@ static bool number_of(const struct jdoc *object, const char *name, int64_t absen
 {
     const struct jdoc *v = jdoc_get(object, name);
     *out = absent;
-    return !v || (jdoc_count(v, out) && *out <= max);
+    return !v || (jdoc_to_uint(v, out) && *out <= max);
 }
 
 /* Reads a time in milliseconds. It is capped at about 4,000 years so that sums cannot overflow,
@@ -78,7 +78,7 @@ static bool uint16_of(const struct jdoc *object, const char *name, uint16_t abse
 static bool status_of(const struct jdoc *object, const char *name, enum catalog_status *out)
 {
     const struct jdoc *v = jdoc_get(object, name);
-    return v && v->type == JDOC_STRING && catalog_status_read(v->text, out);
+    return v && v->type == JDOC_STRING && catalog_parse_status(v->text, out);
 }
 
 /* Gets the items of an array or object field. Returns false if the field has another type. */
@@ -211,7 +211,7 @@ bool catalog_is_tombstone(struct span value)
     return catalog_value_equal(value, SPAN(CATALOG_GONE));
 }
 
-bool catalog_record_read(struct span value, struct arena *arena, struct catalog_record *out)
+bool catalog_decode_record(struct span value, struct arena *arena, struct catalog_record *out)
 {
     const struct jdoc *v = object_of(value, arena), *weights;
     *out = (struct catalog_record){ .passing = 1, .warning = 1 };
@@ -268,8 +268,8 @@ static void read_history(const struct jdoc *v, struct arena *arena, struct catal
     out->changes = all;
 }
 
-void catalog_health_read(struct span value, struct arena *arena, struct catalog_record *r,
-                         struct catalog_health *out)
+void catalog_decode_health(struct span value, struct arena *arena, struct catalog_record *r,
+                           struct catalog_health *out)
 {
     const struct jdoc *v = object_of(value, arena), *found;
     size_t n;
@@ -286,7 +286,7 @@ void catalog_health_read(struct span value, struct arena *arena, struct catalog_
                 read_results(&found[i], &r->checks[k]);
 }
 
-bool catalog_maintenance_read(struct span value, struct arena *arena, struct span *reason)
+bool catalog_decode_maintenance(struct span value, struct arena *arena, struct span *reason)
 {
     const struct jdoc *v = object_of(value, arena);
     struct span why;
@@ -435,7 +435,7 @@ static void lists_put(struct writer *o, const struct catalog_record *r)
     }
 }
 
-void catalog_record_write(const struct catalog_record *r, struct buf *out)
+void catalog_encode_record(const struct catalog_record *r, struct buf *out)
 {
     struct writer o = { .b = out };
     buf_u8(out, '{');
@@ -481,7 +481,7 @@ static void results_put(struct writer *o, const struct catalog_check *c)
     number_put(&in, "since_ms", c->since_ms, 0);
     number_put(&in, "failed", c->failed, 0);
     number_put(&in, "passed", c->passed, 0);
-    text_put(&in, "held", span_text(catalog_hold_reason_text(c->held)));
+    text_put(&in, "held", span_text(catalog_status_delay_reason_text(c->held)));
     number_put(&in, "held_ms", c->held_ms, 0);
     if (c->second) {
         char id[CATALOG_MEMBER_TEXT];
@@ -505,8 +505,8 @@ static void history_put(struct writer *o, const struct catalog_health *h)
     buf_u8(o->b, ']');
 }
 
-void catalog_health_write(const struct catalog_record *r, const struct catalog_health *h,
-                          struct buf *out)
+void catalog_encode_health(const struct catalog_record *r, const struct catalog_health *h,
+                           struct buf *out)
 {
     struct writer o = { .b = out }, in = { .b = NULL };
     buf_u8(out, '{');
@@ -526,7 +526,7 @@ void catalog_health_write(const struct catalog_record *r, const struct catalog_h
     buf_u8(out, '}');
 }
 
-void catalog_maintenance_write(struct span reason, struct buf *out)
+void catalog_encode_maintenance(struct span reason, struct buf *out)
 {
     struct writer o = { .b = out };
     buf_u8(out, '{');

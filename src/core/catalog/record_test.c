@@ -137,11 +137,11 @@ static bool round_trips(struct prng *p, struct arena *arena)
     struct buf record, found;
     buf_open(&record, arena->alloc);
     buf_open(&found, arena->alloc);
-    catalog_record_write(&r, &record);
-    catalog_health_write(&r, &h, &found);
-    bool good = catalog_record_read(buf_all(&record), arena, &back);
+    catalog_encode_record(&r, &record);
+    catalog_encode_health(&r, &h, &found);
+    bool good = catalog_decode_record(buf_all(&record), arena, &back);
     if (good)
-        catalog_health_read(buf_all(&found), arena, &back, &health);
+        catalog_decode_health(buf_all(&found), arena, &back, &health);
     good = good && same_record(&r, &back) && health.alive == h.alive && health.hidden == h.hidden;
     buf_close(&record);
     buf_close(&found);

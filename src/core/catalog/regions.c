@@ -21,7 +21,7 @@ static bool take_segment(struct span *key, struct span *out)
     return out->len > 0 && out->len <= 3 * CATALOG_NAME_MAX;
 }
 
-bool catalog_piece_key_read(struct span key, struct catalog_piece *out)
+bool catalog_parse_published_chunk_key(struct span key, struct catalog_piece *out)
 {
     int64_t number;
     if (!span_starts(key, SPAN(CATALOG_PIECES)))
@@ -49,7 +49,7 @@ static void write_entry(struct span agent, struct span id, enum catalog_status s
     struct buf record;
     r->n_checks = 0;
     buf_open(&record, out->alloc);
-    catalog_record_write(r, &record);
+    catalog_encode_record(r, &record);
     buf_sized(out, agent);
     buf_sized(out, id);
     buf_u8(out, (uint8_t)status);
@@ -64,7 +64,7 @@ static void write_instance(const struct catalog_instance *i, struct arena *scrat
     /* Copy the node's address into the instance, because older releases do not read published
      * nodes. */
     if (!r.address.len && i->agent->named) {
-        catalog_agent_read(i->agent, scratch, &host);
+        catalog_read_agent_record(i->agent, scratch, &host);
         r.address = host.address;
     }
     write_entry(i->agent->text, catalog_instance_id(i), catalog_instance_status(i), &r, out);
@@ -75,7 +75,7 @@ static void write_instance(const struct catalog_instance *i, struct arena *scrat
 static void write_node(const struct catalog_agent *a, struct arena *scratch, struct buf *out)
 {
     struct catalog_record r;
-    catalog_agent_read(a, scratch, &r);
+    catalog_read_agent_record(a, scratch, &r);
     r.name = a->member ? a->member->name : SPAN_NONE;
     write_entry(a->text, SPAN_NONE, CATALOG_PASSING, &r, out);
 }
@@ -128,9 +128,9 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
     arena_close(&scratch);
 }
 
-size_t catalog_build_publish_ops(const struct catalog *c, const struct kv *kv,
-                                 const struct catalog_piece *of, struct arena *arena,
-                                 struct kv_op **out)
+size_t catalog_build_region_publish_ops(const struct catalog *c, const struct kv *kv,
+                                        const struct catalog_piece *of, struct arena *arena,
+                                        struct kv_op **out)
 {
     const struct catalog_ns *ns = (const struct catalog_ns *)tree_find(&c->namespaces, &of->ns);
     const struct catalog_service *s =
@@ -187,9 +187,10 @@ static struct take entries_of(struct span piece, struct arena *arena)
 
 static bool next_entry(struct take *f, const struct catalog_piece *p, struct entry *out)
 {
-    struct span agent = take_bytes(f, CATALOG_ID_MAX), id = take_bytes(f, CATALOG_ID_MAX);
-    out->status = take_byte(f, CATALOG_STATUSES - 1);
-    out->record = take_bytes(f, 2 * CATALOG_RECORD_MAX);
+    struct span agent = decoder_read_bytes(f, CATALOG_ID_MAX),
+                id = decoder_read_bytes(f, CATALOG_ID_MAX);
+    out->status = decoder_read_byte(f, CATALOG_STATUSES - 1);
+    out->record = decoder_read_bytes(f, 2 * CATALOG_RECORD_MAX);
     out->agent = agent;
     out->is_node = !id.len;
     out->key = catalog_build_key(CATALOG_SERVICES, p->ns, id.len ? p->service : SPAN(""), agent, id,
@@ -205,13 +206,13 @@ static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struc
     struct catalog_record r;
     struct kv_put_result result;
     struct buf value;
-    if (!catalog_record_read(e->record, arena, &r))
+    if (!catalog_decode_record(e->record, arena, &r))
         return;
     check.initial = e->status < CATALOG_CRITICAL ? e->status : CATALOG_CRITICAL;
     r.checks = &check;
     r.n_checks = 1;
     buf_open(&value, arena->alloc);
-    catalog_record_write(&r, &value);
+    catalog_encode_record(&r, &value);
     struct kv_put put = { .key = e->key, .value = buf_all(&value), .lease = piece };
     CHECK(kv_put(kv, &put, &result) == ERR_OK);
     buf_close(&value);
@@ -225,7 +226,7 @@ static void put_node(struct kv *kv, const struct entry *e, int64_t revision, str
     struct catalog_record r;
     struct kv_put_result result;
     if ((!old || !span_equal(kv_value(old), e->record)) &&
-        catalog_record_read(e->record, arena, &r) && !r.n_checks)
+        catalog_decode_record(e->record, arena, &r) && !r.n_checks)
         CHECK(kv_put(kv, &(struct kv_put){ .key = e->key, .value = e->record }, &result) == ERR_OK);
 }
 
@@ -320,10 +321,10 @@ const struct catalog_region *catalog_find_failover_region(const struct catalog *
                                                           struct span ns, struct span name,
                                                           const struct span *tags, size_t n_tags)
 {
-    if (!r || catalog_has_healthy_instance(catalog_service(here, ns, name), tags, n_tags))
+    if (!r || catalog_has_healthy_instance(catalog_find_service(here, ns, name), tags, n_tags))
         return NULL;
     for (size_t i = 0; i < r->n; i++)
-        if (catalog_has_healthy_instance(catalog_service(r->items[i].catalog, ns, name), tags,
+        if (catalog_has_healthy_instance(catalog_find_service(r->items[i].catalog, ns, name), tags,
                                          n_tags))
             return &r->items[i];
     return NULL;
@@ -335,7 +336,8 @@ static struct catalog_choice fit_of(const struct catalog_region_query *w, struct
     struct catalog_choice c = { CATALOG_FIT_UNKNOWN, name, NULL };
     if (!other && !span_equal(name, w->regions->self))
         return c;
-    c.service = catalog_service(other ? other->catalog : w->here, SPAN(CATALOG_NS), w->service);
+    c.service =
+        catalog_find_service(other ? other->catalog : w->here, SPAN(CATALOG_NS), w->service);
     if (!w->service.len || catalog_has_healthy_instance(c.service, &w->tag, w->tag.len > 0))
         c.fit = (other ? other->avoided : w->regions->avoided) ? CATALOG_FIT_AVOIDED : CATALOG_FIT;
     else

@@ -33,13 +33,13 @@ struct catalog_piece {
     struct span region, ns, service; /* as stored in keys */
     uint32_t number;
 };
-bool catalog_piece_key_read(struct span key, struct catalog_piece *out);
+bool catalog_parse_published_chunk_key(struct span key, struct catalog_piece *out);
 
 /* Builds the puts and deletes that publish a service to other regions, and returns their count.
  * They must be written in the order of *out. `of` names the service; of->number is ignored. */
-size_t catalog_build_publish_ops(const struct catalog *c, const struct kv *kv,
-                                 const struct catalog_piece *of, struct arena *arena,
-                                 struct kv_op **out);
+size_t catalog_build_region_publish_ops(const struct catalog *c, const struct kv *kv,
+                                        const struct catalog_piece *of, struct arena *arena,
+                                        struct kv_op **out);
 
 /* ---- mirrors ---- */
 
@@ -51,7 +51,7 @@ void catalog_mirror_open(struct catalog_mirror *m, struct alloc *alloc);
 void catalog_mirror_close(struct catalog_mirror *m);
 /* Updates the local copy of a remote region's catalog after one of that region's published keys
  * changed from `before` to `now` at the given revision. Either value may be empty. Malformed
- * instances are skipped. Afterwards catalog_get_changed_queries reports what changed. */
+ * instances are skipped. Afterwards catalog_get_invalidated_queries reports what changed. */
 void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_piece *p,
                                  struct span before, struct span now, int64_t revision,
                                  struct arena *arena);

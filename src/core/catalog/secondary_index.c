@@ -124,7 +124,7 @@ const struct catalog_instance *catalog_find_by_address(const struct catalog *c, 
     if (address->host == CATALOG_HOST_NAME)
         return NULL;
     const struct catalog_agent *a =
-        catalog_agent(c, ns, span_of(text, catalog_address_text(address, text)));
+        catalog_find_agent(c, ns, span_of(text, catalog_format_address(address, text)));
     for (uint32_t i = 0; a && i < a->instances.n; i++)
         if (same_address(&a->instances.items[i]->address, address))
             return a->instances.items[i];
@@ -149,7 +149,8 @@ static bool is_successor(const struct catalog_instance *other, const struct cata
                          int64_t revision)
 {
     return other != i && other->agent->ns == i->agent->ns && other->port == i->port &&
-           same_address(&other->address, &i->address) && catalog_create_revision(other) > revision;
+           same_address(&other->address, &i->address) &&
+           catalog_instance_create_revision(other) > revision;
 }
 
 bool catalog_is_address_reused(const struct catalog *c, const struct catalog_instance *i,
@@ -160,7 +161,7 @@ bool catalog_is_address_reused(const struct catalog *c, const struct catalog_ins
     if (i->address.host == CATALOG_HOST_NAME || !i->port)
         return false;
     const struct catalog_agent *a =
-        catalog_find_agent_in_ns(c, ns, span_of(text, catalog_address_text(&i->address, text)));
+        catalog_find_agent_in_ns(c, ns, span_of(text, catalog_format_address(&i->address, text)));
     for (uint32_t k = 0; a && k < a->instances.n; k++)
         if (is_successor(a->instances.items[k], i, revision))
             return true;
@@ -174,7 +175,7 @@ bool catalog_is_address_reused(const struct catalog *c, const struct catalog_ins
 void catalog_unindex_checks(struct catalog *c, struct catalog_instance *i)
 {
     struct catalog_record r;
-    if (!i->n_checks || i->plain || !catalog_record_read(kv_value(i->record), &c->spare, &r))
+    if (!i->n_checks || i->plain || !catalog_decode_record(kv_value(i->record), &c->spare, &r))
         return;
     for (size_t k = 0; k < r.n_checks; k++)
         if (needs_index_entry(i, r.checks[k].id))
@@ -211,13 +212,14 @@ const struct catalog_instance *catalog_find_check(const struct catalog *c,
                                                   size_t *at, struct arena *arena)
 {
     struct span of;
-    const struct catalog_instance *i = parse_instance_id(id, &of) ? catalog_instance(a, of) : NULL;
+    const struct catalog_instance *i =
+        parse_instance_id(id, &of) ? catalog_find_instance(a, of) : NULL;
     *at = 0;
     if (i && i->plain)
         return i;
     if (has(i, id, at, arena))
         return i;
-    i = parse_numbered_id(id, &of) ? catalog_instance(a, of) : NULL;
+    i = parse_numbered_id(id, &of) ? catalog_find_instance(a, of) : NULL;
     if (has(i, id, at, arena))
         return i;
     const struct catalog_named *n = map_get(&c->named, hash_of(a, id));

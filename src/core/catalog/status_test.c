@@ -133,14 +133,14 @@ TEST(catalog_health_keeps_what_is_counted)
     o.c.held = CATALOG_UNCONFIRMED;
     o.c.second = 0xabc;
     struct catalog_record r = { .checks = &o.c, .n_checks = 1 };
-    catalog_health_write(&r, &o.h, &first);
+    catalog_encode_health(&r, &o.h, &first);
     struct catalog_check back = { .id = SPAN("c") };
     struct catalog_record r2 = { .checks = &back, .n_checks = 1 };
     struct catalog_health h2;
-    catalog_health_read(buf_all(&first), &o.arena, &r2, &h2);
+    catalog_decode_health(buf_all(&first), &o.arena, &r2, &h2);
     EXPECT(back.failed == 1 && back.held == CATALOG_UNCONFIRMED && back.second == 0xabc);
     EXPECT(h2.n_changes == o.h.n_changes && h2.n_changes == CATALOG_CHANGES_MAX);
-    catalog_health_write(&r2, &h2, &again);
+    catalog_encode_health(&r2, &h2, &again);
     EXPECT(span_equal(buf_all(&first), buf_all(&again)));
     buf_close(&first);
     buf_close(&again);

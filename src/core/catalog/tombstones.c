@@ -20,7 +20,7 @@ static void walk(const struct tree_node *node, const struct tombstone_query *m)
     if (t->record->mod_revision > m->revision) {
         walk(node->child[0], m);
         if (t->ns == m->ns && t->service) {
-            CHECK(catalog_key_read(kv_key(t->record), CATALOG_SERVICES, &place));
+            CHECK(catalog_parse_key(kv_key(t->record), CATALOG_SERVICES, &place));
             m->visit(m->context, &place, t->record);
         }
     }

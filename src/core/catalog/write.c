@@ -6,12 +6,12 @@ const struct catalog_instance *catalog_find_write_target(const struct catalog *c
                                                          const struct catalog_write *w, size_t *at,
                                                          struct arena *arena)
 {
-    const struct catalog_agent *agent = catalog_agent(c, w->ns, w->agent);
+    const struct catalog_agent *agent = catalog_find_agent(c, w->ns, w->agent);
     if (!agent)
         return NULL;
     if (w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_CHECK_UPDATE)
         return catalog_find_check(c, agent, w->check_id, at, arena);
-    return w->id.len ? catalog_instance(agent, w->id) : agent->itself;
+    return w->id.len ? catalog_find_instance(agent, w->id) : agent->itself;
 }
 
 struct catalog_key_parts catalog_key_parts_for_write(const struct catalog *c,
@@ -54,7 +54,7 @@ static enum err plan_overwrite(const struct catalog_scope *x, const struct catal
     enum err e = catalog_register_overwrite(x, w->id, w->record, out);
     if (e != ERR_OK || !w->text.len)
         return e;
-    return catalog_add_maintenance(x, w->record->name, w->id, w->text, out);
+    return catalog_add_maintenance_to_txn(x, w->record->name, w->id, w->text, out);
 }
 
 enum err catalog_build_write_txn(const struct catalog_scope *x, const struct catalog_write *w,

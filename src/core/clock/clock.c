@@ -2,7 +2,7 @@
 #include "core/clock/clock.h"
 #include "base/check.h"
 
-bool clock_bases_agree(int64_t a_ms, int64_t b_ms)
+bool clock_times_within_tolerance(int64_t a_ms, int64_t b_ms)
 {
     return a_ms - b_ms <= CLOCK_TOLERANCE_MS && b_ms - a_ms <= CLOCK_TOLERANCE_MS;
 }
@@ -11,7 +11,7 @@ static size_t count_agreeing(const struct clock_poll *poll, int64_t base_ms)
 {
     size_t count = 0;
     for (size_t i = 0; i < poll->n_bases; i++)
-        count += clock_bases_agree(poll->bases_ms[i], base_ms);
+        count += clock_times_within_tolerance(poll->bases_ms[i], base_ms);
     return count;
 }
 
@@ -26,8 +26,9 @@ static bool find_majority(struct clock_verdict *v, const struct clock_poll *poll
 {
     for (size_t i = 0; i < poll->n_bases; i++) {
         int64_t base_ms = poll->bases_ms[i];
-        bool was_ours = remembers(v, poll) && clock_bases_agree(base_ms, v->trusted_base_ms);
-        if (clock_bases_agree(base_ms, poll->own_base_ms) ||
+        bool was_ours =
+            remembers(v, poll) && clock_times_within_tolerance(base_ms, v->trusted_base_ms);
+        if (clock_times_within_tolerance(base_ms, poll->own_base_ms) ||
             count_agreeing(poll, base_ms) + was_ours < needed)
             continue;
         v->majority_base_ms = base_ms;
@@ -36,12 +37,13 @@ static bool find_majority(struct clock_verdict *v, const struct clock_poll *poll
     return false;
 }
 
-void clock_update_verdict(struct clock_verdict *v, const struct clock_poll *poll)
+void clock_update_vote_result(struct clock_verdict *v, const struct clock_poll *poll)
 {
     CHECK(poll->n_bases < poll->electorate);
     size_t needed = poll->electorate / 2 + 1, with_us = count_agreeing(poll, poll->own_base_ms);
     bool alone = poll->electorate == 1;
-    bool jumped = remembers(v, poll) && !clock_bases_agree(poll->own_base_ms, v->trusted_base_ms);
+    bool jumped =
+        remembers(v, poll) && !clock_times_within_tolerance(poll->own_base_ms, v->trusted_base_ms);
     if (alone && jumped)
         v->state = CLOCK_JUMPED;
     else if (with_us + 1 >= needed)

@@ -44,5 +44,5 @@ struct clock_verdict {
     int64_t majority_base_ms;
 };
 
-bool clock_bases_agree(int64_t a_ms, int64_t b_ms);
-void clock_update_verdict(struct clock_verdict *v, const struct clock_poll *poll);
+bool clock_times_within_tolerance(int64_t a_ms, int64_t b_ms);
+void clock_update_vote_result(struct clock_verdict *v, const struct clock_poll *poll);

@@ -71,9 +71,9 @@ static bool read_head(const struct kv_version *v, struct arena *arena, struct ba
                            .prefix = jdoc_get_text(head, "prefix"),
                            .log = jdoc_get_text(head, "change_log"),
                            .why = jdoc_get_text(head, "why"),
-                           .changes = jdoc_get_count(head, "changes", 0),
-                           .unchanged = jdoc_get_count(head, "unchanged", 0),
-                           .undoes = jdoc_get_count(head, "undoes", 0),
+                           .changes = jdoc_get_uint(head, "changes", 0),
+                           .unchanged = jdoc_get_uint(head, "unchanged", 0),
+                           .undoes = jdoc_get_uint(head, "undoes", 0),
                            .head = v };
     const struct jdoc *now = jdoc_get(head, "now");
     out->without_now = jdoc_is(now, JDOC_BOOL) && !now->truth;
@@ -154,7 +154,7 @@ static void build_txn(struct arena *arena, struct kv_compare compare, const stru
     *out = (struct kv_txn){ .compares = one, .n_compares = 1, .success = ops, .n_success = n };
 }
 
-void batch_build_put_head_txn(const struct batch *b, struct arena *arena, struct kv_txn *out)
+void batch_build_put_header_txn(const struct batch *b, struct arena *arena, struct kv_txn *out)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct span key = key_of(BATCH_HEAD, b->id, -1, arena);
@@ -188,9 +188,9 @@ static size_t step_size(const struct change *items, size_t n)
     return i;
 }
 
-size_t batch_build_store_step_txn(const struct batch *b, int64_t revision, int64_t step,
-                                  const struct change *items, size_t n, struct arena *arena,
-                                  struct kv_txn *out)
+size_t batch_build_save_step_txn(const struct batch *b, int64_t revision, int64_t step,
+                                 const struct change *items, size_t n, struct arena *arena,
+                                 struct kv_txn *out)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct buf data;
@@ -224,8 +224,8 @@ static bool read_step_header(struct span *data, size_t *n)
     return true;
 }
 
-size_t batch_steps(const struct kv *kv, int64_t id, struct span from, size_t max,
-                   struct arena *arena, const struct kv_version **out)
+size_t batch_list_pending_steps(const struct kv *kv, int64_t id, struct span from, size_t max,
+                                struct arena *arena, const struct kv_version **out)
 {
     struct kv_range all = batch_key_range(BATCH_OPEN, id, arena);
     struct kv_range_result r;

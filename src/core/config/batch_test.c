@@ -58,11 +58,11 @@ static bool store(struct batch *b, bool deletes)
                          .kind = SPAN("import"),
                          .log = SPAN("why"),
                          .changes = MANY };
-    batch_build_put_head_txn(b, &arena, &txn);
+    batch_build_put_header_txn(b, &arena, &txn);
     bool good = write(&txn, "ann");
     int64_t revision = kv_revision(kv);
     for (size_t at = 0; good && at < MANY;) {
-        at += batch_build_store_step_txn(b, revision, step++, items + at, MANY - at, &arena, &txn);
+        at += batch_build_save_step_txn(b, revision, step++, items + at, MANY - at, &arena, &txn);
         good = write(&txn, "ann");
     }
     return good && batch_find(kv, b->id, &arena, b) &&
@@ -77,7 +77,7 @@ TEST(batch_is_written_step_by_step)
     int steps = 0;
     setup();
     EXPECT(store(&b, false) && b.id == 1 && b.state == BATCH_STORING && b.changes == MANY);
-    while (batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next)) {
+    while (batch_list_pending_steps(kv, b.id, SPAN_NONE, 1, &arena, &next)) {
         EXPECT(batch_build_apply_step_txn(&b, next, kv, &arena, &txn) &&
                txn.n_success <= KV_OPS_MAX);
         EXPECT(write(&txn, "ann"));
@@ -101,16 +101,16 @@ TEST(batch_step_of_another)
     const struct kv_version *next;
     setup();
     EXPECT(store(&b, true));
-    EXPECT(batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
+    EXPECT(batch_list_pending_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
     struct kv_op op = { .type = KV_OP_PUT,
                         .put = { .key = kv_key(next), .value = kv_value(next) } };
     EXPECT(write(&(struct kv_txn){ .success = &op, .n_success = 1 }, "eve"));
-    EXPECT(batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
+    EXPECT(batch_list_pending_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
     EXPECT(!batch_build_apply_step_txn(&b, next, kv, &arena, &txn));
     op.put.value = SPAN("\x01\x01\x01\x05"
                         "users\x01x");
     EXPECT(write(&(struct kv_txn){ .success = &op, .n_success = 1 }, "ann"));
-    EXPECT(batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
+    EXPECT(batch_list_pending_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
     EXPECT(!batch_build_apply_step_txn(&b, next, kv, &arena,
                                        &txn)); /* batches are not allowed to write this key */
     EXPECT(teardown());

@@ -34,7 +34,7 @@ static struct change_error *add_error(struct change_set *c, enum err e, struct s
     return f;
 }
 
-void change_error(struct change_set *c, enum err e, struct span pointer, const char *detail)
+void change_set_add_error(struct change_set *c, enum err e, struct span pointer, const char *detail)
 {
     (void)add_error(c, e, pointer, detail);
 }
@@ -69,7 +69,7 @@ struct kv_op change_log_build_put_op(struct span key, struct span why, struct ar
 
 /* A key whose change log key would exceed KEYS_BUFFER_BYTES is too long to be a config or flag, so
  * it has no change log. */
-struct span change_log_of_version(const struct kv *kv, const struct kv_version *v)
+struct span change_log_for_version(const struct kv *kv, const struct kv_version *v)
 {
     uint8_t room[KEYS_BUFFER_BYTES];
     struct span key = kv_key(v), own = SPAN("confman/"), root = keys_prefix(KEYS_LOG);
@@ -79,7 +79,7 @@ struct span change_log_of_version(const struct kv *kv, const struct kv_version *
     memcpy(room, root.data, root.len);
     memcpy(room + root.len, key.data + own.len, key.len - own.len);
     struct span name = span_of(room, root.len + key.len - own.len);
-    bool known = kv_get_kept(kv, name, v->mod_revision, &log) == ERR_OK;
+    bool known = kv_get_from_retained_history(kv, name, v->mod_revision, &log) == ERR_OK;
     return known && log && log->mod_revision == v->mod_revision ? kv_value(log) : SPAN_NONE;
 }
 
@@ -126,7 +126,7 @@ static bool is_unchanged(const struct change *x)
 
 static void check_version(struct change_set *c, const struct change *x)
 {
-    int64_t version = x->before ? kv_number(x->before) : 0;
+    int64_t version = x->before ? kv_cumulative_version(x->before) : 0;
     if (!x->has_version && !(x->must_exist && !version))
         return;
     if (x->has_version && x->version == version)
@@ -145,7 +145,7 @@ bool change_ends_rollout(const struct change_set *c, struct span key, struct spa
         !rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), key))
         return false;
     return c->consent->now ||
-           (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_kills(value, arena));
+           (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_is_flag_switched_off(value, arena));
 }
 
 /* Selects when to write a key although its value does not change. Each case includes the earlier
@@ -187,7 +187,7 @@ static bool must_rewrite(struct rewriter *r, const struct change_set *c, const s
         return false;
     return change_ends_rollout(c, x->key, x->value, arena) ||
            (r->when == REWRITE_FOR_DRAFTS && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
-            flagset_kills(x->value, arena) && is_scheduled(r, kv, x, arena));
+            flagset_is_flag_switched_off(x->value, arena) && is_scheduled(r, kv, x, arena));
 }
 
 static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewrite when,
@@ -204,7 +204,7 @@ static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewri
         x->before = kv_get(kv, x->key, 0);
         x->there = x->before != NULL;
         if (i && span_equal(c->items[i - 1].key, x->key))
-            change_error(c, ERR_KEY_DUPLICATE, x->pointer, "this key is changed twice");
+            change_set_add_error(c, ERR_KEY_DUPLICATE, x->pointer, "this key is changed twice");
         check_version(c, x);
     }
     for (size_t i = 0; i < c->n && !c->n_faults; i++)
@@ -215,20 +215,20 @@ static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewri
     c->n = c->n_faults ? c->n : kept;
 }
 
-void change_drop_unchanged(struct change_set *c, const struct kv *kv, struct arena *arena)
+void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     drop_unchanged(c, kv, REWRITE_NEVER, arena);
 }
 
-void change_drop_unchanged_to_publish(struct change_set *c, const struct kv *kv,
-                                      struct arena *arena)
+void change_set_drop_noops_for_publish(struct change_set *c, const struct kv *kv,
+                                       struct arena *arena)
 {
     drop_unchanged(c, kv, REWRITE_FOR_ROLLOUTS, arena);
 }
 
 /* ---- the transaction ---- */
 
-void outcome_refuse(struct outcome *out, enum err e, const char *detail)
+void outcome_set_error(struct outcome *out, enum err e, const char *detail)
 {
     *out = (struct outcome){ .kind = OUTCOME_REFUSED, .err = e, .detail = detail, .version = -1 };
 }
@@ -315,11 +315,11 @@ void change_build_txn(struct change_set *c, struct arena *arena, struct outcome 
     } else if (c->gathers && change_set_exceeds_one_txn(c)) {
         out->kind = OUTCOME_LARGE;
     } else if (c->n > max) {
-        outcome_refuse(out, ERR_CHANGES, too_many_changes_message(c, arena));
+        outcome_set_error(out, ERR_CHANGES, too_many_changes_message(c, arena));
     } else if (!fits_in_txn(c)) {
-        outcome_refuse(out, ERR_CHANGES,
-                       "one transaction has no room for so many changes with "
-                       "those of services among them, which count double");
+        outcome_set_error(out, ERR_CHANGES,
+                          "one transaction has no room for so many changes with "
+                          "those of services among them, which count double");
     } else {
         make_txn(c, arena);
     }
@@ -338,7 +338,7 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
         return;
     }
     if (e != ERR_OK) {
-        outcome_refuse(out, e, NULL);
+        outcome_set_error(out, e, NULL);
         return;
     }
     bool names_keys = c->plan == change_set_plan_from_list || c->n_keys;

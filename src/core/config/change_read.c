@@ -16,8 +16,8 @@ struct change_parser {
 
 static void add_field_error(struct change_parser *r, const char *member, const char *detail)
 {
-    change_error(r->c, ERR_BAD_REQUEST, change_format_json_pointer(r->c, r->at, member, r->arena),
-                 detail);
+    change_set_add_error(r->c, ERR_BAD_REQUEST,
+                         change_format_json_pointer(r->c, r->at, member, r->arena), detail);
 }
 
 /* Returns a string field, or `otherwise` if the field is missing or is not a string. */
@@ -140,8 +140,8 @@ const char *flag_name_validation_error(struct span s)
     return good ? NULL : "a flag's name has 1 to 100 bytes, none of them a blank or slash";
 }
 
-struct span flag_key(enum keys_name keys, struct span environment, struct span name,
-                     struct arena *arena)
+struct span flag_build_store_key(enum keys_name keys, struct span environment, struct span name,
+                                 struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
@@ -193,17 +193,17 @@ static void read_key(struct change_parser *r, const struct kind *k)
     const char *detail = NULL;
     if (k->read == read_environment) {
         detail = environment_name_is_valid(r->name) ? NULL : ENVIRONMENT_RULE;
-        r->x->key = environment_key(r->arena, r->name);
+        r->x->key = environment_record_key(r->arena, r->name);
         if (r->c->world && !r->c->world->guards_11)
-            change_error(r->c, ERR_LEVEL, r->x->pointer, err_native_text(ERR_LEVEL));
+            change_set_add_error(r->c, ERR_LEVEL, r->x->pointer, err_native_text(ERR_LEVEL));
     } else if (k->flagset) {
-        r->x->key = flag_key(KEYS_FLAGSET, r->environment, SPAN_NONE, r->arena);
+        r->x->key = flag_build_store_key(KEYS_FLAGSET, r->environment, SPAN_NONE, r->arena);
     } else if (k->flag) {
         detail = flag_name_validation_error(r->name);
-        r->x->key = flag_key(KEYS_FLAG, r->environment, r->name, r->arena);
+        r->x->key = flag_build_store_key(KEYS_FLAG, r->environment, r->name, r->arena);
     } else {
         detail = config_key_validation_error(r->name);
-        r->x->key = config_key(r->arena, r->environment, r->name);
+        r->x->key = config_build_store_key(r->arena, r->environment, r->name);
     }
     if (detail)
         add_field_error(r, "key", detail);
@@ -242,7 +242,7 @@ static void read_item(struct change_parser *r)
         k->read(r);
 }
 
-bool change_is_service(const struct jdoc *item)
+bool change_item_targets_service(const struct jdoc *item)
 {
     struct span kind = jdoc_get_text(item, "kind");
     return span_is(kind, CHANGE_REGISTER) || span_is(kind, CHANGE_DEREGISTER) ||
@@ -255,7 +255,7 @@ void change_set_parse_items(struct change_set *c, struct arena *arena)
     c->n_faults = 0;
     for (size_t i = 0; i < c->list->n; i++) {
         struct change_parser r = { .c = c, .arena = arena, .item = &c->list->items[i], .at = i };
-        if (c->services && change_is_service(r.item))
+        if (c->services && change_item_targets_service(r.item))
             continue;
         if (r.item->type != JDOC_OBJECT) {
             add_field_error(&r, NULL, "must be an object");

@@ -190,15 +190,15 @@ static const struct schema *get_schema(struct validator *c, const struct kv_vers
     size_t by_text = IMPACT_COMPILE_COST * kv_value(stored).len;
     size_t by_memory = schema ? 4 * schema_bytes(schema) : SCHEMA_MEMORY_MAX;
     if (after.compiled != before.compiled)
-        impact_charge(&c->impact, by_text > by_memory ? by_text : by_memory);
+        impact_charge_work_budget(&c->impact, by_text > by_memory ? by_text : by_memory);
     return schema;
 }
 
 static bool check_config(struct validator *c, struct config *config)
 {
     struct rule_walk walk = { .key = config->key };
-    enum err e = config_check_mesh(&c->resolving, c->consent->forced || c->consent->judged,
-                                   config->full, config->value, c->faults, c->arena);
+    enum err e = config_validate_mesh(&c->resolving, c->consent->forced || c->consent->judged,
+                                      config->full, config->value, c->faults, c->arena);
     c->err = c->err == ERR_OK ? e : c->err;
     if (c->consent->judged && resolve_has_references(config->value))
         return true;
@@ -293,7 +293,7 @@ static struct config_fault fault_about(struct validator *c, const struct impact_
     struct config_fault f = { .environment = v->environment->name, .key = v->name };
     enum link_kind kind;
     struct span environment;
-    if (!v->direct && !impact_is_readable(&c->impact, v, c->scratch) &&
+    if (!v->direct && !impact_caller_may_read_value(&c->impact, v, c->scratch) &&
         !link_parse_store_key(v->cause, &kind, &environment, &f.key))
         f.key = SPAN_NONE;
     f.environment = arena_copy(c->arena, f.environment);
@@ -308,7 +308,7 @@ static void add_guard_error(struct validator *c, const struct guard_walk *w, enu
     if (c->faults->more && c->err != ERR_OK)
         return;
     struct config_fault f = fault_about(c, v);
-    f.by = guard_name_is_visible(&c->impact, w) ? "guard" : NULL;
+    f.by = guard_is_visible_to_caller(&c->impact, w) ? "guard" : NULL;
     f.name = arena_copy(c->arena, w->name);
     if (w->merged)
         why = arena_format(
@@ -359,7 +359,7 @@ static void require_rollout(struct validator *c, const struct guard_walk *w)
      * override of an inherited flag. Either can then be changed by a rollout. */
     if (v->kind == LINK_FLAG &&
         (!v->change || (!v->source[IMPACT_BEFORE].len &&
-                        flagset_is_inert(v->stored[IMPACT_AFTER].value, c->scratch))))
+                        flagset_is_off_and_false(v->stored[IMPACT_AFTER].value, c->scratch))))
         return;
     add_guard_error(c, w, ERR_GUARD_ROLLOUT, rollout_advice(c, v));
 }
@@ -384,7 +384,7 @@ static void enforce_guard(struct validator *c, const struct guard_walk *w)
     if (g->rollout)
         require_rollout(c, w);
     if (v->lost && g->deleted_percent_max >= 0 && !c->consent->confirmed)
-        guard_count_deletion(&c->deleted, w, !guard_name_is_visible(&c->impact, w), c->arena);
+        guard_count_deletion(&c->deleted, w, !guard_is_visible_to_caller(&c->impact, w), c->arena);
 }
 
 static bool is_invalid(struct validator *c, const struct schema *schema, struct found value)
@@ -392,7 +392,7 @@ static bool is_invalid(struct validator *c, const struct schema *schema, struct 
     struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
     struct jdoc *tree;
     struct jdoc_fault fault;
-    impact_charge(&c->impact, sizeof(*report) + 8 * value.value.len);
+    impact_charge_work_budget(&c->impact, sizeof(*report) + 8 * value.value.len);
     if (config_value_parse(value.value, value.type, c->scratch, &tree, &fault) != ERR_OK)
         return true;
     report->arena = c->scratch;
@@ -407,7 +407,7 @@ static bool is_invalid(struct validator *c, const struct schema *schema, struct 
 static bool violates(struct validator *c, const struct schema *schema, enum impact_side side,
                      struct span source, struct span environment, struct found value)
 {
-    return impact_resolve(&c->impact, side, source, environment, &value, c->scratch) &&
+    return impact_resolve_config(&c->impact, side, source, environment, &value, c->scratch) &&
            is_invalid(c, schema, value);
 }
 
@@ -483,11 +483,11 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
         return; /* check_config has validated this very value */
     while (!c->impact.over && config_rule_walk_next_name(&walk)) {
         const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
-        impact_charge(&c->impact, IMPACT_LOOKUP_COST);
+        impact_charge_work_budget(&c->impact, IMPACT_LOOKUP_COST);
         if (!rule || batch_has_checked(c, rule, source))
             continue;
-        if (schema_is_by_caller(&c->impact, rule) &&
-            schema_result_reveals_value(&c->impact, v, c->scratch))
+        if (schema_author_is_restricted_caller(&c->impact, rule) &&
+            schema_validation_would_leak_value(&c->impact, v, c->scratch))
             refuse_schema_author(c, v);
         else if (v->change)
             enforce_schema(c, v, walk.name, get_schema(c, rule));
@@ -507,7 +507,7 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
         bool refuses = false;
         while (!refuses && guard_walk_next(&w))
             refuses = w.guard.refuse_raw;
-        if (refuses && impact_adds_lease(&all, v, c->scratch))
+        if (refuses && impact_adds_leased_dependency(&all, v, c->scratch))
             add_guard_error(c, &w, ERR_GUARD_RAW,
                             "its guard has refuse_raw, and the value would depend on a key that "
                             "has a lease: write that key without a lease first");
@@ -590,7 +590,7 @@ static void on_staged_config(void *context, const struct staged_config *x)
         const struct schema *schema = rule ? get_schema(c, rule) : NULL;
         if (!schema)
             continue;
-        if (x->hidden && schema_is_by_caller(&c->impact, rule))
+        if (x->hidden && schema_author_is_restricted_caller(&c->impact, rule))
             refuse_schema_author(c, x->value);
         else if (is_invalid(c, schema, x->read[IMPACT_AFTER]) &&
                  (before != ERR_OK || !is_invalid(c, schema, x->read[IMPACT_BEFORE])))
@@ -617,10 +617,10 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
     for (const struct impact_value *v = all.values; v && !all.over; v = v->next) {
         struct guard_walk w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
-        const struct rollout *r = guarded ? impact_adds_rollout(&all, v, c->scratch) : NULL;
+        const struct rollout *r = guarded ? impact_find_new_rollout_dep(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
-            hidden = impact_hides_rollout(&c->impact, &all, v, c->scratch);
+            hidden = impact_find_shadowed_rollout(&c->impact, &all, v, c->scratch);
         if (hidden)
             add_staged_error(c, ERR_ROLLOUT_OVERLAPS, hidden, "a guarded change would be hidden");
         if (r)
@@ -632,11 +632,11 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         arena_reset(c->scratch);
     }
     if (c->guards)
-        impact_for_each_staged_reader(&all, on_staged_reader, c);
-    const struct rollout *user = staged_find_broken_flag(&all, c->scratch);
+        impact_for_each_rollout_dependent(&all, on_staged_reader, c);
+    const struct rollout *user = impact_find_rollout_with_broken_flag(&all, c->scratch);
     if (user && !c->consent->forced)
         add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag's shared rule would fail");
-    staged_for_each_config(&c->impact, &all, on_staged_config, c);
+    impact_for_each_rollout_config(&c->impact, &all, on_staged_config, c);
 }
 
 static bool must_check_rollouts(const struct validator *c)
@@ -671,7 +671,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
     }
     check_new_ancestors(c);
     if (c->consent->approvals && m->structural && m->seen)
-        impact_read_dependencies(m);
+        impact_collect_dependency_keys(m);
     if (c->guards && !m->over && links_guard_may_refuse_raw(c->world->links))
         check_new_leases(c, from, to);
     if (must_check_rollouts(c))
@@ -704,16 +704,16 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
 {
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
     bool fenced = c->world->guards_11 && (c->guards || c->schemas);
-    bool links = prerequisite_check_needs_fence(c->prerequisites);
+    bool links = prerequisite_must_write_fence_key(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
-    ranges[0] = config_prefix_unchanged(c->kv, KEYS_SCHEMA);
-    ranges[1] = config_prefix_unchanged(c->kv, KEYS_GUARD);
+    ranges[0] = config_build_unchanged_compare(c->kv, KEYS_SCHEMA);
+    ranges[1] = config_build_unchanged_compare(c->kv, KEYS_GUARD);
     /* With the fence key (fence.c), concurrent changes to environments are detected without this
      * compare. */
     if (c->changes_environments && !fenced)
-        ranges[fixed++] = config_prefix_unchanged(c->kv, KEYS_ENV);
+        ranges[fixed++] = config_build_unchanged_compare(c->kv, KEYS_ENV);
     if (links || !fenced)
-        fixed += prerequisite_compares(c->prerequisites, &ranges[fixed], n + fixed, c->arena);
+        fixed += prerequisite_build_compares(c->prerequisites, &ranges[fixed], n + fixed, c->arena);
     c->impact.structural |= links;
     c->impact.seen = &c->seen;
     fenced |= links;
@@ -728,7 +728,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
         memcpy(all, txn->compares, n * sizeof(*all));
     memcpy(all + n, ranges, fixed * sizeof(*all));
     if (fenced) {
-        more = fence_protect(&c->impact, txn, all + n + fixed, room, c->arena);
+        more = impact_build_conflict_compares(&c->impact, txn, all + n + fixed, room, c->arena);
     } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + fixed, room, &more)) {
         struct span text = SPAN("what it refers to is too much to be watched while "
                                 "it is written: write fewer configs at once");
@@ -764,9 +764,9 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     const struct rollout *r =
         rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), key);
     if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
-               flagset_kills(op->put.value, c->scratch)))
+               flagset_is_flag_switched_off(op->put.value, c->scratch)))
         return;
-    if (meant->now && rollout_may_overtake(r, key, c->world, c->kv, c->scratch))
+    if (meant->now && rollout_caller_may_bypass(r, key, c->world, c->kv, c->scratch))
         return;
     rollout_split_key(key, &f.environment, &f.key);
     f.message = arena_format_span(
@@ -804,7 +804,7 @@ static void check_prerequisites(struct validator *c, const struct kv_put *put)
         return;
     if (!c->prerequisites)
         c->prerequisites = prerequisite_check_open(c->world, c->kv, c->resolving.txn, &c->kept);
-    if (prerequisite_check_denies(c->prerequisites, put, c->arena, &f))
+    if (prerequisite_check_rejects_put(c->prerequisites, put, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
 }
 
@@ -844,7 +844,7 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
         check_guard(c, &op->put);
     if (span_starts(key, keys_prefix(KEYS_ENV)))
         check_environment(c, key, deletes);
-    *configs = *configs || impact_applies_to(key);
+    *configs = *configs || impact_is_tracked_key(key);
     if (!span_starts(key, keys_prefix(KEYS_CONFIG)))
         return true;
     return check_change(c, key, deletes ? SPAN_NONE : op->put.value, deletes ? 0 : op->put.type,

@@ -38,7 +38,7 @@ enum {
 
 const char *
 config_key_validation_error(struct span key); /* Returns why the key is invalid, or NULL. */
-struct span config_key(struct arena *arena, struct span environment, struct span key);
+struct span config_build_store_key(struct arena *arena, struct span environment, struct span key);
 /* Splits a full store key into the environment and the config's key. */
 void config_split_key(struct span full, struct span *environment, struct span *key);
 
@@ -71,22 +71,22 @@ enum err config_value_parse(struct span value, uint8_t type, struct arena *arena
 bool environment_name_is_valid(struct span s);
 /* Fills out with the environment and its ancestors, nearest first, as of a revision (0 for the
  * current one). out must hold ENVIRONMENT_LEVELS_MAX entries. Returns their number. */
-size_t environment_load_chain(const struct kv *kv, struct span name, int64_t revision,
-                              struct arena *arena, struct span *out);
+size_t environment_load_ancestry(const struct kv *kv, struct span name, int64_t revision,
+                                 struct arena *arena, struct span *out);
 /* True if the records of these environments can still be read at `revision`; false if they have
  * been compacted. */
-bool environment_chain_is_retained(const struct kv *kv, int64_t revision, struct arena *arena,
-                                   const struct span *chain, size_t n);
+bool environment_ancestry_is_uncompacted(const struct kv *kv, int64_t revision, struct arena *arena,
+                                         const struct span *chain, size_t n);
 /* Fills out with the environment and its current ancestors, nearest first, and returns their
  * number. core/flagset needs this signature. */
-size_t environment_load_current_chain(const struct kv *kv, struct span name, struct arena *arena,
-                                      struct span out[ENVIRONMENT_LEVELS_MAX]);
+size_t environment_load_current_ancestry(const struct kv *kv, struct span name, struct arena *arena,
+                                         struct span out[ENVIRONMENT_LEVELS_MAX]);
 /* True if environment `name` inherits the key from its ancestor `from`, that is, no nearer
  * environment defines the key. */
 bool environment_inherits_key(const struct kv *kv, struct span name, struct span from,
                               struct span key, struct arena *arena);
 /* Returns the key of the environment's record. */
-struct span environment_key(struct arena *arena, struct span name);
+struct span environment_record_key(struct arena *arena, struct span name);
 /* Returns SPAN_NONE if the record names no parent. */
 struct span environment_parse_parent(struct span record, struct arena *arena);
 struct kv_range environment_records_range(struct arena *arena);
@@ -241,8 +241,9 @@ struct schema_survey {
     bool complete;               /* true if every matching config was examined */
     struct config_faults faults; /* a sample of the errors */
 };
-void schema_survey(const struct config_callbacks *world, const struct kv *kv, struct span name,
-                   struct span text, struct arena *arena, struct schema_survey *out);
+void schema_validate_existing_configs(const struct config_callbacks *world, const struct kv *kv,
+                                      struct span name, struct span text, struct arena *arena,
+                                      struct schema_survey *out);
 
 /* ---- rules: schemas and guards ----
  *
@@ -383,7 +384,7 @@ struct change_set {
     const struct config_callbacks *world;
     struct config_write_options *consent;
     int64_t now_ms;       /* Unix time */
-    struct change *items; /* sorted by key after change_drop_unchanged */
+    struct change *items; /* sorted by key after change_set_drop_noops */
     size_t n, cap;
     size_t unchanged; /* requested changes that would have no effect */
     /* Changes computed in advance by the batch planner, if they fit in one transaction. */
@@ -456,7 +457,8 @@ struct outcome {
 
 void change_set_init(struct change_set *c, struct arena *arena);
 /* Records an error. Errors beyond CHANGE_FAULTS_MAX are dropped. */
-void change_error(struct change_set *c, enum err e, struct span pointer, const char *detail);
+void change_set_add_error(struct change_set *c, enum err e, struct span pointer,
+                          const char *detail);
 /* Returns the JSON Pointer "<list_at>/<at>/<member>". The last part is omitted if member is
  * NULL. */
 struct span change_format_json_pointer(const struct change_set *c, size_t at, const char *member,
@@ -464,18 +466,19 @@ struct span change_format_json_pointer(const struct change_set *c, size_t at, co
 /* Parses c->list into items. Invalid items are recorded as errors, which are reported after the
  * keys have been read. */
 void change_set_parse_items(struct change_set *c, struct arena *arena);
-/* The values of "kind" that change the service registry; change_is_service tests for them. */
+/* The values of "kind" that change the service registry; change_item_targets_service tests for
+ * them. */
 #define CHANGE_REGISTER "register"
 #define CHANGE_DEREGISTER "deregister"
 #define CHANGE_MAINTENANCE "maintenance"
-bool change_is_service(const struct jdoc *item);
+bool change_item_targets_service(const struct jdoc *item);
 enum err change_set_plan_from_list(struct change_set *c, const struct kv *kv,
                                    struct arena *arena) MUST_CHECK;
 enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
                                   struct arena *arena) MUST_CHECK;
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
  * error for a version mismatch and for a duplicate key. */
-void change_drop_unchanged(struct change_set *c, const struct kv *kv, struct arena *arena);
+void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
 /* Runs all stages: plans the changes (or performs the draft action), drops those that have no
@@ -484,15 +487,15 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
                                    struct outcome *out);
 
 /* Returns the change log of this version, or an empty span if none was given. */
-struct span change_log_of_version(const struct kv *kv, const struct kv_version *v);
+struct span change_log_for_version(const struct kv *kv, const struct kv_version *v);
 /* Returns the put that records a change log. It belongs in the transaction that changes the key,
  * which must start with "confman/". */
 struct kv_op change_log_build_put_op(struct span key, struct span why, struct arena *arena);
 
-/* One of the two key sets that change_scan_two_key_sets compares: the keys under some prefixes at
- * one revision.
+/* One of the two key sets that change_merge_join_key_ranges compares: the keys under some prefixes
+ * at one revision.
  *
- * change_scan_two_key_sets pairs keys by the part after the prefix, and calls its callback for
+ * change_merge_join_key_ranges pairs keys by the part after the prefix, and calls its callback for
  * every key in either set. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX keys, or an
  * error of kv_page. */
 struct change_walk {
@@ -501,12 +504,12 @@ struct change_walk {
     size_t n;
     int64_t revision; /* 0 for the current revision */
 };
-enum err change_scan_two_key_sets(const struct kv *kv, const struct change_walk *a,
-                                  const struct change_walk *b, struct arena *arena,
-                                  void (*each)(void *context, struct span rest,
-                                               const struct kv_version *x,
-                                               const struct kv_version *y),
-                                  void *context) MUST_CHECK;
+enum err change_merge_join_key_ranges(const struct kv *kv, const struct change_walk *a,
+                                      const struct change_walk *b, struct arena *arena,
+                                      void (*each)(void *context, struct span rest,
+                                                   const struct kv_version *x,
+                                                   const struct kv_version *y),
+                                      void *context) MUST_CHECK;
 
 /* An import of a file of names and values into an environment's configs, or into its flags if the
  * file is {"flags": {name: definition}, "$evaluators": {name: rule}}. Values that are already in
@@ -529,7 +532,7 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv,
 struct span import_key_prefix(const struct change_set *c, struct arena *arena);
 /* True if an import in the mode "replace" must not delete this name, which is relative to the
  * import's prefix. */
-bool import_keeps(const struct import *m, struct span name);
+bool import_is_exempt_from_deletion(const struct import *m, struct span name);
 /* Converts the file to items sorted by key, without reading the store. */
 void import_convert_to_changes(struct change_set *c, struct arena *arena);
 
@@ -595,17 +598,17 @@ struct span batch_state_name(enum batch_state state);
 
 /* Builds the transaction that stores b as the batch's main record. It succeeds only if the stored
  * record is still b->head, or is absent if b->head is NULL. */
-void batch_build_put_head_txn(const struct batch *b, struct arena *arena, struct kv_txn *out);
+void batch_build_put_header_txn(const struct batch *b, struct arena *arena, struct kv_txn *out);
 /* Builds the transaction that stores the leading items as the batch's next step, and returns how
  * many items it used. The transaction fails if the batch's main record is no longer at
  * `revision`. */
-size_t batch_build_store_step_txn(const struct batch *b, int64_t revision, int64_t step,
-                                  const struct change *items, size_t n, struct arena *arena,
-                                  struct kv_txn *out);
+size_t batch_build_save_step_txn(const struct batch *b, int64_t revision, int64_t step,
+                                 const struct change *items, size_t n, struct arena *arena,
+                                 struct kv_txn *out);
 /* Lists up to max pending steps, starting at key `from` (empty for the first). Returns the
  * count. */
-size_t batch_steps(const struct kv *kv, int64_t id, struct span from, size_t max,
-                   struct arena *arena, const struct kv_version **out);
+size_t batch_list_pending_steps(const struct kv *kv, int64_t id, struct span from, size_t max,
+                                struct arena *arena, const struct kv_version **out);
 /* Builds the transaction that applies a step. Returns false if the step is malformed or was not
  * stored by the batch's author. */
 bool batch_build_apply_step_txn(const struct batch *b, const struct kv_version *next,
@@ -675,21 +678,22 @@ enum err config_check_guards(const struct config_callbacks *world,
  * Finds a guard that forbids raw (key-value API) writes of the key, directly or through a value
  * that depends on it. Only guards that the caller can see are considered.
  */
-bool guard_find_refusing_raw(const struct config_callbacks *world, const struct kv *kv,
-                             struct span key, struct arena *arena, struct span *name);
+bool guard_find_raw_write_blocker(const struct config_callbacks *world, const struct kv *kv,
+                                  struct span key, struct arena *arena, struct span *name);
 
 /* Writes the JSON field "reaches": the environments and guards that the transaction affects. */
-void config_write_txn_reach(struct jsonw *w, const struct config_callbacks *world,
-                            const struct kv *kv, const struct kv_txn *txn, struct arena *arena);
+void config_write_txn_impact_json(struct jsonw *w, const struct config_callbacks *world,
+                                  const struct kv *kv, const struct kv_txn *txn,
+                                  struct arena *arena);
 /* Writes the JSON field "reaches": the environments and guards that the change set affects. */
-void change_set_write_reach(struct jsonw *w, const struct change_set *c, const struct kv *kv,
-                            struct arena *arena);
+void change_set_write_impact_json(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                                  struct arena *arena);
 
 /*
  * True if a raw (key-value API) write touches a config, flag or environment. For other keys, this
  * check costs one comparison.
  */
-bool guard_raw_write_is_guardable(const struct kv *kv, const struct request *r);
+bool guard_can_apply_to_raw_write(const struct kv *kv, const struct request *r);
 /*
  * True if a raw (key-value API) write touches a config, flag or environment, and some guard has
  * "refuse_raw" set.
@@ -711,8 +715,8 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
  * Returns ERR_PERMISSION_DENIED if a raw (key-value API) write adds a prerequisite or shared rule
  * that the caller is not allowed to read.
  */
-enum err prerequisites_authorize_raw(const struct config_callbacks *world, const struct kv *kv,
-                                     const struct request *r, struct alloc *alloc) MUST_CHECK;
+enum err prerequisite_authorize_raw_write(const struct config_callbacks *world, const struct kv *kv,
+                                          const struct request *r, struct alloc *alloc) MUST_CHECK;
 
 /* ---- drafts ----
  *
@@ -833,12 +837,12 @@ enum err draft_authorize_key(const struct config_callbacks *world, const struct 
                              enum draft_verb verb, struct span key, struct arena *arena) MUST_CHECK;
 /* Whether the caller can approve the waves of the rollout that guards require for this key. */
 enum wave_approval { WAVES_UNGUARDED, WAVES_ALLOWED, WAVES_REFUSED };
-enum wave_approval rollout_approval_of_key(const struct config_callbacks *world,
-                                           const struct kv *kv, struct span key,
-                                           struct arena *arena);
+enum wave_approval rollout_get_approval_permission(const struct config_callbacks *world,
+                                                   const struct kv *kv, struct span key,
+                                                   struct arena *arena);
 /* True if the caller's approval would count for a draft that changes only this key. */
-bool draft_approval_counts(const struct config_callbacks *world, const struct kv *kv,
-                           struct span key, struct arena *arena);
+bool draft_would_approval_count(const struct config_callbacks *world, const struct kv *kv,
+                                struct span key, struct arena *arena);
 /* The number of approvals that guards require for a draft's configs. */
 struct draft_required_approvals {
     int64_t approvals;

@@ -9,14 +9,15 @@
 
 /* Fills out with the environment and its ancestors, nearest first, as if the transaction (which may
  * be NULL) were applied. Returns their number. */
-size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, struct span name,
-                               int64_t revision, struct arena *arena, struct span *out);
+size_t environment_ancestry_after_txn(const struct kv *kv, const struct kv_txn *txn,
+                                      struct span name, int64_t revision, struct arena *arena,
+                                      struct span *out);
 
 /* True if the environment with this record key is certain to have no children after the
  * transaction: it has none now, and the transaction writes no other environment. Returns false
  * without checking if the transaction is NULL or a large batch. */
-bool environment_stays_leaf(const struct links *links, const struct kv_txn *txn, struct span key,
-                            struct arena *arena);
+bool environment_is_childless_after_txn(const struct links *links, const struct kv_txn *txn,
+                                        struct span key, struct arena *arena);
 /* Checks an environment record that the transaction writes against the limits on inheritance and on
  * the number of environments. Errors: ERR_ENVIRONMENTS, ERR_CYCLE. */
 enum err environment_check_record(const struct links *links, const struct kv *kv,
@@ -33,7 +34,7 @@ enum err environment_check_deletion(const struct config_callbacks *world, const 
 /* Returns a compare that fails if any key under a prefix is written after the current revision,
  * including a new key. `keys` selects schemas, guards or environment records. RULES_MAX and
  * ENVIRONMENTS_MAX limit the compare's cost. */
-struct kv_compare config_prefix_unchanged(const struct kv *kv, enum keys_name keys);
+struct kv_compare config_build_unchanged_compare(const struct kv *kv, enum keys_name keys);
 
 /* Compares added to a write to detect changed schemas and guards; references add more. */
 enum { CONFIG_RULE_COMPARES = 2 };
@@ -193,7 +194,7 @@ size_t links_for_each_referrer(const struct links *l, enum link_kind kind, bool 
 /* ---- prerequisites.c ---- */
 
 /* Returns the list of a flag's prerequisites, which is empty if the definition is invalid. */
-struct fval prerequisites_of(struct span definition, struct arena *arena);
+struct fval flag_parse_prerequisites(struct span definition, struct arena *arena);
 
 /* ---- variants.c ---- */
 
@@ -254,17 +255,17 @@ bool change_ends_rollout(const struct change_set *c, struct span key, struct spa
 /* Returns the keys of the flags that scheduled drafts will delete or leave switched on. Defined in
  * draft.c. */
 struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
-/* Like change_drop_unchanged, but keeps the changes that end a rollout. */
-void change_drop_unchanged_to_publish(struct change_set *c, const struct kv *kv,
-                                      struct arena *arena);
+/* Like change_set_drop_noops, but keeps the changes that end a rollout. */
+void change_set_drop_noops_for_publish(struct change_set *c, const struct kv *kv,
+                                       struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.
- * Call change_drop_unchanged first. */
+ * Call change_set_drop_noops first. */
 void change_build_txn(struct change_set *c, struct arena *arena, struct outcome *out);
 /* Appends the operation for one change to ops, and another for the change log if there is one.
  * Returns the number of operations. */
 size_t change_append_kv_ops(const struct change_set *c, const struct change *x, struct arena *arena,
                             struct kv_op *ops);
-void outcome_refuse(struct outcome *out, enum err e, const char *detail);
+void outcome_set_error(struct outcome *out, enum err e, const char *detail);
 
 /* ---- draft.c, draft_permissions.c: authorization returns the errors of machine_permits ---- */
 
@@ -322,15 +323,15 @@ const char *change_parse_flag(struct span name, const struct jdoc *value, struct
 const char *flagset_validation_error(struct span text, struct arena *arena);
 const char *flag_name_validation_error(struct span name);
 /* Returns "<prefix><environment>", followed by "/<name>" if name is not empty. */
-struct span flag_key(enum keys_name keys, struct span environment, struct span name,
-                     struct arena *arena);
+struct span flag_build_store_key(enum keys_name keys, struct span environment, struct span name,
+                                 struct arena *arena);
 
 /* ---- import.c ---- */
 
 /* If the imported value of change x equals the stored value, keeps the stored type and number
  * formatting, so that importing a file twice changes nothing. */
-void import_preserve_stored_form(const struct import *m, const struct kv *kv, struct change *x,
-                                 struct arena *arena);
+void import_keep_stored_value_if_equal(const struct import *m, const struct kv *kv,
+                                       struct change *x, struct arena *arena);
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 
@@ -349,5 +350,5 @@ void config_validator_close(struct review *r);
 
 /* mesh.c: validates a service mesh config; other configs always pass. Errors: ERR_SCHEMA_VIOLATED,
  * ERR_ROUTE_NOWHERE. */
-enum err config_check_mesh(const struct resolving *scope, bool forced, struct span key,
-                           struct span value, struct config_faults *faults, struct arena *arena);
+enum err config_validate_mesh(const struct resolving *scope, bool forced, struct span key,
+                              struct span value, struct config_faults *faults, struct arena *arena);

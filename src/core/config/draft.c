@@ -80,8 +80,8 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
         if (span_is(jdoc_get_text(state, "state"), state_names[s]))
             out->state = s;
     if (state) {
-        out->at_ms = jdoc_get_count(state, "at_ms", 0);
-        out->scheduled_edit = jdoc_get_count(state, "edit", 0);
+        out->at_ms = jdoc_get_uint(state, "at_ms", 0);
+        out->scheduled_edit = jdoc_get_uint(state, "edit", 0);
         out->why = jdoc_get_text(state, "why");
     }
     return jdoc_is(out->changes, JDOC_ARRAY) && jdoc_is(out->base, JDOC_ARRAY) &&
@@ -112,7 +112,7 @@ void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena
                                                          .type = jdoc_get_text(o, "type"),
                                                          .text = jdoc_get_text(o, "text"),
                                                          .by = draft_author(kv, found.items[i]),
-                                                         .edit = jdoc_get_count(o, "edit", 0),
+                                                         .edit = jdoc_get_uint(o, "edit", 0),
                                                          .at_ms = kv_updated_ms(found.items[i]) };
         d->events[d->n_events - 1].dependencies = jdoc_get_text(o, "dependencies");
         d->events[d->n_events - 1].reached = jdoc_member(o, SPAN("reached"));
@@ -140,7 +140,7 @@ void draft_parse_changes(struct change_set *c, const struct draft *d, struct are
  * rewritten for replication. */
 static struct span version_mark(const struct kv_version *v, char out[2 * NUMBER_TEXT_MAX])
 {
-    size_t n = number_text(v ? (double)kv_number(v) : 0, out);
+    size_t n = number_text(v ? (double)kv_cumulative_version(v) : 0, out);
     out[n++] = '@';
     return span_of(out, n + number_text(v ? (double)kv_updated_ms(v) : 0, out + n));
 }
@@ -186,7 +186,7 @@ bool draft_base_key_was_modified(const struct draft *d, size_t i, const struct k
         return !jdoc_is(d->marks, JDOC_ARRAY) || i >= d->marks->n ||
                !jdoc_is(&d->marks->items[i], JDOC_STRING) ||
                !span_equal(d->marks->items[i].text, version_mark(now, mark));
-    bool known = jdoc_count(base, &then);
+    bool known = jdoc_to_uint(base, &then);
     return !known || then != (now ? now->mod_revision : 0);
 }
 
@@ -262,7 +262,7 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     jsonw_put_text_if_set(&w, "dependencies", dependencies);
     if (dependencies.len) {
         jsonw_name(&w, "reached");
-        draft_write_reached(&w, c, kv, arena);
+        draft_write_affected_environments(&w, c, kv, arena);
     }
     jsonw_object_end(&w);
     add_compare(c, key, NULL);
@@ -308,7 +308,7 @@ bool draft_find_requested(const struct change_set *c, const struct kv *kv, struc
 {
     const struct draft_request *ask = c->draft;
     if (!draft_find(kv, ask->id, arena, d)) {
-        outcome_refuse(out, draft_not_found_error(c, arena), NULL);
+        outcome_set_error(out, draft_not_found_error(c, arena), NULL);
         return false;
     }
     int64_t edit = kv_version(d->record), revision = d->record->mod_revision;
@@ -316,10 +316,10 @@ bool draft_find_requested(const struct change_set *c, const struct kv *kv, struc
         return true;
     /* The draft was edited since the caller read it. */
     enum err e = draft_authorize_view(c, d, arena);
-    outcome_refuse(out, e, NULL);
+    outcome_set_error(out, e, NULL);
     if (e == ERR_OK) {
-        outcome_refuse(out, ERR_PRECONDITION,
-                       "it was edited: the member version is the edit that it has now");
+        outcome_set_error(out, ERR_PRECONDITION,
+                          "it was edited: the member version is the edit that it has now");
         out->version = edit;
     }
     return false;
@@ -327,7 +327,7 @@ bool draft_find_requested(const struct change_set *c, const struct kv *kv, struc
 
 static void add_error(struct change_set *c, enum err e, const char *why)
 {
-    change_error(c, e, SPAN_NONE, why);
+    change_set_add_error(c, e, SPAN_NONE, why);
 }
 
 static void add_error_if_failed(struct change_set *c, enum err e)
@@ -344,7 +344,7 @@ static void require_reviewer(struct change_set *c, const struct kv *kv, struct a
         return;
     }
     struct guard_demands demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
-    const char *why = draft_explain_missing_admin(c, &demands.keys, "reviewing", arena);
+    const char *why = draft_admin_permission_error(c, &demands.keys, "reviewing", arena);
     if (!why)
         why = "permission denied: a reviewer needs read on all keys of the draft, approve on "
               "the values that it changes under a guard with \"approvals\", and approve on "
@@ -356,7 +356,7 @@ static void require_reviewer(struct change_set *c, const struct kv *kv, struct a
 static void require_publisher(struct change_set *c, struct arena *arena)
 {
     enum err e = draft_authorize_publish(c);
-    const char *why = e == ERR_OK ? NULL : draft_explain_missing_admin(c, c, "publishing", arena);
+    const char *why = e == ERR_OK ? NULL : draft_admin_permission_error(c, c, "publishing", arena);
     if (why)
         add_error(c, e, why);
     else
@@ -371,7 +371,7 @@ static struct change_set *copy_changed_items(const struct change_set *c, const s
     *copy = *c;
     copy->items = ARENA_ARRAY(arena, struct change, c->n + 1);
     memcpy(copy->items, c->items, c->n * sizeof(*c->items));
-    change_drop_unchanged(copy, kv, arena);
+    change_set_drop_noops(copy, kv, arena);
     return copy;
 }
 
@@ -385,7 +385,7 @@ static bool validate_proposal(const struct change_set *c, const struct kv *kv, s
     consent.as_draft = true;
     change_build_txn(tried, arena, out);
     if (out->kind == OUTCOME_PLANNED && !tried->n)
-        outcome_refuse(out, ERR_BAD_REQUEST, "it would change nothing");
+        outcome_set_error(out, ERR_BAD_REQUEST, "it would change nothing");
     if (out->kind != OUTCOME_WRITES)
         return false;
     struct request r = { .type = REQUEST_TXN, .txn = tried->txn };
@@ -396,7 +396,7 @@ static bool validate_proposal(const struct change_set *c, const struct kv *kv, s
 static void check_share(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     if (!c->n_faults &&
-        share_of_keys_is_used_up(c->world, kv, keys_prefix(KEYS_DRAFT), DRAFT_KEYS_MAX, arena))
+        user_key_quota_is_exhausted(c->world, kv, keys_prefix(KEYS_DRAFT), DRAFT_KEYS_MAX, arena))
         add_error(c, ERR_DRAFTS,
                   "the remaining room for drafts and comments is kept for other users: delete some "
                   "of your drafts, or have an approver delete them");
@@ -406,8 +406,8 @@ static void check_share_of_events(struct change_set *c, const struct draft *d, c
                                   struct arena *arena)
 {
     check_share(c, kv, arena);
-    if (!c->n_faults && share_of_keys_is_used_up(c->world, kv, draft_key(arena, d->id, "/"),
-                                                 DRAFT_EVENTS_MAX, arena))
+    if (!c->n_faults && user_key_quota_is_exhausted(c->world, kv, draft_key(arena, d->id, "/"),
+                                                    DRAFT_EVENTS_MAX, arena))
         add_error(c, ERR_DRAFT_STATE,
                   "its remaining comments and reviews are kept for other users");
 }
@@ -435,11 +435,12 @@ static void check_may_propose(struct change_set *c, struct arena *arena)
             add_error_if_failed(c, e);
             return;
         }
-        change_error(c, e, c->items[i].pointer,
-                     arena_format(arena,
-                                  "permission denied: proposing this change needs the verb %s in "
-                                  "environment %.*s",
-                                  verb, SPAN_ARG(environment)));
+        change_set_add_error(
+            c, e, c->items[i].pointer,
+            arena_format(arena,
+                         "permission denied: proposing this change needs the verb %s in "
+                         "environment %.*s",
+                         verb, SPAN_ARG(environment)));
         return;
     }
 }
@@ -561,7 +562,7 @@ static void check_conflicts(struct change_set *c, const struct draft *d, const s
     struct draft_conflicts found = draft_find_conflicts(c, d, kv, arena);
     for (size_t i = 0; i < c->n; i++)
         if (found.why[i])
-            change_error(c, ERR_CONFLICT, c->items[i].pointer, found.why[i]);
+            change_set_add_error(c, ERR_CONFLICT, c->items[i].pointer, found.why[i]);
     if (!found.first_replaced.len)
         return;
     /* A kill switch can be committed between this check and the draft's transaction. While guards
@@ -591,7 +592,7 @@ static void check_publishable(struct change_set *c, struct draft *d, const struc
 static void publish(struct change_set *c, struct draft *d, const struct kv *kv, struct arena *arena)
 {
     check_publishable(c, d, kv, arena);
-    change_drop_unchanged_to_publish(c, kv, arena);
+    change_set_drop_noops_for_publish(c, kv, arena);
     require_draft_unchanged(c, d, arena);
     put_state(c, d, DRAFT_PUBLISHED, 0, SPAN_NONE, arena);
 }
@@ -647,7 +648,7 @@ static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
         check_schedulable(c, kv, arena);
     c->n = 0;
     if (c->draft->at_ms <= c->now_ms)
-        change_error(c, ERR_BAD_REQUEST, SPAN("/at"), "must be later than now");
+        change_set_add_error(c, ERR_BAD_REQUEST, SPAN("/at"), "must be later than now");
     require_draft_unchanged(c, d, arena);
     put_state(c, d, DRAFT_SCHEDULED, c->draft->at_ms, SPAN_NONE, arena);
     buf_open(&b, arena->alloc);
@@ -659,7 +660,7 @@ static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
 static bool caller_is_ordinary_author(const struct change_set *c, const struct draft *d,
                                       const struct kv *kv)
 {
-    struct span user = share_limited_user(c->world);
+    struct span user = user_quota_get_username(c->world);
     return user.len && span_equal(user, kv_author(kv, d->record));
 }
 
@@ -733,7 +734,7 @@ static void check_author_may_delete(struct change_set *c, struct draft *d, const
 static void check_earlier_rejections(struct change_set *c, const struct draft *d,
                                      const struct kv *kv)
 {
-    struct span user = share_limited_user(c->world);
+    struct span user = user_quota_get_username(c->world);
     for (size_t i = 0; i < d->n_events && !c->n_faults; i++) {
         const struct draft_event *v = &d->events[i];
         if (span_is(v->type, "reject") && v->edit != kv_version(d->record) &&
@@ -747,7 +748,7 @@ static void check_earlier_rejections(struct change_set *c, const struct draft *d
 /* Today's values do not show which guards a closed draft reached, so any guard protects it. */
 static void check_final_reviews(struct change_set *c, const struct draft *d, const struct kv *kv)
 {
-    struct span user = share_limited_user(c->world), author = kv_author(kv, d->record);
+    struct span user = user_quota_get_username(c->world), author = kv_author(kv, d->record);
     for (size_t i = 0; i < d->n_events && !c->n_faults; i++) {
         const struct draft_event *v = &d->events[i];
         bool approved = d->state == DRAFT_PUBLISHED && span_is(v->type, "approve");
@@ -763,7 +764,7 @@ static void check_may_delete(struct change_set *c, struct draft *d, const struct
                              struct arena *arena)
 {
     add_error_if_failed(c, draft_authorize_edit(c, kv, d, arena));
-    if (c->n_faults || !share_limited_user(c->world).len)
+    if (c->n_faults || !user_quota_get_username(c->world).len)
         return;
     draft_load_events(kv, d, arena);
     if (caller_is_ordinary_author(c, d, kv))
@@ -833,9 +834,9 @@ static void refuse_rolling(const struct change_set *c, const struct draft *d, st
 {
     enum err e = draft_authorize_view(c, d, arena);
     if (e == ERR_OK)
-        outcome_refuse(out, ERR_DRAFT_STATE, "it is being rolled out: abort the rollout first");
+        outcome_set_error(out, ERR_DRAFT_STATE, "it is being rolled out: abort the rollout first");
     else
-        outcome_refuse(out, e, NULL);
+        outcome_set_error(out, e, NULL);
 }
 
 /* Edits a draft in its stored environment. The keys were unknown when the request was parsed, so
@@ -851,7 +852,7 @@ static void edit_in_place(struct change_set *c, const struct draft *d, const str
     if (e == ERR_OK)
         propose(c, d, kv, arena, out);
     else
-        outcome_refuse(out, e, NULL);
+        outcome_set_error(out, e, NULL);
     c->environment = SPAN_NONE; /* A retry must read it again. */
 }
 
@@ -895,7 +896,7 @@ static void add_inherited_flags(const struct kv *kv, const struct draft *d, stru
                                 struct span name, struct arena *arena, struct change_set *out)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t levels = environment_load_chain(kv, environment, 0, arena, chain);
+    size_t levels = environment_load_ancestry(kv, environment, 0, arena, chain);
     for (size_t i = 1; i < levels; i++)
         *change_set_add_item(out, arena) =
             (struct change){ .key = flagset_key(arena, chain[i], name), .before = d->record };
@@ -915,7 +916,7 @@ static void add_scheduled_flags(const struct kv *kv, const struct draft *d, stru
             add_inherited_flags(kv, d, span_from(x->key, keys_prefix(KEYS_ENV).len), SPAN_NONE,
                                 arena, out);
         if (!span_starts(x->key, keys_prefix(KEYS_FLAG)) ||
-            (!x->deletes && flagset_kills(x->value, scratch)))
+            (!x->deletes && flagset_is_flag_switched_off(x->value, scratch)))
             continue;
         *change_set_add_item(out, arena) = (struct change){ .key = arena_copy(arena, x->key) };
         if (!kv_get(kv, x->key, 0) && flagset_key_split(x->key, &environment, &name))

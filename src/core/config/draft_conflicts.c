@@ -15,7 +15,7 @@ static const struct impact *impact_on_flags(const struct change_set *c, const st
         if (span_starts(x->key, keys_prefix(KEYS_ENV)) ||
             span_starts(x->key, keys_prefix(KEYS_FLAG)))
             *change_set_add_item(some, arena) = *x;
-    return some->n ? impact_of_changes(some, kv, arena) : NULL;
+    return some->n ? impact_compute_for_change_set(some, kv, arena) : NULL;
 }
 
 /* True if the change makes the environment use a different stored definition of the flag, and that
@@ -24,7 +24,7 @@ static bool replaces_flag(const struct impact_value *v, struct arena *arena)
 {
     return v->kind == LINK_FLAG && v->source[IMPACT_BEFORE].len && v->source[IMPACT_AFTER].len &&
            !span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
-           !flagset_kills(v->stored[IMPACT_AFTER].value, arena);
+           !flagset_is_flag_switched_off(v->stored[IMPACT_AFTER].value, arena);
 }
 
 static void add_replaced(struct draft_conflicts *all, struct span key, struct arena *arena)
@@ -50,7 +50,8 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
             continue;
         add_replaced(&all, v->source[IMPACT_BEFORE], arena);
         const struct kv_version *old = kv_get(kv, v->source[IMPACT_BEFORE], 0);
-        if (!old || !draft_key_is_newer(old, d->record) || !flagset_kills(kv_value(old), &scratch))
+        if (!old || !draft_key_is_newer(old, d->record) ||
+            !flagset_is_flag_switched_off(kv_value(old), &scratch))
             continue;
         for (size_t i = 0; i < c->n; i++)
             if (!all.why[i] && span_equal(c->items[i].key, v->cause))

@@ -27,7 +27,7 @@ struct dependency {
     struct span source;                /* the store key that provides it; empty if it is missing */
     struct found value;
     bool written;   /* the change provides the value */
-    bool uncovered; /* a Spring fallback value; see impact_find_uncovered */
+    bool uncovered; /* a Spring fallback value; see impact_find_spring_fallback_envs */
     struct dependency *next;
 };
 
@@ -56,7 +56,7 @@ static void add(struct closure *c, struct dependency d)
 {
     uint64_t digest = name_digest(&d);
     struct arena *arena = c->impact->arena;
-    impact_charge(c->impact, IMPACT_LOOKUP_COST + d.name.len);
+    impact_charge_work_budget(c->impact, IMPACT_LOOKUP_COST + d.name.len);
     c->impact->over = c->impact->over || c->by_name.n == IMPACT_VALUES_MAX;
     if (c->impact->over || map_get(&c->by_name, digest))
         return;
@@ -92,7 +92,7 @@ static void on_reference(void *context, const struct reference *r)
     /* In an environment without a record, Spring looks for a reference's target both in that
      * environment and in "default". */
     bool alone = reader->environment->levels[c->side] == 1;
-    if (alone || impact_is_spring_root(reader->name))
+    if (alone || impact_is_spring_app_root_key(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
     if (alone)
         add_target(c, LINK_CONFIG, SPAN("default"), r->key);
@@ -116,7 +116,7 @@ static void add_targets(struct closure *c, const struct dependency *d)
     struct span text = d->value.value;
     struct fval definition;
     char why[FLAG_WHY_MAX];
-    impact_charge(c->impact, 2 * text.len);
+    impact_charge_work_budget(c->impact, 2 * text.len);
     if (d->kind == LINK_CONFIG) {
         config_for_each_reference(text, d->value.type, c->scratch, on_reference, c);
         return;
@@ -124,7 +124,7 @@ static void add_targets(struct closure *c, const struct dependency *d)
     if (!link_flag_may_refer(text) || fval_read(text, c->scratch, &definition, why) != ERR_OK)
         return;
     add_rules(c, &definition);
-    struct fval list = prerequisites_of(text, c->scratch);
+    struct fval list = flag_parse_prerequisites(text, c->scratch);
     for (uint32_t i = 0; i < list.n; i++) {
         const struct fval *flag = fval_find(&list.items[i], SPAN("flag"));
         if (flag && flag->type == FVAL_TEXT)
@@ -138,14 +138,16 @@ static void look_up(struct closure *c, struct dependency *d)
     const struct kv_txn *txn = c->side == IMPACT_AFTER ? m->txn : NULL;
     const struct impact_environment *reader = d->reader->environment;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t levels = environment_chain_after(m->kv, txn, d->environment, 0, c->scratch, chain);
-    impact_charge(m, levels * IMPACT_LOOKUP_COST);
+    size_t levels =
+        environment_ancestry_after_txn(m->kv, txn, d->environment, 0, c->scratch, chain);
+    impact_charge_work_budget(m, levels * IMPACT_LOOKUP_COST);
     for (size_t i = 0; i < levels && !d->source.len; i++) {
-        struct span key = impact_store_key(d->kind, chain[i], d->name, c->scratch);
+        struct span key = impact_build_store_key(d->kind, chain[i], d->name, c->scratch);
         bool found = config_lookup_after_txn(m->kv, txn, m->seen, key, 0, &d->written, &d->value);
         if (found && d->kind == LINK_RULE)
-            found = i < reader->levels[c->side] &&
-                    impact_find_rule(m, reader->chain[c->side][i], c->side, d->name, &d->value);
+            found =
+                i < reader->levels[c->side] &&
+                impact_find_shared_rule(m, reader->chain[c->side][i], c->side, d->name, &d->value);
         if (found)
             d->source = arena_copy(m->arena, key);
     }
@@ -173,8 +175,9 @@ static void add_reader(struct closure *c, const struct impact_value *v)
     if (v->spring && v->source[c->side].len)
         config_split_key(v->source[c->side], &d.environment, &name);
     add(c, d);
-    size_t n =
-        c->side == IMPACT_AFTER ? impact_find_uncovered(c->impact, v, c->scratch, uncovered) : 0;
+    size_t n = c->side == IMPACT_AFTER
+                   ? impact_find_spring_fallback_envs(c->impact, v, c->scratch, uncovered)
+                   : 0;
     d.uncovered = true;
     for (size_t i = 0; i < n; i++) {
         d.environment = uncovered[i];
@@ -222,7 +225,7 @@ static uint64_t digest_of_new(const struct closure *before, const struct closure
     for (const struct dependency *d = after->first; d; d = d->next) {
         if (!is_new(before, d) || (d->uncovered && !d->source.len))
             continue;
-        struct span place = impact_store_key(d->kind, d->environment, SPAN_NONE, arena);
+        struct span place = impact_build_store_key(d->kind, d->environment, SPAN_NONE, arena);
         *change_set_add_item(&added, arena) =
             (struct change){ .key = ARENA_JOIN(arena, place, SPAN("/"), d->name),
                              .value = d->value.value,
@@ -267,7 +270,7 @@ struct span draft_dependencies_digest(const struct change_set *c, const struct k
     struct change_set changed = effective_changes(c, kv, &kept);
     if (!config_rule_count(kv, KEYS_GUARD, &kept))
         changed.n = 0;
-    struct impact *m = impact_of_changes(&changed, kv, &kept);
+    struct impact *m = impact_compute_for_change_set(&changed, kv, &kept);
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         sides[side] = (struct closure){ .impact = m, .side = side };
         build_closure(&sides[side]);
@@ -329,7 +332,7 @@ static struct reached find_reached(const struct change_set *c, const struct kv *
     map_open(&found, arena->alloc);
     map_open(&guarded, arena->alloc);
     struct change_set changed = effective_changes(c, kv, &kept);
-    struct impact *m = impact_of_changes(&changed, kv, &kept);
+    struct impact *m = impact_compute_for_change_set(&changed, kv, &kept);
     if (guarded_only)
         index_guarded(m, &guarded);
     struct reached out = { .names = ARENA_ARRAY(arena, struct span, m->n + 1),
@@ -369,8 +372,8 @@ static void write_groups(struct jsonw *w, const struct reached *guarded, struct 
     jsonw_array_end(w);
 }
 
-void draft_write_reached(struct jsonw *w, const struct change_set *c, const struct kv *kv,
-                         struct arena *arena)
+void draft_write_affected_environments(struct jsonw *w, const struct change_set *c,
+                                       const struct kv *kv, struct arena *arena)
 {
     struct reached all = find_reached(c, kv, false, arena);
     struct reached guarded = find_reached(c, kv, true, arena);
@@ -480,7 +483,7 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
     return any;
 }
 
-void impact_read_dependencies(struct impact *m)
+void impact_collect_dependency_keys(struct impact *m)
 {
     struct closure after = { .impact = m, .side = IMPACT_AFTER };
     CHECK(m->seen);
@@ -546,8 +549,8 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
     return s->named;
 }
 
-bool staged_load_txn(const struct rollout *r, const struct kv *kv, struct arena *arena,
-                     struct kv_txn *out)
+bool rollout_build_final_write_txn(const struct rollout *r, const struct kv *kv,
+                                   struct arena *arena, struct kv_txn *out)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, r->plan.n_changes + 1);
     *out = (struct kv_txn){ .success = ops, .n_success = r->plan.n_changes };
@@ -555,7 +558,7 @@ bool staged_load_txn(const struct rollout *r, const struct kv *kv, struct arena 
          x++) {
         struct keys_buffer buffer;
         const struct kv_version *v =
-            kv_get(kv, rollout_staged_key(r->id, false, x->key, &buffer), 0);
+            kv_get(kv, rollout_staged_value_key(r->id, false, x->key, &buffer), 0);
         if (x->deletes)
             *ops++ = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = x->key } };
         else if (v)
@@ -576,9 +579,10 @@ static bool write_changes(const struct staged_search *s, const struct kv_txn *st
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     if (d->kind != LINK_CONFIG) /* a guarded rollout adds no prerequisites */
         return d->kind == LINK_RULE && map_get(&s->rules, rule_hash(d->environment, d->name));
-    size_t levels = environment_chain_after(m->kv, m->txn, d->environment, 0, scratch, chain);
+    size_t levels =
+        environment_ancestry_after_txn(m->kv, m->txn, d->environment, 0, scratch, chain);
     for (size_t i = 0; i < levels; i++) {
-        struct span key = config_key(scratch, chain[i], d->name);
+        struct span key = config_build_store_key(scratch, chain[i], d->name);
         struct found value;
         bool is_staged, written = false;
         bool found = config_lookup_after_txn(m->kv, staged, NULL, key, 0, &is_staged, &value);
@@ -600,7 +604,8 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
                         .txn = &staged,
                         .arena = arena,
                         .ignore_values = true };
-    if (!staged_load_txn(r, m.kv, arena, &staged) || !may_depend_on_write(s, &staged, arena))
+    if (!rollout_build_final_write_txn(r, m.kv, arena, &staged) ||
+        !may_depend_on_write(s, &staged, arena))
         return;
     m.work = s->write->work;
     impact_compute(&m, 0, staged.n_success);
@@ -621,8 +626,8 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
     s->write->over = m.over;
 }
 
-void impact_for_each_staged_reader(struct impact *write, staged_reader_callback *visit,
-                                   void *context)
+void impact_for_each_rollout_dependent(struct impact *write, staged_reader_callback *visit,
+                                       void *context)
 {
     struct staged_search s = { .write = write, .visit = visit, .context = context };
     struct arena arena;
@@ -642,7 +647,7 @@ void impact_for_each_staged_reader(struct impact *write, staged_reader_callback 
     map_close(&s.rules);
 }
 
-bool impact_is_named_by_rollouts(struct impact *write)
+bool impact_is_referenced_by_rollouts(struct impact *write)
 {
     struct staged_search s = { .write = write };
     struct arena arena;
@@ -653,8 +658,9 @@ bool impact_is_named_by_rollouts(struct impact *write)
     index_write(&s);
     for (size_t i = 0; i < write->rollouts->n && s.names.n && !named; i++) {
         struct kv_txn staged;
-        named = staged_load_txn(write->rollouts->items[i], write->kv, &arena, &staged) &&
-                may_depend_on_write(&s, &staged, &arena);
+        named =
+            rollout_build_final_write_txn(write->rollouts->items[i], write->kv, &arena, &staged) &&
+            may_depend_on_write(&s, &staged, &arena);
         arena_reset(&arena);
     }
     arena_close(&arena);

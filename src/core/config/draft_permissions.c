@@ -76,8 +76,8 @@ enum err draft_authorize_publish(const struct change_set *c)
     return authorize_all_keys(c, SPAN_NONE, KEYS_PUBLISH);
 }
 
-const char *draft_explain_missing_admin(const struct change_set *c, const struct change_set *keys,
-                                        const char *action, struct arena *arena)
+const char *draft_admin_permission_error(const struct change_set *c, const struct change_set *keys,
+                                         const char *action, struct arena *arena)
 {
     if (draft_authorize_read(c, SPAN_NONE, arena) != ERR_OK)
         return NULL;

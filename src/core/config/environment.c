@@ -42,7 +42,7 @@ static struct span join(struct arena *arena, struct span root, struct span envir
     return ARENA_JOIN(arena, root, environment, span_text(slash), key);
 }
 
-struct span config_key(struct arena *arena, struct span environment, struct span key)
+struct span config_build_store_key(struct arena *arena, struct span environment, struct span key)
 {
     return join(arena, keys_prefix(KEYS_CONFIG), environment, "/", key);
 }
@@ -56,7 +56,7 @@ void config_split_key(struct span full, struct span *environment, struct span *k
     *key = span_from(s, n + (slash != NULL));
 }
 
-struct span environment_key(struct arena *arena, struct span name)
+struct span environment_record_key(struct arena *arena, struct span name)
 {
     return join(arena, keys_prefix(KEYS_ENV), name, "", SPAN_NONE);
 }
@@ -87,7 +87,7 @@ struct span environment_parse_parent(struct span record, struct arena *arena)
     if (record.len > RECORD_BYTES_MAX || jsonr_read(record, &json, why) != ERR_OK)
         return out;
     const json_t *parent = json_object_get(json, "parent");
-    struct span name = jsonr_span(parent);
+    struct span name = jsonr_string_to_span(parent);
     if (parent && json_is_string(parent) && environment_name_is_valid(name))
         out = arena_copy(arena, name);
     json_decref(json);
@@ -99,20 +99,21 @@ static struct span parent_after(const struct kv *kv, const struct kv_txn *txn, s
 {
     struct found record;
     bool fresh;
-    return config_lookup_after_txn(kv, txn, NULL, environment_key(arena, name), revision, &fresh,
-                                   &record)
+    return config_lookup_after_txn(kv, txn, NULL, environment_record_key(arena, name), revision,
+                                   &fresh, &record)
                ? environment_parse_parent(record.value, arena)
                : SPAN_NONE;
 }
 
-size_t environment_load_chain(const struct kv *kv, struct span name, int64_t revision,
-                              struct arena *arena, struct span *out)
+size_t environment_load_ancestry(const struct kv *kv, struct span name, int64_t revision,
+                                 struct arena *arena, struct span *out)
 {
-    return environment_chain_after(kv, NULL, name, revision, arena, out);
+    return environment_ancestry_after_txn(kv, NULL, name, revision, arena, out);
 }
 
-size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, struct span name,
-                               int64_t revision, struct arena *arena, struct span *out)
+size_t environment_ancestry_after_txn(const struct kv *kv, const struct kv_txn *txn,
+                                      struct span name, int64_t revision, struct arena *arena,
+                                      struct span *out)
 {
     size_t n = 1;
     out[0] = name;
@@ -128,31 +129,32 @@ size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, st
     return n;
 }
 
-bool environment_chain_is_retained(const struct kv *kv, int64_t revision, struct arena *arena,
-                                   const struct span *chain, size_t n)
+bool environment_ancestry_is_uncompacted(const struct kv *kv, int64_t revision, struct arena *arena,
+                                         const struct span *chain, size_t n)
 {
     const struct kv_version *v;
     bool known = true;
     for (size_t i = 0; i < n && known; i++)
-        known = kv_get_kept(kv, environment_key(arena, chain[i]), revision, &v) != ERR_COMPACTED;
+        known = kv_get_from_retained_history(kv, environment_record_key(arena, chain[i]), revision,
+                                             &v) != ERR_COMPACTED;
     return known;
 }
 
-size_t environment_load_current_chain(const struct kv *kv, struct span name, struct arena *arena,
-                                      struct span out[ENVIRONMENT_LEVELS_MAX])
+size_t environment_load_current_ancestry(const struct kv *kv, struct span name, struct arena *arena,
+                                         struct span out[ENVIRONMENT_LEVELS_MAX])
 {
-    return environment_load_chain(kv, name, 0, arena, out);
+    return environment_load_ancestry(kv, name, 0, arena, out);
 }
 
 bool environment_inherits_key(const struct kv *kv, struct span name, struct span from,
                               struct span key, struct arena *arena)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_load_chain(kv, name, 0, arena, chain);
+    size_t n = environment_load_ancestry(kv, name, 0, arena, chain);
     for (size_t i = 0; i < n; i++) {
         if (span_equal(chain[i], from))
             return i > 0;
-        if (kv_get(kv, config_key(arena, chain[i], key), 0))
+        if (kv_get(kv, config_build_store_key(arena, chain[i], key), 0))
             return false;
     }
     return false;
@@ -170,7 +172,7 @@ bool environment_iterate_names(const struct kv *kv, struct span *from, struct ar
     if (!found.n)
         return false;
     config_split_key(kv_key(found.items[0]), name, &key);
-    *from = kv_prefix_end(config_key(arena, *name, SPAN_NONE), arena);
+    *from = kv_prefix_end(config_build_store_key(arena, *name, SPAN_NONE), arena);
     return true;
 }
 
@@ -209,8 +211,8 @@ static struct span *names_after(const struct kv *kv, const struct kv_txn *txn, s
     return names;
 }
 
-bool environment_stays_leaf(const struct links *links, const struct kv_txn *txn, struct span key,
-                            struct arena *arena)
+bool environment_is_childless_after_txn(const struct links *links, const struct kv_txn *txn,
+                                        struct span key, struct arena *arena)
 {
     struct span records = keys_prefix(KEYS_ENV);
     if (!txn || txn->n_success > KV_OPS_MAX)
@@ -231,7 +233,7 @@ enum err environment_check_record(const struct links *links, const struct kv *kv
     size_t n = 0;
     bool fits = kv_get(kv, key, 0) ||
                 kv_count(kv, keys_prefix(KEYS_ENV), keys_prefix_end(KEYS_ENV)) < ENVIRONMENTS_MAX;
-    const struct span *names = fits && environment_stays_leaf(links, txn, key, arena)
+    const struct span *names = fits && environment_is_childless_after_txn(links, txn, key, arena)
                                    ? NULL
                                    : names_after(kv, txn, arena, &n);
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
@@ -256,7 +258,8 @@ enum err environment_check_record(const struct links *links, const struct kv *kv
 static bool may_read_record(const struct config_callbacks *world, struct span name,
                             struct arena *arena)
 {
-    struct request r = { .type = REQUEST_RANGE, .range = { .key = environment_key(arena, name) } };
+    struct request r = { .type = REQUEST_RANGE,
+                         .range = { .key = environment_record_key(arena, name) } };
     return !world->permits || world->permits(world->context, &r) == ERR_OK;
 }
 
@@ -266,7 +269,7 @@ enum err environment_check_deletion(const struct config_callbacks *world, const 
 {
     size_t n, children = 0, listed = 0;
     struct buf b;
-    if (!kv_get(kv, key, 0) || environment_stays_leaf(world->links, txn, key, arena))
+    if (!kv_get(kv, key, 0) || environment_is_childless_after_txn(world->links, txn, key, arena))
         return ERR_OK;
     const struct span *names = names_after(kv, txn, arena, &n);
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
@@ -292,7 +295,7 @@ static struct kv_txn record_txn(const struct kv *kv, struct kv_op *ops, size_t n
                                 struct arena *arena)
 {
     struct kv_compare *unchanged = ARENA_NEW(arena, struct kv_compare);
-    *unchanged = config_prefix_unchanged(kv, KEYS_ENV);
+    *unchanged = config_build_unchanged_compare(kv, KEYS_ENV);
     return (
         struct kv_txn){ .compares = unchanged, .success = ops, .n_compares = 1, .n_success = n };
 }
@@ -301,7 +304,7 @@ enum err environment_build_put_txn(const struct links *links, const struct kv *k
                                    struct span parent, struct arena *arena, struct kv_txn *out,
                                    const char **detail)
 {
-    struct span key = environment_key(arena, name);
+    struct span key = environment_record_key(arena, name);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2);
     struct buf b;
     struct jsonw w;
@@ -322,7 +325,8 @@ enum err environment_build_delete_txn(const struct links *links, const struct kv
                                       struct kv_txn *out, const char **detail)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
-    *op = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = environment_key(arena, name) } };
+    *op = (struct kv_op){ .type = KV_OP_DELETE,
+                          .del = { .key = environment_record_key(arena, name) } };
     *out = record_txn(kv, op, 1, arena);
     struct config_callbacks anybody = { .links = links };
     if (forced ||

@@ -39,11 +39,11 @@ TEST(environment_inherits_from_the_nearest)
     for (int i = 0; i < 3; i++) {
         char parent[32];
         (void)snprintf(parent, sizeof(parent), "{\"parent\":\"%s\"}", chain[i + 1]);
-        put(kv, environment_key(&arena, span_text(chain[i])), parent);
+        put(kv, environment_record_key(&arena, span_text(chain[i])), parent);
     }
     /* Each pass adds the config to a nearer environment. */
     for (int nearest = 3; nearest >= 0; nearest--) {
-        put(kv, config_key(&arena, span_text(chain[nearest]), SPAN("k")), "1");
+        put(kv, config_build_store_key(&arena, span_text(chain[nearest]), SPAN("k")), "1");
         for (int from = 0; from < 4; from++)
             EXPECT(environment_inherits_key(kv, SPAN("a"), span_text(chain[from]), SPAN("k"),
                                             &arena) == (from > 0 && from <= nearest));

@@ -11,7 +11,8 @@ enum err draft_authorize_key(const struct config_callbacks *world, const struct 
     enum err e = draft_authorize_read(&c, SPAN_NONE, arena);
     if (e != ERR_OK)
         return e;
-    if (verb == DRAFT_APPROVE && rollout_approval_of_key(world, kv, key, arena) == WAVES_ALLOWED)
+    if (verb == DRAFT_APPROVE &&
+        rollout_get_approval_permission(world, kv, key, arena) == WAVES_ALLOWED)
         return ERR_OK;
     if (verb == DRAFT_APPROVE)
         return draft_authorize_reviewer(&c, kv, arena);
@@ -20,8 +21,8 @@ enum err draft_authorize_key(const struct config_callbacks *world, const struct 
                                  : draft_authorize_publish(&c);
 }
 
-bool draft_approval_counts(const struct config_callbacks *world, const struct kv *kv,
-                           struct span key, struct arena *arena)
+bool draft_would_approval_count(const struct config_callbacks *world, const struct kv *kv,
+                                struct span key, struct arena *arena)
 {
     struct change_set c = { .world = world };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };
@@ -29,9 +30,9 @@ bool draft_approval_counts(const struct config_callbacks *world, const struct kv
     return !demands.over && draft_authorize_review(&demands.keys, SPAN_NONE) == ERR_OK;
 }
 
-enum wave_approval rollout_approval_of_key(const struct config_callbacks *world,
-                                           const struct kv *kv, struct span key,
-                                           struct arena *arena)
+enum wave_approval rollout_get_approval_permission(const struct config_callbacks *world,
+                                                   const struct kv *kv, struct span key,
+                                                   struct arena *arena)
 {
     struct change_set c = { .world = world };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };
@@ -43,8 +44,8 @@ enum wave_approval rollout_approval_of_key(const struct config_callbacks *world,
                : WAVES_REFUSED;
 }
 
-bool guard_find_refusing_raw(const struct config_callbacks *world, const struct kv *kv,
-                             struct span key, struct arena *arena, struct span *name)
+bool guard_find_raw_write_blocker(const struct config_callbacks *world, const struct kv *kv,
+                                  struct span key, struct arena *arena, struct span *name)
 {
     struct kv_op put = { .type = KV_OP_PUT, .put = { .key = key } };
     struct kv_txn txn = { .success = &put, .n_success = 1 };
@@ -55,7 +56,7 @@ bool guard_find_refusing_raw(const struct config_callbacks *world, const struct 
     for (const struct impact_value *v = m.values; v; v = v->next) {
         struct guard_walk w = { .impact = &m, .value = v, .arena = arena };
         while (guard_walk_next(&w))
-            if (w.guard.refuse_raw && guard_name_is_visible(&m, &w)) {
+            if (w.guard.refuse_raw && guard_is_visible_to_caller(&m, &w)) {
                 *name = w.name;
                 return true;
             }

@@ -56,7 +56,7 @@ static size_t compare_reads(const struct impact *m, struct kv_compare *out, size
         return 1;
     }
     for (const struct impact_environment *e = m->environments; e && m->scanned; e = e->next) {
-        struct span prefixes[] = { config_key(arena, e->name, SPAN_NONE),
+        struct span prefixes[] = { config_build_store_key(arena, e->name, SPAN_NONE),
                                    flagset_key(arena, e->name, SPAN_NONE) };
         for (size_t i = 0; i < 2 && e->read; i++)
             out[n++] = fence_range_unchanged(m->kv, prefixes[i], kv_prefix_end(prefixes[i], arena));
@@ -76,8 +76,8 @@ static size_t add_compares(const struct impact *m, struct kv_compare *out, size_
     return m->structural ? 1 + compare_reads(m, out + 1, room - 1, arena) : 1;
 }
 
-size_t fence_protect(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
-                     size_t room, struct arena *arena)
+size_t impact_build_conflict_compares(const struct impact *m, struct kv_txn *txn,
+                                      struct kv_compare *out, size_t room, struct arena *arena)
 {
     if (m->structural) {
         struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, txn->n_success + 1);
@@ -89,12 +89,13 @@ size_t fence_protect(const struct impact *m, struct kv_txn *txn, struct kv_compa
     return add_compares(m, out, room, arena);
 }
 
-void fence_protect_raw(const struct impact *m, struct span deleted, struct span deleted_end,
-                       struct request_fence *out, struct arena *arena)
+void impact_build_raw_conflict_compares(const struct impact *m, struct span deleted,
+                                        struct span deleted_end, struct request_fence *out,
+                                        struct arena *arena)
 {
     struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, KV_OPS_MAX);
     size_t n = 0;
-    all[n++] = config_prefix_unchanged(m->kv, KEYS_GUARD);
+    all[n++] = config_build_unchanged_compare(m->kv, KEYS_GUARD);
     if (deleted.len)
         all[n++] = fence_range_unchanged(m->kv, deleted, deleted_end);
     n += add_compares(m, all + n, KV_OPS_MAX - n, arena);

@@ -76,7 +76,7 @@ static bool compare_file_step(struct gather *g, size_t budget)
     struct change_set *c = g->c;
     for (; g->at < g->n_given && budget; g->at++, budget--) {
         struct change *x = &c->items[g->at];
-        import_preserve_stored_form(c->import, g->kv, x, &g->scratch);
+        import_keep_stored_value_if_equal(c->import, g->kv, x, &g->scratch);
         const struct kv_version *now = kv_get(g->kv, x->key, 0);
         x->there = now != NULL;
         x->same = now && now->type == x->type && span_equal(kv_value(now), x->value);
@@ -120,7 +120,7 @@ static bool remove_missing_step(struct gather *g)
         while (at < g->n_given && span_compare(g->c->items[at].key, key) < 0)
             at++;
         bool missing = at == g->n_given || !span_equal(g->c->items[at].key, key);
-        if (missing && !import_keeps(g->c->import, span_from(key, all.len)))
+        if (missing && !import_is_exempt_from_deletion(g->c->import, span_from(key, all.len)))
             add_change(g, key, NULL, true);
     }
     set_cursor(g, page.next);
@@ -194,7 +194,7 @@ static void add_conflict_error(struct gather *g, struct span key)
     snprintf(text, sizeof(text), "%s%.*s%s%.*s was changed since: force=true takes that back too",
              known && kind == LINK_FLAG ? "flag " : "", SPAN_ARG(name), known ? " in " : "",
              SPAN_ARG(environment));
-    change_error(g->c, ERR_CONFLICT, SPAN_NONE, arena_text(g->arena, span_text(text)));
+    change_set_add_error(g->c, ERR_CONFLICT, SPAN_NONE, arena_text(g->arena, span_text(text)));
 }
 
 static bool is_in_environment(struct span key, struct span environment)
@@ -214,16 +214,17 @@ static void undo_key(void *context, struct span key, bool deleted)
 {
     struct gather *g = context;
     const struct kv_version *was, *now = kv_get(g->kv, key, 0);
-    enum err e = kv_get_kept(g->kv, key, g->undone_revision - 1, &was);
+    enum err e = kv_get_from_retained_history(g->kv, key, g->undone_revision - 1, &was);
     if (e != ERR_OK)
         g->err = e;
     if (e != ERR_OK || equal(was, now))
         return;
     if (g->c->environment.len && !is_in_environment(key, g->c->environment)) {
         if (!g->c->n_faults)
-            change_error(g->c, ERR_BAD_REQUEST, SPAN_NONE,
-                         "the batch has changes outside this environment; omit environment to "
-                         "undo all of them");
+            change_set_add_error(
+                g->c, ERR_BAD_REQUEST, SPAN_NONE,
+                "the batch has changes outside this environment; omit environment to "
+                "undo all of them");
         return;
     }
     bool own = deleted ? !now : now && now->mod_revision == g->undone_revision;
@@ -241,7 +242,7 @@ static bool may_undo(struct gather *g)
     if (!batch_find(g->kv, g->c->undoes, &g->scratch, &b))
         g->err = ERR_BATCH_NOT_FOUND;
     else if (b.state < BATCH_DONE)
-        change_error(g->c, ERR_CONFLICT, SPAN_NONE, "it is still being written");
+        change_set_add_error(g->c, ERR_CONFLICT, SPAN_NONE, "it is still being written");
     return g->err == ERR_OK && !g->c->n_faults;
 }
 

@@ -198,7 +198,7 @@ struct guard_cache {
 static struct parsed_guard *find_parsed(struct impact *m, struct span name, struct arena *scratch)
 {
     const struct kv_version *stored = config_rule_find(m->kv, KEYS_GUARD, name, scratch);
-    impact_charge(m, IMPACT_LOOKUP_COST);
+    impact_charge_work_budget(m, IMPACT_LOOKUP_COST);
     if (!stored)
         return NULL;
     struct parsed_guard **bucket = &m->guard_cache->buckets[hash_bytes(name, 0) % CACHE_BUCKETS];
@@ -212,7 +212,8 @@ static struct parsed_guard *find_parsed(struct impact *m, struct span name, stru
                  !guard_read(arena_copy(m->arena, text), m->arena, &p->guard, ignore_error, NULL);
     if (p->invalid)
         p->guard = guard_none;
-    impact_charge(m, PARSE_COST * (text.len < GUARD_BYTES_MAX ? text.len : GUARD_BYTES_MAX));
+    impact_charge_work_budget(m, PARSE_COST *
+                                     (text.len < GUARD_BYTES_MAX ? text.len : GUARD_BYTES_MAX));
     return *bucket = p;
 }
 
@@ -282,7 +283,7 @@ static void add_overlapping(struct impact *m, struct span config, struct arena *
     r.range_end = kv_prefix_end(r.key, scratch);
     enum err e = kv_range(m->kv, &r, scratch, &found);
     CHECK(e == ERR_OK);
-    impact_charge(m, IMPACT_LOOKUP_COST + MATCH_COST * found.n);
+    impact_charge_work_budget(m, IMPACT_LOOKUP_COST + MATCH_COST * found.n);
     for (size_t i = 0; i < found.n && !m->over; i++) {
         struct span name = span_from(kv_key(found.items[i]), keys_prefix(KEYS_GUARD).len);
         if (!span_starts(config, name) && find_overlap(name, config))
@@ -317,9 +318,10 @@ static bool names_value(struct span name, const struct impact_value *v)
 static bool reads_config(struct impact *m, const struct impact_environment *e, struct span name,
                          struct arena *scratch)
 {
-    impact_charge(m, e->levels[IMPACT_BEFORE] * IMPACT_LOOKUP_COST);
+    impact_charge_work_budget(m, e->levels[IMPACT_BEFORE] * IMPACT_LOOKUP_COST);
     for (size_t i = 0; i < e->levels[IMPACT_BEFORE]; i++)
-        if (kv_get(m->kv, config_key(scratch, e->chain[IMPACT_BEFORE][i]->name, name), 0))
+        if (kv_get(m->kv, config_build_store_key(scratch, e->chain[IMPACT_BEFORE][i]->name, name),
+                   0))
             return true;
     return false;
 }
@@ -350,7 +352,7 @@ bool guard_covers(struct impact *m, const struct guard *g, struct span name,
 static bool rewrites_switched_off_flag(const struct impact_value *v, struct arena *arena)
 {
     return v->kind == LINK_FLAG && !v->change && span_equal(v->source[IMPACT_AFTER], v->cause) &&
-           flagset_kills(v->stored[IMPACT_AFTER].value, arena);
+           flagset_is_flag_switched_off(v->stored[IMPACT_AFTER].value, arena);
 }
 
 bool guard_walk_next(struct guard_walk *w)
@@ -365,7 +367,8 @@ bool guard_walk_next(struct guard_walk *w)
     struct parsed_guard *p = w->at ? w->at->outer : guards_of(m, v, w->arena);
     for (; p && !m->over; p = p->outer) {
         const struct jdoc *environments = p->guard.environments;
-        impact_charge(m, IMPACT_LOOKUP_COST + (environments ? MATCH_COST * environments->n : 0));
+        impact_charge_work_budget(m, IMPACT_LOOKUP_COST +
+                                         (environments ? MATCH_COST * environments->n : 0));
         if (!guard_covers(m, &p->guard, p->name, v, w->arena))
             continue;
         w->at = p;
@@ -437,8 +440,9 @@ struct guard_demands guard_find_demands(const struct change_set *c, const struct
     bool *replaced = ARENA_ARRAY(arena, bool, c->n + 1);
     arena_open(&kept, arena->alloc);
     arena_open(&scratch, arena->alloc);
-    struct impact *m =
-        config_rule_count(kv, KEYS_GUARD, &kept) ? impact_of_changes(c, kv, &kept) : NULL;
+    struct impact *m = config_rule_count(kv, KEYS_GUARD, &kept)
+                           ? impact_compute_for_change_set(c, kv, &kept)
+                           : NULL;
     for (struct impact_value *v = m ? m->values : NULL; v && !m->over; v = v->next) {
         struct guard_walk w = { .impact = m, .value = v, .arena = &scratch };
         if (add_demands(&all, &w, demand)) {
@@ -447,7 +451,7 @@ struct guard_demands guard_find_demands(const struct change_set *c, const struct
             *change_set_add_item(&all.keys, arena) =
                 (struct change){ .key = impact_value_key(v, arena) };
             if (c->n <= CHANGES_MAX)
-                impact_mark_causes(v, c, replaced);
+                impact_mark_changes_affecting_value(v, c, replaced);
         }
         arena_reset(&scratch);
     }
@@ -466,7 +470,7 @@ static bool is_administrator(const struct config_callbacks *world, struct span e
                              struct arena *arena)
 {
     struct request r = { .type = REQUEST_PUT,
-                         .put = { .key = environment_key(arena, environment) } };
+                         .put = { .key = environment_record_key(arena, environment) } };
     return world->permits(world->context, &r) == ERR_OK;
 }
 
@@ -497,7 +501,7 @@ static bool has_review_guard(struct impact *m, struct span environment, struct a
 static bool changes_reviewed_value(struct impact *m, const struct impact_environment *e,
                                    struct arena *arena)
 {
-    impact_charge(m, m->n);
+    impact_charge_work_budget(m, m->n);
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
         struct guard_walk w = { .impact = m, .value = v, .arena = arena };
         while (v->environment == e && guard_walk_next(&w))
@@ -626,7 +630,7 @@ void guard_count_deletion(struct guard_counts *all, const struct guard_walk *w, 
     const struct impact_value *v = w->value;
     struct guard_count *c =
         count_of(all, v->environment->name, w->name, v->kind == LINK_FLAG, arena);
-    impact_charge(w->impact, MATCH_COST * (size_t)(c - all->items));
+    impact_charge_work_budget(w->impact, MATCH_COST * (size_t)(c - all->items));
     c->percent_max = w->guard.deleted_percent_max;
     c->inherited = c->inherited || !v->direct;
     c->hide_name = c->hide_name && hide_name;
@@ -636,7 +640,8 @@ void guard_count_deletion(struct guard_counts *all, const struct guard_walk *w, 
 static struct span key_in(const struct guard_count *c, struct span environment, struct span name,
                           struct arena *arena)
 {
-    return c->flags ? flagset_key(arena, environment, name) : config_key(arena, environment, name);
+    return c->flags ? flagset_key(arena, environment, name)
+                    : config_build_store_key(arena, environment, name);
 }
 
 /* Counts the environment's own values under the guard, and the inherited ones if it loses any. */
@@ -644,7 +649,7 @@ static int64_t count_values(const struct guard_count *c, struct impact *m, struc
 {
     const struct kv *kv = m->kv;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t levels = environment_load_chain(kv, c->environment, 0, arena, chain);
+    size_t levels = environment_load_ancestry(kv, c->environment, 0, arena, chain);
     int64_t total = 0;
     for (size_t i = 0; i < (c->inherited ? levels : 1); i++) {
         struct span prefix = key_in(c, chain[i], c->name, arena);
@@ -657,7 +662,7 @@ static int64_t count_values(const struct guard_count *c, struct impact *m, struc
             r.range_end = kv_prefix_end(r.key, arena);
             enum err e = kv_range(kv, &r, arena, &found);
             CHECK(e == ERR_OK);
-            impact_charge(m, (found.n + 1) * (i - near) * IMPACT_LOOKUP_COST);
+            impact_charge_work_budget(m, (found.n + 1) * (i - near) * IMPACT_LOOKUP_COST);
             for (size_t k = 0; k < found.n && !m->over; k++) {
                 struct span name = span_from(kv_key(found.items[k]), r.key.len - c->name.len);
                 size_t next = near + 1;

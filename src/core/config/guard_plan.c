@@ -85,7 +85,7 @@ static bool is_equal(const struct jdoc *a, const struct jdoc *b)
 static int64_t magnitude(const struct jdoc *v)
 {
     int64_t count;
-    return jdoc_count(v, &count) ? count : v->truth;
+    return jdoc_to_uint(v, &count) ? count : v->truth;
 }
 
 static void merge_gates(struct merged_plan *all, const struct jdoc *gates)
@@ -114,7 +114,7 @@ static const struct jdoc *default_settings(struct arena *arena)
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    rollout_settings_write(&w, plan);
+    rollout_settings_write_json(&w, plan);
     jsonw_put_bool(&w, "beside", false);
     jsonw_object_end(&w);
     enum err e = jdoc_read(arena_take(arena, &b), arena, &out, &fault);
@@ -166,7 +166,7 @@ static bool is_as_gradual(const struct jdoc *a, struct setting required)
 
 static bool covers_all(const struct jdoc *wave)
 {
-    return !wave->n || (wave->n == 1 && jdoc_get_count(wave, "percent", 0) == 100);
+    return !wave->n || (wave->n == 1 && jdoc_get_uint(wave, "percent", 0) == 100);
 }
 
 static bool selects_by_label(const struct jdoc *waves)
@@ -226,7 +226,7 @@ static struct value_guards find_guards(struct merged_plan *all, const struct imp
             found.minimum = w.guard.rollout ? from : found.minimum;
             continue;
         }
-        impact_charge(all->impact, MERGE_COST);
+        impact_charge_work_budget(all->impact, MERGE_COST);
         if (!w.repeated && jdoc_get(w.guard.rollout, "gates"))
             merge_gates(all, jdoc_get(w.guard.rollout, "gates"));
         struct plan_list *added = ARENA_NEW(all->arena, struct plan_list);
@@ -253,7 +253,7 @@ static const char *describe(const struct merged_plan *all, struct origin o)
         .impact = all->impact, .value = o.value, .arena = all->arena, .name = o.guard
     };
     struct span environment = o.value->environment->name;
-    if (!guard_name_is_visible(all->impact, &w))
+    if (!guard_is_visible_to_caller(all->impact, &w))
         return arena_format(all->arena, "a guard in %.*s", SPAN_ARG(environment));
     return arena_format(all->arena, "guard \"%.*s\" in %.*s", SPAN_ARG(o.guard),
                         SPAN_ARG(environment));
@@ -328,9 +328,9 @@ static void list_environment(struct merged_plan *all, const struct impact_value 
 {
     struct rollout_plan *p = all->plan;
     const struct impact_environment *e = v->environment;
-    bool listed = v->kind != LINK_CONFIG || rollout_plan_lists_environment(p, e->name);
+    bool listed = v->kind != LINK_CONFIG || rollout_plan_has_environment(p, e->name);
     for (size_t i = 0; i < e->levels[IMPACT_BEFORE] && !listed; i++)
-        listed = rollout_plan_lists_environment(p, e->chain[IMPACT_BEFORE][i]->name);
+        listed = rollout_plan_has_environment(p, e->chain[IMPACT_BEFORE][i]->name);
     if (!listed)
         p->environments[p->n_environments++] = arena_copy(all->arena, e->name);
 }
@@ -370,7 +370,7 @@ static const char *merge_value(struct merged_plan *all, const struct impact_valu
 
 /* ---- guards with "rollout": true ---- */
 
-bool guard_wave_is_small(const struct rollout_wave *w)
+bool guard_wave_has_limited_exposure(const struct rollout_wave *w)
 {
     return !rollout_wave_covers_all(w) &&
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
@@ -403,7 +403,7 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
      * plan of its own. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
-    if (!p->n_waves || (first < p->n_waves && guard_wave_is_small(&p->waves[first])))
+    if (!p->n_waves || (first < p->n_waves && guard_wave_has_limited_exposure(&p->waves[first])))
         return NULL;
     return arena_format(all->arena,
                         "%s requires a rollout in stages, which the waves of %s do not ensure: "
@@ -429,8 +429,8 @@ static const char *build_plan(const struct merged_plan *all, struct rollout_plan
     return why || !all->minimum.value ? why : apply_minimum(all, plan);
 }
 
-const char *guard_merge_plans(struct impact *m, struct rollout_plan *plan, bool *fixed,
-                              struct arena *arena)
+const char *guard_merge_rollout_plans(struct impact *m, struct rollout_plan *plan, bool *fixed,
+                                      struct arena *arena)
 {
     struct merged_plan *all = ARENA_NEW(arena, struct merged_plan);
     const char *why = NULL;

@@ -34,7 +34,7 @@ static void add_change(struct raw_write *w, struct change x)
 
 static void add_put(struct raw_write *w, const struct kv_put *p)
 {
-    if (!keys_is_reserved(p->key) || !impact_applies_to(p->key))
+    if (!keys_is_reserved(p->key) || !impact_is_tracked_key(p->key))
         return;
     if (p->lease) /* the key will be deleted with the lease */
         add_change(w, (struct change){ .key = p->key, .deletes = true });
@@ -71,7 +71,7 @@ static void add_range(struct raw_write *w, const struct kv_delete *d, enum keys_
 
 static void add_delete(struct raw_write *w, const struct kv_delete *d)
 {
-    if (!d->range_end.len && keys_is_reserved(d->key) && impact_applies_to(d->key))
+    if (!d->range_end.len && keys_is_reserved(d->key) && impact_is_tracked_key(d->key))
         add_change(w, (struct change){ .key = d->key, .deletes = true });
     for (size_t i = 0; d->range_end.len && i < GUARDED_PREFIXES; i++)
         add_range(w, d, guarded_prefixes[i]);
@@ -101,7 +101,7 @@ static void add_request(struct raw_write *w, const struct request *r)
         add_txn(w, &r->txn);
 }
 
-bool guard_raw_write_is_guardable(const struct kv *kv, const struct request *r)
+bool guard_can_apply_to_raw_write(const struct kv *kv, const struct request *r)
 {
     struct raw_write w = { .kv = kv };
     add_request(&w, r);
@@ -111,7 +111,7 @@ bool guard_raw_write_is_guardable(const struct kv *kv, const struct request *r)
 bool guard_raw_write_needs_check(const struct links *links, const struct kv *kv,
                                  const struct request *r)
 {
-    return guard_raw_write_is_guardable(kv, r) && links_guard_may_refuse_raw(links);
+    return guard_can_apply_to_raw_write(kv, r) && links_guard_may_refuse_raw(links);
 }
 
 /* Merges all branches into one sorted transaction. Two cases cannot be analyzed and are treated as
@@ -191,7 +191,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
         verdict = one > verdict ? one : verdict;
     }
     if (verdict != GUARD_RAW_REFUSED)
-        impact_for_each_staged_reader(&m, on_staged_reader, &verdict);
+        impact_for_each_rollout_dependent(&m, on_staged_reader, &verdict);
     if (w.over || m.over) /* this verdict holds in any state, so it needs no fence */
         return may_override(world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
                    ? GUARD_RAW_OVERRIDDEN
@@ -200,7 +200,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
      * lease expiry, and flatten keeps only one branch's value for each key. */
     m.structural |= w.deletes || w.branches;
     if (fence)
-        fence_protect_raw(&m, w.deleted, w.deleted_end, fence, arena);
+        impact_build_raw_conflict_compares(&m, w.deleted, w.deleted_end, fence, arena);
     return verdict;
 }
 

@@ -27,7 +27,7 @@ struct reached_environment {
     bool more_inherited;
 };
 
-bool guard_name_is_visible(const struct impact *m, const struct guard_walk *w)
+bool guard_is_visible_to_caller(const struct impact *m, const struct guard_walk *w)
 {
     enum link_kind kind;
     struct span environment, written = SPAN_NONE;
@@ -35,8 +35,9 @@ bool guard_name_is_visible(const struct impact *m, const struct guard_walk *w)
     if (span_starts(written, w->name))
         return true;
     return span_starts(w->value->name, w->name)
-               ? impact_may_read(m, impact_value_key(w->value, w->arena))
-               : impact_may_read(m, config_key(w->arena, w->value->environment->name, w->name));
+               ? impact_caller_may_read_key(m, impact_value_key(w->value, w->arena))
+               : impact_caller_may_read_key(
+                     m, config_build_store_key(w->arena, w->value->environment->name, w->name));
 }
 
 static void add_guard(struct reached_environment *e, const struct guard_walk *w, bool visible,
@@ -44,7 +45,7 @@ static void add_guard(struct reached_environment *e, const struct guard_walk *w,
 {
     struct reached_guard **at = w->waived ? &e->waived : &e->guards;
     while (*at && !span_equal((*at)->name, w->name)) {
-        impact_charge(w->impact, 8);
+        impact_charge_work_budget(w->impact, 8);
         at = &(*at)->next;
     }
     if (!*at) {
@@ -68,7 +69,8 @@ static void add_inherited(const struct impact *m, struct reached_environment *e,
                           const struct impact_value *v, bool readable)
 {
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
-        readable = readable && (!v->source[side].len || impact_may_read(m, v->source[side]));
+        readable =
+            readable && (!v->source[side].len || impact_caller_may_read_key(m, v->source[side]));
     if (readable && e->n_inherited < INHERITED_LISTED_MAX)
         e->inherited[e->n_inherited++] = v;
     else
@@ -78,13 +80,14 @@ static void add_inherited(const struct impact *m, struct reached_environment *e,
 static void add_value(struct impact *m, struct reached_environment *e, const struct impact_value *v,
                       struct arena *arena, struct arena *scratch)
 {
-    bool readable = impact_is_readable(m, v, scratch), guarded = false;
+    bool readable = impact_caller_may_read_value(m, v, scratch), guarded = false;
     e->reached = true;
-    e->visible = e->visible || v->direct || impact_may_read(m, impact_value_key(v, scratch));
+    e->visible =
+        e->visible || v->direct || impact_caller_may_read_key(m, impact_value_key(v, scratch));
     for (int waived = 0; waived < 2; waived++) {
         struct guard_walk w = { .impact = m, .value = v, .arena = scratch, .waived = waived };
         while (guard_walk_next(&w)) {
-            add_guard(e, &w, guard_name_is_visible(m, &w), arena);
+            add_guard(e, &w, guard_is_visible_to_caller(m, &w), arena);
             guarded = true;
         }
     }
@@ -194,7 +197,8 @@ struct span impact_to_json(struct impact *m, struct arena *arena)
     for (const struct impact_environment *e = m->environments; e; e = e->next) {
         const struct reached_environment *r = map_get(&reached, (uintptr_t)e);
         if (r->reached &&
-            (r->guards || r->visible || impact_may_read(m, environment_key(&scratch, e->name))))
+            (r->guards || r->visible ||
+             impact_caller_may_read_key(m, environment_record_key(&scratch, e->name))))
             write_environment(&w, e->name, r);
     }
     jsonw_array_end(&w);
@@ -211,16 +215,17 @@ static void write_reach(struct jsonw *w, struct impact *m)
         jsonw_put_bool(w, "reaches_truncated", true);
 }
 
-void config_write_txn_reach(struct jsonw *w, const struct config_callbacks *world,
-                            const struct kv *kv, const struct kv_txn *txn, struct arena *arena)
+void config_write_txn_impact_json(struct jsonw *w, const struct config_callbacks *world,
+                                  const struct kv *kv, const struct kv_txn *txn,
+                                  struct arena *arena)
 {
     struct impact m = { .world = world, .kv = kv, .txn = txn, .arena = arena };
     impact_compute(&m, 0, txn->n_success);
     write_reach(w, &m);
 }
 
-void change_set_write_reach(struct jsonw *w, const struct change_set *c, const struct kv *kv,
-                            struct arena *arena)
+void change_set_write_impact_json(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                                  struct arena *arena)
 {
     struct arena scratch;
     if (c->n > BATCH_INLINE_KEYS) { /* following a large batch in one step would stall the server */
@@ -228,6 +233,6 @@ void change_set_write_reach(struct jsonw *w, const struct change_set *c, const s
         return;
     }
     arena_open(&scratch, arena->alloc);
-    write_reach(w, impact_of_changes(c, kv, &scratch));
+    write_reach(w, impact_compute_for_change_set(c, kv, &scratch));
     arena_close(&scratch);
 }

@@ -17,7 +17,8 @@ static void put(struct kv *kv, struct arena *arena, const char *name, const char
 
 static struct guard_demands demands(const struct kv *kv, struct arena *arena)
 {
-    struct change x = { .key = config_key(arena, SPAN("e"), SPAN("a/b")), .value = SPAN("1") };
+    struct change x = { .key = config_build_store_key(arena, SPAN("e"), SPAN("a/b")),
+                        .value = SPAN("1") };
     return guard_find_demands(&(struct change_set){ .items = &x, .n = 1 }, kv, GUARD_APPROVALS,
                               arena);
 }

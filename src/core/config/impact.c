@@ -11,19 +11,19 @@ static const struct kv_txn *txn_of(const struct impact *m, enum impact_side side
     return side == IMPACT_AFTER ? m->txn : NULL;
 }
 
-void impact_charge(struct impact *m, size_t work)
+void impact_charge_work_budget(struct impact *m, size_t work)
 {
     m->work += work;
     m->over = m->over || m->work > IMPACT_WORK_MAX;
 }
 
-struct span impact_store_key(enum link_kind kind, struct span environment, struct span name,
-                             struct arena *arena)
+struct span impact_build_store_key(enum link_kind kind, struct span environment, struct span name,
+                                   struct arena *arena)
 {
     if (kind == LINK_RULE)
         return flagset_shared_key(arena, environment);
     return kind == LINK_FLAG ? flagset_key(arena, environment, name)
-                             : config_key(arena, environment, name);
+                             : config_build_store_key(arena, environment, name);
 }
 
 /* ---- environments ---- */
@@ -40,7 +40,7 @@ static struct impact_environment *environment_of(struct impact *m, struct span n
     *e = (struct impact_environment){ .name = arena_copy(m->arena, name), .next = m->environments };
     m->environments = e;
     map_set(&m->environments_by_name, hash, e);
-    struct span key = environment_key(m->arena, name);
+    struct span key = environment_record_key(m->arena, name);
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         struct found record;
         bool written;
@@ -63,7 +63,7 @@ static bool has_level(const struct impact_environment *e, enum impact_side side,
     return false;
 }
 
-/* Must build the same chains as environment_chain_after. */
+/* Must build the same chains as environment_ancestry_after_txn. */
 static struct impact_environment *with_chains(struct impact *m, struct impact_environment *e)
 {
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER && !e->levels[IMPACT_AFTER];
@@ -86,12 +86,12 @@ static bool inherits(struct impact *m, struct impact_environment *e,
                      const struct impact_environment *from)
 {
     with_chains(m, e);
-    impact_charge(m, e->levels[IMPACT_BEFORE] + e->levels[IMPACT_AFTER]);
+    impact_charge_work_budget(m, e->levels[IMPACT_BEFORE] + e->levels[IMPACT_AFTER]);
     return has_level(e, IMPACT_BEFORE, from) || has_level(e, IMPACT_AFTER, from);
 }
 
-const struct fval *impact_own_rules(struct impact *m, struct impact_environment *e,
-                                    enum impact_side side)
+const struct fval *impact_get_env_shared_rules(struct impact *m, struct impact_environment *e,
+                                               enum impact_side side)
 {
     struct found text;
     bool written;
@@ -109,10 +109,10 @@ const struct fval *impact_own_rules(struct impact *m, struct impact_environment 
     return e->rule_values[side];
 }
 
-bool impact_find_rule(struct impact *m, struct impact_environment *level, enum impact_side side,
-                      struct span name, struct found *out)
+bool impact_find_shared_rule(struct impact *m, struct impact_environment *level,
+                             enum impact_side side, struct span name, struct found *out)
 {
-    const struct fval *rules = impact_own_rules(m, level, side);
+    const struct fval *rules = impact_get_env_shared_rules(m, level, side);
     int64_t at = rules ? shared_rules_find(level->rules[side], name) : -1;
     if (at >= 0)
         *out = (struct found){ rules->members[at].raw, KV_JSON };
@@ -126,24 +126,24 @@ static bool find_in_level(struct impact *m, const struct impact_value *v, enum i
 {
     bool written;
     level->read = true;
-    impact_charge(m, IMPACT_LOOKUP_COST);
+    impact_charge_work_budget(m, IMPACT_LOOKUP_COST);
     if (v->kind != LINK_RULE)
         return config_lookup_after_txn(m->kv, txn_of(m, side), m->seen, key, 0, &written, out);
-    return impact_find_rule(m, level, side, v->name, out);
+    return impact_find_shared_rule(m, level, side, v->name, out);
 }
 
 static void look_up(struct impact *m, struct impact_value *v, enum impact_side side)
 {
     for (size_t i = 0; i < v->environment->levels[side] && !v->source[side].len; i++) {
         struct impact_environment *level = v->environment->chain[side][i];
-        struct span key = impact_store_key(v->kind, level->name, v->name, &m->scratch);
+        struct span key = impact_build_store_key(v->kind, level->name, v->name, &m->scratch);
         if (find_in_level(m, v, side, level, key, &v->stored[side]))
             v->source[side] = arena_copy(m->arena, key);
     }
 }
 
-bool impact_resolve(struct impact *m, enum impact_side side, struct span source,
-                    struct span environment, struct found *value, struct arena *arena)
+bool impact_resolve_config(struct impact *m, enum impact_side side, struct span source,
+                           struct span environment, struct found *value, struct arena *arena)
 {
     struct config_callbacks anybody = { .provides = m->world->provides,
                                         .context = m->world->context };
@@ -151,7 +151,7 @@ bool impact_resolve(struct impact *m, enum impact_side side, struct span source,
         .world = &anybody, .kv = m->kv, .arena = arena, .txn = txn_of(m, side), .seen = m->seen
     };
     enum err e = resolve(&r, source, environment, value->value, value->type, &value->value);
-    impact_charge(m, resolve_reset_limits(&r));
+    impact_charge_work_budget(m, resolve_reset_limits(&r));
     return e == ERR_OK;
 }
 
@@ -163,11 +163,12 @@ static bool is_same(struct found a, struct found b)
 static bool config_differs(struct impact *m, struct impact_value *v)
 {
     struct found read[2] = { v->stored[IMPACT_BEFORE], v->stored[IMPACT_AFTER] };
-    impact_charge(m, (read[IMPACT_BEFORE].value.len + read[IMPACT_AFTER].value.len) / 16);
+    impact_charge_work_budget(m,
+                              (read[IMPACT_BEFORE].value.len + read[IMPACT_AFTER].value.len) / 16);
     bool edited = !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]), resolved = true;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
-        if (!impact_resolve(m, side, v->source[side], v->environment->name, &read[side],
-                            &m->scratch))
+        if (!impact_resolve_config(m, side, v->source[side], v->environment->name, &read[side],
+                                   &m->scratch))
             resolved = false;
     /* An edited value counts as changed even if its resolved form is the same, because some clients
      * read it unresolved. */
@@ -187,8 +188,9 @@ static enum impact_change compare_sides(struct impact *m, struct impact_value *v
         return config_differs(m, v) ? IMPACT_CHANGED : IMPACT_NONE;
     if (span_equal(before.value, after.value))
         return IMPACT_NONE;
-    impact_charge(m, before.value.len + after.value.len);
-    return v->kind == LINK_FLAG && flagset_only_kills(before.value, after.value, &m->scratch)
+    impact_charge_work_budget(m, before.value.len + after.value.len);
+    return v->kind == LINK_FLAG &&
+                   flagset_change_only_switches_off(before.value, after.value, &m->scratch)
                ? IMPACT_KILL
                : IMPACT_CHANGED;
 }
@@ -207,14 +209,15 @@ static void raise_change(struct impact *m, struct impact_value *v, enum impact_c
     m->queue = v;
 }
 
-struct impact_value *impact_visit(struct impact *m, enum link_kind kind,
-                                  struct impact_environment *e, struct span name, struct span cause)
+struct impact_value *impact_find_or_add_value(struct impact *m, enum link_kind kind,
+                                              struct impact_environment *e, struct span name,
+                                              struct span cause)
 {
     uint64_t hash = hash_bytes(name, hash_bytes(e->name, kind));
     struct impact_value *first = map_get(&m->by_name, hash), *v = first;
     while (v && (v->kind != kind || v->environment != e || !span_equal(v->name, name)))
         v = v->same_hash;
-    impact_charge(m, name.len + IMPACT_LOOKUP_COST);
+    impact_charge_work_budget(m, name.len + IMPACT_LOOKUP_COST);
     m->over = m->over || (!v && m->n == IMPACT_VALUES_MAX);
     if (v || m->over)
         return m->over ? NULL : v;
@@ -251,10 +254,10 @@ struct follower {
 static void visit_dependent(const struct follower *f, enum link_kind kind,
                             struct impact_environment *e, struct span name, struct span key)
 {
-    struct impact_value *v = impact_visit(f->m, kind, e, name, f->target->cause);
+    struct impact_value *v = impact_find_or_add_value(f->m, kind, e, name, f->target->cause);
     f->m->structural = true;
     if (!v || v == f->target ||
-        (!comes_from(v, key) && !e->spring_view_of && !impact_is_spring_root(name)))
+        (!comes_from(v, key) && !e->spring_view_of && !impact_is_spring_app_root_key(name)))
         return;
     struct impact_dependency *d = ARENA_NEW(f->m->arena, struct impact_dependency);
     if (!comes_from(v, key)) {
@@ -270,15 +273,15 @@ static void visit_dependent(const struct follower *f, enum link_kind kind,
     raise_change(f->m, v, f->target->change, f->target->cause);
 }
 
-bool impact_uses_rule(const struct fval *v, struct span name)
+bool impact_flag_uses_shared_rule(const struct fval *v, struct span name)
 {
     for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
-        if (impact_uses_rule(&v->items[i], name))
+        if (impact_flag_uses_shared_rule(&v->items[i], name))
             return true;
     for (uint32_t i = 0; v->type == FVAL_OBJECT && i < v->n; i++) {
         const struct fval_member *x = &v->members[i];
         if ((span_is(x->name, "$ref") && span_equal(fval_span(&x->value), name)) ||
-            impact_uses_rule(&x->value, name))
+            impact_flag_uses_shared_rule(&x->value, name))
             return true;
     }
     return false;
@@ -293,10 +296,10 @@ static bool on_referrer(void *context, struct span key)
     CHECK(link_parse_store_key(key, &kind, &environment, &name));
     struct impact_environment *owner = environment_of(m, environment);
     if (kind == LINK_RULE) {
-        const struct fval *rules = impact_own_rules(m, owner, IMPACT_BEFORE);
+        const struct fval *rules = impact_get_env_shared_rules(m, owner, IMPACT_BEFORE);
         for (uint32_t i = 0; rules && i < rules->n; i++) {
-            impact_charge(m, rules->members[i].raw.len);
-            if (impact_uses_rule(&rules->members[i].value, f->target->name))
+            impact_charge_work_budget(m, rules->members[i].raw.len);
+            if (impact_flag_uses_shared_rule(&rules->members[i].value, f->target->name))
                 visit_dependent(f, kind, f->target->environment, rules->members[i].name, key);
         }
     } else if (!f->exactly) {
@@ -335,9 +338,10 @@ static void visit_rules(struct impact *m, struct impact_environment *e,
                         struct impact_environment *level, struct span cause)
 {
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
-        const struct fval *rules = impact_own_rules(m, level, side);
+        const struct fval *rules = impact_get_env_shared_rules(m, level, side);
         for (uint32_t i = 0; rules && i < rules->n; i++) {
-            struct impact_value *v = impact_visit(m, LINK_RULE, e, rules->members[i].name, cause);
+            struct impact_value *v =
+                impact_find_or_add_value(m, LINK_RULE, e, rules->members[i].name, cause);
             if (v && m->ignore_values && comes_from(v, cause))
                 raise_change(m, v, IMPACT_CHANGED, cause);
         }
@@ -347,7 +351,7 @@ static void visit_rules(struct impact *m, struct impact_environment *e,
 static void visit_level(struct impact *m, enum link_kind kind, struct impact_environment *e,
                         struct impact_environment *level, struct span cause)
 {
-    struct kv_range all = { .key = impact_store_key(kind, level->name, SPAN_NONE, m->arena),
+    struct kv_range all = { .key = impact_build_store_key(kind, level->name, SPAN_NONE, m->arena),
                             .limit = IMPACT_VALUES_MAX,
                             .keys_only = true };
     struct kv_range_result found;
@@ -357,8 +361,8 @@ static void visit_level(struct impact *m, enum link_kind kind, struct impact_env
     level->read = true;
     m->over = m->over || found.more;
     for (size_t i = 0; i < found.n && !m->over; i++) {
-        struct impact_value *v =
-            impact_visit(m, kind, e, span_from(kv_key(found.items[i]), all.key.len), cause);
+        struct impact_value *v = impact_find_or_add_value(
+            m, kind, e, span_from(kv_key(found.items[i]), all.key.len), cause);
         if (v)
             v->lost = v->lost || (v->source[IMPACT_BEFORE].len && !v->source[IMPACT_AFTER].len);
     }
@@ -369,13 +373,13 @@ static void visit_staged(struct impact *m, struct impact_environment *e,
 {
     for (size_t i = 0; m->rollouts && i < m->rollouts->n; i++) {
         const struct rollout_plan *p = &m->rollouts->items[i]->plan;
-        impact_charge(m, p->n_changes * IMPACT_LOOKUP_COST);
+        impact_charge_work_budget(m, p->n_changes * IMPACT_LOOKUP_COST);
         for (const struct rollout_change *x = p->changes; x < p->changes + p->n_changes; x++) {
             struct span environment, name;
             rollout_split_key(x->key, &environment, &name);
             struct impact_value *v =
                 span_equal(environment, level->name)
-                    ? impact_visit(m, x->flag ? LINK_FLAG : LINK_CONFIG, e, name, cause)
+                    ? impact_find_or_add_value(m, x->flag ? LINK_FLAG : LINK_CONFIG, e, name, cause)
                     : NULL;
             if (v)
                 raise_change(m, v, IMPACT_CHANGED, cause);
@@ -450,13 +454,13 @@ static void visit_op(struct impact *m, const struct kv_op *op, struct span key)
         } else if (kind == LINK_RULE) {
             visit_rules(m, e, owner, key);
         } else {
-            visit_written(m, impact_visit(m, kind, e, name, key), key, deletes,
+            visit_written(m, impact_find_or_add_value(m, kind, e, name, key), key, deletes,
                           e->chain[IMPACT_BEFORE][0] == owner);
         }
     }
 }
 
-bool impact_applies_to(struct span key)
+bool impact_is_tracked_key(struct span key)
 {
     return span_starts(key, keys_prefix(KEYS_CONFIG)) || span_starts(key, keys_prefix(KEYS_FLAG)) ||
            span_starts(key, keys_prefix(KEYS_FLAGSET)) || span_starts(key, keys_prefix(KEYS_ENV));
@@ -479,7 +483,7 @@ static struct span find_isolated_environment(struct impact *m)
     for (size_t i = 0; i < m->txn->n_success; i++) {
         struct span key = written_key(&m->txn->success[i]), environment, name;
         enum link_kind kind;
-        if (!impact_applies_to(key))
+        if (!impact_is_tracked_key(key))
             continue;
         if (!link_parse_store_key(key, &kind, &environment, &name))
             environment = span_from(key, keys_prefix(KEYS_ENV).len);
@@ -495,9 +499,9 @@ static void load_environments(struct impact *m)
 {
     struct span records = keys_prefix(KEYS_ENV), only = find_isolated_environment(m);
     int64_t count = kv_count(m->kv, records, keys_prefix_end(KEYS_ENV));
-    struct kv_range range = only.len
-                                ? (struct kv_range){ .key = environment_key(&m->scratch, only) }
-                                : environment_records_range(&m->scratch);
+    struct kv_range range =
+        only.len ? (struct kv_range){ .key = environment_record_key(&m->scratch, only) }
+                 : environment_records_range(&m->scratch);
     struct kv_range_result found;
     range.limit = IMPACT_ENVIRONMENTS_MAX;
     enum err e = kv_range(m->kv, &range, &m->scratch, &found);
@@ -523,7 +527,7 @@ void impact_compute(struct impact *m, size_t from, size_t to)
     impact_add_spring_views(m);
     for (size_t i = from; i < to && !m->over; i++) {
         struct span key = written_key(&m->txn->success[i]);
-        if (impact_applies_to(key))
+        if (impact_is_tracked_key(key))
             visit_op(m, &m->txn->success[i], key);
     }
     while (m->queue && !m->over) {
@@ -538,8 +542,8 @@ void impact_compute(struct impact *m, size_t from, size_t to)
     map_close(&m->environments_by_name);
 }
 
-struct impact *impact_of_changes(const struct change_set *c, const struct kv *kv,
-                                 struct arena *arena)
+struct impact *impact_compute_for_change_set(const struct change_set *c, const struct kv *kv,
+                                             struct arena *arena)
 {
     static const struct config_callbacks anybody;
     static const struct change_set without_log;
@@ -592,7 +596,8 @@ static void push_untraced(struct impact_value **stack, struct impact_value *v)
     *stack = v;
 }
 
-void impact_mark_causes(struct impact_value *v, const struct change_set *c, bool *marks)
+void impact_mark_changes_affecting_value(struct impact_value *v, const struct change_set *c,
+                                         bool *marks)
 {
     struct impact_value *stack = NULL;
     push_untraced(&stack, v);
@@ -608,19 +613,21 @@ void impact_mark_causes(struct impact_value *v, const struct change_set *c, bool
 
 struct span impact_value_key(const struct impact_value *v, struct arena *arena)
 {
-    return impact_store_key(v->kind, v->environment->name, v->name, arena);
+    return impact_build_store_key(v->kind, v->environment->name, v->name, arena);
 }
 
-bool impact_may_read(const struct impact *m, struct span key)
+bool impact_caller_may_read_key(const struct impact *m, struct span key)
 {
     struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
     return !m->world->permits || m->world->permits(m->world->context, &r) == ERR_OK;
 }
 
-bool impact_is_readable(const struct impact *m, const struct impact_value *v, struct arena *arena)
+bool impact_caller_may_read_value(const struct impact *m, const struct impact_value *v,
+                                  struct arena *arena)
 {
     bool readable = v->direct;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
-        readable = readable || (v->source[side].len && impact_may_read(m, v->source[side]));
-    return readable && impact_may_read(m, impact_value_key(v, arena));
+        readable =
+            readable || (v->source[side].len && impact_caller_may_read_key(m, v->source[side]));
+    return readable && impact_caller_may_read_key(m, impact_value_key(v, arena));
 }

@@ -80,7 +80,7 @@ struct impact_value {
     /* True if the value changes only for Spring clients. `source` and `stored` then describe what
      * those clients get. */
     bool spring;
-    bool traced; /* impact_mark_causes has visited it */
+    bool traced; /* impact_mark_changes_affecting_value has visited it */
     bool queued;
     struct impact_value *next, *next_queued, *same_hash;
 };
@@ -118,13 +118,13 @@ struct impact {
     struct {
         struct found read[2];
         bool hides_less;
-    } compared; /* the last edit that impact_find_uncovered examined */
+    } compared; /* the last edit that impact_find_spring_fallback_envs examined */
     size_t n, work;
     bool has_records;
 };
 
 /* True if the key is a config, a flag, an environment's shared rules or an environment record. */
-bool impact_applies_to(struct span key);
+bool impact_is_tracked_key(struct span key);
 /*
  * Finds the values affected by the operations from..to-1 of m->txn, by comparing the current state
  * with the state after the whole transaction. The caller sets the fields of m that precede the
@@ -132,41 +132,43 @@ bool impact_applies_to(struct span key);
  */
 void impact_compute(struct impact *m, size_t from, size_t to);
 /* Adds to the work done, and sets m->over if the total exceeds IMPACT_WORK_MAX. */
-void impact_charge(struct impact *m, size_t work);
+void impact_charge_work_budget(struct impact *m, size_t work);
 #define IMPACT_OVER_MESSAGE                                                                        \
     "it reaches too many values to check their guards and schemas: change fewer keys at once"
 /* Computes the impact of a change set's items. */
-struct impact *impact_of_changes(const struct change_set *c, const struct kv *kv,
-                                 struct arena *arena);
+struct impact *impact_compute_for_change_set(const struct change_set *c, const struct kv *kv,
+                                             struct arena *arena);
 /* Sets marks[i] if item i of the change set affects v, directly or through v's dependencies. Each
  * value is visited only once, so all calls for one impact must share `marks`. */
-void impact_mark_causes(struct impact_value *v, const struct change_set *c, bool *marks);
+void impact_mark_changes_affecting_value(struct impact_value *v, const struct change_set *c,
+                                         bool *marks);
 /* Resolves a config regardless of the caller's permissions. Secrets stay unresolved. */
-bool impact_resolve(struct impact *m, enum impact_side side, struct span source,
-                    struct span environment, struct found *value, struct arena *arena);
+bool impact_resolve_config(struct impact *m, enum impact_side side, struct span source,
+                           struct span environment, struct found *value, struct arena *arena);
 /* Returns the store key of a config or flag, or that of the environment's shared rules. */
-struct span impact_store_key(enum link_kind kind, struct span environment, struct span name,
-                             struct arena *arena);
+struct span impact_build_store_key(enum link_kind kind, struct span environment, struct span name,
+                                   struct arena *arena);
 /* Returns the "$evaluators" that the environment itself defines, or NULL. */
-const struct fval *impact_own_rules(struct impact *m, struct impact_environment *e,
-                                    enum impact_side side);
+const struct fval *impact_get_env_shared_rules(struct impact *m, struct impact_environment *e,
+                                               enum impact_side side);
 /* Finds a shared rule that the environment itself defines. */
-bool impact_find_rule(struct impact *m, struct impact_environment *level, enum impact_side side,
-                      struct span name, struct found *out);
+bool impact_find_shared_rule(struct impact *m, struct impact_environment *level,
+                             enum impact_side side, struct span name, struct found *out);
 /* Returns the store key that the value would have in its own environment. */
 struct span impact_value_key(const struct impact_value *v, struct arena *arena);
-bool impact_may_read(const struct impact *m, struct span key);
+bool impact_caller_may_read_key(const struct impact *m, struct span key);
 /* True if the caller can read the value in its environment and in the one that defines it. */
-bool impact_is_readable(const struct impact *m, const struct impact_value *v, struct arena *arena);
+bool impact_caller_may_read_value(const struct impact *m, const struct impact_value *v,
+                                  struct arena *arena);
 /* True if the flag or rule refers to the shared rule directly. */
-bool impact_uses_rule(const struct fval *v, struct span name);
+bool impact_flag_uses_shared_rule(const struct fval *v, struct span name);
 /* Returns the named environment with its ancestors loaded. Call it only during impact_compute. */
 struct impact_environment *impact_find_environment(struct impact *m, struct span name);
 /* Returns the entry for a value, or NULL if a limit is exceeded. The first visit compares the value
  * before and after the transaction. Call it only during impact_compute. */
-struct impact_value *impact_visit(struct impact *m, enum link_kind kind,
-                                  struct impact_environment *e, struct span name,
-                                  struct span cause);
+struct impact_value *impact_find_or_add_value(struct impact *m, enum link_kind kind,
+                                              struct impact_environment *e, struct span name,
+                                              struct span cause);
 
 /* ---- impact_spring.c: the first and last steps of impact_compute ---- */
 
@@ -174,16 +176,17 @@ void impact_add_spring_views(struct impact *m);
 void impact_merge_spring_views(struct impact *m);
 /* True for "APPLICATION/". Spring's clients get this object from every ancestor, with its
  * references resolved in their own environment. */
-bool impact_is_spring_root(struct span name);
-/* Like impact_resolve, but an undeclared environment also finds the configs of "default". */
+bool impact_is_spring_app_root_key(struct span name);
+/* Like impact_resolve_config, but an undeclared environment also finds the configs of "default". */
 bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct span source,
                                const struct impact_environment *reader, struct found *value,
                                struct arena *arena);
 /* If the write removes a property from `v`, Spring clients fall back to that property in a config
  * that `v` overrides. Stores the environments that can hold such a config in `out`, and returns
  * their number. */
-size_t impact_find_uncovered(struct impact *m, const struct impact_value *v, struct arena *arena,
-                             struct span out[ENVIRONMENT_LEVELS_MAX]);
+size_t impact_find_spring_fallback_envs(struct impact *m, const struct impact_value *v,
+                                        struct arena *arena,
+                                        struct span out[ENVIRONMENT_LEVELS_MAX]);
 
 /* ---- staged.c ---- */
 
@@ -200,18 +203,19 @@ struct staged_config {
 typedef void staged_config_callback(void *context, const struct staged_config *x);
 /* Visits the configs that can depend on both the write and a rollout. `all` is the write's impact
  * with ignore_values and rollouts. The work and the keys read are recorded in `write`. */
-void staged_for_each_config(struct impact *write, struct impact *all, staged_config_callback *visit,
-                            void *context);
+void impact_for_each_rollout_config(struct impact *write, struct impact *all,
+                                    staged_config_callback *visit, void *context);
 /* Returns a rollout with a flag that would lose a shared rule or stop compiling, or NULL. */
-const struct rollout *staged_find_broken_flag(struct impact *all, struct arena *scratch);
+const struct rollout *impact_find_rollout_with_broken_flag(struct impact *all,
+                                                           struct arena *scratch);
 
 /* ---- schema_access.c ---- */
 
 /* True if the caller wrote the stored schema and cannot read all configs. */
-bool schema_is_by_caller(const struct impact *m, const struct kv_version *schema);
+bool schema_author_is_restricted_caller(const struct impact *m, const struct kv_version *schema);
 /* True if the result of validating the value depends on a config that the caller cannot read. */
-bool schema_result_reveals_value(struct impact *m, const struct impact_value *v,
-                                 struct arena *scratch);
+bool schema_validation_would_leak_value(struct impact *m, const struct impact_value *v,
+                                        struct arena *scratch);
 
 /* ---- guard.c ---- */
 
@@ -280,8 +284,8 @@ bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, str
 /* Changing an environment's parent or shared rules needs the admin permission on that environment.
  * Returns an error message if the caller lacks it for one of `keys`. Returns NULL otherwise, or if
  * the caller cannot read the change set `c`. */
-const char *draft_explain_missing_admin(const struct change_set *c, const struct change_set *keys,
-                                        const char *action, struct arena *arena);
+const char *draft_admin_permission_error(const struct change_set *c, const struct change_set *keys,
+                                         const char *action, struct arena *arena);
 
 /* ---- draft_dependencies.c ---- */
 
@@ -292,8 +296,8 @@ struct span draft_dependencies_digest(const struct change_set *c, const struct k
 /* Writes a JSON array of the environments that the changes affect, to be stored with an approval.
  * The last item is an object that identifies the affected values. If a limit is exceeded the array
  * is incomplete, which at worst makes the approval outdated. */
-void draft_write_reached(struct jsonw *w, const struct change_set *c, const struct kv *kv,
-                         struct arena *arena);
+void draft_write_affected_environments(struct jsonw *w, const struct change_set *c,
+                                       const struct kv *kv, struct arena *arena);
 /* True if the stored JSON value is an array that contains the name. `list` may be NULL. */
 bool draft_list_contains(const struct jdoc *list, struct span name);
 /* Marks the loaded approvals that are outdated, and returns true if there are any. An approval is
@@ -303,21 +307,21 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
                                    const struct draft *d, struct arena *arena);
 /* For each value that needs approvals, adds to m->seen the keys that the value will depend on after
  * the transaction. */
-void impact_read_dependencies(struct impact *m);
+void impact_collect_dependency_keys(struct impact *m);
 /* `v` belongs to `staged`, the impact of the rollout. Both are valid only during the call. */
 typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
                                     const struct impact_value *v);
 /* Visits the guarded values that the write changes only for the clients of one of write->rollouts,
  * possibly more than once. The impact must have ignore_values. Check write->over afterwards. */
-void impact_for_each_staged_reader(struct impact *write, staged_reader_callback *visit,
-                                   void *context);
+void impact_for_each_rollout_dependent(struct impact *write, staged_reader_callback *visit,
+                                       void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
  * affects. */
-bool impact_is_named_by_rollouts(struct impact *write);
+bool impact_is_referenced_by_rollouts(struct impact *write);
 /* Builds the transaction that writes the rollout's new values. Returns false if one of its staged
  * values is missing. */
-bool staged_load_txn(const struct rollout *r, const struct kv *kv, struct arena *arena,
-                     struct kv_txn *out);
+bool rollout_build_final_write_txn(const struct rollout *r, const struct kv *kv,
+                                   struct arena *arena, struct kv_txn *out);
 
 /* ---- guard_raw.c ---- */
 
@@ -333,34 +337,36 @@ struct span guard_find_leased_key(const struct config_callbacks *world, const st
 
 /* True if the transaction makes the value depend on a key with a lease. The impact must have
  * ignore_values, because a value can gain such a dependency and stay the same. */
-bool impact_adds_lease(struct impact *m, const struct impact_value *v, struct arena *arena);
+bool impact_adds_leased_dependency(struct impact *m, const struct impact_value *v,
+                                   struct arena *arena);
 /* Returns the rollout in m->rollouts that changes a key on which the transaction makes `v` depend,
  * or NULL. The impact must have ignore_values. */
-const struct rollout *impact_adds_rollout(struct impact *m, const struct impact_value *v,
-                                          struct arena *arena);
+const struct rollout *impact_find_new_rollout_dep(struct impact *m, const struct impact_value *v,
+                                                  struct arena *arena);
 /* Returns a rollout that conflicts with the write, or NULL. They conflict if either hides the
  * other's new value behind an override or a parent that has the old value. Switching a flag off is
  * no conflict. `v` belongs to `all`, the write's impact computed with ignore_values and
  * rollouts. */
-const struct rollout *impact_hides_rollout(struct impact *write, struct impact *all,
-                                           const struct impact_value *v, struct arena *arena);
+const struct rollout *impact_find_shadowed_rollout(struct impact *write, struct impact *all,
+                                                   const struct impact_value *v,
+                                                   struct arena *arena);
 
 /* ---- guard_plan.c ---- */
 
 /* The minimum that a guard with "rollout": true requires: a bake time, unless the plan has gates,
  * and a small first wave. */
 enum { GUARD_BAKE_MIN_S = 10 /* the time that the health gate needs by default */ };
-bool guard_wave_is_small(const struct rollout_wave *w);
+bool guard_wave_has_limited_exposure(const struct rollout_wave *w);
 /* Merges into *plan the rollout plans that the guards of all affected values prescribe. If any
  * guard prescribes a plan, sets *fixed and enforces the minimum for "rollout": true. Also adds
  * missing guarded environments to the plan's list. Returns an error message, or NULL. */
-const char *guard_merge_plans(struct impact *m, struct rollout_plan *plan, bool *fixed,
-                              struct arena *arena);
+const char *guard_merge_rollout_plans(struct impact *m, struct rollout_plan *plan, bool *fixed,
+                                      struct arena *arena);
 
 /* ---- guard_report.c ---- */
 
 /* True if the caller is allowed to see the name of the iterator's current guard. */
-bool guard_name_is_visible(const struct impact *m, const struct guard_walk *w);
+bool guard_is_visible_to_caller(const struct impact *m, const struct guard_walk *w);
 /* Returns the JSON array of the environments and guards that the transaction affects. */
 struct span impact_to_json(struct impact *m, struct arena *arena);
 
@@ -376,9 +382,10 @@ enum { FENCE_COMPARES_MIN = 2 };
  * and returns their number. `room` is at least FENCE_COMPARES_MIN. If m->structural is set, also
  * adds a put of the fence key to the transaction.
  */
-size_t fence_protect(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
-                     size_t room, struct arena *arena);
-/* Like fence_protect, for a raw write. deleted..deleted_end must cover all ranges that the write
- * deletes. The compares also fail if a key is created in that range. */
-void fence_protect_raw(const struct impact *m, struct span deleted, struct span deleted_end,
-                       struct request_fence *out, struct arena *arena);
+size_t impact_build_conflict_compares(const struct impact *m, struct kv_txn *txn,
+                                      struct kv_compare *out, size_t room, struct arena *arena);
+/* Like impact_build_conflict_compares, for a raw write. deleted..deleted_end must cover all ranges
+ * that the write deletes. The compares also fail if a key is created in that range. */
+void impact_build_raw_conflict_compares(const struct impact *m, struct span deleted,
+                                        struct span deleted_end, struct request_fence *out,
+                                        struct arena *arena);

@@ -14,7 +14,7 @@ struct search {
 static bool read_key(struct search *s, struct span key, struct found *value)
 {
     bool written;
-    impact_charge(s->m, IMPACT_LOOKUP_COST + s->read.n);
+    impact_charge_work_budget(s->m, IMPACT_LOOKUP_COST + s->read.n);
     return config_lookup_after_txn(s->m->kv, s->side == IMPACT_AFTER ? s->m->txn : NULL, &s->read,
                                    key, 0, &written, value);
 }
@@ -33,8 +33,8 @@ static void read_flag(struct search *s, struct span name, struct read_set *names
         return;
     for (size_t i = 0; i < levels; i++)
         (void)read_key(s, flagset_shared_key(arena, chain[i]->name), &rules);
-    impact_charge(s->m, IMPACT_COMPILE_COST * flag.value.len);
-    struct fval list = prerequisites_of(flag.value, arena);
+    impact_charge_work_budget(s->m, IMPACT_COMPILE_COST * flag.value.len);
+    struct fval list = flag_parse_prerequisites(flag.value, arena);
     for (const struct fval *one = list.items; list.n && one < list.items + list.n; one++) {
         const struct fval *other = one->type == FVAL_OBJECT ? fval_find(one, SPAN("flag")) : NULL;
         if (other && other->type == FVAL_TEXT)
@@ -53,9 +53,9 @@ static void read_spring_source(struct search *s, struct span key, struct arena *
     config_split_key(key, &environment, &name);
     s->m->seen = &s->read;
     struct found copy = value;
-    if (s->environment->levels[s->side] == 1 || impact_is_spring_root(name))
+    if (s->environment->levels[s->side] == 1 || impact_is_spring_app_root_key(name))
         (void)impact_resolve_for_spring(s->m, s->side, key, s->environment, &copy, arena);
-    (void)impact_resolve(s->m, s->side, key, environment, &value, arena);
+    (void)impact_resolve_config(s->m, s->side, key, environment, &value, arena);
     s->m->seen = NULL;
 }
 
@@ -64,20 +64,22 @@ static void read_config(struct search *s, const struct impact_value *v, struct a
     struct found value;
     bool found = false;
     for (size_t i = 0; i < v->environment->levels[s->side] && !found; i++)
-        found = read_key(s, config_key(arena, v->environment->chain[s->side][i]->name, v->name),
-                         &value);
+        found = read_key(
+            s, config_build_store_key(arena, v->environment->chain[s->side][i]->name, v->name),
+            &value);
     if (v->spring) {
         read_spring_source(s, v->source[s->side], arena);
     } else if (found) {
         s->m->seen = &s->read;
-        (void)impact_resolve(s->m, s->side, v->source[s->side], v->environment->name, &value,
-                             arena);
+        (void)impact_resolve_config(s->m, s->side, v->source[s->side], v->environment->name, &value,
+                                    arena);
         s->m->seen = NULL;
     }
     struct span uncovered[ENVIRONMENT_LEVELS_MAX];
-    size_t n = s->side == IMPACT_AFTER ? impact_find_uncovered(s->m, v, arena, uncovered) : 0;
+    size_t n =
+        s->side == IMPACT_AFTER ? impact_find_spring_fallback_envs(s->m, v, arena, uncovered) : 0;
     for (size_t i = 0; i < n; i++)
-        read_spring_source(s, config_key(arena, uncovered[i], v->name), arena);
+        read_spring_source(s, config_build_store_key(arena, uncovered[i], v->name), arena);
 }
 
 /* Returns the keys that decide the value, including missing ones that would override it. The keys
@@ -90,7 +92,8 @@ static struct read_set keys_of(struct impact *m, const struct impact_value *v,
     struct found value;
     CHECK(m->ignore_values && !m->seen);
     for (size_t i = 0; i < v->environment->levels[side]; i++)
-        (void)read_key(&s, environment_key(arena, v->environment->chain[side][i]->name), &value);
+        (void)read_key(&s, environment_record_key(arena, v->environment->chain[side][i]->name),
+                       &value);
     if (v->kind == LINK_FLAG)
         read_set_add(&names, v->name, 0);
     else
@@ -112,7 +115,8 @@ static bool has_lease(const struct kv *kv, struct read_set keys)
     return false;
 }
 
-bool impact_adds_lease(struct impact *m, const struct impact_value *v, struct arena *arena)
+bool impact_adds_leased_dependency(struct impact *m, const struct impact_value *v,
+                                   struct arena *arena)
 {
     return has_lease(m->kv, keys_of(m, v, IMPACT_AFTER, arena)) &&
            !has_lease(m->kv, keys_of(m, v, IMPACT_BEFORE, arena));
@@ -126,8 +130,8 @@ static bool has_key(struct read_set keys, struct span key)
     return false;
 }
 
-const struct rollout *impact_adds_rollout(struct impact *m, const struct impact_value *v,
-                                          struct arena *arena)
+const struct rollout *impact_find_new_rollout_dep(struct impact *m, const struct impact_value *v,
+                                                  struct arena *arena)
 {
     struct read_set after = keys_of(m, v, IMPACT_AFTER, arena), before = { .arena = NULL };
     for (size_t i = 0; i < after.n; i++) {
@@ -166,7 +170,7 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
  * belongs to another impact of the same write. */
 static bool changes_stored_value(struct impact *write, const struct impact_value *v)
 {
-    impact_charge(write, write->n);
+    impact_charge_work_budget(write, write->n);
     for (const struct impact_value *x = write->values; x && !write->over; x = x->next)
         if (x->kind == v->kind && span_equal(x->name, v->name) &&
             span_equal(x->environment->name, v->environment->name) &&
@@ -181,7 +185,7 @@ static bool replaces_copied_value(struct impact *write, struct span key, struct 
 {
     struct span owner, name;
     config_split_key(key, &owner, &name);
-    impact_charge(write, write->n);
+    impact_charge_work_budget(write, write->n);
     for (const struct impact_value *x = write->values; x && !write->over; x = x->next) {
         if (x->kind != LINK_CONFIG || !span_equal(x->name, name) ||
             !span_equal(x->environment->name, owner))
@@ -212,15 +216,16 @@ static const struct rollout *find_pinning_rollout(struct impact *write, struct i
         if (!r || span_equal(key, own))
             continue;
         const struct kv_version *copy =
-            kv_get(all->kv, rollout_staged_key(r->id, false, key, &buffer), 0);
+            kv_get(all->kv, rollout_staged_value_key(r->id, false, key, &buffer), 0);
         if (copy && replaces_copied_value(write, key, kv_value(copy)))
             return r;
     }
     return NULL;
 }
 
-const struct rollout *impact_hides_rollout(struct impact *write, struct impact *all,
-                                           const struct impact_value *v, struct arena *arena)
+const struct rollout *impact_find_shadowed_rollout(struct impact *write, struct impact *all,
+                                                   const struct impact_value *v,
+                                                   struct arena *arena)
 {
     const struct rollout *r = find_dropped_rollout(all, v, arena);
     struct found flag;
@@ -229,6 +234,6 @@ const struct rollout *impact_hides_rollout(struct impact *write, struct impact *
         return find_pinning_rollout(write, all, v, arena);
     bool kills = span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
                  config_lookup_after_txn(all->kv, all->txn, NULL, v->cause, 0, &written, &flag) &&
-                 flagset_kills(flag.value, arena);
+                 flagset_is_flag_switched_off(flag.value, arena);
     return kills ? NULL : r;
 }

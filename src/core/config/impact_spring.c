@@ -17,12 +17,12 @@ static bool is_declared(struct impact *m, enum impact_side side, struct span nam
     struct found record;
     bool written;
     return config_lookup_after_txn(m->kv, side == IMPACT_AFTER ? m->txn : NULL, NULL,
-                                   environment_key(arena, name), 0, &written, &record);
+                                   environment_record_key(arena, name), 0, &written, &record);
 }
 
 static void add_view(struct impact *m, struct span name)
 {
-    impact_charge(m, IMPACT_LOOKUP_COST);
+    impact_charge_work_budget(m, IMPACT_LOOKUP_COST);
     struct impact_environment *real = impact_find_environment(m, name);
     if (real->spring_checked || span_equal(name, BASE))
         return;
@@ -72,7 +72,7 @@ static bool is_property(const struct impact_value *v)
     return v->kind == LINK_CONFIG && v->name.len && memchr(v->name.data, '/', v->name.len);
 }
 
-bool impact_is_spring_root(struct span name)
+bool impact_is_spring_app_root_key(struct span name)
 {
     return name.len && name.data[name.len - 1] == '/';
 }
@@ -94,7 +94,7 @@ bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct s
         r.levels = 2;
     }
     enum err e = resolve(&r, source, chain[0], value->value, value->type, &value->value);
-    impact_charge(m, resolve_reset_limits(&r));
+    impact_charge_work_budget(m, resolve_reset_limits(&r));
     return e == ERR_OK;
 }
 
@@ -175,7 +175,7 @@ static const struct jdoc *parse_value(struct impact *m, struct found value, stru
 {
     struct jdoc_fault fault;
     struct jdoc *tree;
-    impact_charge(m, 8 * value.value.len);
+    impact_charge_work_budget(m, 8 * value.value.len);
     bool typed = value.type == KV_JSON || value.type == KV_NUMBER || value.type == KV_BOOLEAN;
     if (typed && jdoc_read(value.value, arena, &tree, &fault) == ERR_OK)
         return tree;
@@ -205,7 +205,7 @@ static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_va
     if (!span_equal(v->source[side], impact_value_key(v, &m->scratch)))
         return NULL; /* an inherited value is checked in the environment that stores it */
     if (value->type == JDOC_OBJECT)
-        return impact_is_spring_root(v->name) ? value : NULL;
+        return impact_is_spring_app_root_key(v->name) ? value : NULL;
     return resolve_has_references(v->stored[side].value) ? NULL : value;
 }
 
@@ -245,7 +245,7 @@ static void check_override(struct impact *m, const struct impact_environment *e,
     if (!v || v->change || v->direct || (!is_json(hidden) && !is_json(v)))
         return;
     struct impact_value override = *v;
-    bool resolves_here = e->spring_view_of || impact_is_spring_root(v->name);
+    bool resolves_here = e->spring_view_of || impact_is_spring_app_root_key(v->name);
     mark_changed(m, v, hidden);
     if (v->spring && !shows_through(m, hidden, &override, hidden->environment) &&
         !(resolves_here &&
@@ -261,8 +261,8 @@ static void visit_overrides(struct impact *m, const struct impact_value *hidden)
     for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
         if (!has_ancestor(e, IMPACT_AFTER, hidden->environment))
             continue;
-        struct impact_value *v =
-            impact_visit(m, LINK_CONFIG, e->chain[IMPACT_AFTER][0], hidden->name, hidden->cause);
+        struct impact_value *v = impact_find_or_add_value(m, LINK_CONFIG, e->chain[IMPACT_AFTER][0],
+                                                          hidden->name, hidden->cause);
         check_override(m, e, v, hidden);
     }
 }
@@ -290,7 +290,7 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct jdoc *override = parse(m, own, IMPACT_AFTER, own->environment);
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
-        impact_charge(m, hidden.stored[IMPACT_AFTER].value.len);
+        impact_charge_work_budget(m, hidden.stored[IMPACT_AFTER].value.len);
     /* An overridden field still shows through if its reference resolves to an object. */
     if (!d && (m->ignore_values || !shows_through(m, &hidden, own, v->environment)))
         return;
@@ -337,7 +337,7 @@ static void visit_overridden(struct impact *m, const struct impact_value *v, enu
         if (!moves && !v->hidden_dependencies)
             continue;
         struct impact_value *own =
-            impact_visit(m, LINK_CONFIG, e->chain[side][0], v->name, v->cause);
+            impact_find_or_add_value(m, LINK_CONFIG, e->chain[side][0], v->name, v->cause);
         if (!own)
             return;
         struct impact_value hidden = {
@@ -365,7 +365,7 @@ static bool hides_less(struct impact *m, const struct impact_value *v, struct ar
     bool cached = true; /* many environments can inherit the same edit */
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         struct found value = read_value(m, v, side, v->environment, arena);
-        impact_charge(m, value.value.len / 16);
+        impact_charge_work_budget(m, value.value.len / 16);
         if (value.type == read[side].type && span_equal(value.value, read[side].value))
             continue;
         if (value.value.data != v->stored[side].value.data)
@@ -380,8 +380,9 @@ static bool hides_less(struct impact *m, const struct impact_value *v, struct ar
     return m->compared.hides_less;
 }
 
-size_t impact_find_uncovered(struct impact *m, const struct impact_value *v, struct arena *arena,
-                             struct span out[ENVIRONMENT_LEVELS_MAX])
+size_t impact_find_spring_fallback_envs(struct impact *m, const struct impact_value *v,
+                                        struct arena *arena,
+                                        struct span out[ENVIRONMENT_LEVELS_MAX])
 {
     const struct impact_environment *e = v->environment;
     bool overridden = false;
@@ -390,9 +391,9 @@ size_t impact_find_uncovered(struct impact *m, const struct impact_value *v, str
         return 0;
     for (size_t i = 0; i < e->levels[IMPACT_AFTER]; i++) {
         struct span level = e->chain[IMPACT_AFTER][i]->name,
-                    key = config_key(arena, level, v->name);
+                    key = config_build_store_key(arena, level, v->name);
         if (overridden && !span_equal(key, v->source[IMPACT_BEFORE]) &&
-            (span_equal(level, BASE) || impact_is_spring_root(v->name)))
+            (span_equal(level, BASE) || impact_is_spring_app_root_key(v->name)))
             out[n++] = level;
         overridden = overridden || span_equal(key, v->source[IMPACT_AFTER]);
     }
@@ -427,7 +428,8 @@ void impact_merge_spring_views(struct impact *m)
         }
         if (!is_property(v) || !v->change || v->spring)
             continue;
-        struct impact_value *own = real ? impact_visit(m, v->kind, real, v->name, v->cause) : NULL;
+        struct impact_value *own =
+            real ? impact_find_or_add_value(m, v->kind, real, v->name, v->cause) : NULL;
         if (own && !own->change && !own->direct)
             mark_changed(m, own, v);
         if (!real)

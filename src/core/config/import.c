@@ -26,7 +26,7 @@ static const struct jdoc *bytes_in(const struct import *m, const struct jdoc *v)
 /* True if the object only wraps a value in a single "$bytes" or "$json" field. */
 static bool is_wrapped(const struct import *m, const struct jdoc *v)
 {
-    return !m->no_bytes && file_value_needs_wrapper(v);
+    return !m->no_bytes && export_value_needs_json_wrapper(v);
 }
 
 static const struct jdoc *tree_of(struct span text, struct arena *arena)
@@ -61,8 +61,8 @@ static bool has_same_order(const struct jdoc *a, const struct jdoc *b)
     return true;
 }
 
-void import_preserve_stored_form(const struct import *m, const struct kv *kv, struct change *x,
-                                 struct arena *arena)
+void import_keep_stored_value_if_equal(const struct import *m, const struct kv *kv,
+                                       struct change *x, struct arena *arena)
 {
     const struct kv_version *now = kv_get(kv, x->key, 0);
     uint64_t steps = 0;
@@ -126,10 +126,10 @@ static void import_value(struct importer *i, const struct jdoc *v)
                                           &x->type, &at, &detail))
         detail = NULL;
     if (detail)
-        change_error(c, ERR_BAD_REQUEST, x->pointer, detail);
+        change_set_add_error(c, ERR_BAD_REQUEST, x->pointer, detail);
     else if (bytes && i->m->references_as_text)
         x->value = escape_references(x->value, i->arena);
-    x->key = config_key(i->arena, c->environment, name);
+    x->key = config_build_store_key(i->arena, c->environment, name);
 }
 
 /* Imports each field of an object. In a nested import, a config's key is the names of the enclosing
@@ -157,12 +157,13 @@ static void import_flag(struct importer *i, const struct jdoc *v, struct arena *
     struct change *x = change_set_add_item(i->c, i->arena);
     const char *detail = flag_name_validation_error(v->name);
     x->pointer = pointer_of(i, v);
-    x->key = flag_key(KEYS_FLAG, i->c->environment, v->name, i->arena);
+    x->key = flag_build_store_key(KEYS_FLAG, i->c->environment, v->name, i->arena);
     if (!detail)
         detail = change_parse_flag(v->name, v, scratch, x);
     x->value = arena_copy(i->arena, x->value);
     if (detail)
-        change_error(i->c, ERR_BAD_REQUEST, x->pointer, arena_text(i->arena, span_text(detail)));
+        change_set_add_error(i->c, ERR_BAD_REQUEST, x->pointer,
+                             arena_text(i->arena, span_text(detail)));
 }
 
 static void import_shared_rules(struct importer *i, const struct jdoc *v, struct arena *scratch)
@@ -176,13 +177,15 @@ static void import_shared_rules(struct importer *i, const struct jdoc *v, struct
     jsonw_key(&w, v->name);
     config_write_json(&w, v);
     jsonw_object_end(&w);
-    *x = (struct change){ .key = flag_key(KEYS_FLAGSET, i->c->environment, SPAN_NONE, i->arena),
+    *x = (struct change){ .key = flag_build_store_key(KEYS_FLAGSET, i->c->environment, SPAN_NONE,
+                                                      i->arena),
                           .pointer = pointer_of(i, v),
                           .value = arena_take(i->arena, &b),
                           .type = KV_JSON };
     const char *detail = flagset_validation_error(x->value, scratch);
     if (detail)
-        change_error(i->c, ERR_BAD_REQUEST, x->pointer, arena_text(i->arena, span_text(detail)));
+        change_set_add_error(i->c, ERR_BAD_REQUEST, x->pointer,
+                             arena_text(i->arena, span_text(detail)));
 }
 
 static void import_flags(struct importer *i)
@@ -191,8 +194,9 @@ static void import_flags(struct importer *i)
     const struct jdoc *shared = jdoc_member(file, SPAN("$evaluators"));
     struct arena scratch;
     if (!jdoc_is(flags, JDOC_OBJECT) || file->n != 1 + (shared != NULL)) {
-        change_error(i->c, ERR_BAD_REQUEST, SPAN_NONE,
-                     "must be {\"flags\": {name: definition}, \"$evaluators\": {name: rule}}");
+        change_set_add_error(
+            i->c, ERR_BAD_REQUEST, SPAN_NONE,
+            "must be {\"flags\": {name: definition}, \"$evaluators\": {name: rule}}");
         return;
     }
     arena_open(&scratch, i->arena->alloc);
@@ -210,11 +214,12 @@ static void import_flags(struct importer *i)
 struct span import_key_prefix(const struct change_set *c, struct arena *arena)
 {
     if (!c->import->flags)
-        return config_key(arena, c->environment, c->import->prefix);
-    return ARENA_JOIN(arena, flag_key(KEYS_FLAG, c->environment, SPAN_NONE, arena), SPAN("/"));
+        return config_build_store_key(arena, c->environment, c->import->prefix);
+    return ARENA_JOIN(arena, flag_build_store_key(KEYS_FLAG, c->environment, SPAN_NONE, arena),
+                      SPAN("/"));
 }
 
-bool import_keeps(const struct import *m, struct span name)
+bool import_is_exempt_from_deletion(const struct import *m, struct span name)
 {
     return m->keep.len && span_starts(name, m->keep);
 }
@@ -249,7 +254,7 @@ static void remove_missing(void *context, struct span rest, const struct kv_vers
     struct removal_scan *r = context;
     struct change_set *c = r->c;
     (void)same;
-    if (import_keeps(c->import, rest))
+    if (import_is_exempt_from_deletion(c->import, rest))
         return;
     while (r->at < r->n && span_compare(c->items[r->at].key, kv_key(v)) < 0)
         r->at++;
@@ -265,10 +270,10 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
     const struct import *m = c->import;
     import_convert_to_changes(c, arena);
     for (size_t i = 0; i < c->n; i++)
-        import_preserve_stored_form(m, kv, &c->items[i], arena);
+        import_keep_stored_value_if_equal(m, kv, &c->items[i], arena);
     if (!m->replace || c->n_faults)
         return ERR_OK;
     struct change_walk all = { .prefixes = { import_key_prefix(c, arena) }, .n = 1 };
     struct removal_scan r = { .c = c, .arena = arena, .n = c->n };
-    return change_scan_two_key_sets(kv, &all, &all, arena, remove_missing, &r);
+    return change_merge_join_key_ranges(kv, &all, &all, arena, remove_missing, &r);
 }

@@ -84,11 +84,11 @@ TEST(links_follow_guards_and_parents)
 static struct impact *impact_of_put(struct fixture *f, const char *environment)
 {
     struct config_callbacks *world = ARENA_NEW(&f->arena, struct config_callbacks);
-    struct change x = { .key = config_key(&f->arena, span_text(environment), SPAN("k")),
+    struct change x = { .key = config_build_store_key(&f->arena, span_text(environment), SPAN("k")),
                         .value = SPAN("2") };
     world->links = f->links;
-    return impact_of_changes(&(struct change_set){ .world = world, .items = &x, .n = 1 }, f->kv,
-                             &f->arena);
+    return impact_compute_for_change_set(
+        &(struct change_set){ .world = world, .items = &x, .n = 1 }, f->kv, &f->arena);
 }
 
 TEST(links_let_a_write_skip_unrelated_environments)

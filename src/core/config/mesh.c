@@ -47,8 +47,8 @@ static bool speaks_tcp(const struct resolving *scope, struct mesh_name name, str
     return mesh_parse_traffic_config(&r, text, name, &t) && t.protocol == MESH_TCP;
 }
 
-enum err config_check_mesh(const struct resolving *scope, bool forced, struct span key,
-                           struct span value, struct config_faults *faults, struct arena *arena)
+enum err config_validate_mesh(const struct resolving *scope, bool forced, struct span key,
+                              struct span value, struct config_faults *faults, struct arena *arena)
 {
     struct arena scratch;
     struct mesh_name name;

@@ -71,7 +71,7 @@ static struct fval field_of(struct span json, struct span name, uint8_t type, st
     return v && v->type == type ? *v : (struct fval){ .type = type };
 }
 
-struct fval prerequisites_of(struct span definition, struct arena *arena)
+struct fval flag_parse_prerequisites(struct span definition, struct arena *arena)
 {
     return field_of(definition, SPAN("prerequisites"), FVAL_LIST, arena);
 }
@@ -87,8 +87,8 @@ static struct level *level_of(struct prerequisite_check *c, struct span name)
     struct span flags = flagset_key(c->arena, name, SPAN_NONE);
     *l = (struct level){ .name = arena_copy(c->arena, name), .next = c->levels };
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
-        l->n_chain[side] = environment_chain_after(c->kv, side == IMPACT_AFTER ? c->txn : NULL,
-                                                   l->name, 0, c->arena, l->chain[side]);
+        l->n_chain[side] = environment_ancestry_after_txn(
+            c->kv, side == IMPACT_AFTER ? c->txn : NULL, l->name, 0, c->arena, l->chain[side]);
     l->flags_readable = may_read(c, flags, kv_prefix_end(flags, c->arena));
     /* A caller who can list all flags can also read the shared rules, which are part of that
      * list. */
@@ -105,8 +105,8 @@ static struct level *load_levels(struct prerequisite_check *c, struct span name)
     struct kv_range_result found = { 0 };
     all.limit = IMPACT_ENVIRONMENTS_MAX;
     if (!c->all_loaded &&
-        !environment_stays_leaf(c->world->links, c->txn, environment_key(&c->scratch, name),
-                                &c->scratch)) {
+        !environment_is_childless_after_txn(
+            c->world->links, c->txn, environment_record_key(&c->scratch, name), &c->scratch)) {
         CHECK(kv_range(c->kv, &all, &c->scratch, &found) == ERR_OK);
         c->all_loaded = true;
     }
@@ -281,8 +281,8 @@ static bool prerequisite_is_denied(struct prerequisite_check *c, struct span nam
 static bool flag_is_denied(struct prerequisite_check *c, struct span text, struct span old_text,
                            const struct level *own)
 {
-    struct fval wanted = prerequisites_of(text, &c->scratch);
-    struct fval old = prerequisites_of(old_text, &c->scratch);
+    struct fval wanted = flag_parse_prerequisites(text, &c->scratch);
+    struct fval old = flag_parse_prerequisites(old_text, &c->scratch);
     for (uint32_t i = 0, at = 0; i < wanted.n; i++) {
         const struct fval *one = &wanted.items[i];
         const struct fval *flag = one->type == FVAL_OBJECT ? fval_find(one, SPAN("flag")) : NULL;
@@ -309,7 +309,7 @@ static struct span staged_definition(struct prerequisite_check *c, struct span k
     struct kv_txn txn;
     struct found found;
     bool written;
-    return r && staged_load_txn(r, c->kv, &c->scratch, &txn) &&
+    return r && rollout_build_final_write_txn(r, c->kv, &c->scratch, &txn) &&
                    config_lookup_after_txn(c->kv, &txn, NULL, key, 0, &written, &found)
                ? found.value
                : SPAN_NONE;
@@ -424,8 +424,8 @@ static bool put_is_denied(struct prerequisite_check *c, const struct kv_put *put
                              : flag_write_is_denied(c, own, f->key, put->value);
 }
 
-bool prerequisite_check_denies(struct prerequisite_check *c, const struct kv_put *put,
-                               struct arena *arena, struct config_fault *out)
+bool prerequisite_check_rejects_put(struct prerequisite_check *c, const struct kv_put *put,
+                                    struct arena *arena, struct config_fault *out)
 {
     if (!c->world->permits)
         return false;
@@ -442,13 +442,13 @@ bool prerequisite_check_denies(struct prerequisite_check *c, const struct kv_put
     return denied;
 }
 
-bool prerequisite_check_needs_fence(const struct prerequisite_check *c)
+bool prerequisite_must_write_fence_key(const struct prerequisite_check *c)
 {
     return c && c->links_unreadable && c->world->guards_11;
 }
 
-size_t prerequisite_compares(const struct prerequisite_check *c, struct kv_compare *out,
-                             size_t used, struct arena *arena)
+size_t prerequisite_build_compares(const struct prerequisite_check *c, struct kv_compare *out,
+                                   size_t used, struct arena *arena)
 {
     struct span flags = keys_prefix(KEYS_FLAG);
     size_t n = 1;
@@ -479,7 +479,7 @@ size_t prerequisite_compares(const struct prerequisite_check *c, struct kv_compa
 static bool raw_put_is_denied(struct prerequisite_check *c, const struct kv_put *put)
 {
     struct config_fault unused;
-    return keys_is_reserved(put->key) && prerequisite_check_denies(c, put, c->arena, &unused);
+    return keys_is_reserved(put->key) && prerequisite_check_rejects_put(c, put, c->arena, &unused);
 }
 
 static bool raw_txn_is_denied(struct prerequisite_check *c, const struct kv_txn *t)
@@ -499,21 +499,21 @@ static bool raw_write_is_denied(struct prerequisite_check *c, const struct reque
            (r->type == REQUEST_TXN && raw_txn_is_denied(c, &r->txn));
 }
 
-void prerequisites_fence_raw(const struct config_callbacks *world, const struct kv *kv,
-                             const struct request *r, struct request_fence *fence,
-                             struct arena *arena)
+void prerequisite_add_raw_write_compares(const struct config_callbacks *world, const struct kv *kv,
+                                         const struct request *r, struct request_fence *fence,
+                                         struct arena *arena)
 {
     struct prerequisite_check c = { .world = world, .kv = kv, .arena = arena };
     struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);
     /* Add no compare if the guard check has added some, because those already detect a change of an
      * environment's parent. */
     if (!fence->condition.n_compares && !raw_write_is_denied(&c, r) &&
-        prerequisite_compares(&c, compare, KV_OPS_MAX - 1, arena))
+        prerequisite_build_compares(&c, compare, KV_OPS_MAX - 1, arena))
         fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };
 }
 
-enum err prerequisites_authorize_raw(const struct config_callbacks *world, const struct kv *kv,
-                                     const struct request *r, struct alloc *alloc)
+enum err prerequisite_authorize_raw_write(const struct config_callbacks *world, const struct kv *kv,
+                                          const struct request *r, struct alloc *alloc)
 {
     struct arena arena;
     struct prerequisite_check c = { .world = world, .kv = kv, .arena = &arena };

@@ -8,18 +8,18 @@ struct prerequisite_check *prerequisite_check_open(const struct config_callbacks
                                                    struct arena *arena);
 /* True if a put of a flag, of shared rules or of an environment's record must be refused. The
  * error is allocated in `arena`. */
-bool prerequisite_check_denies(struct prerequisite_check *c, const struct kv_put *put,
-                               struct arena *arena, struct config_fault *out);
+bool prerequisite_check_rejects_put(struct prerequisite_check *c, const struct kv_put *put,
+                                    struct arena *arena, struct config_fault *out);
 /* True if a change of parent connects flags with an ancestor or descendant environment that the
  * caller cannot read. The write must then put the fence key (see fence.c). `c` may be NULL. */
-bool prerequisite_check_needs_fence(const struct prerequisite_check *c);
+bool prerequisite_must_write_fence_key(const struct prerequisite_check *c);
 enum { PARENT_COMPARES_MAX = 32 };
 /* Stores in `out` the compares that detect a race between a change of an environment's parent and a
  * flag write, and returns their number. `used` is the number of compares that the write already
  * has. If too few remain, one compare covers all flags. `c` may be NULL. */
-size_t prerequisite_compares(const struct prerequisite_check *c, struct kv_compare *out,
-                             size_t used, struct arena *arena);
-/* Adds the compare of prerequisite_compares to a raw write. */
-void prerequisites_fence_raw(const struct config_callbacks *world, const struct kv *kv,
-                             const struct request *r, struct request_fence *fence,
-                             struct arena *arena);
+size_t prerequisite_build_compares(const struct prerequisite_check *c, struct kv_compare *out,
+                                   size_t used, struct arena *arena);
+/* Adds the compare of prerequisite_build_compares to a raw write. */
+void prerequisite_add_raw_write_compares(const struct config_callbacks *world, const struct kv *kv,
+                                         const struct request *r, struct request_fence *fence,
+                                         struct arena *arena);

@@ -213,7 +213,7 @@ static const struct chain *chain_of(struct cycles *r, struct span environment)
         return c;
     c = ARENA_NEW(r->arena, struct chain);
     c->environment = arena_copy(r->arena, environment);
-    c->n = environment_chain_after(r->kv, r->txn, c->environment, 0, r->arena, c->levels);
+    c->n = environment_ancestry_after_txn(r->kv, r->txn, c->environment, 0, r->arena, c->levels);
     c->next = r->chains;
     return r->chains = c;
 }
@@ -225,7 +225,7 @@ static bool find_config(struct cycles *r, struct span environment, struct span k
     const struct chain *c = chain_of(r, environment);
     bool fresh, there = false;
     for (size_t i = 0; i < c->n && !there; i++) {
-        out->full = config_key(r->arena, c->levels[i], key);
+        out->full = config_build_store_key(r->arena, c->levels[i], key);
         there = config_lookup_after_txn(r->kv, r->txn, r->seen, out->full, 0, &fresh, &out->found);
     }
     out->environment = c->environment;

@@ -146,7 +146,7 @@ static void check_environment(struct deleted_target *t, struct span environment)
 {
     struct dangling *m = t->m;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_load_chain(m->kv, environment, 0, m->scratch, chain);
+    size_t n = environment_load_ancestry(m->kv, environment, 0, m->scratch, chain);
     bool concerned = false, before = false, after = false;
     for (size_t i = 0; i < n; i++) {
         concerned = concerned || span_equal(chain[i], m->environment);
@@ -154,7 +154,7 @@ static void check_environment(struct deleted_target *t, struct span environment)
     }
     /* The write can also give the environment other ancestors. */
     if (concerned && before)
-        n = environment_chain_after(m->kv, m->txn, environment, 0, m->scratch, chain);
+        n = environment_ancestry_after_txn(m->kv, m->txn, environment, 0, m->scratch, chain);
     for (size_t i = 0; i < n; i++)
         after = after || presence_in(t, chain[i])->after;
     if (!concerned || !before || after)

@@ -140,7 +140,7 @@ bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, stru
     if (*fresh)
         return there;
     const struct kv_version *v;
-    there = kv_get_kept(kv, key, revision, &v) == ERR_OK && v;
+    there = kv_get_from_retained_history(kv, key, revision, &v) == ERR_OK && v;
     if (there)
         *out = (struct found){ kv_value(v), v->type };
     if (seen)
@@ -172,16 +172,16 @@ static bool resolve_config(struct resolving *r, const struct frame *at, struct s
     /* Compares addresses: a reference that names this environment means its own chain. */
     bool given = r->chain && environment.data == r->chain[0].data;
     const struct span *chain = given ? r->chain : parents;
-    size_t n =
-        given ? r->levels
-              : environment_chain_after(r->kv, r->txn, environment, r->revision, r->arena, parents);
-    bool known = environment_chain_is_retained(r->kv, r->revision, r->arena, chain, n);
+    size_t n = given ? r->levels
+                     : environment_ancestry_after_txn(r->kv, r->txn, environment, r->revision,
+                                                      r->arena, parents);
+    bool known = environment_ancestry_is_uncompacted(r->kv, r->revision, r->arena, chain, n);
     for (size_t i = 0; i < n && !there && known; i++) {
         const struct kv_version *v;
-        full = config_key(r->arena, chain[i], key);
+        full = config_build_store_key(r->arena, chain[i], key);
         if (r->on_lookup)
             r->on_lookup(r->on_lookup_context, full);
-        known = kv_get_kept(r->kv, full, r->revision, &v) != ERR_COMPACTED;
+        known = kv_get_from_retained_history(r->kv, full, r->revision, &v) != ERR_COMPACTED;
         there = config_lookup_after_txn(r->kv, r->txn, r->seen, full, r->revision, &fresh, &found);
         const struct kv_version *served = rollout_select_version(r->view, full, v);
         if (served != v && (there = served != NULL))
@@ -191,7 +191,7 @@ static bool resolve_config(struct resolving *r, const struct frame *at, struct s
         return fail_reference(r, ERR_COMPACTED, "is not known any more as it was at that revision",
                               reference);
     if (!there) { /* only callers with read permission learn that the key is missing */
-        full = config_key(r->arena, environment, key);
+        full = config_build_store_key(r->arena, environment, key);
         fresh = false;
     }
     if (!fresh && !may_read(r, full))

@@ -65,12 +65,12 @@ static const struct kv_version *advance_levels(struct scan_cursor *levels, size_
     return nearest;
 }
 
-enum err change_scan_two_key_sets(const struct kv *kv, const struct change_walk *a,
-                                  const struct change_walk *b, struct arena *arena,
-                                  void (*each)(void *context, struct span rest,
-                                               const struct kv_version *x,
-                                               const struct kv_version *y),
-                                  void *context)
+enum err change_merge_join_key_ranges(const struct kv *kv, const struct change_walk *a,
+                                      const struct change_walk *b, struct arena *arena,
+                                      void (*each)(void *context, struct span rest,
+                                                   const struct kv_version *x,
+                                                   const struct kv_version *y),
+                                      void *context)
 {
     struct scan_cursor *sides = ARENA_ARRAY(arena, struct scan_cursor, a->n + b->n);
     for (size_t i = 0; i < a->n; i++)
@@ -133,7 +133,7 @@ static enum err undo_keys(struct rollback_context *u, const struct kv *kv)
     enum err e = ERR_OK;
     for (size_t i = 0; i < u->c->n_keys && e == ERR_OK; i++) {
         const struct kv_version *was;
-        e = kv_get_kept(kv, u->c->keys[i], u->c->revision, &was);
+        e = kv_get_from_retained_history(kv, u->c->keys[i], u->c->revision, &was);
         if (e == ERR_OK)
             undo(u, u->c->keys[i], was, kv_get(kv, u->c->keys[i], 0));
     }
@@ -153,15 +153,16 @@ static bool report_flag_as_config(struct change_set *c, const struct kv *kv, str
     if (!link_parse_store_key(key, &kind, &environment, &name) || kind != LINK_CONFIG ||
         kv_versions(kv, key, 0, &newest, 1))
         return false;
-    read.range.key = flag_key(KEYS_FLAG, environment, name, arena);
+    read.range.key = flag_build_store_key(KEYS_FLAG, environment, name, arena);
     if (!kv_versions(kv, read.range.key, 0, &newest, 1) ||
         (c->world && c->world->permits && c->world->permits(c->world->context, &read) != ERR_OK))
         return false;
-    change_error(c, ERR_CONFIG_NOT_FOUND, SPAN_NONE,
-                 arena_format(arena,
-                              "%.*s is a flag in environment %.*s, not a config; use confman flag "
-                              "rollback, or \"kind\": \"flag\" over REST",
-                              SPAN_ARG(name), SPAN_ARG(environment)));
+    change_set_add_error(
+        c, ERR_CONFIG_NOT_FOUND, SPAN_NONE,
+        arena_format(arena,
+                     "%.*s is a flag in environment %.*s, not a config; use confman flag "
+                     "rollback, or \"kind\": \"flag\" over REST",
+                     SPAN_ARG(name), SPAN_ARG(environment)));
     return true;
 }
 
@@ -182,7 +183,7 @@ static void report_missing_version(struct change_set *c, const struct kv *kv, st
                            "%s %.*s has no history in environment %.*s; check the name, and "
                            "whether it is inherited",
                            what, SPAN_ARG(name), SPAN_ARG(environment));
-    change_error(c, ERR_COMPACTED, SPAN_NONE, detail);
+    change_set_add_error(c, ERR_COMPACTED, SPAN_NONE, detail);
 }
 
 /* Converts a rollback's target time or version to a revision. For a time, this is the latest write
@@ -222,7 +223,7 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, str
     for (size_t i = 0; i < c->n_scopes && e == ERR_OK; i++) {
         struct change_walk then = { { c->scopes[i] }, 1, c->revision };
         struct change_walk now = { { c->scopes[i] }, 1, 0 };
-        e = change_scan_two_key_sets(kv, &then, &now, arena, undo_each, &u);
+        e = change_merge_join_key_ranges(kv, &then, &now, arena, undo_each, &u);
     }
     return e;
 }

@@ -17,19 +17,20 @@ static struct kv_op put_op(struct span key, struct span value, uint8_t type)
 static struct kv_op delete_op(int64_t id, const char *from, const char *to, struct arena *arena)
 {
     return (struct kv_op){ .type = KV_OP_DELETE,
-                           .del = { .key = rollout_key(KEYS_ROLLOUT, id, from, arena),
-                                    .range_end = rollout_key(KEYS_ROLLOUT, id, to, arena) } };
+                           .del = { .key = rollout_build_store_key(KEYS_ROLLOUT, id, from, arena),
+                                    .range_end =
+                                        rollout_build_store_key(KEYS_ROLLOUT, id, to, arena) } };
 }
 
 static struct kv_op state_op(int64_t id, const struct rollout_state *s, struct arena *arena)
 {
-    return put_op(rollout_key(KEYS_ROLLOUT_STATE, id, "", arena), rollout_state_encode(s, arena),
-                  KV_JSON);
+    return put_op(rollout_build_store_key(KEYS_ROLLOUT_STATE, id, "", arena),
+                  rollout_state_encode(s, arena), KV_JSON);
 }
 
 static struct span staged_key(int64_t id, bool mix, struct span key, struct arena *arena)
 {
-    return rollout_staged_key(id, mix, key, ARENA_NEW(arena, struct keys_buffer));
+    return rollout_staged_value_key(id, mix, key, ARENA_NEW(arena, struct keys_buffer));
 }
 
 static const char *key_error_message(struct span key, const char *why, struct arena *arena)
@@ -116,9 +117,9 @@ static struct guard_demands find_rollout_demands(const struct rollout *r, struct
                                         : (struct guard_demands){ .keys = *c };
 }
 
-bool rollout_may_overtake(const struct rollout *r, struct span key,
-                          const struct config_callbacks *world, const struct kv *kv,
-                          struct arena *arena)
+bool rollout_caller_may_bypass(const struct rollout *r, struct span key,
+                               const struct config_callbacks *world, const struct kv *kv,
+                               struct arena *arena)
 {
     struct change_set *c = items_of(r, world, arena);
     c->items += rollout_plan_find_change(&r->plan, key) - r->plan.changes;
@@ -127,9 +128,9 @@ bool rollout_may_overtake(const struct rollout *r, struct span key,
     return !demands.guarded || may_skip_stages(world, &demands);
 }
 
-const struct rollout *rollout_drop_lapsed_approvals(const struct rollout *r,
-                                                    const struct config_callbacks *world,
-                                                    const struct kv *kv, struct arena *arena)
+const struct rollout *rollout_drop_unauthorized_approvals(const struct rollout *r,
+                                                          const struct config_callbacks *world,
+                                                          const struct kv *kv, struct arena *arena)
 {
     if (!r->state.n_approvals || r->state.phase >= ROLLOUT_DONE)
         return r;
@@ -199,7 +200,7 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
 
 static bool refuse(struct outcome *out, enum err e, const char *why)
 {
-    outcome_refuse(out, e, why);
+    outcome_set_error(out, e, why);
     return false;
 }
 
@@ -225,7 +226,7 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
         e = authorize_write(c, s->draft > 0, arena);
     if (e != ERR_OK)
         return refuse(out, e, NULL);
-    change_drop_unchanged(c, kv, arena);
+    change_set_drop_noops(c, kv, arena);
     if (!c->n && !c->n_faults)
         return refuse(out, ERR_ROLLOUT_INVALID, "it would change nothing");
     change_build_txn(c, arena, out);
@@ -261,7 +262,8 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
                                                          (long long)other->id),
                                             arena));
         p->changes[p->n_changes++] =
-            (struct rollout_change){ x->key, x->deletes, flag, x->before ? kv_number(x->before) : 0,
+            (struct rollout_change){ x->key, x->deletes, flag,
+                                     x->before ? kv_cumulative_version(x->before) : 0,
                                      rollout_value_checksum(x->before) };
     }
     p->seed = span_from(p->changes[0].key, SPAN("confman/").len);
@@ -287,13 +289,13 @@ static size_t count_leading_waves(const struct rollout_plan *p)
 static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
 {
     size_t flags_from = count_leading_waves(p);
-    if ((p->n_waves && !guard_wave_is_small(p->waves)) ||
-        (flags_from < p->n_waves && !guard_wave_is_small(&p->waves[flags_from])))
+    if ((p->n_waves && !guard_wave_has_limited_exposure(p->waves)) ||
+        (flags_from < p->n_waves && !guard_wave_has_limited_exposure(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
     /* With "reporters", a wave's size is computed from those users' clients only. Until the cluster
      * supports wave limits, such a wave could include all other clients. */
-    if (!wave_limits && p->reporters && rollout_plan_has_change_kind(p, false) &&
+    if (!wave_limits && p->reporters && rollout_plan_has_flags_or_configs(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
                "with reporters must begin with a wave that selects by label";
@@ -308,7 +310,8 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
 {
     struct rollout_plan *p = &s->rollout.plan;
     bool fixed;
-    const char *why = guard_merge_plans(impact_of_changes(s->set, kv, arena), p, &fixed, arena);
+    const char *why = guard_merge_rollout_plans(impact_compute_for_change_set(s->set, kv, arena), p,
+                                                &fixed, arena);
     if (why)
         return refuse(out, ERR_GUARD_ROLLOUT, why);
     s->n_guard_gates = p->n_gates;
@@ -337,14 +340,14 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
 static void check_free_slot(const struct config_callbacks *world, struct outcome *out)
 {
     const struct rollout_set *active = rollout_active_set(world->rollouts);
-    struct span user = share_limited_user(world);
+    struct span user = user_quota_get_username(world);
     size_t own = 0;
     for (size_t i = 0; i < active->n && user.len; i++)
         own += span_equal(active->items[i]->author, user);
     if (active->n == ROLLOUTS_MAX)
-        outcome_refuse(out, ERR_ROLLOUTS, NULL);
-    else if (share_is_used_up(own, active->n, ROLLOUTS_MAX))
-        outcome_refuse(
+        outcome_set_error(out, ERR_ROLLOUTS, NULL);
+    else if (user_quota_is_exhausted(own, active->n, ROLLOUTS_MAX))
+        outcome_set_error(
             out, ERR_ROLLOUTS,
             "the remaining slots are kept for other users: finish or abort one of your rollouts");
 }
@@ -355,7 +358,7 @@ static void set_start_compares(struct change_set *c, const struct kv *kv, struct
 {
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, c->n_guards + 2);
     memcpy(compares, c->guards, c->n_guards * sizeof(*compares));
-    compares[c->n_guards + 1] = config_prefix_unchanged(kv, KEYS_ENV);
+    compares[c->n_guards + 1] = config_build_unchanged_compare(kv, KEYS_ENV);
     compares[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
                                                  .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
                                                  .target = KV_IF_CREATE,
@@ -401,8 +404,8 @@ static const char *check_prerequisites(const struct rollout_start *s, const stru
         const struct change *x = &s->set->items[i];
         if (!p->changes[i].flag)
             continue;
-        struct fval old = prerequisites_of(kv_value(x->before), arena);
-        struct fval new = prerequisites_of(x->value, arena);
+        struct fval old = flag_parse_prerequisites(kv_value(x->before), arena);
+        struct fval new = flag_parse_prerequisites(x->value, arena);
         if (new.n && !fval_same(&old, &new))
             return key_error_message(x->key, "prerequisites cannot change in a rollout", arena);
     }
@@ -418,7 +421,7 @@ static bool compiles_flag(const struct kv *kv, struct span environment, struct s
     rollout_split_key(key, &owner, &name);
     if (!kv_get(kv, flagset_shared_key(arena, environment), 0))
         return span_equal(environment, owner);
-    size_t n = environment_load_current_chain(kv, environment, arena, chain);
+    size_t n = environment_load_current_ancestry(kv, environment, arena, chain);
     for (size_t i = 0; i < n; i++)
         if (kv_get(kv, flagset_key(arena, chain[i], name), 0))
             return span_equal(chain[i], owner);
@@ -431,7 +434,7 @@ static const char *check_mixes_in(const struct rollout_plan *p, const struct spa
     uint64_t unused = 0;
     struct flagset_counts counts = { &unused, &unused, &unused };
     struct flagsets *sets =
-        flagsets_open(arena->alloc, SIZE_MAX, counts, environment_load_current_chain);
+        flagsets_open(arena->alloc, SIZE_MAX, counts, environment_load_current_ancestry);
     const char *error = NULL;
     struct arena scratch;
     arena_open(&scratch, arena->alloc);
@@ -524,7 +527,7 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
     if (r->text.len > ROLLOUT_PLAN_BYTES_MAX)
         return "the plan has more than 64 KiB";
     memcpy(ops, c->ops, n * sizeof(*ops));
-    ops[n++] = put_op(rollout_key(KEYS_ROLLOUT, r->id, "", arena), r->text, KV_JSON);
+    ops[n++] = put_op(rollout_build_store_key(KEYS_ROLLOUT, r->id, "", arena), r->text, KV_JSON);
     ops[n++] = state_op(r->id, &r->state, arena);
     for (const struct change *x = c->items; x < c->items + c->n; x++)
         if (!x->deletes)
@@ -565,7 +568,7 @@ static const char *build_final_txn(const struct rollout *r, struct change_set *c
     struct outcome out;
     struct kv_txn guards;
     c->log = r->plan.change_log;
-    change_drop_unchanged(c, kv, arena);
+    change_set_drop_noops(c, kv, arena);
     change_build_txn(c, arena, &out);
     if (out.kind != OUTCOME_WRITES)
         return "it cannot be written as one transaction";
@@ -603,7 +606,8 @@ static const char *check_reached_plans(const struct rollout *r, const struct cha
     bool fixed;
     wanted->environments = r->plan.environments;
     wanted->n_environments = r->plan.n_environments;
-    const char *why = guard_merge_plans(impact_of_changes(c, kv, arena), wanted, &fixed, arena);
+    const char *why = guard_merge_rollout_plans(impact_compute_for_change_set(c, kv, arena), wanted,
+                                                &fixed, arena);
     if (why)
         return why;
     if (r->plan.n_environments && wanted->n_environments > r->plan.n_environments)
@@ -705,8 +709,8 @@ const char *rollout_build_step_txn(const struct rollout *r, const struct rollout
         if (why)
             return why;
         if (!done) { /* the final write gets these compares from its validation */
-            c->guards[c->n_guards++] = config_prefix_unchanged(kv, KEYS_GUARD);
-            c->guards[c->n_guards++] = config_prefix_unchanged(kv, KEYS_SCHEMA);
+            c->guards[c->n_guards++] = config_build_unchanged_compare(kv, KEYS_GUARD);
+            c->guards[c->n_guards++] = config_build_unchanged_compare(kv, KEYS_SCHEMA);
         }
     }
     c->ops[c->n_ops++] = state_op(r->id, next, arena);
@@ -762,7 +766,9 @@ static bool reads_directly(const struct rollout_change *c, const struct rollout_
     for (size_t i = 0; i < reader->n_levels; i++) {
         if (span_equal(reader->levels[i], environment))
             return true;
-        if (kv_get(kv, flag_key(c->flag ? KEYS_FLAG : KEYS_CONFIG, reader->levels[i], name, arena),
+        if (kv_get(kv,
+                   flag_build_store_key(c->flag ? KEYS_FLAG : KEYS_CONFIG, reader->levels[i], name,
+                                        arena),
                    0))
             return false;
     }
@@ -793,7 +799,8 @@ static bool environment_refers_to_plan(const struct rollout_plan *p,
                                        const struct rollout_reader *reader, size_t level,
                                        const struct kv *kv, struct arena *arena)
 {
-    struct kv_range range = { .key = config_key(arena, reader->levels[level], reader->text),
+    struct kv_range range = { .key = config_build_store_key(arena, reader->levels[level],
+                                                            reader->text),
                               .limit = REFERRERS_SCAN_MAX };
     struct kv_range_result found;
     struct arena scratch;
@@ -813,7 +820,7 @@ static bool environment_refers_to_plan(const struct rollout_plan *p,
     return does;
 }
 
-bool rollout_affects_reader(const struct rollout_plan *p, const struct rollout_reader *reader,
+bool rollout_affects_client(const struct rollout_plan *p, const struct rollout_reader *reader,
                             const struct kv *kv, struct arena *arena)
 {
     bool does = false;

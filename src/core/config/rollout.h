@@ -43,9 +43,9 @@ bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *are
 
 /* True if the guards that require the rollout let the caller bypass it by writing `key` with
  * now=true. The guards apply even if the write does not change the stored value. */
-bool rollout_may_overtake(const struct rollout *r, struct span key,
-                          const struct config_callbacks *world, const struct kv *kv,
-                          struct arena *arena);
+bool rollout_caller_may_bypass(const struct rollout *r, struct span key,
+                               const struct config_callbacks *world, const struct kv *kv,
+                               struct arena *arena);
 
 /* Check that the caller may view a rollout, or run a command on it. Both return the authorization
  * errors of machine_permits. *detail names the missing permission, or is NULL. */
@@ -56,9 +56,9 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
                                    struct arena *arena, const char **detail) MUST_CHECK;
 /* Returns the rollout without the wave approvals of users who may no longer approve. Use the result
  * to compute the next state. */
-const struct rollout *rollout_drop_lapsed_approvals(const struct rollout *r,
-                                                    const struct config_callbacks *callbacks,
-                                                    const struct kv *kv, struct arena *arena);
+const struct rollout *rollout_drop_unauthorized_approvals(const struct rollout *r,
+                                                          const struct config_callbacks *callbacks,
+                                                          const struct kv *kv, struct arena *arena);
 
 /* Describes what a client reads: a key or a prefix, in a chain of environments, nearest first. */
 struct rollout_reader {
@@ -69,5 +69,5 @@ struct rollout_reader {
     bool resolves; /* true if the client also reads the targets of references */
 };
 /* True if the plan changes anything that the reader receives. */
-bool rollout_affects_reader(const struct rollout_plan *p, const struct rollout_reader *reader,
+bool rollout_affects_client(const struct rollout_plan *p, const struct rollout_reader *reader,
                             const struct kv *kv, struct arena *arena);

@@ -46,7 +46,7 @@ int64_t config_rule_count(const struct kv *kv, enum keys_name kind, struct arena
     return r.count;
 }
 
-struct kv_compare config_prefix_unchanged(const struct kv *kv, enum keys_name keys)
+struct kv_compare config_build_unchanged_compare(const struct kv *kv, enum keys_name keys)
 {
     return (struct kv_compare){ .key = keys_prefix(keys),
                                 .range_end = keys_prefix_end(keys),

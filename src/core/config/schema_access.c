@@ -3,7 +3,7 @@
  * user's write is refused before validation. */
 #include "core/config/impact.h"
 
-bool schema_is_by_caller(const struct impact *m, const struct kv_version *schema)
+bool schema_author_is_restricted_caller(const struct impact *m, const struct kv_version *schema)
 {
     /* The callback sets the request's author. */
     struct request r = { .type = REQUEST_RANGE,
@@ -21,11 +21,11 @@ struct search {
 static void on_lookup(void *context, struct span key)
 {
     struct search *s = context;
-    s->hidden = s->hidden || (kv_get(s->m->kv, key, 0) && !impact_may_read(s->m, key));
+    s->hidden = s->hidden || (kv_get(s->m->kv, key, 0) && !impact_caller_may_read_key(s->m, key));
 }
 
-bool schema_result_reveals_value(struct impact *m, const struct impact_value *v,
-                                 struct arena *scratch)
+bool schema_validation_would_leak_value(struct impact *m, const struct impact_value *v,
+                                        struct arena *scratch)
 {
     struct search s = { m, false };
     struct config_callbacks anybody = { .provides = m->world->provides,
@@ -46,7 +46,7 @@ bool schema_result_reveals_value(struct impact *m, const struct impact_value *v,
         on_lookup(&s, v->source[side]);
         (void)!resolve(&r, v->source[side], v->environment->name, value.value, value.type,
                        &value.value);
-        impact_charge(m, resolve_reset_limits(&r));
+        impact_charge_work_budget(m, resolve_reset_limits(&r));
     }
     return s.hidden;
 }

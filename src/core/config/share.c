@@ -4,7 +4,7 @@
 #include "core/config/share.h"
 #include "base/check.h"
 
-struct span share_limited_user(const struct config_callbacks *world)
+struct span user_quota_get_username(const struct config_callbacks *world)
 {
     struct request admin = { .type = REQUEST_COMPACT }, who = { .type = REQUEST_TXN };
     if (!world->permits || world->permits(world->context, &admin) == ERR_OK)
@@ -12,15 +12,15 @@ struct span share_limited_user(const struct config_callbacks *world)
     return world->permits(world->context, &who) == ERR_OK ? who.author : SPAN_NONE;
 }
 
-bool share_is_used_up(size_t own, size_t total, size_t limit)
+bool user_quota_is_exhausted(size_t own, size_t total, size_t limit)
 {
     return own + total >= limit;
 }
 
-bool share_of_keys_is_used_up(const struct config_callbacks *world, const struct kv *kv,
-                              struct span prefix, size_t limit, struct arena *arena)
+bool user_key_quota_is_exhausted(const struct config_callbacks *world, const struct kv *kv,
+                                 struct span prefix, size_t limit, struct arena *arena)
 {
-    struct span user = share_limited_user(world);
+    struct span user = user_quota_get_username(world);
     struct kv_range all = { .key = prefix,
                             .range_end = kv_prefix_end(prefix, arena),
                             .limit = (int64_t)limit };
@@ -32,5 +32,5 @@ bool share_of_keys_is_used_up(const struct config_callbacks *world, const struct
     CHECK(e == ERR_OK);
     for (size_t i = 0; i < found.n; i++)
         own += span_equal(kv_author(kv, found.items[i]), user);
-    return share_is_used_up(own, found.n, limit);
+    return user_quota_is_exhausted(own, found.n, limit);
 }

@@ -4,10 +4,10 @@
 
 /* Returns the caller's name. It is empty if no share applies: for the role root, and while
  * authentication is off. */
-struct span share_limited_user(const struct config_callbacks *world);
+struct span user_quota_get_username(const struct config_callbacks *world);
 /* True if a user who holds `own` of the `total` units in use may not take another. */
-bool share_is_used_up(size_t own, size_t total, size_t limit);
-/* Applies share_is_used_up to the caller's keys below a prefix, where `limit` is the number of keys
- * allowed for all users. A key belongs to the user who wrote it last. */
-bool share_of_keys_is_used_up(const struct config_callbacks *world, const struct kv *kv,
-                              struct span prefix, size_t limit, struct arena *arena);
+bool user_quota_is_exhausted(size_t own, size_t total, size_t limit);
+/* Applies user_quota_is_exhausted to the caller's keys below a prefix, where `limit` is the number
+ * of keys allowed for all users. A key belongs to the user who wrote it last. */
+bool user_key_quota_is_exhausted(const struct config_callbacks *world, const struct kv *kv,
+                                 struct span prefix, size_t limit, struct arena *arena);

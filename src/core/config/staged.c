@@ -22,7 +22,7 @@ static void on_lookup(void *context, struct span key)
     struct search *s = context;
     struct found value;
     bool written, exists = kv_get(s->write->kv, key, 0) != NULL;
-    impact_charge(s->write, IMPACT_LOOKUP_COST);
+    impact_charge_work_budget(s->write, IMPACT_LOOKUP_COST);
     for (size_t i = 0; i < s->rollouts->n; i++)
         if (rollout_plan_find_change(&s->rollouts->items[i]->plan, key)) {
             s->touched |= UINT64_C(1) << i;
@@ -30,7 +30,7 @@ static void on_lookup(void *context, struct span key)
         }
     (void)config_lookup_after_txn(s->write->kv, s->write->txn, NULL, key, 0, &written, &value);
     s->written |= written;
-    s->unreadable = s->unreadable || (exists && !impact_may_read(s->write, key));
+    s->unreadable = s->unreadable || (exists && !impact_caller_may_read_key(s->write, key));
 }
 
 /* Resolves a config for a client of the rollouts `in`. Returns ERR_NOT_FOUND if it is missing. */
@@ -50,9 +50,10 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
                            .on_lookup = on_lookup,
                            .on_lookup_context = s };
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t levels = environment_chain_after(m->kv, r.txn, v->environment->name, 0, r.arena, chain);
+    size_t levels =
+        environment_ancestry_after_txn(m->kv, r.txn, v->environment->name, 0, r.arena, chain);
     for (size_t i = 0; i < levels; i++) {
-        struct span key = config_key(r.arena, chain[i], v->name);
+        struct span key = config_build_store_key(r.arena, chain[i], v->name);
         const struct kv_version *stored = kv_get(m->kv, key, 0);
         const struct kv_version *served = rollout_select_version(&view, key, stored);
         bool written;
@@ -63,7 +64,7 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
         if (served != stored)
             *out = (struct found){ kv_value(served), served->type };
         enum err e = resolve(&r, key, v->environment->name, out->value, out->type, &out->value);
-        impact_charge(m, resolve_reset_limits(&r));
+        impact_charge_work_budget(m, resolve_reset_limits(&r));
         return e;
     }
     return ERR_NOT_FOUND;
@@ -102,8 +103,8 @@ static void visit_values(struct search *s, const struct impact *m)
             visit_subsets(s, v, 0, 0);
 }
 
-void staged_for_each_config(struct impact *write, struct impact *all, staged_config_callback *visit,
-                            void *context)
+void impact_for_each_rollout_config(struct impact *write, struct impact *all,
+                                    staged_config_callback *visit, void *context)
 {
     struct search s = {
         .write = write, .rollouts = all->rollouts, .visit = visit, .context = context
@@ -114,15 +115,15 @@ void staged_for_each_config(struct impact *write, struct impact *all, staged_con
     visit_values(&s, all);
     /* The reference index does not cover values that are being rolled out, so the impact `all` can
      * miss configs that depend on the write through them. */
-    bool more = impact_is_named_by_rollouts(all);
+    bool more = impact_is_referenced_by_rollouts(all);
     for (size_t i = 0; more && i < s.rollouts->n && !write->over; i++) {
         struct kv_txn txn;
         struct impact m = {
             .world = all->world, .kv = all->kv, .txn = &txn, .arena = &arena, .ignore_values = true
         };
-        if (staged_load_txn(s.rollouts->items[i], m.kv, &arena, &txn))
+        if (rollout_build_final_write_txn(s.rollouts->items[i], m.kv, &arena, &txn))
             impact_compute(&m, 0, txn.n_success);
-        impact_charge(write, m.work);
+        impact_charge_work_budget(write, m.work);
         visit_values(&s, &m);
         arena_reset(&arena);
     }
@@ -135,17 +136,17 @@ static bool rollout_uses_rule(struct impact *m, const struct rollout *r,
 {
     struct kv_txn txn;
     struct span flags = flagset_key(scratch, rule->environment->name, SPAN_NONE);
-    impact_charge(m, r->plan.n_changes * IMPACT_LOOKUP_COST);
-    if (!staged_load_txn(r, m->kv, scratch, &txn))
+    impact_charge_work_budget(m, r->plan.n_changes * IMPACT_LOOKUP_COST);
+    if (!rollout_build_final_write_txn(r, m->kv, scratch, &txn))
         return false;
     for (const struct kv_op *op = txn.success; op < txn.success + txn.n_success; op++) {
         struct fval flag;
         char why[FLAG_WHY_MAX];
         if (op->type != KV_OP_PUT || !span_starts(op->put.key, flags))
             continue;
-        impact_charge(m, IMPACT_COMPILE_COST * op->put.value.len);
+        impact_charge_work_budget(m, IMPACT_COMPILE_COST * op->put.value.len);
         if (fval_read(op->put.value, scratch, &flag, why) == ERR_OK &&
-            impact_uses_rule(&flag, rule->name))
+            impact_flag_uses_shared_rule(&flag, rule->name))
             return true;
     }
     return false;
@@ -171,7 +172,7 @@ static struct shared_rules *open_rules(struct impact *m, const struct impact_env
 {
     size_t n = 0;
     for (size_t i = 0; i < e->levels[side]; i++) {
-        const struct fval *own = impact_own_rules(m, e->chain[side][i], side);
+        const struct fval *own = impact_get_env_shared_rules(m, e->chain[side][i], side);
         n += own ? own->n : 0;
     }
     struct fval_member *members = ARENA_ARRAY(arena, struct fval_member, n + 1);
@@ -179,10 +180,10 @@ static struct shared_rules *open_rules(struct impact *m, const struct impact_env
     /* Go from the farthest ancestor to the nearest, because the last rule with a given name
      * wins. */
     for (size_t i = e->levels[side]; i-- > 0;) {
-        const struct fval *own = impact_own_rules(m, e->chain[side][i], side);
+        const struct fval *own = impact_get_env_shared_rules(m, e->chain[side][i], side);
         for (uint32_t k = 0; own && k < own->n; k++) {
             members[all.n++] = own->members[k];
-            impact_charge(m, own->members[k].raw.len);
+            impact_charge_work_budget(m, own->members[k].raw.len);
         }
     }
     return shared_rules_open(&all, arena);
@@ -203,7 +204,7 @@ static bool compiles(struct flag_scope *s, struct span definition)
     char why[FLAG_WHY_MAX];
     if (!s->rules)
         s->rules = open_rules(s->impact, s->environment, s->side, s->arena);
-    impact_charge(s->impact, definition.len);
+    impact_charge_work_budget(s->impact, definition.len);
     return flag_compile(SPAN("flag"), definition, s->rules, s->arena, &flag, why) == ERR_OK;
 }
 
@@ -218,7 +219,7 @@ static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span m
         struct span at = flagset_key(s->arena, s->environment->chain[s->side][i]->name, name);
         struct found stored;
         bool written;
-        impact_charge(s->impact, IMPACT_LOOKUP_COST);
+        impact_charge_work_budget(s->impact, IMPACT_LOOKUP_COST);
         if (config_lookup_after_txn(s->impact->kv, txn, NULL, at, 0, &written, &stored))
             return span_equal(at, key) && !written && !compiles(s, mix) &&
                    compiles(s, stored.value);
@@ -239,7 +240,7 @@ static const struct rollout *find_broken_mix(struct impact *all, const struct im
             const struct rollout_change *x = &r->plan.changes[k];
             struct keys_buffer buffer;
             const struct kv_version *mix =
-                x->flag ? kv_get(all->kv, rollout_staged_key(r->id, true, x->key, &buffer), 0)
+                x->flag ? kv_get(all->kv, rollout_staged_value_key(r->id, true, x->key, &buffer), 0)
                         : NULL;
             if (mix && link_flag_may_refer(kv_value(mix)) &&
                 mix_breaks_flag(&after, x->key, kv_value(mix)) &&
@@ -259,7 +260,8 @@ static bool may_break_mix(const struct impact *all, const struct impact_value *v
            rollout_find_by_changed_key(all->rollouts, v->source[IMPACT_AFTER]);
 }
 
-const struct rollout *staged_find_broken_flag(struct impact *all, struct arena *scratch)
+const struct rollout *impact_find_rollout_with_broken_flag(struct impact *all,
+                                                           struct arena *scratch)
 {
     const struct rollout *r = find_user_of_removed_rule(all, scratch);
     struct map checked;

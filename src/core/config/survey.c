@@ -107,7 +107,8 @@ static void survey_config(struct surveyor *s, const struct kv_version *v)
         return;
     for (const struct lineage *e = s->declared; e < s->declared + s->n_declared && !s->over; e++) {
         if (inherits(s, e, owner, key) &&
-            may_read(s, &(struct kv_range){ .key = config_key(&s->scratch, e->chain[0], key) }))
+            may_read(s, &(struct kv_range){
+                            .key = config_build_store_key(&s->scratch, e->chain[0], key) }))
             survey_value(s, v, e->chain[0], key);
         arena_reset(&s->scratch);
     }
@@ -115,7 +116,7 @@ static void survey_config(struct surveyor *s, const struct kv_version *v)
 
 static void survey_environment(struct surveyor *s, struct span environment)
 {
-    struct kv_range range = { .key = config_key(s->arena, environment, s->name),
+    struct kv_range range = { .key = config_build_store_key(s->arena, environment, s->name),
                               .limit = (int64_t)(SURVEY_VALUES_MAX - s->visits) + 1 };
     struct kv_range_result found;
     if (!s->name.len || s->name.data[s->name.len - 1] == '/')
@@ -160,12 +161,13 @@ static void load_declared(struct surveyor *s)
     s->declared = ARENA_ARRAY(s->arena, struct lineage, found.n + 1);
     s->n_declared = found.n;
     for (size_t i = 0; i < found.n; i++)
-        s->declared[i].levels = environment_load_current_chain(
+        s->declared[i].levels = environment_load_current_ancestry(
             s->kv, span_from(kv_key(found.items[i]), all.key.len), s->arena, s->declared[i].chain);
 }
 
-void schema_survey(const struct config_callbacks *world, const struct kv *kv, struct span name,
-                   struct span text, struct arena *arena, struct schema_survey *out)
+void schema_validate_existing_configs(const struct config_callbacks *world, const struct kv *kv,
+                                      struct span name, struct span text, struct arena *arena,
+                                      struct schema_survey *out)
 {
     struct schema *schema = schemas_compile_uncached(world->schemas, text);
     struct surveyor s = {

@@ -61,11 +61,13 @@ static void scope_load(struct variant_check *c, struct rule_scope *s, struct spa
         return;
     arena_reset(&s->arena);
     s->environment = arena_copy(&s->arena, environment);
-    s->n_levels = environment_chain_after(c->kv, s->txn, s->environment, 0, &s->arena, chain);
+    s->n_levels =
+        environment_ancestry_after_txn(c->kv, s->txn, s->environment, 0, &s->arena, chain);
     for (size_t i = 0; i < s->n_levels; i++) {
         struct fval *rules = &s->levels[i].rules;
         *rules = (struct fval){ .type = FVAL_NULL };
-        if (lookup(c->kv, s->txn, flag_key(KEYS_FLAGSET, chain[i], SPAN_NONE, &s->arena), &text))
+        if (lookup(c->kv, s->txn,
+                   flag_build_store_key(KEYS_FLAGSET, chain[i], SPAN_NONE, &s->arena), &text))
             *rules = field_of(text, "$evaluators", &s->arena);
         c->work += text.len;
         s->levels[i].index = shared_rules_open(rules, &s->arena);
@@ -178,9 +180,9 @@ static bool find_definition(const struct kv *kv, const struct kv_txn *txn, struc
                             struct span name, struct arena *arena, struct span *out)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_chain_after(kv, txn, environment, 0, arena, chain);
+    size_t n = environment_ancestry_after_txn(kv, txn, environment, 0, arena, chain);
     for (size_t i = 0; i < n; i++)
-        if (lookup(kv, txn, flag_key(KEYS_FLAG, chain[i], name, arena), out))
+        if (lookup(kv, txn, flag_build_store_key(KEYS_FLAG, chain[i], name, arena), out))
             return true;
     return false;
 }
@@ -218,7 +220,7 @@ static bool inherits(const struct variant_check *c, struct span heir, struct spa
                      struct arena *arena)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_chain_after(c->kv, c->after.txn, heir, 0, arena, chain);
+    size_t n = environment_ancestry_after_txn(c->kv, c->after.txn, heir, 0, arena, chain);
     for (size_t i = 0; i < n; i++)
         if (span_equal(chain[i], ancestor))
             return true;
@@ -292,8 +294,8 @@ void variant_check_close(struct variant_check *c)
     arena_close(&c->after.arena);
 }
 
-bool variant_is_missing(const struct kv *kv, struct span environment, struct span definition,
-                        struct arena *arena)
+bool flag_uses_undefined_variant(const struct kv *kv, struct span environment,
+                                 struct span definition, struct arena *arena)
 {
     struct variant_check *c = variant_check_open(NULL, kv, NULL, arena);
     struct verdict verdict;

@@ -4,5 +4,5 @@
 
 /* True if a targeting rule of the flag definition names a variant that the flag lacks. Shared rules
  * are read from the store, as the environment sees them. */
-bool variant_is_missing(const struct kv *kv, struct span environment, struct span definition,
-                        struct arena *arena);
+bool flag_uses_undefined_variant(const struct kv *kv, struct span environment,
+                                 struct span definition, struct arena *arena);

@@ -9,8 +9,8 @@
  * With the session behavior "delete", K itself is attached to the lease and is deleted with the
  * session.
  *
- * coordinate_plan turns a list of operations into one guarded transaction. If a compare fails, the
- * caller must plan again. This module does no I/O. */
+ * consul_kv_plan_txn turns a list of operations into one guarded transaction. If a compare fails,
+ * the caller must plan again. This module does no I/O. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -52,14 +52,14 @@ struct coordinate_session {
     int64_t created, modified; /* revisions */
 };
 
-bool coordinate_is_uuid(struct span id);
+bool consul_is_uuid(struct span id);
 /* Returns false if the session does not exist. */
-bool coordinate_session_get(const struct kv *kv, struct span id, struct arena *arena,
-                            struct coordinate_session *out);
-bool coordinate_session_read(const struct kv_version *v, struct arena *arena,
-                             struct coordinate_session *out);
-struct span coordinate_session_key(struct span id, struct arena *arena);
-void coordinate_session_write(const struct coordinate_session *s, struct buf *out);
+bool consul_session_get(const struct kv *kv, struct span id, struct arena *arena,
+                        struct coordinate_session *out);
+bool consul_session_decode(const struct kv_version *v, struct arena *arena,
+                           struct coordinate_session *out);
+struct span consul_session_store_key(struct span id, struct arena *arena);
+void consul_session_encode(const struct coordinate_session *s, struct buf *out);
 
 /* ---- keys ---- */
 
@@ -72,17 +72,17 @@ struct coordinate_entry {
     int64_t created, modified;
 };
 
-struct span coordinate_build_store_key(struct span key, struct arena *arena);
+struct span consul_kv_build_store_key(struct span key, struct arena *arena);
 /* Returns false if the key does not exist. */
-bool coordinate_get_entry(const struct kv *kv, struct span key, struct arena *arena,
+bool consul_kv_get_entry(const struct kv *kv, struct span key, struct arena *arena,
+                         struct coordinate_entry *out);
+void consul_kv_read_entry(const struct kv *kv, const struct kv_version *v, struct arena *arena,
                           struct coordinate_entry *out);
-void coordinate_read_entry(const struct kv *kv, const struct kv_version *v, struct arena *arena,
-                           struct coordinate_entry *out);
 
 /* True if a deleted key has left metadata behind: flags, a lock, or a lock delay without a lease.
- * coordinate_plan ignores all of it except the delay, and coordinate_plan_lock_release cleans it
+ * consul_kv_plan_txn ignores all of it except the delay, and consul_kv_plan_lock_release cleans it
  * up. */
-bool coordinate_meta_is_orphaned(const struct kv *kv, struct span key, struct arena *arena);
+bool consul_kv_meta_is_orphaned(const struct kv *kv, struct span key, struct arena *arena);
 
 /* ---- transactions ---- */
 
@@ -104,7 +104,7 @@ enum coordinate_verb {
 };
 /* Parses a verb of Consul's transaction API, such as "set" or "check-index". Returns
  * COORDINATE_VERBS for an unknown verb. */
-enum coordinate_verb coordinate_verb_read(struct span text);
+enum coordinate_verb consul_kv_parse_txn_verb(struct span text);
 
 struct coordinate_op {
     enum coordinate_verb verb;
@@ -141,7 +141,7 @@ struct coordinate_plan {
 };
 
 /* Returns an upper estimate of one entry's size in a response. */
-size_t coordinate_estimate_entry_bytes(struct span key, size_t value_bytes);
+size_t consul_kv_estimate_entry_bytes(struct span key, size_t value_bytes);
 
 /* charge is called with the total size of the results as they grow. An error from it aborts
  * planning. */
@@ -153,25 +153,25 @@ struct coordinate_budget {
 /* Translates Consul operations into the compares and writes of one store transaction, allocated in
  * the arena. now_ms is wall clock time, and budget may be NULL. Returns ERR_TOO_MANY_OPS if the
  * operations would write more keys than one transaction allows. */
-enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coordinate_op *ops,
-                         size_t n, const struct coordinate_budget *budget, struct arena *arena,
-                         struct coordinate_plan *out) MUST_CHECK;
+enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct coordinate_op *ops,
+                            size_t n, const struct coordinate_budget *budget, struct arena *arena,
+                            struct coordinate_plan *out) MUST_CHECK;
 
 /* Returns the plan's compares and writes as one store transaction. If there are more than
  * KV_OPS_MAX writes, they are grouped into nested transactions. */
-struct kv_txn coordinate_plan_to_txn(const struct coordinate_plan *plan, struct arena *arena);
+struct kv_txn consul_kv_plan_to_txn(const struct coordinate_plan *plan, struct arena *arena);
 /* Removes from the results of get-tree the keys that were deleted between building the transaction
  * and applying it. Call it right after the transaction was applied. */
-void coordinate_drop_deleted_results(struct coordinate_plan *plan, const struct kv *kv,
-                                     const struct kv_txn_result *result, struct arena *arena);
+void consul_kv_drop_deleted_results(struct coordinate_plan *plan, const struct kv *kv,
+                                    const struct kv_txn_result *result, struct arena *arena);
 
 /* Builds the transaction that releases a lock whose session is gone, which wakes blocking queries
  * on the key. If the key was deleted with its session, the lock delay must still be stored:
  * *free_ms is set to the time at which the delay ends, and the metadata key is attached to `lease`,
  * which the caller must grant. Otherwise *free_ms is 0. */
-enum err coordinate_plan_lock_release(const struct kv *kv, int64_t now_ms, struct span key,
-                                      int64_t lease, struct arena *arena,
-                                      struct coordinate_plan *out, int64_t *free_ms) MUST_CHECK;
+enum err consul_kv_plan_lock_release(const struct kv *kv, int64_t now_ms, struct span key,
+                                     int64_t lease, struct arena *arena,
+                                     struct coordinate_plan *out, int64_t *free_ms) MUST_CHECK;
 /* Splits a key under COORDINATE_LOCKS into session ID and locked key. Returns false for any other
  * key. */
-bool coordinate_parse_lock_key(struct span lock, struct span *session, struct span *key);
+bool consul_kv_parse_lock_key(struct span lock, struct span *session, struct span *key);

@@ -11,9 +11,9 @@ struct coordinate_meta {
     int64_t free_ms;     /* wall clock time before which the key cannot be locked */
 };
 
-struct span coordinate_concat(const char *prefix, struct span a, struct span b,
-                              struct arena *arena);
-void coordinate_meta_get(const struct kv *kv, struct span key, struct arena *arena,
-                         struct coordinate_meta *out);
-void coordinate_meta_write(const struct coordinate_meta *a, struct buf *out);
-bool coordinate_meta_is_empty(const struct coordinate_meta *a);
+struct span consul_kv_concat_key(const char *prefix, struct span a, struct span b,
+                                 struct arena *arena);
+void consul_kv_meta_get(const struct kv *kv, struct span key, struct arena *arena,
+                        struct coordinate_meta *out);
+void consul_kv_meta_encode(const struct coordinate_meta *a, struct buf *out);
+bool consul_kv_meta_is_empty(const struct coordinate_meta *a);

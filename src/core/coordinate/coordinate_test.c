@@ -38,10 +38,10 @@ static void begin_session(const char *id, bool deletes, int64_t delay_ms)
                                     .lock_delay_ms = delay_ms,
                                     .lease = 7 };
     buf_open(&b, &w.heap);
-    coordinate_session_write(&s, &b);
+    consul_session_encode(&s, &b);
     struct kv_op op = {
         .type = KV_OP_PUT,
-        .put = { .key = coordinate_session_key(s.id, &w.arena), .value = buf_all(&b), .lease = 7 }
+        .put = { .key = consul_session_store_key(s.id, &w.arena), .value = buf_all(&b), .lease = 7 }
     };
     write_ops(&op, 1);
     buf_close(&b);
@@ -51,7 +51,7 @@ static void begin_session(const char *id, bool deletes, int64_t delay_ms)
 static void end_session(const char *id)
 {
     struct kv_op op = { .type = KV_OP_DELETE,
-                        .del = { .key = coordinate_session_key(span_text(id), &w.arena) } };
+                        .del = { .key = consul_session_store_key(span_text(id), &w.arena) } };
     write_ops(&op, 1);
 }
 
@@ -74,7 +74,7 @@ static bool teardown(void)
 static const char *run(const struct coordinate_op *ops, size_t n)
 {
     struct kv_txn txn;
-    if (coordinate_plan(w.kv, w.now_ms, ops, n, NULL, &w.arena, &w.plan) != ERR_OK)
+    if (consul_kv_plan_txn(w.kv, w.now_ms, ops, n, NULL, &w.arena, &w.plan) != ERR_OK)
         return "too many";
     txn = (struct kv_txn){ .compares = w.plan.compares, .n_compares = w.plan.n_compares };
     if (!kv_compares_hold(w.kv, &txn))
@@ -97,7 +97,7 @@ static const char *run_one(enum coordinate_verb verb, const char *value, const c
 static struct coordinate_entry entry(const char *key)
 {
     struct coordinate_entry e = { .modified = -1 };
-    (void)coordinate_get_entry(w.kv, span_text(key), &w.arena, &e);
+    (void)consul_kv_get_entry(w.kv, span_text(key), &w.arena, &e);
     return e;
 }
 
@@ -154,7 +154,7 @@ static int64_t release_k(int64_t lease)
 {
     int64_t free_ms = -1;
     enum err e =
-        coordinate_plan_lock_release(w.kv, w.now_ms, SPAN("k"), lease, &w.arena, &w.plan, &free_ms);
+        consul_kv_plan_lock_release(w.kv, w.now_ms, SPAN("k"), lease, &w.arena, &w.plan, &free_ms);
     return e == ERR_OK ? free_ms : -1;
 }
 
@@ -257,10 +257,10 @@ TEST(coordinate_lock_delay_survives_a_delete)
                              (uint64_t)entry("k").modified),
                      "");
         EXPECT(!kv_get(w.kv, SPAN("confman/kv/k"), 0));
-        EXPECT(coordinate_meta_is_orphaned(w.kv, SPAN("k"), &w.arena));
+        EXPECT(consul_kv_meta_is_orphaned(w.kv, SPAN("k"), &w.arena));
         EXPECT(release_k(9) == w.now_ms + 5000);
         write_ops(w.plan.ops, w.plan.n_ops);
-        EXPECT(!coordinate_meta_is_orphaned(w.kv, SPAN("k"), &w.arena));
+        EXPECT(!consul_kv_meta_is_orphaned(w.kv, SPAN("k"), &w.arena));
         w.now_ms += 4999;
         EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
                      "failed to lock key \"k\", lock is already held");
@@ -343,7 +343,7 @@ TEST(coordinate_transactions_see_their_own_writes)
 
 static bool holds(const struct coordinate_plan *plan)
 {
-    struct kv_txn txn = coordinate_plan_to_txn(plan, &w.arena);
+    struct kv_txn txn = consul_kv_plan_to_txn(plan, &w.arena);
     return kv_compares_hold(w.kv, &txn);
 }
 
@@ -355,8 +355,8 @@ TEST(coordinate_plain_writes_conflict_only_with_locks_and_deletions)
     struct coordinate_plan plain, conditional;
     EXPECT_ERROR(run_one(COORDINATE_SET, "1", "", 0), "");
     cas.index = (uint64_t)entry("k").modified;
-    EXPECT(coordinate_plan(w.kv, w.now_ms, &set, 1, NULL, &w.arena, &plain) == ERR_OK);
-    EXPECT(coordinate_plan(w.kv, w.now_ms, &cas, 1, NULL, &w.arena, &conditional) == ERR_OK);
+    EXPECT(consul_kv_plan_txn(w.kv, w.now_ms, &set, 1, NULL, &w.arena, &plain) == ERR_OK);
+    EXPECT(consul_kv_plan_txn(w.kv, w.now_ms, &cas, 1, NULL, &w.arena, &conditional) == ERR_OK);
     EXPECT_ERROR(run_one(COORDINATE_SET, "2", "", 0), "");
     EXPECT(holds(&plain) && !holds(&conditional));
     begin_session("s", false, 0);
@@ -377,12 +377,12 @@ TEST(coordinate_get_tree_omits_a_key_deleted_before_the_commit)
     struct coordinate_plan plan;
     EXPECT_ERROR(run_one(COORDINATE_SET, "1", "", 0), "");
     EXPECT_ERROR(run(&other, 1), "");
-    EXPECT(coordinate_plan(w.kv, w.now_ms, take, 2, NULL, &w.arena, &plan) == ERR_OK);
+    EXPECT(consul_kv_plan_txn(w.kv, w.now_ms, take, 2, NULL, &w.arena, &plan) == ERR_OK);
     EXPECT_ERROR(run_one(COORDINATE_DELETE, "", "", 0), "");
     EXPECT(plan.n_told == 2 && holds(&plan));
     write_ops(plan.ops, plan.n_ops);
-    coordinate_drop_deleted_results(&plan, w.kv, &(struct kv_txn_result){ true, &deleted, 1 },
-                                    &w.arena);
+    consul_kv_drop_deleted_results(&plan, w.kv, &(struct kv_txn_result){ true, &deleted, 1 },
+                                   &w.arena);
     EXPECT(plan.n_told == 1 && span_is(plan.told[0].entry.key, "other"));
     EXPECT(teardown());
 }
@@ -396,9 +396,9 @@ TEST(coordinate_deletes_overlapping_trees_once)
     for (size_t i = 0; i < 5; i++)
         ops[i] =
             (struct coordinate_op){ .verb = COORDINATE_DELETE_TREE, .key = span_text(prefixes[i]) };
-    EXPECT(coordinate_plan(w.kv, w.now_ms, ops, 5, NULL, &w.arena, &plan) == ERR_OK);
+    EXPECT(consul_kv_plan_txn(w.kv, w.now_ms, ops, 5, NULL, &w.arena, &plan) == ERR_OK);
     EXPECT(plan.n_ops == 4); /* the keys and the metadata of two trees */
-    EXPECT(span_equal(plan.ops[0].del.key, coordinate_build_store_key(SPAN("c/"), &w.arena)));
-    EXPECT(span_equal(plan.ops[2].del.key, coordinate_build_store_key(SPAN("a/"), &w.arena)));
+    EXPECT(span_equal(plan.ops[0].del.key, consul_kv_build_store_key(SPAN("c/"), &w.arena)));
+    EXPECT(span_equal(plan.ops[2].del.key, consul_kv_build_store_key(SPAN("a/"), &w.arena)));
     EXPECT(teardown());
 }

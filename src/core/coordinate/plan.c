@@ -36,7 +36,7 @@ struct slot {
     bool removed;  /* true if the key was deleted, so that a later write creates it anew */
     bool read;     /* true if an operation depends on the key's value or index */
     bool outlives; /* the key's metadata must survive the expiry of its lease */
-    bool orphaned; /* see coordinate_meta_is_orphaned */
+    bool orphaned; /* see consul_kv_meta_is_orphaned */
 };
 
 struct plan {
@@ -66,7 +66,7 @@ __attribute__((format(printf, 2, 3))) static bool fail(struct plan *p, const cha
     return false;
 }
 
-size_t coordinate_estimate_entry_bytes(struct span key, size_t value_bytes)
+size_t consul_kv_estimate_entry_bytes(struct span key, size_t value_bytes)
 {
     size_t bytes = ENTRY_BYTES + (value_bytes + 2) / 3 * 4; /* Values are in base64. */
     for (size_t i = 0; i < key.len; i++)
@@ -96,7 +96,7 @@ static enum err add_result(struct plan *p, const struct coordinate_result *t)
 {
     enum err e = charge(
         p, t->entry.key,
-        coordinate_estimate_entry_bytes(t->entry.key, t->with_value ? t->entry.value.len : 0));
+        consul_kv_estimate_entry_bytes(t->entry.key, t->with_value ? t->entry.value.len : 0));
     if (e != ERR_OK)
         return e;
     struct coordinate_plan *out = p->out;
@@ -137,17 +137,17 @@ static struct slot *slot_of(struct plan *p, struct span key)
     struct slot *s = ARENA_NEW(p->arena, struct slot);
     CHECK(p->n_slots <= COORDINATE_OPS_MAX);
     p->slots[p->n_slots++] = s;
-    s->was = kv_get(p->kv, coordinate_build_store_key(key, p->arena), 0);
+    s->was = kv_get(p->kv, consul_kv_build_store_key(key, p->arena), 0);
     s->swept = is_in_deleted_tree(p, key);
     s->there = s->was != NULL;
     if (s->there) {
-        coordinate_read_entry(p->kv, s->was, p->arena, &s->entry);
+        consul_kv_read_entry(p->kv, s->was, p->arena, &s->entry);
         s->lease = kv_lease(s->was);
     }
     s->entry.key = key;
-    coordinate_meta_get(p->kv, key, p->arena, &s->about);
+    consul_kv_meta_get(p->kv, key, p->arena, &s->about);
     s->locked_by = s->about.session;
-    if (!s->there && coordinate_meta_is_orphaned(p->kv, key, p->arena)) {
+    if (!s->there && consul_kv_meta_is_orphaned(p->kv, key, p->arena)) {
         s->about = (struct coordinate_meta){ .free_ms = s->about.free_ms };
         s->orphaned = true;
     }
@@ -190,7 +190,7 @@ static bool find_session(struct plan *p, struct span id, struct coordinate_sessi
 {
     if (!id.len)
         return fail(p, "missing session");
-    if (coordinate_session_get(p->kv, id, p->arena, out))
+    if (consul_session_get(p->kv, id, p->arena, out))
         return true;
     fail(p, "invalid session \"%.*s\"", SPAN_ARG(id));
     p->faults[p->out->n_faults - 1].unknown_session = true;
@@ -346,7 +346,7 @@ static const struct {
     [COORDINATE_DELETE_TREE] = { "delete-tree", NULL, RESULT_NONE },
 };
 
-enum coordinate_verb coordinate_verb_read(struct span text)
+enum coordinate_verb consul_kv_parse_txn_verb(struct span text)
 {
     enum coordinate_verb v = 0;
     while (v < COORDINATE_VERBS && !span_is(text, verbs[v].name))
@@ -400,7 +400,7 @@ static enum err add_stored(struct plan *p, struct overlay *o, const struct kv_ve
     /* Skipped keys are charged to the budget too, because scanning them takes time. */
     if (is_in_deleted_tree(p, key))
         return charge(p, key, ENTRY_BYTES);
-    coordinate_read_entry(p->kv, v, p->arena, &t.entry);
+    consul_kv_read_entry(p->kv, v, p->arena, &t.entry);
     t.unguarded = true;
     return add_result(p, &t);
 }
@@ -420,7 +420,7 @@ static void guard_tree(struct plan *p, struct span key, struct span end)
 static enum err get_tree(struct plan *p, struct span prefix)
 {
     struct overlay o;
-    struct kv_page page = { .next = coordinate_build_store_key(prefix, p->arena),
+    struct kv_page page = { .next = consul_kv_build_store_key(prefix, p->arena),
                             .over = is_in_deleted_tree(p, prefix) };
     struct span end = kv_prefix_end(page.next, p->arena);
     enum err e = ERR_OK;
@@ -525,7 +525,7 @@ static void guard_slot(struct plan *p, const struct slot *s, struct span key)
         guard_key(p, key, s->was);
         return;
     }
-    struct span place = coordinate_concat(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
+    struct span place = consul_kv_concat_key(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
     const struct kv_version *about = kv_get(p->kv, place, 0);
     struct kv_compare *c = p->out->compares + p->out->n_compares;
     p->out->n_compares += 3;
@@ -546,7 +546,7 @@ static void guard_slot(struct plan *p, const struct slot *s, struct span key)
  * added; the transaction then still fails, because the session's lease is gone. */
 static void guard_session(struct plan *p, struct span id)
 {
-    struct span place = coordinate_session_key(id, p->arena);
+    struct span place = consul_session_store_key(id, p->arena);
     if (p->n_session_guards++ < SESSION_GUARDS_MAX)
         guard_key(p, place, kv_get(p->kv, place, 0));
 }
@@ -559,28 +559,27 @@ static bool write_lock(struct plan *p, const struct slot *s)
     if (span_equal(s->locked_by, s->about.session))
         return true;
     if (s->locked_by.len) {
-        struct span old = coordinate_concat(COORDINATE_LOCKS, s->locked_by, slash, p->arena);
-        old = coordinate_concat("", old, key, p->arena);
+        struct span old = consul_kv_concat_key(COORDINATE_LOCKS, s->locked_by, slash, p->arena);
+        old = consul_kv_concat_key("", old, key, p->arena);
         if (kv_get(p->kv, old, 0) && !add_delete(p, old, SPAN_NONE))
             return false;
     }
-    if (!s->about.session.len ||
-        !coordinate_session_get(p->kv, s->about.session, p->arena, &session))
+    if (!s->about.session.len || !consul_session_get(p->kv, s->about.session, p->arena, &session))
         return true;
     guard_session(p, session.id);
-    struct span now = coordinate_concat(COORDINATE_LOCKS, session.id, slash, p->arena);
-    return put(p, coordinate_concat("", now, key, p->arena), SPAN_NONE, session.lease);
+    struct span now = consul_kv_concat_key(COORDINATE_LOCKS, session.id, slash, p->arena);
+    return put(p, consul_kv_concat_key("", now, key, p->arena), SPAN_NONE, session.lease);
 }
 
 static bool write_meta(struct plan *p, const struct slot *s)
 {
     struct buf b;
-    struct span place = coordinate_concat(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
+    struct span place = consul_kv_concat_key(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
     bool left = !s->swept && s->about.free_ms > p->now_ms;
-    if ((!s->there && !left) || coordinate_meta_is_empty(&s->about))
+    if ((!s->there && !left) || consul_kv_meta_is_empty(&s->about))
         return s->swept || !kv_get(p->kv, place, 0) || add_delete(p, place, SPAN_NONE);
     buf_open(&b, p->arena->alloc);
-    coordinate_meta_write(&s->about, &b);
+    consul_kv_meta_encode(&s->about, &b);
     struct span value = arena_take(p->arena, &b);
     return put(p, place, value, s->outlives ? 0 : s->lease);
 }
@@ -590,15 +589,16 @@ static bool write_meta(struct plan *p, const struct slot *s)
 static bool write_all(struct plan *p)
 {
     for (size_t i = 0; i < p->n_trees; i++) {
-        struct span keys = coordinate_build_store_key(p->trees[i], p->arena);
-        struct span about = coordinate_concat(COORDINATE_ABOUT, p->trees[i], SPAN_NONE, p->arena);
+        struct span keys = consul_kv_build_store_key(p->trees[i], p->arena);
+        struct span about =
+            consul_kv_concat_key(COORDINATE_ABOUT, p->trees[i], SPAN_NONE, p->arena);
         if (!add_delete(p, keys, kv_prefix_end(keys, p->arena)) ||
             !add_delete(p, about, kv_prefix_end(about, p->arena)))
             return false;
     }
     for (size_t i = 0; i < p->n_slots; i++) {
         struct slot *s = p->slots[i];
-        struct span key = coordinate_build_store_key(s->entry.key, p->arena);
+        struct span key = consul_kv_build_store_key(s->entry.key, p->arena);
         guard_slot(p, s, key);
         if (!s->dirty)
             continue;
@@ -651,9 +651,9 @@ static void keep_only_releases(struct plan *p)
     }
 }
 
-enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coordinate_op *ops,
-                         size_t n, const struct coordinate_budget *budget, struct arena *arena,
-                         struct coordinate_plan *out)
+enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct coordinate_op *ops,
+                            size_t n, const struct coordinate_budget *budget, struct arena *arena,
+                            struct coordinate_plan *out)
 {
     struct plan p;
     CHECK(n <= COORDINATE_OPS_MAX);
@@ -673,7 +673,7 @@ enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coord
     return ERR_OK;
 }
 
-struct kv_txn coordinate_plan_to_txn(const struct coordinate_plan *plan, struct arena *arena)
+struct kv_txn consul_kv_plan_to_txn(const struct coordinate_plan *plan, struct arena *arena)
 {
     struct kv_txn txn = { .compares = plan->compares,
                           .n_compares = plan->n_compares,
@@ -707,22 +707,22 @@ static bool changes_something(const struct kv_txn_result *result)
     return false;
 }
 
-void coordinate_drop_deleted_results(struct coordinate_plan *plan, const struct kv *kv,
-                                     const struct kv_txn_result *result, struct arena *arena)
+void consul_kv_drop_deleted_results(struct coordinate_plan *plan, const struct kv *kv,
+                                    const struct kv_txn_result *result, struct arena *arena)
 {
     int64_t before = kv_revision(kv) - changes_something(result);
     size_t kept = 0;
     for (size_t i = 0; i < plan->n_told; i++) {
         const struct coordinate_result *t = &plan->told[i];
-        if (!t->unguarded || kv_get(kv, coordinate_build_store_key(t->entry.key, arena), before))
+        if (!t->unguarded || kv_get(kv, consul_kv_build_store_key(t->entry.key, arena), before))
             plan->told[kept++] = *t;
     }
     plan->n_told = kept;
 }
 
-enum err coordinate_plan_lock_release(const struct kv *kv, int64_t now_ms, struct span key,
-                                      int64_t lease, struct arena *arena,
-                                      struct coordinate_plan *out, int64_t *free_ms)
+enum err consul_kv_plan_lock_release(const struct kv *kv, int64_t now_ms, struct span key,
+                                     int64_t lease, struct arena *arena,
+                                     struct coordinate_plan *out, int64_t *free_ms)
 {
     struct plan p;
     plan_open(&p, kv, now_ms, 1, arena, out);

@@ -3,7 +3,8 @@
 #include "base/text.h"
 #include "core/coordinate/coordinate_int.h"
 
-struct span coordinate_concat(const char *prefix, struct span a, struct span b, struct arena *arena)
+struct span consul_kv_concat_key(const char *prefix, struct span a, struct span b,
+                                 struct arena *arena)
 {
     size_t front = strlen(prefix);
     uint8_t *out = arena_alloc(arena, front + a.len + b.len + 1);
@@ -15,17 +16,17 @@ struct span coordinate_concat(const char *prefix, struct span a, struct span b, 
     return span_of(out, front + a.len + b.len);
 }
 
-struct span coordinate_build_store_key(struct span key, struct arena *arena)
+struct span consul_kv_build_store_key(struct span key, struct arena *arena)
 {
-    return coordinate_concat(COORDINATE_KEYS, key, SPAN_NONE, arena);
+    return consul_kv_concat_key(COORDINATE_KEYS, key, SPAN_NONE, arena);
 }
 
-struct span coordinate_session_key(struct span id, struct arena *arena)
+struct span consul_session_store_key(struct span id, struct arena *arena)
 {
-    return coordinate_concat(COORDINATE_SESSIONS, id, SPAN_NONE, arena);
+    return consul_kv_concat_key(COORDINATE_SESSIONS, id, SPAN_NONE, arena);
 }
 
-bool coordinate_is_uuid(struct span id)
+bool consul_is_uuid(struct span id)
 {
     for (size_t i = 0; i < id.len && i < COORDINATE_UUID; i++) {
         uint8_t c = id.data[i];
@@ -66,10 +67,10 @@ static const struct jdoc *read_object(const struct kv_version *v, struct arena *
     return good && doc->type == JDOC_OBJECT ? doc : NULL;
 }
 
-void coordinate_meta_get(const struct kv *kv, struct span key, struct arena *arena,
-                         struct coordinate_meta *out)
+void consul_kv_meta_get(const struct kv *kv, struct span key, struct arena *arena,
+                        struct coordinate_meta *out)
 {
-    struct span place = coordinate_concat(COORDINATE_ABOUT, key, SPAN_NONE, arena);
+    struct span place = consul_kv_concat_key(COORDINATE_ABOUT, key, SPAN_NONE, arena);
     const struct jdoc *doc = read_object(kv_get(kv, place, 0), arena);
     *out = (struct coordinate_meta){ .flags = 0 };
     if (!doc)
@@ -93,8 +94,8 @@ static const struct span *texts_of(const struct jdoc *object, const char *name, 
     return list;
 }
 
-bool coordinate_session_read(const struct kv_version *v, struct arena *arena,
-                             struct coordinate_session *out)
+bool consul_session_decode(const struct kv_version *v, struct arena *arena,
+                           struct coordinate_session *out)
 {
     const struct jdoc *doc = read_object(v, arena);
     if (!doc)
@@ -118,21 +119,21 @@ bool coordinate_session_read(const struct kv_version *v, struct arena *arena,
     return true;
 }
 
-bool coordinate_session_get(const struct kv *kv, struct span id, struct arena *arena,
-                            struct coordinate_session *out)
+bool consul_session_get(const struct kv *kv, struct span id, struct arena *arena,
+                        struct coordinate_session *out)
 {
     return id.len &&
-           coordinate_session_read(kv_get(kv, coordinate_session_key(id, arena), 0), arena, out);
+           consul_session_decode(kv_get(kv, consul_session_store_key(id, arena), 0), arena, out);
 }
 
 /* A lock whose session is gone counts as released. */
-void coordinate_read_entry(const struct kv *kv, const struct kv_version *v, struct arena *arena,
-                           struct coordinate_entry *out)
+void consul_kv_read_entry(const struct kv *kv, const struct kv_version *v, struct arena *arena,
+                          struct coordinate_entry *out)
 {
     struct coordinate_meta about;
     struct span key = span_from(kv_key(v), sizeof(COORDINATE_KEYS) - 1);
-    coordinate_meta_get(kv, key, arena, &about);
-    bool held = about.session.len && kv_get(kv, coordinate_session_key(about.session, arena), 0);
+    consul_kv_meta_get(kv, key, arena, &about);
+    bool held = about.session.len && kv_get(kv, consul_session_store_key(about.session, arena), 0);
     *out = (struct coordinate_entry){ .key = key,
                                       .value = kv_value(v),
                                       .flags = about.flags,
@@ -142,31 +143,31 @@ void coordinate_read_entry(const struct kv *kv, const struct kv_version *v, stru
                                       .modified = v->mod_revision };
 }
 
-bool coordinate_get_entry(const struct kv *kv, struct span key, struct arena *arena,
-                          struct coordinate_entry *out)
+bool consul_kv_get_entry(const struct kv *kv, struct span key, struct arena *arena,
+                         struct coordinate_entry *out)
 {
-    const struct kv_version *v = kv_get(kv, coordinate_build_store_key(key, arena), 0);
+    const struct kv_version *v = kv_get(kv, consul_kv_build_store_key(key, arena), 0);
     if (v)
-        coordinate_read_entry(kv, v, arena, out);
+        consul_kv_read_entry(kv, v, arena, out);
     return v != NULL;
 }
 
-bool coordinate_meta_is_orphaned(const struct kv *kv, struct span key, struct arena *arena)
+bool consul_kv_meta_is_orphaned(const struct kv *kv, struct span key, struct arena *arena)
 {
     struct coordinate_meta about;
-    coordinate_meta_get(kv, key, arena, &about);
-    if (coordinate_meta_is_empty(&about) || kv_get(kv, coordinate_build_store_key(key, arena), 0))
+    consul_kv_meta_get(kv, key, arena, &about);
+    if (consul_kv_meta_is_empty(&about) || kv_get(kv, consul_kv_build_store_key(key, arena), 0))
         return false;
     /* If the session is gone too, the metadata is not orphaned: it is needed to start the lock
      * delay. */
     if (about.session.len)
-        return kv_get(kv, coordinate_session_key(about.session, arena), 0) != NULL;
+        return kv_get(kv, consul_session_store_key(about.session, arena), 0) != NULL;
     /* A remaining lock delay needs a lease, or it would be stored for ever. */
-    struct span place = coordinate_concat(COORDINATE_ABOUT, key, SPAN_NONE, arena);
+    struct span place = consul_kv_concat_key(COORDINATE_ABOUT, key, SPAN_NONE, arena);
     return about.flags || about.lock_index || !kv_lease(kv_get(kv, place, 0));
 }
 
-bool coordinate_parse_lock_key(struct span lock, struct span *session, struct span *key)
+bool consul_kv_parse_lock_key(struct span lock, struct span *session, struct span *key)
 {
     struct span front = SPAN(COORDINATE_LOCKS);
     if (!span_starts(lock, front) || lock.len <= front.len + COORDINATE_UUID + 1)
@@ -178,12 +179,12 @@ bool coordinate_parse_lock_key(struct span lock, struct span *session, struct sp
 
 /* ---- writing ---- */
 
-bool coordinate_meta_is_empty(const struct coordinate_meta *a)
+bool consul_kv_meta_is_empty(const struct coordinate_meta *a)
 {
     return !a->flags && !a->lock_index && !a->session.len && !a->free_ms;
 }
 
-void coordinate_meta_write(const struct coordinate_meta *a, struct buf *out)
+void consul_kv_meta_encode(const struct coordinate_meta *a, struct buf *out)
 {
     buf_format(out, "{\"flags\":%llu,\"lock_index\":%llu", (unsigned long long)a->flags,
                (unsigned long long)a->lock_index);
@@ -207,7 +208,7 @@ static void write_texts(const char *name, const struct span *items, size_t n, st
     buf_u8(out, ']');
 }
 
-void coordinate_session_write(const struct coordinate_session *s, struct buf *out)
+void consul_session_encode(const struct coordinate_session *s, struct buf *out)
 {
     buf_text(out, "{\"name\":");
     jdoc_write_text(s->name, out);

@@ -18,12 +18,12 @@ static bool consists_of(struct span text, const char *allowed, size_t max)
     return text.len && text.len <= max && text.data[0] != '-' && text.data[0] != '.';
 }
 
-bool enroll_is_name(struct span text)
+bool enroll_is_valid_member_name(struct span text)
 {
     return consists_of(text, ALPHANUMERIC "._-", ENROLL_NAME_MAX);
 }
 
-bool enroll_is_host(struct span text)
+bool enroll_is_valid_host(struct span text)
 {
     size_t colons = 0;
     for (size_t i = 0; i < text.len; i++)
@@ -135,7 +135,7 @@ bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out)
            (!in.len || span_sized(&in, FIELD_MAX, &out->ca_fingerprint));
 }
 
-void enroll_encode_admission(const struct enroll_admission *a, struct buf *out)
+void enroll_encode_admitted_member(const struct enroll_admission *a, struct buf *out)
 {
     buf_u8(out, FORMAT);
     buf_sized(out, a->name);
@@ -147,7 +147,7 @@ void enroll_encode_admission(const struct enroll_admission *a, struct buf *out)
     write_regions(out, a->region, a->founder);
 }
 
-bool enroll_decode_admission(struct span in, struct enroll_admission *out)
+bool enroll_decode_admitted_member(struct span in, struct enroll_admission *out)
 {
     return read_format(&in) && span_sized(&in, ENROLL_NAME_MAX, &out->name) &&
            span_sized(&in, ENROLL_ID_DIGITS, &out->token_id) &&

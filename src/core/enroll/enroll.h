@@ -32,9 +32,9 @@ enum {
 #define ENROLL_RESET_REFUSAL_FILE "reset-root.refused"
 
 /* A member's name: letters, digits and . _ - */
-bool enroll_is_name(struct span text);
+bool enroll_is_valid_member_name(struct span text);
 /* A host name or an IP address, without brackets or a port. */
-bool enroll_is_host(struct span text);
+bool enroll_is_valid_host(struct span text);
 
 /* ---- the token, as the operator gets it ---- */
 
@@ -86,8 +86,8 @@ struct enroll_admission {
     uint64_t cluster;            /* the id of the cluster that admitted it */
     struct span region, founder; /* copied from the token if the machine starts a new region */
 };
-void enroll_encode_admission(const struct enroll_admission *a, struct buf *out);
-bool enroll_decode_admission(struct span in, struct enroll_admission *out);
+void enroll_encode_admitted_member(const struct enroll_admission *a, struct buf *out);
+bool enroll_decode_admitted_member(struct span in, struct enroll_admission *out);
 
 /* The certificate that a member presents. */
 struct enroll_certificate {

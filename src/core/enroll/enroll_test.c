@@ -32,11 +32,11 @@ TEST(enroll_records_allow_appended_fields_and_no_missing_ones)
         in = { SPAN("n2"), SPAN("0123456789ab"), SPAN("hash"), 7, 99, 5, SPAN("us"), SPAN("eu") };
     alloc_heap(&heap);
     buf_open(&b, &heap);
-    enroll_encode_admission(&in, &b);
+    enroll_encode_admitted_member(&in, &b);
     for (size_t len = 0; len < b.len; len++)
-        EXPECT(!enroll_decode_admission(span_of(b.data, len), &out));
+        EXPECT(!enroll_decode_admitted_member(span_of(b.data, len), &out));
     buf_u8(&b, 1);
-    EXPECT(enroll_decode_admission(buf_all(&b), &out) && span_is(out.name, "n2") &&
+    EXPECT(enroll_decode_admitted_member(buf_all(&b), &out) && span_is(out.name, "n2") &&
            out.replaces == 7 && out.until_s == 99 && out.cluster == 5);
     EXPECT(span_is(out.region, "us") && span_is(out.founder, "eu"));
     buf_close(&b);
@@ -44,9 +44,9 @@ TEST(enroll_records_allow_appended_fields_and_no_missing_ones)
 
 TEST(enroll_hosts_have_no_port_or_separator)
 {
-    EXPECT(enroll_is_host(SPAN("a.example")) && enroll_is_host(SPAN("10.0.0.1")));
-    EXPECT(enroll_is_host(SPAN("fd00::1")) && !enroll_is_host(SPAN("[fd00::1]")));
-    EXPECT(!enroll_is_host(SPAN("a:1")) && !enroll_is_host(SPAN("a,b")));
-    EXPECT(!enroll_is_host(SPAN("*.a")) && !enroll_is_host(SPAN("a\0b")));
-    EXPECT(!enroll_is_host(SPAN_NONE) && !enroll_is_name(SPAN("-a")));
+    EXPECT(enroll_is_valid_host(SPAN("a.example")) && enroll_is_valid_host(SPAN("10.0.0.1")));
+    EXPECT(enroll_is_valid_host(SPAN("fd00::1")) && !enroll_is_valid_host(SPAN("[fd00::1]")));
+    EXPECT(!enroll_is_valid_host(SPAN("a:1")) && !enroll_is_valid_host(SPAN("a,b")));
+    EXPECT(!enroll_is_valid_host(SPAN("*.a")) && !enroll_is_valid_host(SPAN("a\0b")));
+    EXPECT(!enroll_is_valid_host(SPAN_NONE) && !enroll_is_valid_member_name(SPAN("-a")));
 }

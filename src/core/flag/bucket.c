@@ -87,7 +87,7 @@ static struct span pair(uint8_t room[JOINED_MAX], struct span seed, struct span 
 {
     struct fval both[2] = { fval_of(seed), fval_of(value) };
     struct fval list = { .type = FVAL_LIST, .n = 2, .items = both };
-    struct span out = flag_cbor(&list, room, JOINED_MAX);
+    struct span out = flag_encode_cbor(&list, room, JOINED_MAX);
     return out.len <= JOINED_MAX ? out : value;
 }
 
@@ -167,12 +167,12 @@ static bool entry_of(const struct fval *v, bool whole, struct fval *variant, dou
 /* A value of any type but a list or none, in the run's scratch. */
 static bool encode(struct run *r, const struct fval *v, struct span *out)
 {
-    size_t size = flag_cbor(v, NULL, 0).len;
+    size_t size = flag_encode_cbor(v, NULL, 0).len;
     uint8_t *room = size ? run_alloc(r, size) : NULL;
     if (!run_charge(r, (size ? size : FLAG_SCRATCH_BYTES) * STEP_ITEM_BYTES) || !size)
         return run_fail(r, "Limit");
     if (room)
-        *out = flag_cbor(v, room, size);
+        *out = flag_encode_cbor(v, room, size);
     return room != NULL;
 }
 

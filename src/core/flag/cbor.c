@@ -149,7 +149,7 @@ static bool put_value(struct sink *s, const struct fval *v)
     return true;
 }
 
-struct span flag_cbor(const struct fval *v, uint8_t *room, size_t size)
+struct span flag_encode_cbor(const struct fval *v, uint8_t *room, size_t size)
 {
     struct sink s = { room, 0, size };
     return put_value(&s, v) ? span_of(room, s.n) : SPAN_NONE;

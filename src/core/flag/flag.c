@@ -232,8 +232,8 @@ static enum err take_schedule(struct making *m, const struct fval_member *v)
         (until && !flag_time_read(until, &m->flag->until_ms)))
         return refuse(m, "/schedule: from and until, as \"2030-01-31T12:00:00Z\"");
     int64_t ms;
-    if ((from && !rfc3339_read(fval_span(from), &ms)) ||
-        (until && !rfc3339_read(fval_span(until), &ms)))
+    if ((from && !rfc3339_parse(fval_span(from), &ms)) ||
+        (until && !rfc3339_parse(fval_span(until), &ms)))
         m->flag->tolerated = "/schedule: from or until is not a date of the calendar";
     if (v->value.n > (uint32_t)(from != NULL) + (until != NULL))
         m->flag->tolerated = "/schedule: unknown member; known are from and until";

@@ -8,7 +8,7 @@ void why_put(char *why, const char *text, int64_t place);
 
 /* cbor.c: the value's bytes, as flagd3 hashes them, in room; .len may be above size: then nothing
  * stands there. .data NULL: an object has too many members. */
-struct span flag_cbor(const struct fval *v, uint8_t *room, size_t size);
+struct span flag_encode_cbor(const struct fval *v, uint8_t *room, size_t size);
 
 /* ---- rules in running ---- */
 

@@ -187,11 +187,11 @@ TEST(flag_cbor_of_values)
         uint8_t room[32];
         char hex[65] = "";
         struct fval v = read_json(&t, span_text(table[i].json));
-        struct span got = flag_cbor(&v, room, sizeof(room));
+        struct span got = flag_encode_cbor(&v, room, sizeof(room));
         for (size_t k = 0; k < got.len; k++)
             (void)snprintf(hex + 2 * k, 3, "%02x", got.data[k]);
         EXPECT(strcmp(hex, table[i].hex) == 0);
-        EXPECT(flag_cbor(&v, NULL, 0).len == got.len);
+        EXPECT(flag_encode_cbor(&v, NULL, 0).len == got.len);
     }
     EXPECT(close_all(&t));
 }

@@ -26,7 +26,7 @@ static bool is_disabled(const struct fval *def)
     return state && span_is(fval_span(state), "DISABLED");
 }
 
-bool flagset_kills(struct span definition, struct arena *arena)
+bool flagset_is_flag_switched_off(struct span definition, struct arena *arena)
 {
     struct fval def;
     char why[FLAG_WHY_MAX];
@@ -112,11 +112,12 @@ static bool has_same_field(const struct fval *object, const struct fval_member *
     return same;
 }
 
-bool flagset_only_kills(struct span before, struct span after, struct arena *arena)
+bool flagset_change_only_switches_off(struct span before, struct span after, struct arena *arena)
 {
     struct fval old, new;
     char why[FLAG_WHY_MAX];
-    if (!flagset_kills(after, arena) || fval_read(after, arena, &new, why) != ERR_OK ||
+    if (!flagset_is_flag_switched_off(after, arena) ||
+        fval_read(after, arena, &new, why) != ERR_OK ||
         fval_read(before, arena, &old, why) != ERR_OK || old.type != FVAL_OBJECT)
         return false;
     for (uint32_t i = 0; i < old.n; i++)
@@ -137,7 +138,7 @@ static void write_field(struct span name, struct span raw, struct buf *out)
     buf_span(out, raw);
 }
 
-struct span flagset_apply_switch(struct span definition, struct span off, struct arena *arena)
+struct span flagset_apply_kill_switch(struct span definition, struct span off, struct arena *arena)
 {
     struct fval def, other;
     char why[FLAG_WHY_MAX];
@@ -160,7 +161,7 @@ struct span flagset_apply_switch(struct span definition, struct span off, struct
     return arena_take(arena, &out);
 }
 
-bool flagset_is_inert(struct span definition, struct arena *arena)
+bool flagset_is_off_and_false(struct span definition, struct arena *arena)
 {
     struct fval def;
     char why[FLAG_WHY_MAX];
@@ -299,8 +300,8 @@ static void copy_member(const struct side *s, const char *name, struct buf *out)
     }
 }
 
-const char *flagset_blend(struct span before, struct span after, struct span condition,
-                          struct arena *arena, struct buf *out)
+const char *flagset_merge_by_condition(struct span before, struct span after, struct span condition,
+                                       struct arena *arena, struct buf *out)
 {
     struct side sides[2], *old = &sides[0], *new = &sides[1];
     const struct flag *flag;

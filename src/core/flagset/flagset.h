@@ -119,18 +119,18 @@ enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span
 
 /* Appends one definition that evaluates as `after` where the rule `condition` holds, and as
  * `before` elsewhere. NULL, or why there is no such definition. */
-const char *flagset_blend(struct span before, struct span after, struct span condition,
-                          struct arena *arena, struct buf *out);
+const char *flagset_merge_by_condition(struct span before, struct span after, struct span condition,
+                                       struct arena *arena, struct buf *out);
 /* Whether the definition switches its flag off for everybody. */
-bool flagset_kills(struct span definition, struct arena *arena);
+bool flagset_is_flag_switched_off(struct span definition, struct arena *arena);
 /* True if `after` switches the flag off and differs from `before` in nothing else. A kill that
  * can switch somebody on, because the default variant is true or "on", does not count. */
-bool flagset_only_kills(struct span before, struct span after, struct arena *arena);
+bool flagset_change_only_switches_off(struct span before, struct span after, struct arena *arena);
 /* Returns `definition`, switched off in the way that `off` is. It is disabled instead if a kill
  * could switch somebody on. If `definition` is no JSON object, returns `off`. */
-struct span flagset_apply_switch(struct span definition, struct span off, struct arena *arena);
+struct span flagset_apply_kill_switch(struct span definition, struct span off, struct arena *arena);
 /* True if the flag is switched off, and then serves false or no value at all. */
-bool flagset_is_inert(struct span definition, struct arena *arena);
+bool flagset_is_off_and_false(struct span definition, struct arena *arena);
 
 /* Where the key of a flag has its environment and name; false: it is none of a flag, or the name is
  * not UTF-8 (such flags are passed over). */

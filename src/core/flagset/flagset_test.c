@@ -457,7 +457,7 @@ static bool switches_to(const char *definition, const char *off, const char *exp
     alloc_heap(&alloc);
     arena_open(&arena, &alloc);
     bool same =
-        span_is(flagset_apply_switch(span_text(definition), span_text(off), &arena), expected);
+        span_is(flagset_apply_kill_switch(span_text(definition), span_text(off), &arena), expected);
     arena_close(&arena);
     return same && alloc.used == 0;
 }

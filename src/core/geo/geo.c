@@ -64,10 +64,10 @@ bool geo_is_ipv4(const uint8_t address[16])
     return memcmp(address, "\0\0\0\0\0\0\0\0\0\0\xff\xff", GEO_IPV4_BITS / 8) == 0;
 }
 
-bool geo_address_read(struct span text, uint8_t out[16])
+bool geo_parse_address(struct span text, uint8_t out[16])
 {
     struct catalog_address a;
-    if (!catalog_address_read(text, &a))
+    if (!catalog_parse_address(text, &a))
         return false;
     memset(out, 0, 10);
     out[10] = out[11] = 0xff;
@@ -177,7 +177,7 @@ struct geo_answer geo_find_regions(const struct geo *g, const uint8_t address[16
     return (struct geo_answer){ l->regions, l->n, (uint8_t)(bits > least ? bits : least) };
 }
 
-uint32_t geo_find_source_line(const struct geo *g, const uint8_t address[16])
+uint32_t geo_find_map_line_number(const struct geo *g, const uint8_t address[16])
 {
     unsigned bits = 0;
     return g->rules.items[descend(&g->by_rule, g->by_rule.root, address, &bits, 128) & ~LEAF].line;
@@ -275,7 +275,7 @@ static bool network_read(struct span text, struct geo_network *out)
     const uint8_t *slash = memchr(text.data, '/', text.len);
     size_t len = slash ? (size_t)(slash - text.data) : text.len;
     int64_t front = memchr(text.data, ':', len) ? 0 : GEO_IPV4_BITS, bits = 128 - front;
-    if (!geo_address_read(span_of(text.data, len), out->bytes) ||
+    if (!geo_parse_address(span_of(text.data, len), out->bytes) ||
         (slash && !number_read(span_from(text, len + 1), &bits)) || front + bits > 128)
         return false;
     out->bits = (uint8_t)(front + bits);
@@ -369,17 +369,18 @@ struct geo *geo_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX
     return good ? g : NULL;
 }
 
-bool geo_needs_database(const struct geo *g)
+bool geo_needs_geoip_database(const struct geo *g)
 {
     return g->needs_database;
 }
 
-bool geo_learning_enabled(const struct geo *g)
+bool geo_is_rtt_learning_enabled(const struct geo *g)
 {
     return g->learn_line != 0;
 }
 
-bool geo_learn(struct geo *g, const struct geo_network *n, const struct span *regions, size_t count)
+bool geo_add_measured_network(struct geo *g, const struct geo_network *n,
+                              const struct span *regions, size_t count)
 {
     const struct list *all = g->rules.items[0].list;
     struct span names[GEO_REGIONS_MAX];

@@ -21,7 +21,7 @@ enum {
 struct geo_network {
     uint8_t bytes[16], bits;
 };
-bool geo_address_read(struct span text, uint8_t out[16]);
+bool geo_parse_address(struct span text, uint8_t out[16]);
 bool geo_is_ipv4(const uint8_t address[16]);
 
 struct geo;
@@ -30,13 +30,13 @@ struct geo;
  * `why`. */
 struct geo *geo_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX]);
 void geo_close(struct geo *g);
-bool geo_needs_database(const struct geo *g);
-bool geo_learning_enabled(const struct geo *g);
+bool geo_needs_geoip_database(const struct geo *g);
+bool geo_is_rtt_learning_enabled(const struct geo *g);
 /* Adds a client network whose round trips to the regions were measured; call before
  * geo_add_database_network. `regions` is sorted nearest first and may have duplicates. The network
  * is ignored unless at least two of them are on the map's "default" line. */
-bool geo_learn(struct geo *g, const struct geo_network *n, const struct span *regions,
-               size_t count);
+bool geo_add_measured_network(struct geo *g, const struct geo_network *n,
+                              const struct span *regions, size_t count);
 /* Adds a network from the GeoIP database, with two-letter codes or "". Returns false if there are
  * too many networks. */
 bool geo_add_database_network(struct geo *g, const struct geo_network *n, const char *country,
@@ -52,4 +52,4 @@ struct geo_answer {
 };
 struct geo_answer geo_find_regions(const struct geo *g, const uint8_t address[16]);
 /* Returns the number of the geo map's text line that applies to an address, counting from 1. */
-uint32_t geo_find_source_line(const struct geo *g, const uint8_t address[16]);
+uint32_t geo_find_map_line_number(const struct geo *g, const uint8_t address[16]);

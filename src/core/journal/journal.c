@@ -137,14 +137,14 @@ const char *journal_action_name(uint8_t what)
     return names[what].action;
 }
 
-void journal_set_pending_actor(struct journal *j, int64_t at_ms, struct span who)
+void journal_set_member_change_author(struct journal *j, int64_t at_ms, struct span who)
 {
     j->expected_ms = at_ms;
     buf_reset(&j->expected);
     buf_span(&j->expected, truncate_text(who));
 }
 
-struct span journal_pending_actor(const struct journal *j, int64_t *at_ms)
+struct span journal_get_member_change_author(const struct journal *j, int64_t *at_ms)
 {
     *at_ms = j->expected_ms;
     return buf_all(&j->expected);
@@ -179,7 +179,7 @@ enum err journal_load(struct journal *j, struct span *in)
     if (!span_u64(in, &j->cluster) || !span_varint(in, &expected_ms) || expected_ms > INT64_MAX ||
         !read_text(in, &who) || !span_varint(in, &n) || n > JOURNAL_LINES_MAX)
         return ERR_CORRUPT;
-    journal_set_pending_actor(j, (int64_t)expected_ms, who);
+    journal_set_member_change_author(j, (int64_t)expected_ms, who);
     for (uint64_t i = 0; i < n; i++) {
         if (!read_line(in, &line))
             return ERR_CORRUPT;

@@ -49,8 +49,8 @@ const char *journal_kind_name(uint8_t what);   /* for example "user" */
 const char *journal_action_name(uint8_t what); /* for example "added" */
 
 /* Records who requested the next membership change, since its log entry does not name the actor. */
-void journal_set_pending_actor(struct journal *j, int64_t at_ms, struct span who);
-struct span journal_pending_actor(const struct journal *j, int64_t *at_ms);
+void journal_set_member_change_author(struct journal *j, int64_t at_ms, struct span who);
+struct span journal_get_member_change_author(const struct journal *j, int64_t *at_ms);
 
 /* Returns the id of the cluster that this state belongs to, or 0 if it is not recorded yet. */
 uint64_t journal_get_cluster_id(const struct journal *j);

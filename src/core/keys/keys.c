@@ -65,7 +65,7 @@ bool keys_has_access_rule(struct span key, enum keys_who who, unsigned level)
     return row && row->who == who && level >= row->since;
 }
 
-enum keys_raw keys_raw_protection(struct span key, struct span end)
+enum keys_raw keys_get_raw_access_protection(struct span key, struct span end)
 {
     int own = keys_find_reserved_prefix(key);
     if (!end.len)
@@ -113,7 +113,7 @@ bool keys_get_permission_range(enum keys_name right, struct span key, struct spa
            (!end.len || replace_prefix(end, row->prefix, keys_prefix(right), to));
 }
 
-bool keys_get_key_for_change_reason(struct span key, struct keys_buffer *out)
+bool keys_change_log_to_target_key(struct span key, struct keys_buffer *out)
 {
     const struct keys_row *row = row_of(key);
     return row && row->who == KEYS_WHO_REASONS &&
@@ -128,7 +128,7 @@ bool keys_is_draft_state(struct span proposal, struct span key)
 
 /* ---- histories ---- */
 
-bool keys_keep_history(struct span key)
+bool keys_is_history_retained(struct span key)
 {
     const struct keys_row *row = row_of(key);
     return row && row->history;
@@ -145,7 +145,7 @@ bool keys_range_keeps_history(struct span key, struct span end)
     return end.len == n + 1 && end.data[n] == '/' + 1 && memcmp(end.data, row->prefix.data, n) == 0;
 }
 
-struct span keys_next_with_history(struct span at)
+struct span keys_seek_retained_history(struct span at)
 {
     for (size_t i = 0; i < KEYS_COUNT; i++) {
         if (!keys_rows[i].history)

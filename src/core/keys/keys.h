@@ -73,7 +73,7 @@ bool keys_has_access_rule(struct span key, enum keys_who who, unsigned cluster_v
 
 /* Returns the strictest protection of any key in [key, end), whether it exists or not. As in etcd's
  * API, an empty `end` means `key` alone, and "\0" means all keys from `key` on. */
-enum keys_raw keys_raw_protection(struct span key, struct span end);
+enum keys_raw keys_get_raw_access_protection(struct span key, struct span end);
 
 /* ---- keys whose permissions derive from other keys ---- */
 
@@ -93,7 +93,7 @@ bool keys_get_permission_range(enum keys_name permission, struct span key, struc
 
 /* If the key stores the reason (change log) for a change to another key, computes that other key.
  * Otherwise returns false. */
-bool keys_get_key_for_change_reason(struct span key, struct keys_buffer *out);
+bool keys_change_log_to_target_key(struct span key, struct keys_buffer *out);
 
 /* True if `key` holds the state of the draft `proposal`, so that writing it marks the draft as
  * applied. */
@@ -102,11 +102,11 @@ bool keys_is_draft_state(struct span proposal, struct span key);
 /* ---- histories ---- */
 
 /* True if old versions of this key survive compaction, subject to the history retention. */
-bool keys_keep_history(struct span key);
+bool keys_is_history_retained(struct span key);
 
 /* True if all keys in [key, end) keep their history. False if the range spans several prefixes. */
 bool keys_range_keeps_history(struct span key, struct span end);
 
 /* Returns where a scan over the keys with history continues: `at` itself if it is in such a prefix,
  * else the next such prefix, or SPAN_NONE if there is none. */
-struct span keys_next_with_history(struct span at);
+struct span keys_seek_retained_history(struct span at);

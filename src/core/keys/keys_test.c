@@ -4,11 +4,12 @@
 
 TEST(keys_that_keep_their_history)
 {
-    EXPECT(keys_keep_history(SPAN("confman/config/prod/a")));
-    EXPECT(keys_keep_history(SPAN("confman/log/config/prod/a")));
-    EXPECT(!keys_keep_history(SPAN("confman/secret/secret/a")));
-    EXPECT(!keys_keep_history(SPAN("confman/config")) && !keys_keep_history(SPAN("/registry/a")));
-    EXPECT(!keys_keep_history(SPAN_NONE));
+    EXPECT(keys_is_history_retained(SPAN("confman/config/prod/a")));
+    EXPECT(keys_is_history_retained(SPAN("confman/log/config/prod/a")));
+    EXPECT(!keys_is_history_retained(SPAN("confman/secret/secret/a")));
+    EXPECT(!keys_is_history_retained(SPAN("confman/config")) &&
+           !keys_is_history_retained(SPAN("/registry/a")));
+    EXPECT(!keys_is_history_retained(SPAN_NONE));
 }
 
 TEST(keys_ranges_that_keep_their_history)
@@ -25,13 +26,16 @@ TEST(keys_ranges_that_keep_their_history)
 
 TEST(keys_raw_protection_of_ranges)
 {
-    EXPECT(keys_raw_protection(SPAN("a"), SPAN("confman/")) == KEYS_RAW_OPEN);
-    EXPECT(keys_raw_protection(SPAN("confman0"), SPAN("\0")) == KEYS_RAW_OPEN);
-    EXPECT(keys_raw_protection(SPAN_NONE, SPAN("\0")) == KEYS_RAW_HIDDEN);
-    EXPECT(keys_raw_protection(SPAN("confman/flag"), SPAN("confman/flah")) == KEYS_RAW_OPEN);
-    EXPECT(keys_raw_protection(SPAN("confman/flag/"), SPAN("confman/h")) == KEYS_RAW_READ);
-    EXPECT(keys_raw_protection(SPAN("confman/config/"), SPAN("confman/d")) == KEYS_RAW_HIDDEN);
-    EXPECT(keys_raw_protection(SPAN("confman/seal-config"), SPAN("confman/seal0")) ==
+    EXPECT(keys_get_raw_access_protection(SPAN("a"), SPAN("confman/")) == KEYS_RAW_OPEN);
+    EXPECT(keys_get_raw_access_protection(SPAN("confman0"), SPAN("\0")) == KEYS_RAW_OPEN);
+    EXPECT(keys_get_raw_access_protection(SPAN_NONE, SPAN("\0")) == KEYS_RAW_HIDDEN);
+    EXPECT(keys_get_raw_access_protection(SPAN("confman/flag"), SPAN("confman/flah")) ==
+           KEYS_RAW_OPEN);
+    EXPECT(keys_get_raw_access_protection(SPAN("confman/flag/"), SPAN("confman/h")) ==
+           KEYS_RAW_READ);
+    EXPECT(keys_get_raw_access_protection(SPAN("confman/config/"), SPAN("confman/d")) ==
+           KEYS_RAW_HIDDEN);
+    EXPECT(keys_get_raw_access_protection(SPAN("confman/seal-config"), SPAN("confman/seal0")) ==
            KEYS_RAW_HIDDEN);
 }
 
@@ -40,20 +44,20 @@ TEST(keys_walk_with_history)
 {
     struct span at = SPAN_NONE, last = SPAN_NONE;
     size_t n = 0;
-    while ((at = keys_next_with_history(at)).len) {
-        EXPECT(span_compare(last, at) < 0 && keys_keep_history(at));
+    while ((at = keys_seek_retained_history(at)).len) {
+        EXPECT(span_compare(last, at) < 0 && keys_is_history_retained(at));
         last = at;
         uint8_t behind[64];
         EXPECT(at.len < sizeof(behind));
         memcpy(behind, at.data, at.len);
         behind[at.len - 1]++;
-        at = keys_next_with_history(span_of(behind, at.len));
+        at = keys_seek_retained_history(span_of(behind, at.len));
         n++;
         if (!at.len)
             break;
     }
-    EXPECT(n == 7 && keys_next_with_history(SPAN("zz")).len == 0);
-    EXPECT(span_is(keys_next_with_history(SPAN("confman/env/eu")), "confman/env/eu"));
+    EXPECT(n == 7 && keys_seek_retained_history(SPAN("zz")).len == 0);
+    EXPECT(span_is(keys_seek_retained_history(SPAN("confman/env/eu")), "confman/env/eu"));
 }
 
 /* Each row is found by its own prefix, so no prefix hides another. */
@@ -89,9 +93,9 @@ TEST(keys_that_stand_for_rights)
 TEST(keys_that_tell_of_others)
 {
     struct keys_buffer of;
-    EXPECT(keys_get_key_for_change_reason(SPAN("confman/log/config/prod/a"), &of));
+    EXPECT(keys_change_log_to_target_key(SPAN("confman/log/config/prod/a"), &of));
     EXPECT(span_is(of.key, "confman/config/prod/a") &&
-           !keys_get_key_for_change_reason(SPAN("confman/env/a"), &of));
+           !keys_change_log_to_target_key(SPAN("confman/env/a"), &of));
     EXPECT(keys_is_draft_state(SPAN("confman/draft/07"), SPAN("confman/draft/07/state")));
     EXPECT(!keys_is_draft_state(SPAN("confman/draft/07"), SPAN("confman/draft/08/state")));
     EXPECT(!keys_is_draft_state(SPAN("confman/config/a"), SPAN("confman/config/a/state")));

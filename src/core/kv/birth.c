@@ -44,7 +44,7 @@ static void drop_note(struct kv *kv, const struct kv_key *key)
         mem_free(kv->alloc, note, sizeof(*note));
 }
 
-void kv_births_close(struct kv *kv)
+void kv_free_creation_info(struct kv *kv)
 {
     struct map *m = &kv->keeping.births;
     for (size_t i = 0; i < m->cap; i++)
@@ -75,7 +75,8 @@ static struct birth birth_of(const struct kv *kv, const struct kv_version *v)
                  : (struct birth){ .create_revision = kv_create_revision(v) };
 }
 
-bool kv_born(const struct kv *kv, const struct kv_version *v, int64_t *at_ms, struct span *author)
+bool kv_get_creation_info(const struct kv *kv, const struct kv_version *v, int64_t *at_ms,
+                          struct span *author)
 {
     CHECK(!v->tombstone);
     struct birth b = birth_of(kv, v);
@@ -86,7 +87,8 @@ bool kv_born(const struct kv *kv, const struct kv_version *v, int64_t *at_ms, st
 
 /* ---- dropping versions ---- */
 
-void kv_birth_goes(struct kv *kv, const struct kv_key *key, const struct kv_version *gone)
+void kv_preserve_creation_info(struct kv *kv, const struct kv_key *key,
+                               const struct kv_version *gone)
 {
     const struct kv_version *next = key_newest(key) ? key_at(key, 0) : NULL;
     const struct birth *note = find_note(kv, key);
@@ -103,7 +105,7 @@ void kv_birth_goes(struct kv *kv, const struct kv_key *key, const struct kv_vers
                                  version_author(gone), true });
 }
 
-void kv_births_begin(struct kv *kv)
+void kv_enable_creation_info(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;
     struct kv_key *key;
@@ -111,9 +113,9 @@ void kv_births_begin(struct kv *kv)
     CHECK(!kv->writing && k->rules.on && !k->births_on);
     k->births_on = true;
     buf_open(&at, kv->alloc);
-    while ((key = kv_keep_next(kv, &at)) != NULL) {
+    while ((key = kv_next_key_with_retention(kv, &at)) != NULL) {
         buf_u8(&at, 0);
-        size_t first = kv_first_kept(&k->rules, key, kv->compact);
+        size_t first = kv_first_retained_version_index(&k->rules, key, kv->compact);
         const struct kv_version *v = first < key_count(key) ? key_at(key, first) : NULL;
         if (v && !v->tombstone && kv_version(v) > 1 && first_of(key, v))
             set_note(kv, key, (struct birth){ .create_revision = kv_create_revision(v) });
@@ -121,14 +123,14 @@ void kv_births_begin(struct kv *kv)
     buf_close(&at);
 }
 
-bool kv_has_births(const struct kv *kv)
+bool kv_is_creation_info_enabled(const struct kv *kv)
 {
     return kv->keeping.births_on;
 }
 
 /* ---- checkpoint ---- */
 
-void kv_birth_save(const struct kv *kv, const struct kv_version *v, struct buf *out)
+void kv_save_creation_info(const struct kv *kv, const struct kv_version *v, struct buf *out)
 {
     struct birth b = birth_of(kv, v);
     if (version_begins(v) || !b.known)
@@ -138,7 +140,7 @@ void kv_birth_save(const struct kv *kv, const struct kv_version *v, struct buf *
     buf_varint(out, b.author);
 }
 
-void kv_birth_load(struct kv *kv, const struct kv_version *v)
+void kv_load_creation_info(struct kv *kv, const struct kv_version *v)
 {
     const struct kv_loading *l = &kv->loading;
     set_note(kv, key_of(v), (struct birth){ kv_create_revision(v), l->born_ms, l->born_by, true });

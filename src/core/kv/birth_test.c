@@ -37,15 +37,15 @@ static bool births_are_right(const int steps[STEPS])
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     struct kv *kv = kv_open(&heap);
-    kv_keep_begin(kv);
-    kv_births_begin(kv);
+    kv_enable_history_retention(kv);
+    kv_enable_creation_info(kv);
     for (int at = 0, born = 0; right && at < STEPS; at++) {
         right = apply_step(kv, &arena, at, steps[at]);
         if (steps[at] == DELETE)
             born = at + 1;
         else
-            right = right && kv_born(kv, kv_get(kv, KEY, 0), &at_ms, &by) && at_ms == 1000 + born &&
-                    span_is(by, AUTHORS[born]);
+            right = right && kv_get_creation_info(kv, kv_get(kv, KEY, 0), &at_ms, &by) &&
+                    at_ms == 1000 + born && span_is(by, AUTHORS[born]);
     }
     kv_close(kv);
     arena_close(&arena);

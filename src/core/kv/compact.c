@@ -94,8 +94,9 @@ bool kv_compact_step(struct kv *kv, size_t budget)
         else
             kv_skip_compacted_entry(kv);
         struct kv_key *key = key_of(v);
-        if (kv->keeping.rules.on && keys_keep_history(key_span(key))) {
-            kv_trim(kv, key, key_before(key, v->mod_revision, kv_sub_revision(v) + old));
+        if (kv->keeping.rules.on && keys_is_history_retained(key_span(key))) {
+            kv_trim_old_versions(kv, key,
+                                 key_before(key, v->mod_revision, kv_sub_revision(v) + old));
             continue;
         }
         while ((oldest = key_at(key, 0)) != v && oldest->mod_revision < kv->compact)
@@ -103,5 +104,5 @@ bool kv_compact_step(struct kv *kv, size_t budget)
         if (!old || !v->tombstone || !pass_tombstone(kv, key, v))
             drop_slack(kv, key);
     }
-    return kv_keep_step(kv, &budget);
+    return kv_retention_scan_step(kv, &budget);
 }

@@ -64,7 +64,7 @@ size_t kv_versions(const struct kv *kv, struct span key, int64_t revision,
         return 0;
     int64_t newest = revision > 0 && revision < kv->revision ? revision : kv->revision;
     size_t at = key_before(found, newest + 1, 0), n = 0;
-    size_t kept = kv_first_kept(&kv->keeping.rules, found, kv->compact);
+    size_t kept = kv_first_retained_version_index(&kv->keeping.rules, found, kv->compact);
     while (n < max && at > kept)
         out[n++] = key_at(found, --at);
     return n;
@@ -72,7 +72,7 @@ size_t kv_versions(const struct kv *kv, struct span key, int64_t revision,
 
 static int64_t written_by(const struct kv *kv, const struct kv_key *key, int64_t at_ms)
 {
-    size_t first = kv_first_kept(&kv->keeping.rules, key, kv->compact);
+    size_t first = kv_first_retained_version_index(&kv->keeping.rules, key, kv->compact);
     for (size_t i = key_before(key, kv->revision + 1, 0); i > first; i--)
         if (kv_updated_ms(key_at(key, i - 1)) <= at_ms)
             return key_at(key, i - 1)->mod_revision;
@@ -97,10 +97,10 @@ int64_t kv_revision_at(const struct kv *kv, struct span key, struct span range_e
 int64_t kv_revision_of(const struct kv *kv, struct span name, int64_t number)
 {
     const struct kv_key *key = kv_index_get(&kv->index, name);
-    size_t first = key ? kv_first_kept(&kv->keeping.rules, key, kv->compact) : 0;
+    size_t first = key ? kv_first_retained_version_index(&kv->keeping.rules, key, kv->compact) : 0;
     for (size_t i = key ? key_before(key, kv->revision + 1, 0) : 0; i > first; i--) {
         const struct kv_version *v = key_at(key, i - 1);
-        if (!v->tombstone && kv_number(v) == number)
+        if (!v->tombstone && kv_cumulative_version(v) == number)
             return v->mod_revision;
     }
     return 0;
@@ -111,7 +111,7 @@ int64_t kv_revision_of(const struct kv *kv, struct span name, int64_t number)
 static size_t look(const struct kv *kv, const struct kv_key *key, int64_t since_ms,
                    int64_t until_ms, struct kv_write *out)
 {
-    size_t first = kv_first_kept(&kv->keeping.rules, key, kv->compact), n = 0;
+    size_t first = kv_first_retained_version_index(&kv->keeping.rules, key, kv->compact), n = 0;
     size_t end = key_before(key, kv->revision + 1, 0);
     for (size_t i = end; i > first; i--) {
         const struct kv_version *v = key_at(key, i - 1);

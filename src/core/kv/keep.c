@@ -12,12 +12,12 @@
 
 enum { DAY_MS = 24 * 3600 * 1000 };
 
-bool kv_keeps(const struct kv *kv)
+bool kv_is_retention_enabled(const struct kv *kv)
 {
     return kv->keeping.rules.on;
 }
 
-int64_t kv_kept_revision(const struct kv *kv)
+int64_t kv_oldest_retained_revision(const struct kv *kv)
 {
     return kv->keeping.rules.on ? kv->keeping.rules.floor : kv->compact > 0 ? kv->compact : 0;
 }
@@ -33,10 +33,11 @@ static size_t first_within_count(const struct kv_cut *limit, const struct kv_key
     return first && key_at(key, first - 1)->tombstone ? first - 1 : first;
 }
 
-size_t kv_first_kept(const struct kv_rules *rules, const struct kv_key *key, int64_t compact)
+size_t kv_first_retained_version_index(const struct kv_rules *rules, const struct kv_key *key,
+                                       int64_t compact)
 {
     size_t plain = key_kept(key, compact);
-    if (!plain || !rules->on || !keys_keep_history(key_span(key)))
+    if (!plain || !rules->on || !keys_is_history_retained(key_span(key)))
         return plain;
     size_t first = key_kept(key, rules->floor);
     for (size_t i = 0; i < rules->n_cuts; i++) {
@@ -46,12 +47,12 @@ size_t kv_first_kept(const struct kv_rules *rules, const struct kv_key *key, int
     return first < plain ? first : plain;
 }
 
-bool kv_trim(struct kv *kv, struct kv_key *key, size_t passed)
+bool kv_trim_old_versions(struct kv *kv, struct kv_key *key, size_t passed)
 {
-    size_t n = kv_first_kept(&kv->keeping.rules, key, kv->compact);
+    size_t n = kv_first_retained_version_index(&kv->keeping.rules, key, kv->compact);
     for (n = n < passed ? n : passed; n > 0; n--) {
         struct kv_version *v = key_take_oldest(kv->alloc, key);
-        kv_birth_goes(kv, key, v);
+        kv_preserve_creation_info(kv, key, v);
         kv_forget(kv, v);
     }
     if (key_newest(key))
@@ -64,10 +65,10 @@ bool kv_trim(struct kv *kv, struct kv_key *key, size_t passed)
 
 /* ---- the trimming scan ---- */
 
-struct kv_key *kv_keep_next(const struct kv *kv, struct buf *at)
+struct kv_key *kv_next_key_with_retention(const struct kv *kv, struct buf *at)
 {
     for (;;) {
-        struct span from = keys_next_with_history(buf_all(at));
+        struct span from = keys_seek_retained_history(buf_all(at));
         if (!from.len)
             return NULL;
         struct kv_walk w = kv_keys_from(&kv->keys, from, false);
@@ -76,23 +77,23 @@ struct kv_key *kv_keep_next(const struct kv *kv, struct buf *at)
             return NULL;
         buf_reset(at);
         buf_span(at, key_span(key));
-        if (keys_keep_history(key_span(key)))
+        if (keys_is_history_retained(key_span(key)))
             return key;
     }
 }
 
-bool kv_keep_step(struct kv *kv, size_t *budget)
+bool kv_retention_scan_step(struct kv *kv, size_t *budget)
 {
     struct kv_keeping *k = &kv->keeping;
     for (; k->walking && *budget > 0; --*budget) {
-        struct kv_key *key = kv_keep_next(kv, &k->at);
+        struct kv_key *key = kv_next_key_with_retention(kv, &k->at);
         if (!key) {
             k->walking = false;
             buf_shrink(&k->at, 0);
             break;
         }
         buf_u8(&k->at, 0); /* continue at the next possible key */
-        kv_trim(kv, key, SIZE_MAX);
+        kv_trim_old_versions(kv, key, SIZE_MAX);
     }
     return k->walking;
 }
@@ -149,7 +150,7 @@ static void raise_floor(struct kv *kv, int64_t day)
     restart_scan(k);
 }
 
-enum err kv_compact_keep(struct kv *kv, int64_t revision, const struct kv_keep *keep)
+enum err kv_compact_with_retention(struct kv *kv, int64_t revision, const struct kv_keep *keep)
 {
     CHECK(keep->versions >= 1);
     enum err e = kv_compact(kv, revision);
@@ -173,13 +174,13 @@ static int64_t newest_day(const struct kv *kv)
 /* Enables history retention. Versions that were already compacted stay gone. The version number of
  * a key deleted exactly at the compact revision is ignored, because only some members may still
  * have that version. */
-void kv_keep_begin(struct kv *kv)
+void kv_enable_history_retention(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;
     struct kv_key *key;
     CHECK(!kv->writing && !k->rules.on);
     struct kv_day first = { .day = newest_day(kv), .revision = 1 };
-    while ((key = kv_keep_next(kv, &k->at)) != NULL) {
+    while ((key = kv_next_key_with_retention(kv, &k->at)) != NULL) {
         buf_u8(&k->at, 0);
         for (size_t i = key_before(key, kv->compact, 0); i < key_count(key); i++) {
             struct kv_version *v = key_at(key, i);
@@ -189,8 +190,9 @@ void kv_keep_begin(struct kv *kv)
                 version_clear_base(v);
         }
         const struct kv_version *v = key_newest(key);
-        if (v->tombstone && v->mod_revision > kv->compact && kv_number(v) > first.number)
-            first.number = kv_number(v);
+        if (v->tombstone && v->mod_revision > kv->compact &&
+            kv_cumulative_version(v) > first.number)
+            first.number = kv_cumulative_version(v);
     }
     k->rules.on = true;
     k->rules.floor = kv->compact > 0 ? kv->compact : 0;
@@ -201,44 +203,44 @@ void kv_keep_begin(struct kv *kv)
 
 /* ---- version numbers ---- */
 
-int64_t kv_number(const struct kv_version *v)
+int64_t kv_cumulative_version(const struct kv_version *v)
 {
     return kv_version(v) + version_base(v);
 }
 
-int64_t kv_next_base(const struct kv *kv, const struct kv_key *key, struct span name)
+int64_t kv_next_version_offset(const struct kv *kv, const struct kv_key *key, struct span name)
 {
     const struct kv_keeping *k = &kv->keeping;
-    if (!k->rules.on || !keys_keep_history(name))
+    if (!k->rules.on || !keys_is_history_retained(name))
         return 0;
-    if (!key || kv_first_kept(&k->rules, key, kv->compact) == key_count(key))
+    if (!key || kv_first_retained_version_index(&k->rules, key, kv->compact) == key_count(key))
         return k->gone;
     return version_base(key_newest(key));
 }
 
-int64_t kv_number_after(const struct kv *kv, const struct kv_version *prev, bool kept,
-                        bool tombstone)
+int64_t kv_version_offset_from_previous(const struct kv *kv, const struct kv_version *prev,
+                                        bool kept, bool tombstone)
 {
     if (!kept || !prev)
         return 0;
     if (tombstone)
-        return kv_number(prev);
+        return kv_cumulative_version(prev);
     return prev->tombstone && !kv->keeping.rules.on ? 0 : version_base(prev);
 }
 
-int64_t kv_keep_ended(struct kv *kv, const struct kv_key *key)
+int64_t kv_retention_on_delete(struct kv *kv, const struct kv_key *key)
 {
     struct kv_keeping *k = &kv->keeping;
-    if (!keys_keep_history(key_span(key)))
+    if (!keys_is_history_retained(key_span(key)))
         return 0;
-    int64_t ended = kv_number(key_newest(key));
+    int64_t ended = kv_cumulative_version(key_newest(key));
     k->ended = ended > k->ended ? ended : k->ended;
     return ended;
 }
 
 /* Records the day of a write. If the last recorded day is in the future because the clock was
  * wrong, it is corrected. */
-void kv_keep_written(struct kv *kv)
+void kv_retention_on_write(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;
     int64_t day = kv->now_ms / DAY_MS, ended = k->ended;
@@ -256,40 +258,41 @@ void kv_keep_written(struct kv *kv)
 
 /* ---- reading old versions ---- */
 
-bool kv_known(const struct kv *kv, const struct kv_key *key, int64_t revision)
+bool kv_key_has_history_at(const struct kv *kv, const struct kv_key *key, int64_t revision)
 {
-    size_t first = kv_first_kept(&kv->keeping.rules, key, kv->compact);
+    size_t first = kv_first_retained_version_index(&kv->keeping.rules, key, kv->compact);
     if (first == key_count(key) || key_before(key, revision + 1, 0) > first)
         return true;
     const struct kv_version *v = key_at(key, first);
     return !v->tombstone && version_begins(v);
 }
 
-enum err kv_check_kept(const struct kv *kv, struct span key, struct span range_end,
-                       int64_t revision)
+enum err kv_check_revision_retained(const struct kv *kv, struct span key, struct span range_end,
+                                    int64_t revision)
 {
     const struct kv_rules *r = &kv->keeping.rules;
     if (revision <= 0 || revision >= kv->compact)
         return kv_check_revision(kv, revision);
-    bool all = range_end.len ? keys_range_keeps_history(key, range_end) : keys_keep_history(key);
+    bool all =
+        range_end.len ? keys_range_keeps_history(key, range_end) : keys_is_history_retained(key);
     return all && r->on && revision >= r->floor ? ERR_OK : ERR_COMPACTED;
 }
 
-enum err kv_check_past(const struct kv *kv, const struct kv_range *r)
+enum err kv_check_range_revision(const struct kv *kv, const struct kv_range *r)
 {
     if (!r->kept)
         return kv_check_revision(kv, r->revision);
-    enum err e = kv_check_kept(kv, r->key, r->range_end, r->revision);
+    enum err e = kv_check_revision_retained(kv, r->key, r->range_end, r->revision);
     if (e != ERR_OK || r->revision <= 0 || r->revision >= kv->compact)
         return e;
     struct kv_bounds b = kv_bounds(r->key, r->range_end);
     const struct kv_key *key = b.single ? kv_index_get(&kv->index, r->key) : NULL;
     if (b.single)
-        return !key || kv_known(kv, key, r->revision) ? ERR_OK : ERR_COMPACTED;
+        return !key || kv_key_has_history_at(kv, key, r->revision) ? ERR_OK : ERR_COMPACTED;
     struct kv_walk w = kv_keys_from(&kv->keys, b.begin, false);
     int64_t n = 0; /* a page reads just one key beyond its limit */
     for (; (key = kv_walk_key(&w)) != NULL && !kv_bounds_past(&b, key); kv_walk_next(&w)) {
-        if (!kv_known(kv, key, r->revision))
+        if (!kv_key_has_history_at(kv, key, r->revision))
             return ERR_COMPACTED;
         n += kv_visible(key, r->revision) != NULL;
         if (r->page && r->limit > 0 && n > r->limit)
@@ -298,11 +301,11 @@ enum err kv_check_past(const struct kv *kv, const struct kv_range *r)
     return ERR_OK;
 }
 
-enum err kv_get_kept(const struct kv *kv, struct span key, int64_t revision,
-                     const struct kv_version **out)
+enum err kv_get_from_retained_history(const struct kv *kv, struct span key, int64_t revision,
+                                      const struct kv_version **out)
 {
     struct kv_range r = { .key = key, .revision = revision, .kept = true };
-    enum err e = kv_check_past(kv, &r);
+    enum err e = kv_check_range_revision(kv, &r);
     const struct kv_key *found = e == ERR_OK ? kv_index_get(&kv->index, key) : NULL;
     *out = found ? kv_visible(found, revision > 0 ? revision : kv_newest(kv)) : NULL;
     return e;
@@ -310,7 +313,7 @@ enum err kv_get_kept(const struct kv *kv, struct span key, int64_t revision,
 
 /* ---- checkpoint ---- */
 
-void kv_keep_save(const struct kv *kv, struct buf *out)
+void kv_save_retention_state(const struct kv *kv, struct buf *out)
 {
     const struct kv_keeping *k = &kv->keeping;
     buf_varint(out, (uint64_t)k->rules.floor);
@@ -364,7 +367,7 @@ static bool load_days(struct kv *kv, struct span *in)
     return good;
 }
 
-enum err kv_keep_load(struct kv *kv, struct span in)
+enum err kv_load_retention_state(struct kv *kv, struct span in)
 {
     struct kv_keeping *k = &kv->keeping;
     bool good = read_in_range(&in, 0, kv->compact > 0 ? kv->compact : 0, &k->rules.floor) &&

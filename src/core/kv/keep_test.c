@@ -92,8 +92,8 @@ static bool compact_once(struct model *w)
         return true;
     keep.before_ms = days ? w->now_ms - days * DAY_MS : 0;
     for (int i = 0; i < 2; i++)
-        if ((plain ? kv_compact(w->kv[i], revision) : kv_compact_keep(w->kv[i], revision, &keep)) !=
-            ERR_OK)
+        if ((plain ? kv_compact(w->kv[i], revision)
+                   : kv_compact_with_retention(w->kv[i], revision, &keep)) != ERR_OK)
             return false;
     w->compact = revision;
     if (w->on && !plain && days)
@@ -115,7 +115,7 @@ static bool record_write(struct model *w, int key, const struct kv_change *chang
         return true;
     const struct kv_version *v = changes->now;
     const struct event *before = last(w, key, w->revision);
-    int64_t number = kv_number(v), high = w->high[key];
+    int64_t number = kv_cumulative_version(v), high = w->high[key];
     bool good = w->n < EVENTS && v->mod_revision == ++w->revision;
     if (w->on && key < KEPT && !v->tombstone) {
         bool follows = high && before && !before->lost;
@@ -159,7 +159,7 @@ static bool write_once(struct model *w)
         if (i == 0)
             good = good && record_write(w, key, changes, n);
         else if (n)
-            good = good && kv_number(changes->now) == w->events[w->n - 1].number;
+            good = good && kv_cumulative_version(changes->now) == w->events[w->n - 1].number;
     }
     return good;
 }
@@ -168,8 +168,8 @@ static bool write_once(struct model *w)
 
 static bool same(const struct kv_version *v, const struct event *e)
 {
-    return v->mod_revision == e->mod && v->tombstone == e->tombstone && kv_number(v) == e->number &&
-           (e->tombstone || v->value[0] == e->value);
+    return v->mod_revision == e->mod && v->tombstone == e->tombstone &&
+           kv_cumulative_version(v) == e->number && (e->tombstone || v->value[0] == e->value);
 }
 
 /* A live key reports its creator, unless that version was dropped before creators were recorded. */
@@ -178,7 +178,7 @@ static bool birth_agrees(const struct model *w, const struct kv *kv, const struc
 {
     int64_t at_ms;
     struct span by;
-    bool known = !e->tombstone && kv_born(kv, v, &at_ms, &by);
+    bool known = !e->tombstone && kv_get_creation_info(kv, v, &at_ms, &by);
     if (e->tombstone || !w->births)
         return true;
     return known != e->first->unknown &&
@@ -217,7 +217,7 @@ static bool past_agrees(struct model *w, const struct kv *kv, int key, int64_t r
 {
     const struct kv_version *v;
     const struct event *e = last(w, key, revision), *taken = e ? e : first(w, key);
-    enum err err = kv_get_kept(kv, span_text(NAMES[key]), revision, &v);
+    enum err err = kv_get_from_retained_history(kv, span_text(NAMES[key]), revision, &v);
     int64_t floor = w->on && key < KEPT ? w->floor : w->compact;
     if (err == ERR_COMPACTED)
         return !v && (revision < floor || (taken && taken->lost));
@@ -237,7 +237,8 @@ static bool pages_agree(struct model *w, const struct kv *kv, int64_t revision)
     bool known = true;
     for (int k = 0; k < 2; k++) {
         const struct kv_version *v;
-        known = kv_get_kept(kv, span_text(NAMES[k]), revision, &v) == ERR_OK && known;
+        known =
+            kv_get_from_retained_history(kv, span_text(NAMES[k]), revision, &v) == ERR_OK && known;
         n += v != NULL;
     }
     enum err e = kv_range(kv, &r, &w->arena, &strict);
@@ -303,8 +304,8 @@ static void enable_retention(struct model *w)
     w->on = true;
     w->floor = w->compact > 0 ? w->compact : 0;
     w->first_day = newest && newest->mod >= w->compact ? newest->day : 0;
-    kv_keep_begin(w->kv[0]);
-    kv_keep_begin(w->kv[1]);
+    kv_enable_history_retention(w->kv[0]);
+    kv_enable_history_retention(w->kv[1]);
 }
 
 static void begin_births(struct model *w)
@@ -312,8 +313,8 @@ static void begin_births(struct model *w)
     w->births = true;
     for (size_t i = 0; i < w->n; i++)
         w->events[i].unknown = w->events[i].lost;
-    kv_births_begin(w->kv[0]);
-    kv_births_begin(w->kv[1]);
+    kv_enable_creation_info(w->kv[0]);
+    kv_enable_creation_info(w->kv[1]);
 }
 
 static bool step(struct model *w)
@@ -377,7 +378,7 @@ TEST(kv_keeping_costs_plain_keys_nothing)
         alloc_heap(&heaps[on]);
         struct kv *kv = kv_open(&heaps[on]);
         if (on)
-            kv_keep_begin(kv);
+            kv_enable_history_retention(kv);
         for (int i = 0; i < 3000; i++) {
             char name[20];
             snprintf(name, sizeof(name), "/registry/%d", i % 1000);
@@ -389,7 +390,7 @@ TEST(kv_keeping_costs_plain_keys_nothing)
             EXPECT(kv_put(kv, &put, &out) == ERR_OK);
             kv_end(kv, &changes, &n);
         }
-        EXPECT(kv_compact_keep(kv, 3001, &(struct kv_keep){ .versions = 100 }) == ERR_OK);
+        EXPECT(kv_compact_with_retention(kv, 3001, &(struct kv_keep){ .versions = 100 }) == ERR_OK);
         while (kv_compact_step(kv, 100))
             ;
         kv_index_close(&kv->index); /* its size depends on the hash seed */

@@ -12,10 +12,10 @@
  * version that no read at C or later can see. Freed memory goes back by itself; nothing needs
  * defragmenting.
  *
- * Keys that keep their history (core/keys) are the exception once kv_keep_begin was called: their
- * older versions stay, and are dropped by a rule of their own (struct kv_keep). etcd's clients do
- * not see them: reads below C are refused, and hashes leave them out. Only who asks for them
- * (kv_range.kept, kv_get_kept, kv_page_kept, kv_versions) gets them.
+ * Keys that keep their history (core/keys) are the exception once kv_enable_history_retention was
+ * called: their older versions stay, and are dropped by a rule of their own (struct kv_keep).
+ * etcd's clients do not see them: reads below C are refused, and hashes leave them out. Only who
+ * asks for them (kv_range.kept, kv_get_from_retained_history, kv_page_kept, kv_versions) gets them.
  *
  * Invariants: versions of a key have rising (mod, sub) and the live ones count 1, 2, 3... since
  * their create revision; the number of live keys under every inner node of the order is exact, so
@@ -57,18 +57,20 @@ struct span kv_author(const struct kv *kv, const struct kv_version *v);   /* "":
 /* The version as confman's own API counts: version starts at 1 with each life of a key, this goes
  * on from the life before. Of keys that keep no history it is version. Of a tombstone, the number
  * of the version that it ended. */
-int64_t kv_number(const struct kv_version *v);
+int64_t kv_cumulative_version(const struct kv_version *v);
 
 /* When the life of a key began that a version (no tombstone) belongs to, and who wrote it then.
  * False: that is not known any more; always known of keys that keep their history, for what was
- * written since kv_births_begin. */
-bool kv_born(const struct kv *kv, const struct kv_version *v, int64_t *at_ms, struct span *author);
+ * written since kv_enable_creation_info. */
+bool kv_get_creation_info(const struct kv *kv, const struct kv_version *v, int64_t *at_ms,
+                          struct span *author);
 
 /* A version outside any store. */
-struct kv_version *kv_detached_open(struct alloc *alloc, struct span key, struct span value,
-                                    int64_t mod_revision, int64_t create_revision, int64_t at_ms);
-void kv_detached_close(struct alloc *alloc, struct kv_version *v);
-bool kv_is_detached(const struct kv_version *v); /* false for NULL */
+struct kv_version *kv_alloc_standalone_version(struct alloc *alloc, struct span key,
+                                               struct span value, int64_t mod_revision,
+                                               int64_t create_revision, int64_t at_ms);
+void kv_free_standalone_version(struct alloc *alloc, struct kv_version *v);
+bool kv_is_standalone_version(const struct kv_version *v); /* false for NULL */
 /* An empty version of v's key, as if written at that revision. Valid until a compaction step. */
 const struct kv_version *kv_stand_in(const struct kv_version *v, int64_t revision,
                                      struct arena *arena);
@@ -123,13 +125,13 @@ enum err kv_range(const struct kv *kv, const struct kv_range *r, struct arena *a
 /* The same in steps that each look at about budget keys, all of the state as it was at the
  * beginning. Pins the store as a save does: compaction waits, writes go on. */
 struct kv_ranging;
-enum err kv_ranging_open(struct kv *kv, const struct kv_range *r, struct alloc *alloc,
-                         struct kv_ranging **out) MUST_CHECK;
-bool kv_ranging_step(struct kv_ranging *x, size_t budget); /* false: done */
+enum err kv_range_cursor_open(struct kv *kv, const struct kv_range *r, struct alloc *alloc,
+                              struct kv_ranging **out) MUST_CHECK;
+bool kv_range_cursor_step(struct kv_ranging *x, size_t budget); /* false: done */
 /* What was found; until it is done, neither in order nor cut to the limit. Valid until it closes,
  * and so are its items. */
-const struct kv_range_result *kv_ranging_result(const struct kv_ranging *x);
-void kv_ranging_close(struct kv_ranging *x);
+const struct kv_range_result *kv_range_cursor_result(const struct kv_ranging *x);
+void kv_range_cursor_close(struct kv_ranging *x);
 /* How many keys kv_range would look at, or more: SIZE_MAX when that is not known. O(log n). */
 size_t kv_range_cost(const struct kv *kv, const struct kv_range *r);
 
@@ -159,8 +161,8 @@ struct span kv_prefix_end(struct span prefix, struct arena *arena);
 const struct kv_version *kv_get(const struct kv *kv, struct span key, int64_t revision);
 /* The same below the compact revision too, of a key that keeps its history. ERR_COMPACTED: what it
  * was is gone; then, and when there was nothing, *out is NULL. */
-enum err kv_get_kept(const struct kv *kv, struct span key, int64_t revision,
-                     const struct kv_version **out) MUST_CHECK;
+enum err kv_get_from_retained_history(const struct kv *kv, struct span key, int64_t revision,
+                                      const struct kv_version **out) MUST_CHECK;
 
 /* ---- writing: begin, then any number of puts and deletes, then end ---- */
 
@@ -190,7 +192,8 @@ enum kv_compare_target {
     KV_IF_MOD,
     KV_IF_VALUE,
     KV_IF_LEASE,
-    KV_IF_NUMBER = 1 << 20, /* kv_number; not etcd's. Only once kv_keeps says yes */
+    KV_IF_NUMBER =
+        1 << 20, /* kv_cumulative_version; not etcd's. Only once kv_is_retention_enabled says yes */
 };
 enum kv_compare_result { KV_IF_EQUAL, KV_IF_GREATER, KV_IF_LESS, KV_IF_NOT_EQUAL };
 
@@ -344,20 +347,21 @@ bool kv_stamp_of(const struct kv_version *v, struct kv_stamp *out); /* false: it
 typedef const struct kv_stamp *kv_stamper(void *context, struct span key, int64_t *era);
 enum { KV_ERA_VERSIONS = 100000000 }; /* the size of each era's range */
 struct kv_counts {
-    int64_t number, version; /* kv_number and kv_version; the version of a deleted key is 0 */
+    /* kv_cumulative_version and kv_version; the version of a deleted key is 0 */
+    int64_t number, version;
 };
 /* Returns the counts of the put that follows a version with the given ones. */
 struct kv_counts kv_counts_next(struct kv_counts last, int64_t era);
 /* True if the put created its key. Its version is then the first of its era, normally 1. */
 bool kv_is_creation(const struct kv_version *v);
 void kv_stamp_with(struct kv *kv, kv_stamper *stamper, void *context);
-/* A put with the given kv_number, version and stamp. */
+/* A put with the given kv_cumulative_version, version and stamp. */
 void kv_put_copy(struct kv *kv, const struct kv_put *put, int64_t number, int64_t version,
                  const struct kv_stamp *stamp);
 
 /* Compaction frees nothing in between, so the present revision stays readable by kv_scan. */
-void kv_pin(struct kv *kv);
-void kv_unpin(struct kv *kv);
+void kv_pin_revision(struct kv *kv);
+void kv_unpin_revision(struct kv *kv);
 /* Visits keys in order from `from` on, until visit answers false. v: the key's live version at the
  * pinned revision, or NULL. Revision 0: only the keys that are live now. */
 typedef bool kv_scan_visit(void *context, struct span key, const struct kv_version *v);
@@ -378,18 +382,21 @@ struct kv_keep {
     int64_t before_ms;
 };
 /* As kv_compact, which leaves all that such keys have kept so far. */
-enum err kv_compact_keep(struct kv *kv, int64_t revision, const struct kv_keep *keep) MUST_CHECK;
+enum err kv_compact_with_retention(struct kv *kv, int64_t revision,
+                                   const struct kv_keep *keep) MUST_CHECK;
 
-/* From here on keys keep their history, and numbers go on over deletions (kv_number). To be called
- * at the same place among all calls that change something, on every node. Costs a look at each key
- * that keeps its history. Checkpoints have another format from then on, which tells it. */
-void kv_keep_begin(struct kv *kv);
-bool kv_keeps(const struct kv *kv);
-/* From here on it is kept when the first version of such a key goes (kv_born). The same holds for
- * it as for kv_keep_begin, which has to come first. */
-void kv_births_begin(struct kv *kv);
-bool kv_has_births(const struct kv *kv);
-int64_t kv_kept_revision(const struct kv *kv); /* such keys can be read from there on; 0: all */
+/* From here on keys keep their history, and numbers go on over deletions (kv_cumulative_version).
+ * To be called at the same place among all calls that change something, on every node. Costs a look
+ * at each key that keeps its history. Checkpoints have another format from then on, which tells
+ * it. */
+void kv_enable_history_retention(struct kv *kv);
+bool kv_is_retention_enabled(const struct kv *kv);
+/* From here on it is kept when the first version of such a key goes (kv_get_creation_info). The
+ * same holds for it as for kv_enable_history_retention, which has to come first. */
+void kv_enable_creation_info(struct kv *kv);
+bool kv_is_creation_info_enabled(const struct kv *kv);
+/* such keys can be read from there on; 0: all */
+int64_t kv_oldest_retained_revision(const struct kv *kv);
 
 /* Looks at up to budget history entries and frees what nobody can see any more. True: more to do.
  * Does nothing (false) while the store is pinned. */
@@ -428,7 +435,8 @@ size_t kv_versions(const struct kv *kv, struct span key, int64_t revision,
 /* The newest revision that wrote a key of [key, range_end) at that time or before, by what is kept;
  * 0: none did. Costs a look at the kept versions of each key, newest first, until one is so old. */
 int64_t kv_revision_at(const struct kv *kv, struct span key, struct span range_end, int64_t at_ms);
-/* The revision that wrote this version (kv_number) of a key; 0: it is not there, or not kept. */
+/* The revision that wrote this version (kv_cumulative_version) of a key; 0: it is not there, or not
+ * kept. */
 int64_t kv_revision_of(const struct kv *kv, struct span key, int64_t number);
 
 /* One page of a walk through [key, range_end), by key, over what was written to those keys from

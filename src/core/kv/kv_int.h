@@ -114,7 +114,7 @@ struct kv_version *key_last(const struct kv_key *key, int64_t revision);
 struct kv_facts {
     struct span value;
     int64_t mod_revision, create_revision, version, lease, updated_at_ms;
-    int64_t base; /* what kv_number adds to the version */
+    int64_t base; /* what kv_cumulative_version adds to the version */
     const struct kv_stamp *stamp;
     uint32_t sub, author;
     uint8_t type;
@@ -320,45 +320,49 @@ struct kv_keeping {
 };
 
 /* The index of the first version of the key that the rules leave. */
-size_t kv_first_kept(const struct kv_rules *rules, const struct kv_key *key, int64_t compact);
+size_t kv_first_retained_version_index(const struct kv_rules *rules, const struct kv_key *key,
+                                       int64_t compact);
 /* Drops from the front what the rules do not leave, of the first so many versions: those that are
  * out of the history; the key too, when nothing is left of it. True: it is gone. */
-bool kv_trim(struct kv *kv, struct kv_key *key, size_t passed);
+bool kv_trim_old_versions(struct kv *kv, struct kv_key *key, size_t passed);
 /* Goes on with the walk. False: it is over. */
-bool kv_keep_step(struct kv *kv, size_t *budget);
+bool kv_retention_scan_step(struct kv *kv, size_t *budget);
 
 /* The next key that keeps its history, from `at` on; NULL: there is none. */
-struct kv_key *kv_keep_next(const struct kv *kv, struct buf *at);
+struct kv_key *kv_next_key_with_retention(const struct kv *kv, struct buf *at);
 
 /* ---- birth.c ---- */
 
-void kv_births_close(struct kv *kv);
+void kv_free_creation_info(struct kv *kv);
 /* The oldest version of a key that keeps its history was taken out, and is about to be freed. */
-void kv_birth_goes(struct kv *kv, const struct kv_key *key, const struct kv_version *gone);
+void kv_preserve_creation_info(struct kv *kv, const struct kv_key *key,
+                               const struct kv_version *gone);
 /* The record C of the first version of its key that is saved, if it needs one. */
-void kv_birth_save(const struct kv *kv, const struct kv_version *v, struct buf *out);
-void kv_birth_load(struct kv *kv, const struct kv_version *v); /* what kv->loading has read */
+void kv_save_creation_info(const struct kv *kv, const struct kv_version *v, struct buf *out);
+/* what kv->loading has read */
+void kv_load_creation_info(struct kv *kv, const struct kv_version *v);
 
 /* ---- keep.c ---- */
 
-/* The base of the next version of a key (NULL: there is none): what kv_number adds. */
-int64_t kv_next_base(const struct kv *kv, const struct kv_key *key, struct span name);
+/* The base of the next version of a key (NULL: there is none): what kv_cumulative_version adds. */
+int64_t kv_next_version_offset(const struct kv *kv, const struct kv_key *key, struct span name);
 /* What follows from the version before (NULL: none is kept): of a put its base, of a deletion what
  * it ended. kept: the key keeps its history. Checkpoints tell it only where it is another one. */
-int64_t kv_number_after(const struct kv *kv, const struct kv_version *prev, bool kept,
-                        bool tombstone);
+int64_t kv_version_offset_from_previous(const struct kv *kv, const struct kv_version *prev,
+                                        bool kept, bool tombstone);
 /* The key is being deleted: the base of its tombstone. */
-int64_t kv_keep_ended(struct kv *kv, const struct kv_key *key);
-void kv_keep_written(struct kv *kv); /* the transaction at work is over, and took a revision */
+int64_t kv_retention_on_delete(struct kv *kv, const struct kv_key *key);
+/* the transaction at work is over, and took a revision */
+void kv_retention_on_write(struct kv *kv);
 
 /* Whether what the key was at a revision from the floor on can still be told. */
-bool kv_known(const struct kv *kv, const struct kv_key *key, int64_t revision);
+bool kv_key_has_history_at(const struct kv *kv, const struct kv_key *key, int64_t revision);
 /* Whether keys in [key, range_end) may be read at a revision, by who takes what is kept. */
-enum err kv_check_kept(const struct kv *kv, struct span key, struct span range_end,
-                       int64_t revision) MUST_CHECK;
+enum err kv_check_revision_retained(const struct kv *kv, struct span key, struct span range_end,
+                                    int64_t revision) MUST_CHECK;
 
-void kv_keep_save(const struct kv *kv, struct buf *out);
-enum err kv_keep_load(struct kv *kv, struct span in) MUST_CHECK;
+void kv_save_retention_state(const struct kv *kv, struct buf *out);
+enum err kv_load_retention_state(struct kv *kv, struct span in) MUST_CHECK;
 
 /* ---- the store ---- */
 
@@ -457,7 +461,7 @@ void kv_forget(struct kv *kv, struct kv_version *v);
 /* ERR_REVISION_FUTURE, ERR_COMPACTED. */
 enum err kv_check_revision(const struct kv *kv, int64_t revision) MUST_CHECK;
 /* The same of a range, which may ask for what is kept. */
-enum err kv_check_past(const struct kv *kv, const struct kv_range *r) MUST_CHECK;
+enum err kv_check_range_revision(const struct kv *kv, const struct kv_range *r) MUST_CHECK;
 
 /* The deletion of a range, in steps; out counts on. */
 struct kv_burial {
@@ -481,5 +485,5 @@ void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_resul
  * be older than the compact revision. */
 bool kv_record_follows(const struct kv *kv, const struct kv_version *prev,
                        const struct kv_record *v, bool kept);
-/* number: as kv_number_after. */
+/* number: as kv_version_offset_from_previous. */
 struct kv_facts kv_record_facts(const struct kv_record *r, int64_t number);

@@ -12,7 +12,7 @@ static enum err load_begin(struct kv *kv, const struct kv_record *r)
     l->n_authors = r->n_authors;
     l->begun = true;
     kv->keeping.births_on = r->births;
-    return r->bytes.len ? kv_keep_load(kv, r->bytes) : ERR_OK;
+    return r->bytes.len ? kv_load_retention_state(kv, r->bytes) : ERR_OK;
 }
 
 static enum err load_author(struct kv *kv, const struct kv_record *r)
@@ -30,7 +30,8 @@ static enum err finish_key(struct kv *kv)
     if (!kv->loading.name.len)
         return ERR_OK;
     if (!key || kv->loading.has_number || kv->loading.has_birth ||
-        (kv->loading.kept && kv_first_kept(&kv->keeping.rules, key, kv->compact) > 0))
+        (kv->loading.kept &&
+         kv_first_retained_version_index(&kv->keeping.rules, key, kv->compact) > 0))
         return ERR_CORRUPT;
     if (key_live(key)) {
         kv->live_bytes += key_span(key).len + key_newest(key)->value_size;
@@ -53,7 +54,7 @@ static enum err load_key(struct kv *kv, const struct kv_record *r)
         return e;
     buf_reset(&l->name);
     buf_span(&l->name, r->bytes);
-    l->kept = kv->keeping.rules.on && keys_keep_history(r->bytes);
+    l->kept = kv->keeping.rules.on && keys_is_history_retained(r->bytes);
     return ERR_OK;
 }
 
@@ -126,8 +127,8 @@ static enum err load_version(struct kv *kv, const struct kv_record *r)
     const struct kv_version *prev = l->key ? key_newest(l->key) : NULL;
     if (!name.len || r->author > l->n_authors || !kv_record_follows(kv, prev, r, l->kept))
         return ERR_CORRUPT;
-    bool history = l->kept || (r->letter == 'T' && keys_keep_history(name));
-    int64_t number = kv_number_after(kv, prev, history, r->letter == 'T');
+    bool history = l->kept || (r->letter == 'T' && keys_is_history_retained(name));
+    int64_t number = kv_version_offset_from_previous(kv, prev, history, r->letter == 'T');
     if (l->has_number)
         number = l->number;
     l->has_number = false;
@@ -142,7 +143,7 @@ static enum err load_version(struct kv *kv, const struct kv_record *r)
         l->key = key_new_with(kv->alloc, name, &f);
     kv->n_versions++;
     if (l->has_birth)
-        kv_birth_load(kv, key_newest(l->key));
+        kv_load_creation_info(kv, key_newest(l->key));
     l->has_birth = false;
     return ERR_OK;
 }

@@ -566,19 +566,19 @@ static bool range_in_steps(struct world *w)
     struct arena kept;
     arena_open(&kept, &w->scratch_heap);
     enum err e = kv_range(w->kv, &r, &kept, &want);
-    bool ok = kv_ranging_open(w->kv, &r, &w->scratch_heap, &x) == e;
+    bool ok = kv_range_cursor_open(w->kv, &r, &w->scratch_heap, &x) == e;
     bool opened = ok && e == ERR_OK;
-    while (opened && ok && kv_ranging_step(x, 1 + below(w, 3))) {
+    while (opened && ok && kv_range_cursor_step(x, 1 + below(w, 3))) {
         ok = write_once(w) && !kv_compact_step(w->kv, 10);
         if (below(w, 10) == 0 && kv_compact(w->kv, w->m.revision) == ERR_OK)
             w->m.compact = w->m.revision;
     }
     if (opened) {
-        const struct kv_range_result *got = kv_ranging_result(x);
+        const struct kv_range_result *got = kv_range_cursor_result(x);
         ok = ok && got->n == want.n && got->count == want.count && got->more == want.more;
         for (size_t i = 0; ok && i < want.n; i++)
             ok = got->items[i] == want.items[i];
-        kv_ranging_close(x);
+        kv_range_cursor_close(x);
     }
     arena_close(&kept);
     return ok && w->scratch_heap.used == 0;

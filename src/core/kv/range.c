@@ -189,7 +189,7 @@ enum err kv_range(const struct kv *kv, const struct kv_range *r, struct arena *a
 {
     enum err e = kv_check_range(r);
     if (!e)
-        e = kv_check_past(kv, r);
+        e = kv_check_range_revision(kv, r);
     if (e)
         return e;
     *out = (struct kv_range_result){ .keys_only = r->keys_only };
@@ -220,7 +220,7 @@ static enum err page(const struct kv *kv, struct span key, struct span range_end
     const struct kv_key *at = NULL;
     if (b.single) {
         const struct kv_version *v;
-        enum err e = kv_get_kept(kv, key, revision, &v);
+        enum err e = kv_get_from_retained_history(kv, key, revision, &v);
         if (e)
             return e;
         if (v)
@@ -231,7 +231,7 @@ static enum err page(const struct kv *kv, struct span key, struct span range_end
         for (; (at = kv_walk_key(&w)) != NULL && !kv_bounds_past(&b, at); kv_walk_next(&w)) {
             if (l.n == limit || looked++ == KV_PAGE_LOOK_MAX)
                 break;
-            if (revision < kv->compact && !kv_known(kv, at, revision))
+            if (revision < kv->compact && !kv_key_has_history_at(kv, at, revision))
                 return ERR_COMPACTED;
             const struct kv_version *v = kv_visible(at, revision);
             if (v)
@@ -259,7 +259,7 @@ enum err kv_page_kept(const struct kv *kv, struct span key, struct span range_en
 {
     CHECK(revision > 0 && limit > 0);
     *out = (struct kv_page){ .over = true };
-    enum err e = kv_check_kept(kv, key, range_end, revision);
+    enum err e = kv_check_revision_retained(kv, key, range_end, revision);
     return e ? e : page(kv, key, range_end, revision, limit, arena, out);
 }
 

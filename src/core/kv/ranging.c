@@ -36,12 +36,12 @@ static void copy_range(struct kv_ranging *x, const struct kv_range *r)
     x->range.range_end = span_of(x->bytes.data + r->key.len, r->range_end.len);
 }
 
-enum err kv_ranging_open(struct kv *kv, const struct kv_range *r, struct alloc *alloc,
-                         struct kv_ranging **out)
+enum err kv_range_cursor_open(struct kv *kv, const struct kv_range *r, struct alloc *alloc,
+                              struct kv_ranging **out)
 {
     enum err e = kv_check_range(r);
     if (!e)
-        e = kv_check_past(kv, r);
+        e = kv_check_range_revision(kv, r);
     if (e)
         return e;
     struct kv_ranging *x = mem_zero(alloc, sizeof(*x));
@@ -93,7 +93,7 @@ static void walk(struct kv_ranging *x, size_t *budget)
 }
 
 /* Sorting starts in a later step, so no result is reordered in the step that finds it. */
-bool kv_ranging_step(struct kv_ranging *x, size_t budget)
+bool kv_range_cursor_step(struct kv_ranging *x, size_t budget)
 {
     if (x->next) {
         walk(x, &budget);
@@ -107,12 +107,12 @@ bool kv_ranging_step(struct kv_ranging *x, size_t budget)
            kv_sort_step(&x->plan.sorting, x->found.items, x->found.n, x->result.n, budget);
 }
 
-const struct kv_range_result *kv_ranging_result(const struct kv_ranging *x)
+const struct kv_range_result *kv_range_cursor_result(const struct kv_ranging *x)
 {
     return &x->result;
 }
 
-void kv_ranging_close(struct kv_ranging *x)
+void kv_range_cursor_close(struct kv_ranging *x)
 {
     CHECK(x->kv->pins > 0);
     x->kv->pins--;

@@ -25,8 +25,8 @@
  * versions from the compact revision on, in order of revision and sub. Behind the compact revision
  * it is without gaps; of that revision a store that was imported may have a part.
  *
- * Format 1 is written until keys keep their history (kv_keep_begin), format 2 until it is kept when
- * they came to be (kv_births_begin). */
+ * Format 1 is written until keys keep their history (kv_enable_history_retention), format 2 until
+ * it is kept when they came to be (kv_enable_creation_info). */
 #include "core/kv/kv_int.h"
 
 struct kv_save {
@@ -61,7 +61,7 @@ static void write_head(struct kv_save *s)
     if (!s->rules.on)
         return;
     buf_open(&rules, s->kv->alloc);
-    kv_keep_save(s->kv, &rules);
+    kv_save_retention_state(s->kv, &rules);
     put_bytes(&s->head, buf_all(&rules));
     buf_close(&rules);
 }
@@ -93,7 +93,7 @@ static void save_number(const struct kv_save *s, const struct kv_version *v, str
 {
     const struct kv_version *prev = s->at > s->first ? key_at(s->key, s->at - 1) : NULL;
     int64_t number = version_base(v);
-    if (number == kv_number_after(s->kv, prev, true, v->tombstone))
+    if (number == kv_version_offset_from_previous(s->kv, prev, true, v->tombstone))
         return;
     buf_u8(out, 'N');
     buf_varint(out, (uint64_t)number);
@@ -136,7 +136,7 @@ static bool save_key(struct kv_save *s, size_t end, struct buf *out)
         if (s->kept)
             save_number(s, v, out);
         if (s->kept && s->births && s->at == s->first && !v->tombstone)
-            kv_birth_save(s->kv, v, out);
+            kv_save_creation_info(s->kv, v, out);
         save_version(s, v, out);
     }
     return true;
@@ -153,8 +153,8 @@ static bool save_keys(struct kv_save *s, size_t end, struct buf *out)
         if (out->len >= end)
             return false;
         s->key = kv_walk_key(&w);
-        s->first = s->at = kv_first_kept(&s->rules, s->key, s->compact);
-        s->kept = s->rules.on && keys_keep_history(key_span(s->key));
+        s->first = s->at = kv_first_retained_version_index(&s->rules, s->key, s->compact);
+        s->kept = s->rules.on && keys_is_history_retained(key_span(s->key));
         if (s->at == key_count(s->key) || key_at(s->key, s->at)->mod_revision > s->revision)
             continue;
         s->n_keys++;

@@ -2,12 +2,12 @@
  * meanwhile. */
 #include "core/kv/kv_int.h"
 
-void kv_pin(struct kv *kv)
+void kv_pin_revision(struct kv *kv)
 {
     kv->pins++;
 }
 
-void kv_unpin(struct kv *kv)
+void kv_unpin_revision(struct kv *kv)
 {
     CHECK(kv->pins > 0);
     kv->pins--;

@@ -28,7 +28,7 @@ static bool holds(const struct kv_compare *c, const struct kv_version *v)
     else if (c->target == KV_IF_LEASE)
         order = compare_number(v ? kv_lease(v) : 0, c->number);
     else if (c->target == KV_IF_NUMBER)
-        order = compare_number(v ? kv_number(v) : 0, c->number);
+        order = compare_number(v ? kv_cumulative_version(v) : 0, c->number);
     else if (c->target == KV_IF_VALUE)
         order = span_compare(v ? kv_value(v) : SPAN_NONE, c->value);
     if (c->result == KV_IF_EQUAL)
@@ -138,7 +138,7 @@ static enum err check_range(const struct kv *kv, const struct kv_range *r)
     /* Alone, a read below 0 is one of the newest; here etcd compares it (checkRange). */
     if (r->revision < 0 && r->revision < kv->compact)
         return ERR_COMPACTED;
-    return kv_check_past(kv, r);
+    return kv_check_range_revision(kv, r);
 }
 
 static enum err check_taken(const struct run *run, const struct kv_txn *t,

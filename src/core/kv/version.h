@@ -3,7 +3,8 @@
  * The first version of a key is usually embedded: it shares one allocation with the key and needs
  * only the 16 bytes of struct kv_version. Its version is 1, its create revision is its mod
  * revision, and its key directly precedes it. Any other version is preceded by a struct kv_detail.
- * Rarely used fields follow the value: the lease, the base of kv_number, and the region stamp. */
+ * Rarely used fields follow the value: the lease, the base of kv_cumulative_version, and the region
+ * stamp. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -64,7 +64,7 @@ void kv_end(struct kv *kv, const struct kv_change **changes, size_t *n)
     kv->open = false;
     kv->stamper = NULL;
     if (kv->changes.n)
-        kv_keep_written(kv);
+        kv_retention_on_write(kv);
     *changes = kv->changes.items;
     *n = kv->changes.n;
 }
@@ -154,7 +154,7 @@ void kv_put_copy(struct kv *kv, const struct kv_put *put, int64_t number, int64_
 {
     CHECK(version > 0 && number >= version && stamp);
     struct kv_key *key = kv_index_get(&kv->index, put->key);
-    bool kept = kv->keeping.rules.on && keys_keep_history(put->key);
+    bool kept = kv->keeping.rules.on && keys_is_history_retained(put->key);
     bool live = key && key_live(key);
     struct kv_facts f = {
         .value = put->value,
@@ -182,7 +182,7 @@ void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_resul
         .create_revision = prev ? kv_create_revision(prev) : kv->revision + 1,
         .version = prev ? kv_version(prev) + 1 : 1,
         .lease = put->ignore_lease && prev ? kv_lease(prev) : put->lease,
-        .base = kv_next_base(kv, key, put->key),
+        .base = kv_next_version_offset(kv, key, put->key),
         .stamp = stamp,
         .type = put->ignore_value && prev ? (uint8_t)prev->type : put->type,
     };
@@ -211,7 +211,7 @@ enum err kv_put(struct kv *kv, const struct kv_put *put, struct kv_put_result *o
 
 static void bury(struct kv *kv, struct kv_key *key)
 {
-    struct kv_facts f = { .base = kv_keep_ended(kv, key), .tombstone = true };
+    struct kv_facts f = { .base = kv_retention_on_delete(kv, key), .tombstone = true };
     bool was_live = add_version(kv, key, &f);
     CHECK(was_live);
 }

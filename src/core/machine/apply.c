@@ -167,7 +167,7 @@ static enum err apply_compact_keep(struct apply *a)
     struct kv_keep keep = { .versions = r->compact.keep_versions };
     if (days)
         keep.before_ms = a->command->now_ms - days * day_ms;
-    return kv_compact_keep(a->machine->kv, r->compact.revision, &keep);
+    return kv_compact_with_retention(a->machine->kv, r->compact.revision, &keep);
 }
 
 static enum err apply_lease_grant(struct apply *a)
@@ -447,10 +447,10 @@ static enum err apply_limit_delete(struct apply *a)
 /* Of two that leaders have proposed, one after the other, the higher counts. */
 void machine_level_begins(struct machine *m)
 {
-    if (m->level >= MACHINE_LEVEL_KEEPS && !kv_keeps(m->kv))
-        kv_keep_begin(m->kv);
-    if (m->level >= MACHINE_LEVEL_BIRTHS && !kv_has_births(m->kv))
-        kv_births_begin(m->kv);
+    if (m->level >= MACHINE_LEVEL_KEEPS && !kv_is_retention_enabled(m->kv))
+        kv_enable_history_retention(m->kv);
+    if (m->level >= MACHINE_LEVEL_BIRTHS && !kv_is_creation_info_enabled(m->kv))
+        kv_enable_creation_info(m->kv);
 }
 
 static enum err apply_level(struct apply *a)
@@ -485,18 +485,23 @@ static void revoke_vault_tokens(struct apply *a)
 
 static enum err apply_region(struct apply *a)
 {
-    shared_keys_open_state(a->machine);
+    machine_open_replication_state(a->machine);
     bool may_join = a->request->region.kind == REGION_DO_GOSSIP &&
                     !regions_current_table(a->machine->regions) &&
                     a->machine->level >= MACHINE_LEVEL_JOINING;
-    region_set_revocation_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_REVOCATIONS);
-    region_set_cascade_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_CASCADE);
-    region_set_vault_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_VAULT_MERGE);
-    region_set_rewind_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_REWINDS);
-    region_set_failover_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_FAILOVER);
-    region_set_era_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_ERAS);
+    region_enable_revocation_features(a->machine->region,
+                                      a->machine->level >= MACHINE_LEVEL_REVOCATIONS);
+    region_enable_cascading_revocation(a->machine->region,
+                                       a->machine->level >= MACHINE_LEVEL_CASCADE);
+    region_enable_vault_merging(a->machine->region, a->machine->level >= MACHINE_LEVEL_VAULT_MERGE);
+    region_enable_disk_rollback_handling(a->machine->region,
+                                         a->machine->level >= MACHINE_LEVEL_REWINDS);
+    region_enable_failover_features(a->machine->region,
+                                    a->machine->level >= MACHINE_LEVEL_FAILOVER);
+    region_enable_persistent_epochs(a->machine->region, a->machine->level >= MACHINE_LEVEL_ERAS);
     region_set_conflict_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_CONFLICTS);
-    region_set_recovery_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_RECOVERY);
+    region_enable_recovery_features(a->machine->region,
+                                    a->machine->level >= MACHINE_LEVEL_RECOVERY);
     struct region_done done = region_execute_command(a->machine->region, &a->request->region,
                                                      a->command->now_ms, a->arena);
     bool joined = may_join && regions_current_table(a->machine->regions);
@@ -566,9 +571,9 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     *n_changes = 0;
     bool may_be_long = !a.group && !c.request.goal && !must_put_fence(&c.request);
     if (reply->err == ERR_OK && may_be_long &&
-        long_command_begin(m, index, term, command, &c.request))
+        machine_bulk_delete_begin(m, index, term, command, &c.request))
         return ERR_OK;
-    struct journaling_before before = journaling_before(m);
+    struct journaling_before before = journaling_capture_before_apply(m);
     if (reply->err == ERR_OK) {
         reply->err = handlers[c.number](&a);
         if (reply->err == ERR_OK && a.group)

@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 
-struct journaling_before journaling_before(const struct machine *m)
+struct journaling_before journaling_capture_before_apply(const struct machine *m)
 {
     return (struct journaling_before){ .alarms = m->alarms.n, .level = m->level };
 }

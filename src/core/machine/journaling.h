@@ -7,7 +7,7 @@ struct journaling_before {
     size_t alarms;
     uint8_t level;
 };
-struct journaling_before journaling_before(const struct machine *m);
+struct journaling_before journaling_capture_before_apply(const struct machine *m);
 /* Writes the journal entries of a command that was applied without an error. `changes` lists the
  * user and role changes that were made to reach the request's `goal`, if it has one. */
 void journaling_on_applied(struct machine *m, const struct command *c,

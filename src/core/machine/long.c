@@ -78,8 +78,8 @@ static size_t count_keys(const struct machine *m, const struct request *r)
 
 /* ---- planning and writing ---- */
 
-bool long_command_begin(struct machine *m, uint64_t index, uint64_t term, struct span command,
-                        const struct request *r)
+bool machine_bulk_delete_begin(struct machine *m, uint64_t index, uint64_t term,
+                               struct span command, const struct request *r)
 {
     if (!m->long_keys || count_keys(m, r) < m->long_keys)
         return false;
@@ -199,7 +199,7 @@ static void commit_command(struct machine *m, struct machine_long *l)
     l->phase = TIDIES;
 }
 
-const struct machine_done *machine_long_step(struct machine *m, size_t budget)
+const struct machine_done *machine_bulk_delete_step(struct machine *m, size_t budget)
 {
     struct machine_long *l = m->at_work;
     CHECK(l && l->phase != TIDIES && budget > 0);
@@ -230,7 +230,7 @@ const struct machine_done *machine_long_step(struct machine *m, size_t budget)
 
 /* ---- cleanup after the commit ---- */
 
-bool long_key_has_lease(const struct machine *m, int64_t lease, struct span key)
+bool machine_key_still_has_lease(const struct machine *m, int64_t lease, struct span key)
 {
     const struct machine_long *l = m->at_work;
     if (!l || l->phase != TIDIES)
@@ -239,7 +239,7 @@ bool long_key_has_lease(const struct machine *m, int64_t lease, struct span key)
     return v && kv_lease(v) && (!lease || kv_lease(v) == lease);
 }
 
-bool machine_long_tidy(struct machine *m, size_t budget)
+bool machine_bulk_delete_cleanup_step(struct machine *m, size_t budget)
 {
     struct machine_long *l = m->at_work;
     CHECK(l && l->phase == TIDIES);
@@ -256,11 +256,11 @@ bool machine_long_tidy(struct machine *m, size_t budget)
     }
     if (l->began)
         kv_let_go(m->kv);
-    long_command_close(m);
+    machine_bulk_delete_close(m);
     return false;
 }
 
-void long_command_close(struct machine *m)
+void machine_bulk_delete_close(struct machine *m)
 {
     struct machine_long *l = m->at_work;
     if (!l)
@@ -275,7 +275,7 @@ void long_command_close(struct machine *m)
     m->at_work = NULL;
 }
 
-bool machine_at_work(const struct machine *m)
+bool machine_is_bulk_delete_running(const struct machine *m)
 {
     return m->at_work != NULL;
 }

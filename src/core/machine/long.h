@@ -11,15 +11,15 @@
 
 /* Begins applying a validated command in steps if it deletes many keys. Returns false if it does
  * not. */
-bool long_command_begin(struct machine *m, uint64_t index, uint64_t term, struct span command,
-                        const struct request *r);
+bool machine_bulk_delete_begin(struct machine *m, uint64_t index, uint64_t term,
+                               struct span command, const struct request *r);
 /* Frees the state of a command that is being applied in steps. Allowed at any time; if the command
  * is unfinished, the store may only be closed afterwards. */
-void long_command_close(struct machine *m);
+void machine_bulk_delete_close(struct machine *m);
 
 /* True if the key is really attached to the lease. The lease table can still list a key that was
  * deleted or moved, until its cleanup steps have run. */
-bool long_key_has_lease(const struct machine *m, int64_t lease, struct span key);
+bool machine_key_still_has_lease(const struct machine *m, int64_t lease, struct span key);
 
 /* ---- defined in apply.c ---- */
 

@@ -294,9 +294,9 @@ static bool apply_both(struct pair *w, const struct request *r)
     const struct machine_done *d = NULL;
     bool ok = machine_apply(&w->steps, ++w->index, 1, bytes, 0, &w->arena, &b, &changes_b, &n_b) ==
               ERR_OK;
-    while (machine_at_work(&w->steps) && !d) {
+    while (machine_is_bulk_delete_running(&w->steps) && !d) {
         ok = ok && (below(w, 4) || (same_visible_state(w) && same_checkpoint(w)));
-        d = machine_long_step(&w->steps, 1 + below(w, 9));
+        d = machine_bulk_delete_step(&w->steps, 1 + below(w, 9));
         w->paused++;
     }
     ok = ok &&
@@ -310,7 +310,7 @@ static bool apply_both(struct pair *w, const struct request *r)
     ok = ok && same_reply(&a, &b) && same_changes(changes_a, n_a, changes_b, n_b);
     do {
         ok = ok && same_visible_state(w);
-    } while (d && machine_long_tidy(&w->steps, 1 + below(w, 9)));
+    } while (d && machine_bulk_delete_cleanup_step(&w->steps, 1 + below(w, 9)));
     return ok;
 }
 
@@ -382,16 +382,16 @@ TEST(machine_ends_at_work)
             machine_command(&r, 1, 0, &b);
             EXPECT(machine_apply(&m, i, 1, buf_all(&b), 0, &arena, &reply, &changes, &n) == ERR_OK);
         }
-        EXPECT(machine_at_work(&m));
+        EXPECT(machine_is_bulk_delete_running(&m));
         const struct machine_done *d = NULL;
-        for (size_t i = 0; i < stop && machine_at_work(&m); i++) {
+        for (size_t i = 0; i < stop && machine_is_bulk_delete_running(&m); i++) {
             if (d)
-                machine_long_tidy(&m, 2);
+                machine_bulk_delete_cleanup_step(&m, 2);
             else
-                d = machine_long_step(&m, 2);
+                d = machine_bulk_delete_step(&m, 2);
         }
         machine_reset(&m);
-        EXPECT(!machine_at_work(&m) && m.long_keys == 5 && kv_revision(m.kv) == 1);
+        EXPECT(!machine_is_bulk_delete_running(&m) && m.long_keys == 5 && kv_revision(m.kv) == 1);
         machine_close(&m);
         buf_close(&b);
         arena_close(&arena);

@@ -45,15 +45,17 @@ enum {
     MACHINE_LEVEL_KEYS = 5,        /* a key of transit may say that it can be deleted */
     MACHINE_LEVEL_ENDS = 5,        /* of a token it may be said that it ends later, not at once */
     MACHINE_LEVEL_CHECKS = 7,      /* members share the checks of services, and know more kinds */
-    MACHINE_LEVEL_BIRTHS = 7,      /* who made a config is known while it lives: kv_births_begin */
+    MACHINE_LEVEL_BIRTHS =
+        7, /* who made a config is known while it lives: kv_enable_creation_info */
     MACHINE_LEVEL_PROVISIONAL = 8, /* the registry takes writes without a quorum */
-    MACHINE_LEVEL_KEEPS = 5,       /* the history of configs outlives compactions: kv_keep_begin */
-    MACHINE_LEVEL_JOURNAL = 8,     /* what is changed besides keys leaves a line (core/journal) */
-    MACHINE_LEVEL_ROLLOUTS = 8,    /* values are served in waves (core/rollout) */
-    MACHINE_LEVEL_REPORTERS = 9,   /* a rollout's plan may name the users whose clients count */
-    MACHINE_LEVEL_MESH_TLS = 9,    /* traffic configs may have tls and connection_ms */
-    MACHINE_LEVEL_BATCHES = 7,     /* a leader goes on with changes of any size (core/config) */
-    MACHINE_LEVEL_DIGITS = 8,      /* numbers in secrets may have more digits than 64 bits hold */
+    MACHINE_LEVEL_KEEPS =
+        5, /* the history of configs outlives compactions: kv_enable_history_retention */
+    MACHINE_LEVEL_JOURNAL = 8,   /* what is changed besides keys leaves a line (core/journal) */
+    MACHINE_LEVEL_ROLLOUTS = 8,  /* values are served in waves (core/rollout) */
+    MACHINE_LEVEL_REPORTERS = 9, /* a rollout's plan may name the users whose clients count */
+    MACHINE_LEVEL_MESH_TLS = 9,  /* traffic configs may have tls and connection_ms */
+    MACHINE_LEVEL_BATCHES = 7,   /* a leader goes on with changes of any size (core/config) */
+    MACHINE_LEVEL_DIGITS = 8,    /* numbers in secrets may have more digits than 64 bits hold */
 
     MACHINE_LEVEL_GUARDS = 11,       /* guards for flags and raw writes; the fence key */
     MACHINE_LEVEL_PUT_PROPOSES = 11, /* the verbs put and delete allow writing drafts */
@@ -63,30 +65,30 @@ enum {
     MACHINE_LEVEL_OLD_SECRET = 13,   /* pages of deliveries mark clients with an old secret */
     MACHINE_LEVEL_OWNERS = 11,       /* sessions and pages of deliveries name their user */
     MACHINE_LEVEL_RECORD_BYTES = 10, /* a write whose region record is too large is refused */
-    MACHINE_LEVEL_RECOVERY = 12,     /* see region_set_recovery_rules */
+    MACHINE_LEVEL_RECOVERY = 12,     /* see region_enable_recovery_features */
     MACHINE_LEVEL_TOKEN_BOUNDS = 11, /* a Vault token records its creators and unknown names */
     MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
 
     MACHINE_LEVEL_CLUSTER_CA = 13, /* only root may write the keys below confman/cluster/ */
-    MACHINE_LEVEL_REGIONS = 12,    /* the region table can be upgraded: see regions_upgraded */
+    MACHINE_LEVEL_REGIONS = 12, /* the region table can be upgraded: see regions_are_all_upgraded */
 
     MACHINE_LEVEL_RESERVE = 13,     /* a command may carry a struct request_reserve */
     MACHINE_LEVEL_JOINING = 13,     /* joining other regions revokes the cluster's Vault tokens */
-    MACHINE_LEVEL_REVOCATIONS = 13, /* see region_set_revocation_rules */
+    MACHINE_LEVEL_REVOCATIONS = 13, /* see region_enable_revocation_features */
     MACHINE_LEVEL_AUTH_UPDATE = 13, /* a request may carry a struct auth_goal */
     MACHINE_LEVEL_VITALS = 13,      /* all members report their clocks */
     MACHINE_LEVEL_DIGESTS = 15,     /* the REST version of a replicated key depends on its value */
-    MACHINE_LEVEL_CASCADE = 15,     /* see region_set_cascade_rules */
-    MACHINE_LEVEL_VAULT_MERGE = 16, /* see region_set_vault_rules */
+    MACHINE_LEVEL_CASCADE = 15,     /* see region_enable_cascading_revocation */
+    MACHINE_LEVEL_VAULT_MERGE = 16, /* see region_enable_vault_merging */
     MACHINE_LEVEL_TOKEN_ROLES = 17, /* a Vault token records the roles that its user has had */
     MACHINE_LEVEL_GUARDED_WAVES = 17, /* a rollout's plan lists its guarded environments */
-    MACHINE_LEVEL_REWINDS = 17,       /* see region_set_rewind_rules */
+    MACHINE_LEVEL_REWINDS = 17,       /* see region_enable_disk_rollback_handling */
     MACHINE_LEVEL_RAW_FENCE = 17,     /* a command may carry a struct request_fence */
-    MACHINE_LEVEL_FAILOVER = 18,      /* see region_set_failover_rules */
+    MACHINE_LEVEL_FAILOVER = 18,      /* see region_enable_failover_features */
     MACHINE_LEVEL_CA_RING = 19,       /* the key that encrypts CA keys can have several versions */
     MACHINE_LEVEL_WAVE_LIMITS = 20,   /* see struct rollout_selection */
-    MACHINE_LEVEL_ERAS = 20,          /* transit key versions jump; see region_set_era_rules */
-    MACHINE_LEVEL_CONFLICTS = 21,     /* see region_set_conflict_rules */
+    MACHINE_LEVEL_ERAS = 20, /* transit key versions jump; see region_enable_persistent_epochs */
+    MACHINE_LEVEL_CONFLICTS = 21, /* see region_set_conflict_rules */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
@@ -335,26 +337,26 @@ struct machine;
 enum err machine_permits(const struct machine *m, const struct request *r) MUST_CHECK;
 /* The part of machine_permits that applies only to raw (`plain`) requests: access to the server's
  * own records. machine_apply cannot check it, so call it before proposing a raw write. */
-enum err machine_permits_raw(const struct machine *m, const struct request *r) MUST_CHECK;
+enum err machine_authorize_raw_request(const struct machine *m, const struct request *r) MUST_CHECK;
 /* Whether the quotas leave room for a transaction as the state is now: ERR_QUOTA_EXCEEDED. */
 enum err machine_would(const struct machine *m, const struct request *r,
                        struct arena *arena) MUST_CHECK;
 /* Returns the error that applying a permitted request would return now, and changes nothing. Quotas
- * and regions are left to machine_would and machine_region_verdict, except a put's quota. */
+ * and regions are left to machine_would and machine_check_region_access, except a put's quota. */
 enum err machine_check(const struct machine *m, const struct request *r,
                        struct arena *arena) MUST_CHECK;
 
 /* Whether this region may do the request, and which group it writes (core/region/region.h). A read
  * is refused only where the region has no copy. machine_apply and machine_read ask again. */
 struct region_verdict;
-enum err machine_region_verdict(const struct machine *m, const struct request *r,
-                                struct region_verdict *out);
+enum err machine_check_region_access(const struct machine *m, const struct request *r,
+                                     struct region_verdict *out);
 /* True if the formats and rules of cluster version 12 may be used for shared keys: this cluster has
- * that version, and either it belongs to no federation or regions_upgraded holds. */
-bool machine_regions_upgraded(const struct machine *m);
+ * that version, and either it belongs to no federation or regions_are_all_upgraded holds. */
+bool machine_are_regions_upgraded(const struct machine *m);
 /* True if several regions may write the key. Always false below MACHINE_LEVEL_DIGESTS, so that all
  * members of a region change the form of such a key's versions at once. */
-bool machine_key_has_many_writers(const struct machine *m, struct span key);
+bool machine_key_is_multi_writer(const struct machine *m, struct span key);
 
 /* Whether it is of the form that publishes a draft: guarded by the draft's record, it puts its
  * state. Only the door knows that it writes what the draft says, so what the verb publish lends is
@@ -497,12 +499,13 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
 /* ---- commands in steps ----
  *
  * With long_keys set, machine_apply only begins a command that deletes as many keys, or may do so:
- * then machine_at_work, and nothing else may be applied until machine_long_tidy answers false. All
- * the while reads, saves and hashings go on. They see the state before the command until
- * machine_long_step gives what it has done; then, at once, the state after it. */
-bool machine_at_work(const struct machine *m);
+ * then machine_is_bulk_delete_running, and nothing else may be applied until
+ * machine_bulk_delete_cleanup_step answers false. All the while reads, saves and hashings go on.
+ * They see the state before the command until machine_bulk_delete_step gives what it has done;
+ * then, at once, the state after it. */
+bool machine_is_bulk_delete_running(const struct machine *m);
 
-/* Valid until machine_long_tidy answers false. */
+/* Valid until machine_bulk_delete_cleanup_step answers false. */
 struct machine_done {
     const struct reply *reply;
     const struct kv_change *changes; /* as machine_apply's */
@@ -514,8 +517,9 @@ struct machine_done {
     size_t n_runs;
 };
 /* Goes on with about so many keys. NULL: there is more to do. */
-const struct machine_done *machine_long_step(struct machine *m, size_t budget);
-bool machine_long_tidy(struct machine *m, size_t budget); /* true: there is more to do */
+const struct machine_done *machine_bulk_delete_step(struct machine *m, size_t budget);
+/* true: there is more to do */
+bool machine_bulk_delete_cleanup_step(struct machine *m, size_t budget);
 
 /* Applies an entry that holds the cluster's membership: data is kept as it is; raft and the node
  * know what stands in it. */

@@ -576,16 +576,17 @@ TEST(machine_compaction_keeps_history)
     EXPECT(compact(&b, 3, 0, 0) == ERR_OK && history(&b, config) == 1);
     EXPECT(put(&b, older, "0", 0) == ERR_OK && put(&b, older, "1", 0) == ERR_OK);
     struct request late = { .type = REQUEST_COMPACT, .compact = { .keep_versions = 1 } };
-    EXPECT(request_since(&late) == MACHINE_LEVEL_KEEPS && !kv_keeps(b.m.kv));
-    EXPECT(raise_level(&b, MACHINE_LEVEL) == ERR_OK && kv_keeps(b.m.kv));
+    EXPECT(request_since(&late) == MACHINE_LEVEL_KEEPS && !kv_is_retention_enabled(b.m.kv));
+    EXPECT(raise_level(&b, MACHINE_LEVEL) == ERR_OK && kv_is_retention_enabled(b.m.kv));
     for (const char *value = "234"; *value; value++)
         EXPECT(put(&b, config, value, 0) == ERR_OK && put(&b, secret, value, 0) == ERR_OK);
     EXPECT(compact(&b, 9, 0, 0) == ERR_OK && history(&b, config) == 4); /* as an older one asks */
     EXPECT(compact(&b, 11, 3, 10) == ERR_OK);
     EXPECT(history(&b, config) == 3 && history(&b, secret) == 1 && history(&b, older) == 2);
     size_t n = save_all(&b, &all, ends, 9);
-    EXPECT(all.data[1] == 10 && load_pieces(&c.m, &all, ends, n) == ERR_OK && kv_keeps(c.m.kv));
-    EXPECT(history(&c, config) == 3 && kv_kept_revision(c.m.kv) == 3);
+    EXPECT(all.data[1] == 10 && load_pieces(&c.m, &all, ends, n) == ERR_OK &&
+           kv_is_retention_enabled(c.m.kv));
+    EXPECT(history(&c, config) == 3 && kv_oldest_retained_revision(c.m.kv) == 3);
     /* The bytes say it all: whoever forwards them, nothing is lost. */
     machine_command(&(struct request){ .type = REQUEST_COMPACT, .compact = { 9, false, 100, 365 } },
                     1, 0, &c.bytes);

@@ -124,7 +124,7 @@ static enum err may(const struct machine *m, const struct request *r, enum verb 
 {
     struct keys_buffer of;
     enum err e = may_key(m, r, verb, key, range_end);
-    if (e != ERR_PERMISSION_DENIED || range_end.len || !keys_get_key_for_change_reason(key, &of))
+    if (e != ERR_PERMISSION_DENIED || range_end.len || !keys_change_log_to_target_key(key, &of))
         return e;
     e = may_key(m, r, verb, of.key, SPAN_NONE);
     if (e != ERR_PERMISSION_DENIED || verb == VERB_READ)
@@ -159,7 +159,7 @@ struct key_check {
 static enum err check_key(void *context, struct span key)
 {
     const struct key_check *c = context;
-    if (!long_key_has_lease(c->machine, 0, key))
+    if (!machine_key_still_has_lease(c->machine, 0, key))
         return ERR_OK;
     return may(c->machine, c->request, c->verb, key, SPAN_NONE);
 }
@@ -397,5 +397,5 @@ enum err machine_permits(const struct machine *m, const struct request *r)
     if (!auth_enabled(m->auth) || r->auth_revision == REQUEST_BY_NODE)
         return ERR_OK;
     enum err e = rules[r->type] && !r->goal ? rules[r->type](m, r) : admin(m, r);
-    return e == ERR_OK && r->plain ? machine_permits_raw(m, r) : e;
+    return e == ERR_OK && r->plain ? machine_authorize_raw_request(m, r) : e;
 }

@@ -56,12 +56,12 @@ static bool relies_on_obsolete_grant(const struct needs *needs, enum auth_right 
 static void add_read(struct needs *needs, struct span key, struct span range_end)
 {
     needs->read |= relies_on_obsolete_grant(needs, AUTH_READ, key, range_end);
-    needs->read |= keys_raw_protection(key, range_end) == KEYS_RAW_HIDDEN;
+    needs->read |= keys_get_raw_access_protection(key, range_end) == KEYS_RAW_HIDDEN;
 }
 
 static void add_write(struct needs *needs, struct span key, struct span range_end, bool prev_kv)
 {
-    enum keys_raw protection = keys_raw_protection(key, range_end);
+    enum keys_raw protection = keys_get_raw_access_protection(key, range_end);
     needs->write |=
         protection != KEYS_RAW_OPEN || relies_on_obsolete_grant(needs, AUTH_WRITE, key, range_end);
     if (prev_kv)
@@ -119,7 +119,7 @@ static enum err covers_reserved(const struct machine *m, const struct request *r
     return auth_may(m->auth, r->author, r->auth_revision, right, KEYS_RESERVED, KEYS_RESERVED_END);
 }
 
-enum err machine_permits_raw(const struct machine *m, const struct request *r)
+enum err machine_authorize_raw_request(const struct machine *m, const struct request *r)
 {
     if (!auth_enabled(m->auth) || r->auth_revision == REQUEST_BY_NODE)
         return ERR_OK;

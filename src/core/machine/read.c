@@ -47,10 +47,10 @@ static void look_at_lease(const struct machine *m, const struct request *r, int6
     reply->look.found =
         lease_look(m->lease, r->lease.id, now_ms, r->lease.keys, arena, info) == ERR_OK;
     size_t n = 0;
-    for (size_t i = 0; machine_at_work(m) && i < info->n_keys; i++)
-        if (long_key_has_lease(m, r->lease.id, info->keys[i]))
+    for (size_t i = 0; machine_is_bulk_delete_running(m) && i < info->n_keys; i++)
+        if (machine_key_still_has_lease(m, r->lease.id, info->keys[i]))
             info->keys[n++] = info->keys[i];
-    if (machine_at_work(m))
+    if (machine_is_bulk_delete_running(m))
         info->n_keys = n;
 }
 
@@ -97,7 +97,7 @@ void machine_read(const struct machine *m, const struct request *r, int64_t now_
     if (reply->err == ERR_OK)
         reply->err = request_barred(&m->alarms, r);
     if (reply->err == ERR_OK && m->region)
-        reply->err = machine_region_verdict(m, r, &(struct region_verdict){ 0 });
+        reply->err = machine_check_region_access(m, r, &(struct region_verdict){ 0 });
     if (reply->err == ERR_OK)
         reply->err = answer(m, r, now_ms, arena, reply);
     CHECK(kv_revision(m->kv) == reply->revision);

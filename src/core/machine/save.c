@@ -114,7 +114,7 @@ static void write_piece(struct machine_save *s, size_t budget_bytes, struct buf 
     } else if (s->entries) {
         buf_u8(out, PIECE_ENTRIES);
         if (!region_save_entries(s->entries, budget_bytes, out)) {
-            region_pin_close(s->entries);
+            region_snapshot_close(s->entries);
             s->entries = NULL;
         }
     } else if (!s->stored) {
@@ -141,7 +141,7 @@ bool machine_save_step(struct machine_save *s, size_t budget_bytes, struct buf *
 
 void machine_save_close(struct machine_save *s)
 {
-    region_pin_close(s->entries);
+    region_snapshot_close(s->entries);
     kv_save_close(s->kv);
     for (size_t i = 0; i < s->n_first; i++)
         buf_close(&s->first[i]);
@@ -222,7 +222,7 @@ static enum err load_journal(struct machine *m, struct span *s)
 
 static enum err load_region(struct machine *m, struct span *s)
 {
-    shared_keys_open_state(m);
+    machine_open_replication_state(m);
     return region_state_load(m->region, s);
 }
 
@@ -347,8 +347,8 @@ enum err machine_load_end(struct machine *m)
     if (err)
         return err;
     if (kv_revision(m->kv) != m->loading.revision ||
-        kv_keeps(m->kv) != (m->loading.format > FORMAT_WITHOUT_KEPT) ||
-        kv_has_births(m->kv) != (m->loading.format > FORMAT_WITHOUT_BIRTHS))
+        kv_is_retention_enabled(m->kv) != (m->loading.format > FORMAT_WITHOUT_KEPT) ||
+        kv_is_creation_info_enabled(m->kv) != (m->loading.format > FORMAT_WITHOUT_BIRTHS))
         return ERR_CORRUPT;
     machine_level_begins(m);
     return kv_loaded_leases(m->kv) || limit_prefixes(m->limit) ? attach(m, NULL) : ERR_OK;

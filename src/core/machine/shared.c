@@ -2,22 +2,22 @@
 #include "core/machine/shared.h"
 #include "core/region/table.h"
 
-void shared_keys_open_state(struct machine *m)
+void machine_open_replication_state(struct machine *m)
 {
     if (!m->region)
         m->region = region_state_open(m->alloc, m->kv, m->auth, &m->regions);
 }
 
-bool machine_regions_upgraded(const struct machine *m)
+bool machine_are_regions_upgraded(const struct machine *m)
 {
     bool alone = !regions_current_table(m->regions) && !regions_proposed_table(m->regions);
-    return m->level >= MACHINE_LEVEL_REGIONS && (alone || regions_upgraded(m->regions));
+    return m->level >= MACHINE_LEVEL_REGIONS && (alone || regions_are_all_upgraded(m->regions));
 }
 
-bool machine_key_has_many_writers(const struct machine *m, struct span key)
+bool machine_key_is_multi_writer(const struct machine *m, struct span key)
 {
     return m->regions && m->level >= MACHINE_LEVEL_DIGESTS &&
-           region_place(m->regions, key).kind == REGION_REPLICATED;
+           region_get_key_placement(m->regions, key).kind == REGION_REPLICATED;
 }
 
 static bool changes_user(const struct request *r)
@@ -44,8 +44,8 @@ static enum err check_record_size(const struct machine *m, const struct request 
                : ERR_OK;
 }
 
-enum err machine_region_verdict(const struct machine *m, const struct request *r,
-                                struct region_verdict *out)
+enum err machine_check_region_access(const struct machine *m, const struct request *r,
+                                     struct region_verdict *out)
 {
     struct kv_op op;
     *out = (struct region_verdict){ 0 };
@@ -63,7 +63,7 @@ enum err machine_region_verdict(const struct machine *m, const struct request *r
         op = (struct kv_op){ .type = KV_OP_PUT, .put.key = REGION_OWN_RULE };
     else
         return ERR_OK;
-    region_verdict(m->region, &op, out);
+    region_check_op_allowed(m->region, &op, out);
     if (!out->err)
         out->err = check_record_size(m, r, out);
     return out->err;
@@ -73,18 +73,18 @@ enum err shared_keys_validate_request(struct machine *m, struct request *r, enum
                                       struct arena *arena, uint32_t *group)
 {
     struct region_verdict v;
-    region_command_begin(m->region);
-    region_set_cascade_rules(m->region, m->level >= MACHINE_LEVEL_CASCADE);
-    region_set_vault_rules(m->region, m->level >= MACHINE_LEVEL_VAULT_MERGE);
-    region_set_rewind_rules(m->region, m->level >= MACHINE_LEVEL_REWINDS);
-    region_set_failover_rules(m->region, m->level >= MACHINE_LEVEL_FAILOVER);
-    region_set_era_rules(m->region, m->level >= MACHINE_LEVEL_ERAS);
+    region_reset_command_output(m->region);
+    region_enable_cascading_revocation(m->region, m->level >= MACHINE_LEVEL_CASCADE);
+    region_enable_vault_merging(m->region, m->level >= MACHINE_LEVEL_VAULT_MERGE);
+    region_enable_disk_rollback_handling(m->region, m->level >= MACHINE_LEVEL_REWINDS);
+    region_enable_failover_features(m->region, m->level >= MACHINE_LEVEL_FAILOVER);
+    region_enable_persistent_epochs(m->region, m->level >= MACHINE_LEVEL_ERAS);
     region_set_conflict_rules(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
     if (err)
         return err;
     if (r->id && region_find_request_revision(m->region, r->id))
         return ERR_REGION_REPEATED;
-    err = machine_region_verdict(m, r, &v);
+    err = machine_check_region_access(m, r, &v);
     *group = v.group;
     if (err || !v.typed || (r->type != REQUEST_PUT && r->type != REQUEST_TXN))
         return err;

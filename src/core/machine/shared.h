@@ -3,7 +3,8 @@
 #include "core/machine/command.h"
 #include "core/region/state.h"
 
-void shared_keys_open_state(struct machine *m); /* creates the replication state if there is none */
+/* creates the replication state if there is none */
+void machine_open_replication_state(struct machine *m);
 /* Call at the start of each command if the machine has a replication state. `err` is the result of
  * the earlier checks. Operations on CRDT keys in the request are replaced by their results. */
 enum err shared_keys_validate_request(struct machine *m, struct request *r, enum err err,

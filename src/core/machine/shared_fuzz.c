@@ -81,8 +81,8 @@ static void exchange_messages(struct side *from, struct side *to, int64_t now_ms
         regions_gossip_encode(from->machine.regions, to->name, b);
         command(to, REGION_DO_GOSSIP, b);
     }
-    region_beat_encode(from->machine.region, to->name, b);
-    (void)!region_sync_on_beat(to->sync, from->name, damaged(b), now_ms);
+    region_encode_heartbeat(from->machine.region, to->name, b);
+    (void)!region_sync_on_heartbeat(to->sync, from->name, damaged(b), now_ms);
     for (int i = 0; i < 8 && region_sync_step(from->sync, now_ms, 1000); i++)
         ;
     for (struct span log = damaged(&from->log); region_command_decode(&log, &r.region);) {
@@ -90,8 +90,8 @@ static void exchange_messages(struct side *from, struct side *to, int64_t now_ms
         region_sync_on_applied(from->sync);
     }
     if (from->question.len)
-        region_source_on_request(to->source, damaged(&from->question), now_ms);
-    while (region_source_step(to->source, now_ms, b))
+        anti_entropy_server_on_request(to->source, damaged(&from->question), now_ms);
+    while (anti_entropy_server_step(to->source, now_ms, b))
         ;
     region_sync_on_reply(from->sync, to->name, damaged(b));
 }
@@ -178,13 +178,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         s->sync = region_sync_open(&heap, &s->machine.region,
                                    &(struct region_io){ s, propose, send_request, chain },
                                    &(struct region_settings){ 0 });
-        s->source = region_source_open(s->sync, s == sides ? SPAN("b") : SPAN("a"));
+        s->source = anti_entropy_server_open(s->sync, s == sides ? SPAN("b") : SPAN("a"));
         region_sync_set_leader(s->sync, true);
         apply(s, (struct request){ .type = REQUEST_LEVEL, .level = MACHINE_LEVEL });
     }
     play(&b);
     for (struct side *s = sides; s < sides + 2; s++) {
-        region_source_close(s->source);
+        anti_entropy_server_close(s->source);
         region_sync_close(s->sync);
         machine_close(&s->machine);
         buf_close(&s->log);

@@ -7,7 +7,7 @@ static struct mesh_name read_caller(struct mesh_reader *r, const struct jdoc *v,
 {
     struct span text = mesh_read_string(r, v);
     struct mesh_name name = { text, text };
-    if (text.len && !span_is(text, "*") && !mesh_name_read(text, ns, r->arena, &name) &&
+    if (text.len && !span_is(text, "*") && !mesh_parse_service_name(text, ns, r->arena, &name) &&
         !(mesh_is_valid_name(name.ns) && span_is(name.service, "*")))
         MESH_ERROR(r, v, "must be SERVICE, NAMESPACE/SERVICE, NAMESPACE/* or *");
     return name;
@@ -35,7 +35,7 @@ static void read_rule(struct mesh_reader *r, const struct jdoc *v, struct span n
                       struct mesh_rule *out)
 {
     const struct jdoc *from = jdoc_get(v, "from");
-    mesh_check_fields(r, v, MESH_WORDS("from", "methods", "paths"));
+    mesh_reject_unknown_fields(r, v, MESH_WORDS("from", "methods", "paths"));
     if (!from)
         MESH_ERROR(r, v, "needs the callers: {\"from\": [\"web\"]}");
     out->n_from = mesh_count_items(r, from, JDOC_ARRAY, 1, MESH_LIST_MAX);
@@ -53,7 +53,7 @@ bool mesh_parse_caller_rules(struct mesh_reader *r, struct span text, struct spa
 {
     static const char *const names[MESH_LISTS + 1] = { "allow", "try" };
     const struct jdoc *root = mesh_parse_json(r, text);
-    mesh_check_fields(r, root, names);
+    mesh_reject_unknown_fields(r, root, names);
     for (int k = 0; k < MESH_LISTS; k++) {
         const struct jdoc *v = jdoc_get(root, names[k]);
         struct mesh_rules *list = &out->lists[k];
@@ -85,7 +85,7 @@ bool mesh_allows_call(const struct mesh_rules *rules, struct mesh_name from, str
                       struct span path, int *rule)
 {
     path = span_cut(&path, '?');
-    if (!mesh_path_is_normal(path))
+    if (!mesh_path_is_normalized(path))
         path = SPAN_NONE;
     *rule = -1;
     for (size_t i = 0; i < rules->n && *rule < 0; i++) {

@@ -45,7 +45,8 @@ bool mesh_is_valid_name(struct span text);
 bool mesh_is_host_name(struct span word); /* True if the name has no empty label between dots. */
 /* Parses "SERVICE" or "NS/SERVICE", ignoring case. ns is the namespace to assume; empty means
  * "default". */
-bool mesh_name_read(struct span text, struct span ns, struct arena *arena, struct mesh_name *out);
+bool mesh_parse_service_name(struct span text, struct span ns, struct arena *arena,
+                             struct mesh_name *out);
 bool mesh_name_equal(struct mesh_name a, struct mesh_name b);
 struct span mesh_format_name(const char *prefix, struct mesh_name name, struct arena *arena);
 /* Returns "spiffe://DOMAIN/ns/NS/svc/SERVICE". */

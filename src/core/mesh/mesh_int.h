@@ -12,8 +12,8 @@ void mesh_report_error(struct mesh_reader *r, const struct jdoc *at, struct span
 #define MESH_WORDS(...) ((const char *const[]){ __VA_ARGS__, NULL })
 
 const struct jdoc *mesh_parse_json(struct mesh_reader *r, struct span text);
-void mesh_check_fields(struct mesh_reader *r, const struct jdoc *v,
-                       const char *const *allowed_fields);
+void mesh_reject_unknown_fields(struct mesh_reader *r, const struct jdoc *v,
+                                const char *const *allowed_fields);
 /* Returns the number of items in an array or object, or 0 after reporting an error. */
 size_t mesh_count_items(struct mesh_reader *r, const struct jdoc *v, enum jdoc_type type,
                         size_t min, size_t max);
@@ -24,4 +24,4 @@ struct span mesh_read_string(struct mesh_reader *r,
                              const struct jdoc *v); /* empty after an error */
 struct span mesh_read_path(struct mesh_reader *r, const struct jdoc *v);
 struct span mesh_to_lower_case(struct span text, struct arena *arena);
-bool mesh_path_is_normal(struct span path);
+bool mesh_path_is_normalized(struct span path);

@@ -29,7 +29,8 @@ bool mesh_is_host_name(struct span word)
            !memmem(word.data, word.len, "..", 2);
 }
 
-bool mesh_name_read(struct span text, struct span ns, struct arena *arena, struct mesh_name *out)
+bool mesh_parse_service_name(struct span text, struct span ns, struct arena *arena,
+                             struct mesh_name *out)
 {
     out->service = mesh_to_lower_case(text, arena);
     out->ns = ns.len ? mesh_to_lower_case(ns, arena) : SPAN("default");
@@ -82,7 +83,7 @@ bool mesh_pattern_matches(struct span pattern, struct span text)
                                                      : span_equal(text, pattern);
 }
 
-bool mesh_path_is_normal(struct span path)
+bool mesh_path_is_normalized(struct span path)
 {
     static const char *const tricks[] = { "//", "\\", "%2e", "%2E", "%2f", "%2F", "%5c", "%5C" };
     for (size_t i = 0; path.len && i < sizeof(tricks) / sizeof(*tricks); i++)

@@ -45,7 +45,8 @@ static unsigned one_of(struct mesh_reader *r, const struct jdoc *at, struct span
     return 0;
 }
 
-void mesh_check_fields(struct mesh_reader *r, const struct jdoc *v, const char *const *members)
+void mesh_reject_unknown_fields(struct mesh_reader *r, const struct jdoc *v,
+                                const char *const *members)
 {
     size_t n = mesh_count_items(r, v, JDOC_OBJECT, 0, MESH_LIST_MAX);
     for (size_t i = 0; i < n; i++)
@@ -72,7 +73,7 @@ uint32_t mesh_read_number(struct mesh_reader *r, const struct jdoc *v, uint32_t 
     int64_t n;
     if (!v)
         return otherwise;
-    if (jdoc_count(v, &n) && n >= min && n <= max)
+    if (jdoc_to_uint(v, &n) && n >= min && n <= max)
         return (uint32_t)n;
     MESH_ERROR(r, v, "must be a whole number from %u to %u", min, max);
     return otherwise;
@@ -103,7 +104,7 @@ struct span mesh_read_path(struct mesh_reader *r, const struct jdoc *v)
         return SPAN("/*");
     mesh_pattern_is_prefix(pattern, &text);
     if (pattern.data[0] != '/' || strpbrk(arena_text(r->arena, text), "*?# ") ||
-        !mesh_path_is_normal(pattern))
+        !mesh_path_is_normalized(pattern))
         MESH_ERROR(r, v,
                    "must be a path such as /v1/pay or a prefix such as /v1/*, without a query, "
                    "dot segments or doubled slashes");

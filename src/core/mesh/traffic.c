@@ -26,7 +26,7 @@ static void read_subsets(struct mesh_reader *r, const struct jdoc *v, struct mes
     t->subsets = ARENA_ARRAY(r->arena, struct mesh_pair, t->n_subsets + 1);
     for (size_t i = 0; i < t->n_subsets; i++) {
         const struct jdoc *one = &v->items[i], *tag = jdoc_get(one, "tag");
-        mesh_check_fields(r, one, MESH_WORDS("tag"));
+        mesh_reject_unknown_fields(r, one, MESH_WORDS("tag"));
         if (!mesh_is_valid_name(one->name))
             MESH_ERROR(r, one, "a subset's name consists of a-z 0-9 . _ -");
         if (!tag)
@@ -60,7 +60,7 @@ static size_t read_shares(struct mesh_reader *r, const struct jdoc *v, struct me
         const struct jdoc *one = &v->items[i];
         all[i] = (struct mesh_share){ of, mesh_subset_index(t, one->name),
                                       mesh_read_number(r, one, 0, 100, 0) };
-        if (all[i].subset < 0 && !mesh_name_read(one->name, of.ns, r->arena, &all[i].to))
+        if (all[i].subset < 0 && !mesh_parse_service_name(one->name, of.ns, r->arena, &all[i].to))
             MESH_ERROR(r, one, "must name a subset, SERVICE or NAMESPACE/SERVICE");
         else
             check_target(r, one, t, &all[i]);
@@ -84,7 +84,7 @@ static void read_route(struct mesh_reader *r, const struct jdoc *v, struct mesh_
 {
     const struct jdoc *headers = jdoc_get(v, "headers"), *to = jdoc_get(v, "to");
     uint32_t sum = 0;
-    mesh_check_fields(r, v, MESH_WORDS("path", "headers", "to", "timeout_ms", "mirror"));
+    mesh_reject_unknown_fields(r, v, MESH_WORDS("path", "headers", "to", "timeout_ms", "mirror"));
     out->path = mesh_read_path(r, jdoc_get(v, "path"));
     out->timeout_ms = mesh_read_number(r, jdoc_get(v, "timeout_ms"), 1, DAY_MS, 0);
     out->n_headers = mesh_count_items(r, headers, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
@@ -129,7 +129,7 @@ static void read_routes(struct mesh_reader *r, const struct jdoc *v, struct mesh
 static void read_resilience(struct mesh_reader *r, const struct jdoc *root, struct mesh_traffic *t)
 {
     const struct jdoc *v = jdoc_get(root, "retries"), *on = jdoc_get(v, "on");
-    mesh_check_fields(r, v, MESH_WORDS("on", "max", "budget_percent"));
+    mesh_reject_unknown_fields(r, v, MESH_WORDS("on", "max", "budget_percent"));
     size_t n = mesh_count_items(r, on, JDOC_ARRAY, 0, MESH_RETRIES);
     t->retry_on = on ? 0 : 1U << MESH_ON_CONNECT | 1U << MESH_ON_REFUSED | 1U << MESH_ON_RESET;
     for (size_t i = 0; i < n; i++)
@@ -141,13 +141,13 @@ static void read_resilience(struct mesh_reader *r, const struct jdoc *root, stru
     t->budget_percent = mesh_read_number(r, jdoc_get(v, "budget_percent"), 0, 100, 20);
 
     v = jdoc_get(root, "breaker");
-    mesh_check_fields(r, v, MESH_WORDS("connections", "requests", "pending"));
+    mesh_reject_unknown_fields(r, v, MESH_WORDS("connections", "requests", "pending"));
     t->connections = mesh_read_number(r, jdoc_get(v, "connections"), 1, COUNT_MAX, 1024);
     t->requests = mesh_read_number(r, jdoc_get(v, "requests"), 1, COUNT_MAX, 1024);
     t->pending = mesh_read_number(r, jdoc_get(v, "pending"), 1, COUNT_MAX, 256);
 
     v = jdoc_get(root, "eject");
-    mesh_check_fields(r, v, MESH_WORDS("failures", "for_ms", "max_percent"));
+    mesh_reject_unknown_fields(r, v, MESH_WORDS("failures", "for_ms", "max_percent"));
     t->eject_failures = mesh_read_number(r, jdoc_get(v, "failures"), 1, COUNT_MAX, 5);
     t->eject_ms = mesh_read_number(r, jdoc_get(v, "for_ms"), 1, DAY_MS, 30000);
     t->eject_percent = mesh_read_number(r, jdoc_get(v, "max_percent"), 0, 99, 50);
@@ -157,9 +157,10 @@ bool mesh_parse_traffic_config(struct mesh_reader *r, struct span text, struct m
                                struct mesh_traffic *out)
 {
     const struct jdoc *v = mesh_parse_json(r, text), *hash = jdoc_get(v, "hash_header");
-    mesh_check_fields(r, v,
-                      MESH_WORDS("protocol", "subsets", "routes", "retries", "breaker", "eject",
-                                 "zones", "pick", "hash_header", "tls", "connection_ms"));
+    mesh_reject_unknown_fields(r, v,
+                               MESH_WORDS("protocol", "subsets", "routes", "retries", "breaker",
+                                          "eject", "zones", "pick", "hash_header", "tls",
+                                          "connection_ms"));
     const struct jdoc *newer = jdoc_get(v, jdoc_get(v, "tls") ? "tls" : "connection_ms");
     if (newer && r->before_9)
         MESH_ERROR(r, newer, "needs level 9: upgrade all members first");

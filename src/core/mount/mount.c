@@ -8,7 +8,7 @@
 #include "core/secret/secret.h"
 #include "wire/json/json.h"
 
-bool mount_is_auth(const char *path)
+bool mount_is_auth_path(const char *path)
 {
     return strncmp(path, "auth/", 5) == 0;
 }
@@ -18,10 +18,10 @@ const char *mount_name(const struct mount *m, struct arena *arena)
     if (m->state != MOUNT_DISPLACED)
         return m->path;
     return arena_format(arena, "%s" MOUNT_DISPLACED_PREFIX "%s:%s",
-                        mount_is_auth(m->path) ? "auth/" : "", m->type, m->store);
+                        mount_is_auth_path(m->path) ? "auth/" : "", m->type, m->store);
 }
 
-bool mount_key_is_bookkeeping(struct span key)
+bool mount_key_is_internal(struct span key)
 {
     return span_is(key, MOUNT_TABLE_VERSION) || span_starts(key, SPAN(MOUNT_STORES));
 }
@@ -69,13 +69,13 @@ static struct mount *find_at(const struct mount_table *t, struct span path)
     return m && m->state != MOUNT_DUPLICATE ? m : NULL;
 }
 
-const struct mount *mount_at(const struct mount_table *t, struct span path)
+const struct mount *mount_find_by_path(const struct mount_table *t, struct span path)
 {
     return find_at(t, path);
 }
 
-const struct mount *mount_next_of_store(const struct mount_table *t, const char *store,
-                                        const struct mount *after)
+const struct mount *mount_next_with_storage_id(const struct mount_table *t, const char *store,
+                                               const struct mount *after)
 {
     const struct mount *m =
         after ? after->next_by_store : t->by_store[bucket_of(t, span_text(store))];
@@ -84,11 +84,11 @@ const struct mount *mount_next_of_store(const struct mount_table *t, const char 
     return store[0] ? m : NULL;
 }
 
-const struct mount *mount_sharing_store(const struct mount_table *t, const char *type,
-                                        const char *store)
+const struct mount *mount_find_storage_conflict(const struct mount_table *t, const char *type,
+                                                const char *store)
 {
     const struct mount *m = NULL;
-    while ((m = mount_next_of_store(t, store, m)))
+    while ((m = mount_next_with_storage_id(t, store, m)))
         if (m->state != MOUNT_DUPLICATE && strcmp(m->type, type) != 0)
             break;
     return m;
@@ -96,9 +96,9 @@ const struct mount *mount_sharing_store(const struct mount_table *t, const char 
 
 /* The built-in AppRole mount never shares roles, because it stores them under a separate key
  * prefix. */
-bool mount_shares_roles(const struct mount *m, const char *type, const char *store)
+bool mount_shares_role_storage(const struct mount *m, const char *type, const char *store)
 {
-    return m->state != MOUNT_DUPLICATE && mount_is_auth(m->path) && !strcmp(m->store, store) &&
+    return m->state != MOUNT_DUPLICATE && mount_is_auth_path(m->path) && !strcmp(m->store, store) &&
            strcmp(m->type, type) != 0 &&
            (strcmp(store, "auth:approle") != 0 ||
             (strcmp(m->type, "approle") != 0 && strcmp(type, "approle") != 0));
@@ -115,7 +115,7 @@ static bool overlaps(const char *a, const char *b)
     return is_at_or_below(a, b) || is_at_or_below(b, a);
 }
 
-const struct mount *mount_overlapping(const struct mount_table *t, const char *path)
+const struct mount *mount_find_overlapping(const struct mount_table *t, const char *path)
 {
     const struct mount *m = t->first;
     while (m && !(m->recorded && m->state != MOUNT_DUPLICATE && overlaps(m->path, path)))
@@ -123,13 +123,13 @@ const struct mount *mount_overlapping(const struct mount_table *t, const char *p
     return m;
 }
 
-bool mount_built_in_is_hidden(const struct mount_table *t, const struct kv *kv, const char *path,
-                              const char *store, struct arena *arena)
+bool mount_built_in_is_shadowed(const struct mount_table *t, const struct kv *kv, const char *path,
+                                const char *store, struct arena *arena)
 {
-    for (const struct mount *m = NULL; (m = mount_next_of_store(t, store, m));)
+    for (const struct mount *m = NULL; (m = mount_next_with_storage_id(t, store, m));)
         if (m->recorded)
             return true;
-    return mount_at(t, span_text(path)) ||
+    return mount_find_by_path(t, span_text(path)) ||
            kv_get(kv, ARENA_JOIN(arena, SPAN(MOUNT_STORES), span_text(store)), 0);
 }
 
@@ -143,10 +143,11 @@ static bool is_in_the_way(const struct mount *m, const struct mount *r)
         return true;
     /* A built-in mount with the same storage name is in the way too, because the new record would
      * hide it. */
-    return (same_store && has_path && !m->recorded) || mount_shares_roles(m, r->type, r->store);
+    return (same_store && has_path && !m->recorded) ||
+           mount_shares_role_storage(m, r->type, r->store);
 }
 
-const struct mount *mount_in_the_way(const struct mount_table *t, const struct mount *r)
+const struct mount *mount_find_conflicting(const struct mount_table *t, const struct mount *r)
 {
     const struct mount *m = t->first;
     while (m && (m->state == MOUNT_DUPLICATE || !is_in_the_way(m, r)))
@@ -200,7 +201,7 @@ static bool wins(const struct mount *a, const struct mount *b)
 
 static void mark_duplicate(const struct mount_table *t, struct mount *m)
 {
-    for (const struct mount *x = NULL; (x = mount_next_of_store(t, m->store, x));)
+    for (const struct mount *x = NULL; (x = mount_next_with_storage_id(t, m->store, x));)
         if (strcmp(x->type, m->type) == 0 && wins(x, m))
             m->state = MOUNT_DUPLICATE;
 }
@@ -215,8 +216,8 @@ static void mark_displaced(const struct mount_table *t, struct mount *m)
         if (above)
             (wins(above, m) ? m : above)->state = MOUNT_DISPLACED;
     }
-    for (const struct mount *x = NULL; (x = mount_next_of_store(t, m->store, x));)
-        if (mount_shares_roles(x, m->type, m->store) && wins(x, m))
+    for (const struct mount *x = NULL; (x = mount_next_with_storage_id(t, m->store, x));)
+        if (mount_shares_role_storage(x, m->type, m->store) && wins(x, m))
             m->state = MOUNT_DISPLACED;
 }
 
@@ -253,14 +254,14 @@ struct mount_table mount_table_read_records(const struct kv *kv, struct arena *a
 static void add_unrecorded(struct reader *r, const char *type, const char *store, const char *path,
                            const char *uuid)
 {
-    for (const struct mount *x = NULL; (x = mount_next_of_store(&r->table, store, x));)
+    for (const struct mount *x = NULL; (x = mount_next_with_storage_id(&r->table, store, x));)
         if (strcmp(x->type, type) == 0)
             return;
     struct mount *m = ARENA_NEW(r->arena, struct mount);
     *m = (struct mount){ .path = path, .type = type, .store = store, .uuid = uuid };
     if (!path)
         m->path = uuid[0] ? "auth/" : "";
-    if (!path || mount_built_in_is_hidden(&r->table, r->kv, path, store, r->arena))
+    if (!path || mount_built_in_is_shadowed(&r->table, r->kv, path, store, r->arena))
         m->state = MOUNT_DISPLACED;
     add(&r->table, m);
 }
@@ -293,8 +294,8 @@ static bool find_first(void *context, struct span key, const struct kv_version *
  * lacks the "auth:" prefix if the method's path is long. */
 static bool is_auth_store(const struct mount_table *t, const char *store)
 {
-    const struct mount *m = mount_next_of_store(t, store, NULL);
-    return strncmp(store, "auth:", 5) == 0 || (m && mount_is_auth(m->path));
+    const struct mount *m = mount_next_with_storage_id(t, store, NULL);
+    return strncmp(store, "auth:", 5) == 0 || (m && mount_is_auth_path(m->path));
 }
 
 /* Adds a secrets engine for each storage name that has data, that is, for each distinct key segment

@@ -48,23 +48,23 @@ struct mount_table mount_table_read(const struct kv *kv, struct arena *arena);
 
 /* Returns the mount whose record is at this path, even if a conflict has made it inactive. Returns
  * NULL if there is none. */
-const struct mount *mount_at(const struct mount_table *t, struct span path);
+const struct mount *mount_find_by_path(const struct mount_table *t, struct span path);
 /* Iterates over the mounts with this storage name, including duplicate records. Start with `after`
  * set to NULL. */
-const struct mount *mount_next_of_store(const struct mount_table *t, const char *store,
-                                        const struct mount *after);
+const struct mount *mount_next_with_storage_id(const struct mount_table *t, const char *store,
+                                               const struct mount *after);
 /* Returns a mount of another type that has the same storage name, or NULL. */
-const struct mount *mount_sharing_store(const struct mount_table *t, const char *type,
-                                        const char *store);
+const struct mount *mount_find_storage_conflict(const struct mount_table *t, const char *type,
+                                                const char *store);
 /* True if m and an auth method of another type keep their roles or users under the same keys. */
-bool mount_shares_roles(const struct mount *m, const char *type, const char *store);
+bool mount_shares_role_storage(const struct mount *m, const char *type, const char *store);
 /* Returns a mount whose record is at, above or below the path, or NULL. */
-const struct mount *mount_overlapping(const struct mount_table *t, const char *path);
+const struct mount *mount_find_overlapping(const struct mount_table *t, const char *path);
 /* True if a stored mount uses the path or the storage name of this built-in mount. */
-bool mount_built_in_is_hidden(const struct mount_table *t, const struct kv *kv, const char *path,
-                              const char *store, struct arena *arena);
+bool mount_built_in_is_shadowed(const struct mount_table *t, const struct kv *kv, const char *path,
+                                const char *store, struct arena *arena);
 
-bool mount_is_auth(const char *path);
+bool mount_is_auth_path(const char *path);
 /* Returns the path of an active mount. For a mount that a conflict has made inactive, returns the
  * name under which it is listed. */
 const char *mount_name(const struct mount *m, struct arena *arena);
@@ -73,9 +73,9 @@ const char *mount_name(const struct mount *m, struct arena *arena);
  * value is not a valid record. */
 struct mount *mount_decode(struct span key, struct span value, struct arena *arena);
 /* Returns the mount that writing the record r would move, replace or overlap, or NULL. */
-const struct mount *mount_in_the_way(const struct mount_table *t, const struct mount *r);
+const struct mount *mount_find_conflicting(const struct mount_table *t, const struct mount *r);
 /* True for the mount table's internal bookkeeping keys, which hold no user data. */
-bool mount_key_is_bookkeeping(struct span key);
+bool mount_key_is_internal(struct span key);
 /* Returns the key that maps an enabled auth method's accessor to its storage name. */
 struct span mount_accessor_key(const struct mount *m, struct arena *arena);
 bool mount_key_is_accessor(struct span key);

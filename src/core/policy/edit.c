@@ -61,7 +61,7 @@ json_t *policy_normalize(struct span text)
     return json_pack("{so}", "path", paths);
 }
 
-json_t *policy_edit_between(json_t *before, json_t *after)
+json_t *policy_diff(json_t *before, json_t *after)
 {
     json_t *was = json_object_get(before, "path"), *is = json_object_get(after, "path");
     json_t *edit = json_object(), *rules;
@@ -95,7 +95,7 @@ static json_t *intersect(json_t *these, json_t *those)
     return json_pack("[o]", rule);
 }
 
-json_t *policy_narrowed_paths(json_t *policy, json_t *edit)
+json_t *policy_paths_restricted_by_diff(json_t *policy, json_t *edit)
 {
     json_t *paths = json_object_get(policy, "path"), *narrowed = json_object(), *edited;
     const char *pattern;
@@ -112,9 +112,9 @@ json_t *policy_narrowed_paths(json_t *policy, json_t *edit)
     return narrowed;
 }
 
-bool policy_narrow(json_t *policy, json_t *edit)
+bool policy_apply_restrictions(json_t *policy, json_t *edit)
 {
-    json_t *narrowed = policy_narrowed_paths(policy, edit);
+    json_t *narrowed = policy_paths_restricted_by_diff(policy, edit);
     bool changed = json_object_size(narrowed) > 0;
     json_object_update(json_object_get(policy, "path"), narrowed);
     json_decref(narrowed);

@@ -14,9 +14,10 @@
 json_t *policy_normalize(struct span text);
 /* Returns a new object that maps each changed pattern to its new rules, or to null if it was
  * removed. Both policies are normalized; `before` may be NULL. */
-json_t *policy_edit_between(json_t *before, json_t *after);
-/* Returns a new object with the patterns that policy_narrow would change, and their new rules. */
-json_t *policy_narrowed_paths(json_t *policy, json_t *edit);
+json_t *policy_diff(json_t *before, json_t *after);
+/* Returns a new object with the patterns that policy_apply_restrictions would change, and their new
+ * rules. */
+json_t *policy_paths_restricted_by_diff(json_t *policy, json_t *edit);
 /* Removes from a normalized policy the access that the edit removed. Returns true if the policy
  * changed. */
-bool policy_narrow(json_t *policy, json_t *edit);
+bool policy_apply_restrictions(json_t *policy, json_t *edit);

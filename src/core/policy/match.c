@@ -164,7 +164,7 @@ static void add_rule(struct policy_match *m, json_t *body, struct span pattern,
     m->rules = found;
 }
 
-void policy_match(struct policy_match *m, json_t *policy)
+void policy_find_matching_rules(struct policy_match *m, json_t *policy)
 {
     for (size_t i = 0; i < json_array_size(policy); i++) {
         json_t *rule = json_array_get(policy, i);

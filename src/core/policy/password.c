@@ -28,7 +28,7 @@ static bool read_rule(json_t *rule, json_t *all, json_t *positions, int64_t leng
     if ((given && !json_is_integer(given)) || min > length - (int64_t)json_array_size(positions))
         return policy_set_error(why, "min-chars must be numbers that add up to the length at most");
     json_t *own = json_object();
-    bool good = policy_check_keys(body, "charset min-chars", why) &&
+    bool good = policy_has_only_known_fields(body, "charset min-chars", why) &&
                 add_characters(own, charset, why) && add_characters(all, charset, why);
     for (; min > 0; min--)
         json_array_append(positions, own);

@@ -31,7 +31,7 @@ extern const char policy_default[];             /* the initial text of the polic
 json_t *policy_parse_acl(struct span text, char *why);
 
 /* The state of matching one path against a token's policies. Set arena, path, variable and context,
- * then call policy_match for each policy. */
+ * then call policy_find_matching_rules for each policy. */
 struct policy_match {
     struct arena *arena;
     struct span path;
@@ -50,7 +50,7 @@ struct policy_match {
     bool below;  /* true if some rule grants access to a path that starts with the requested path */
     bool denied; /* a deny rule applies, even if other patterns are more specific */
 };
-void policy_match(struct policy_match *m, json_t *policy);
+void policy_find_matching_rules(struct policy_match *m, json_t *policy);
 bool policy_has_deny(json_t *policy); /* policy may be NULL */
 /* True if the most specific matching pattern, which decides access, has no wildcard. */
 bool policy_is_exact_match(const struct policy_match *m);
@@ -66,7 +66,7 @@ bool policy_denies_parameters(const struct policy_match *m, json_t *parameters);
 /* Matches text against a pattern in which "*" stands for any number of characters. */
 bool policy_glob_matches(const char *pattern, const char *text);
 /* Parses "90", "1h30m", "1.5h" or "7d" into seconds, rounded up. The limit is 100 years. */
-bool policy_duration_read(struct span text, int64_t *seconds);
+bool policy_parse_duration(struct span text, int64_t *seconds);
 
 /* ---- passwords ---- */
 

@@ -26,7 +26,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     json_t *acl = policy_parse_acl(span_of(data, size), why),
            *body = json_pack("{s[si]}", "a", "b", 1);
     json_t *positions = policy_parse_password_policy(span_of(data, size), why);
-    policy_match(&m, acl);
+    policy_find_matching_rules(&m, acl);
     CHECK(!(m.capabilities & POLICY_DENY) || m.capabilities == POLICY_DENY);
     CHECK((policy_allows_parameters(&m, body) && policy_allows_wrapping(&m, 0)) || m.rules);
     policy_generate_password(positions, random, &password);

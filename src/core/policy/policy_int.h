@@ -7,6 +7,6 @@ __attribute__((format(printf, 2, 3))) bool policy_set_error(char *why, const cha
 /* Parses HCL or JSON. keys is a space-separated list of the allowed top-level names. */
 json_t *policy_parse_document(struct span text, const char *keys, char *why);
 /* True if the object has only the fields in keys, a space-separated list. */
-bool policy_check_keys(json_t *object, const char *keys, char *why);
+bool policy_has_only_known_fields(json_t *object, const char *keys, char *why);
 /* Appends [label, body] to out for each labelled block, however HCL or JSON nests the blocks. */
 bool policy_collect_hcl_blocks(json_t *blocks, json_t *out, char *why);

@@ -33,11 +33,11 @@ bool policy_set_error(char *why, const char *format, ...)
     return false;
 }
 
-bool policy_duration_read(struct span text, int64_t *seconds)
+bool policy_parse_duration(struct span text, int64_t *seconds)
 {
     int64_t ms = 0;
     if (text.len &&
-        !duration_read_ms(text, DURATION_FRACTIONS | DURATION_DAYS | DURATION_SECONDS, &ms))
+        !duration_parse_ms(text, DURATION_FRACTIONS | DURATION_DAYS | DURATION_SECONDS, &ms))
         return false;
     if (ms > 100LL * 365 * 86400000)
         return false;
@@ -45,7 +45,7 @@ bool policy_duration_read(struct span text, int64_t *seconds)
     return true;
 }
 
-bool policy_check_keys(json_t *object, const char *keys, char *why)
+bool policy_has_only_known_fields(json_t *object, const char *keys, char *why)
 {
     const char *name;
     json_t *value;
@@ -67,7 +67,7 @@ json_t *policy_parse_document(struct span text, const char *keys, char *why)
         return NULL;
     }
     json_t *root = hcl_parse_to_json(text, why);
-    if (root && policy_check_keys(root, keys, why))
+    if (root && policy_has_only_known_fields(root, keys, why))
         return root;
     json_decref(root);
     return NULL;
@@ -153,7 +153,7 @@ static bool read_ttl(json_t *body, const char *key, char *why)
     if (!value || (json_is_integer(value) && json_integer_value(value) >= 0))
         return true;
     if (!json_is_string(value) ||
-        !policy_duration_read(span_text(json_string_value(value)), &seconds))
+        !policy_parse_duration(span_text(json_string_value(value)), &seconds))
         return policy_set_error(why, "%s is not a duration", key);
     return json_object_set_new(body, key, json_integer(seconds)) == 0;
 }
@@ -185,7 +185,7 @@ static bool read_rule(json_t *rule, char *why)
     json_t *body = json_array_get(rule, 1);
     char inner[POLICY_WHY_MAX];
     unsigned capabilities = 0;
-    if (check_pattern(pattern, inner) && policy_check_keys(body, keys, inner) &&
+    if (check_pattern(pattern, inner) && policy_has_only_known_fields(body, keys, inner) &&
         read_capabilities(body, &capabilities, inner) && read_required(body, inner) &&
         read_parameters(body, "allowed_parameters", inner) &&
         read_parameters(body, "denied_parameters", inner) &&

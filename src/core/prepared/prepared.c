@@ -10,12 +10,12 @@ enum { ID_BYTES = 36 };
 
 /* ---- records ---- */
 
-struct span prepared_key(struct span name, struct arena *arena)
+struct span prepared_query_key(struct span name, struct arena *arena)
 {
     return ARENA_JOIN(arena, SPAN(PREPARED_KEYS), catalog_escape_name(name, arena), SPAN("/"));
 }
 
-bool prepared_is_id(struct span text)
+bool prepared_query_is_id(struct span text)
 {
     for (size_t i = 0; i < text.len; i++)
         if (i == 8 || i == 13 || i == 18 || i == 23 ? text.data[i] != '-'
@@ -24,7 +24,7 @@ bool prepared_is_id(struct span text)
     return text.len == ID_BYTES;
 }
 
-void prepared_list(const struct kv *kv, struct arena *arena, struct kv_range_result *out)
+void prepared_query_list(const struct kv *kv, struct arena *arena, struct kv_range_result *out)
 {
     struct kv_range all = { .key = SPAN(PREPARED_KEYS),
                             .range_end = kv_prefix_end(SPAN(PREPARED_KEYS), arena),
@@ -54,7 +54,8 @@ static struct prepared_pairs read_pairs(const struct jdoc *object, const char *n
     return (struct prepared_pairs){ items, n };
 }
 
-bool prepared_read(const struct kv_version *record, struct arena *arena, struct prepared_query *out)
+bool prepared_query_decode(const struct kv_version *record, struct arena *arena,
+                           struct prepared_query *out)
 {
     struct jdoc_fault fault;
     struct jdoc *doc;
@@ -74,27 +75,29 @@ bool prepared_read(const struct kv_version *record, struct arena *arena, struct 
                                  .tags = read_texts(service, "Tags", arena),
                                  .node_meta = read_pairs(service, "NodeMeta", arena),
                                  .service_meta = read_pairs(service, "ServiceMeta", arena),
-                                 .nearest = jdoc_get_count(failover, "NearestN", 0),
+                                 .nearest = jdoc_get_uint(failover, "NearestN", 0),
                                  .datacenters = read_texts(failover, "Datacenters", arena),
                                  .ttl = jdoc_get_text(jdoc_get(doc, "DNS"), "TTL"),
                                  .created = kv_create_revision(record),
                                  .modified = record->mod_revision };
-    if (out->ttl.len && duration_read_ms(out->ttl, DURATION_GO, &ttl_ms))
+    if (out->ttl.len && duration_parse_ms(out->ttl, DURATION_GO, &ttl_ms))
         out->ttl_s = ttl_ms / 1000 < INT32_MAX ? (uint32_t)(ttl_ms / 1000) : INT32_MAX;
-    return prepared_is_id(out->id) && span_equal(prepared_key(out->name, arena), kv_key(record));
+    return prepared_query_is_id(out->id) &&
+           span_equal(prepared_query_key(out->name, arena), kv_key(record));
 }
 
-bool prepared_find_by_id(const struct kv *kv, struct span id, struct arena *arena,
-                         struct prepared_query *out)
+bool prepared_query_find_by_id(const struct kv *kv, struct span id, struct arena *arena,
+                               struct prepared_query *out)
 {
     struct kv_range_result all;
-    if (!prepared_is_id(id))
+    if (!prepared_query_is_id(id))
         return false;
     struct span front =
         ARENA_JOIN(arena, SPAN(PREPARED_VALUE_FRONT), catalog_escape_name(id, arena));
-    prepared_list(kv, arena, &all);
+    prepared_query_list(kv, arena, &all);
     for (size_t i = 0; i < all.n; i++)
-        if (span_starts(kv_value(all.items[i]), front) && prepared_read(all.items[i], arena, out))
+        if (span_starts(kv_value(all.items[i]), front) &&
+            prepared_query_decode(all.items[i], arena, out))
             return true;
     return false;
 }
@@ -113,7 +116,7 @@ static size_t variable_at(struct span text)
     return i;
 }
 
-bool prepared_has_known_variables(struct span text)
+bool prepared_query_template_is_valid(struct span text)
 {
     for (; text.len; text = span_from(text, 1))
         if (span_starts(text, SPAN("$${")) ||
@@ -166,18 +169,19 @@ static void fill_template(struct prepared_query *q, struct span name, struct are
     fill_pairs(&q->service_meta, values, arena);
 }
 
-bool prepared_resolve(const struct kv *kv, struct span name, struct arena *arena,
-                      struct prepared_query *out)
+bool prepared_query_resolve(const struct kv *kv, struct span name, struct arena *arena,
+                            struct prepared_query *out)
 {
     if (!name.len || name.len > PREPARED_NAME_MAX)
         return false;
     /* A template cannot be run by ID, because its variables are filled in from the requested
      * name. */
-    if (prepared_is_id(name))
-        return prepared_find_by_id(kv, name, arena, out) && !out->is_template;
+    if (prepared_query_is_id(name))
+        return prepared_query_find_by_id(kv, name, arena, out) && !out->is_template;
     for (size_t len = name.len + 1; len-- > 0;) {
-        const struct kv_version *v = kv_get(kv, prepared_key(span_of(name.data, len), arena), 0);
-        if (!v || !prepared_read(v, arena, out) || (len < name.len && !out->is_template))
+        const struct kv_version *v =
+            kv_get(kv, prepared_query_key(span_of(name.data, len), arena), 0);
+        if (!v || !prepared_query_decode(v, arena, out) || (len < name.len && !out->is_template))
             continue;
         if (out->is_template)
             fill_template(out, name, arena);
@@ -200,8 +204,8 @@ static bool has_pairs(const struct catalog_record *r, struct prepared_pairs want
     return true;
 }
 
-bool prepared_selects(const struct prepared_query *q, const struct catalog_instance *i,
-                      struct arena *scratch)
+bool prepared_query_matches_instance(const struct prepared_query *q,
+                                     const struct catalog_instance *i, struct arena *scratch)
 {
     struct catalog_record own = { .n_meta = 0 }, host = { .n_meta = 0 };
     if (catalog_instance_status(i) > (q->only_passing ? CATALOG_PASSING : CATALOG_WARNING))
@@ -215,16 +219,16 @@ bool prepared_selects(const struct prepared_query *q, const struct catalog_insta
     if (q->service_meta.n)
         catalog_read_instance(i, scratch, &own);
     if (q->node_meta.n)
-        catalog_agent_read(i->agent, scratch, &host);
+        catalog_read_agent_record(i->agent, scratch, &host);
     return has_pairs(&own, q->service_meta) && has_pairs(&host, q->node_meta);
 }
 
 static void try_catalog(const struct prepared_query *q, const struct catalog *c,
                         struct arena *scratch, struct prepared_result *out)
 {
-    const struct catalog_service *s = catalog_service(c, SPAN(CATALOG_NS), q->service);
+    const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->service);
     for (uint32_t i = 0; s && i < s->instances.n && !out->service; i++, out->scanned++)
-        if (prepared_selects(q, s->instances.items[i], scratch))
+        if (prepared_query_matches_instance(q, s->instances.items[i], scratch))
             out->service = s;
 }
 
@@ -244,10 +248,10 @@ static const struct catalog_region *candidate(const struct prepared_query *q,
     return r && r >= regions->items + nearest ? r : NULL;
 }
 
-struct prepared_result prepared_choose_region(const struct prepared_query *q,
-                                              const struct catalog *here,
-                                              const struct catalog_regions *regions,
-                                              struct arena *scratch)
+struct prepared_result prepared_query_choose_region(const struct prepared_query *q,
+                                                    const struct catalog *here,
+                                                    const struct catalog_regions *regions,
+                                                    struct arena *scratch)
 {
     struct prepared_result out = { .region = NULL };
     try_catalog(q, here, scratch, &out);

@@ -43,25 +43,25 @@ struct prepared_query {
     int64_t created, modified; /* revisions */
 };
 
-struct span prepared_key(struct span name, struct arena *arena);
-bool prepared_is_id(struct span text); /* true for a UUID */
+struct span prepared_query_key(struct span name, struct arena *arena);
+bool prepared_query_is_id(struct span text); /* true for a UUID */
 /* Lists the records of all queries, in the order of their names. */
-void prepared_list(const struct kv *kv, struct arena *arena, struct kv_range_result *out);
+void prepared_query_list(const struct kv *kv, struct arena *arena, struct kv_range_result *out);
 /* The spans of *out point into the record or the arena. */
-bool prepared_read(const struct kv_version *record, struct arena *arena,
-                   struct prepared_query *out) MUST_CHECK;
-bool prepared_find_by_id(const struct kv *kv, struct span id, struct arena *arena,
-                         struct prepared_query *out) MUST_CHECK;
+bool prepared_query_decode(const struct kv_version *record, struct arena *arena,
+                           struct prepared_query *out) MUST_CHECK;
+bool prepared_query_find_by_id(const struct kv *kv, struct span id, struct arena *arena,
+                               struct prepared_query *out) MUST_CHECK;
 /* Finds a query by its ID or name, or else the template with the longest matching prefix, and fills
  * in the template's variables. */
-bool prepared_resolve(const struct kv *kv, struct span name, struct arena *arena,
-                      struct prepared_query *out) MUST_CHECK;
+bool prepared_query_resolve(const struct kv *kv, struct span name, struct arena *arena,
+                            struct prepared_query *out) MUST_CHECK;
 /* True if the only variables in the text are ${name.full}, ${name.prefix} and ${name.suffix}. */
-bool prepared_has_known_variables(struct span text);
+bool prepared_query_template_is_valid(struct span text);
 
 /* True if the instance is healthy enough, and has the query's tags and metadata. Resets scratch. */
-bool prepared_selects(const struct prepared_query *q, const struct catalog_instance *i,
-                      struct arena *scratch);
+bool prepared_query_matches_instance(const struct prepared_query *q,
+                                     const struct catalog_instance *i, struct arena *scratch);
 
 struct prepared_result {
     const struct catalog_region *region;   /* the last region tried; NULL for the local region */
@@ -73,7 +73,7 @@ struct prepared_result {
 /* Chooses the region that answers the query. Tries the local region, then the nearest regions, then
  * those that the query names. Regions that do not respond or should receive no traffic are tried
  * last. `regions` may be NULL. */
-struct prepared_result prepared_choose_region(const struct prepared_query *q,
-                                              const struct catalog *here,
-                                              const struct catalog_regions *regions,
-                                              struct arena *scratch);
+struct prepared_result prepared_query_choose_region(const struct prepared_query *q,
+                                                    const struct catalog *here,
+                                                    const struct catalog_regions *regions,
+                                                    struct arena *scratch);

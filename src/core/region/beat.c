@@ -15,12 +15,12 @@ bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group)
     /* Anti-entropy sends a key's older versions only along with a replicated version. So a region
      * that shared a prefix cannot be a source until it has replicated its existing keys. */
     for (size_t i = 0; i < t->n_rules; i++)
-        if (t->rules[i].group == group && table_owes_initial_sync(s->table, &t->rules[i]))
+        if (t->rules[i].group == group && region_must_send_initial_sync(s->table, &t->rules[i]))
             return false;
     return true;
 }
 
-void region_beat_encode(const struct region_state *s, struct span to, struct buf *out)
+void region_encode_heartbeat(const struct region_state *s, struct span to, struct buf *out)
 {
     struct buf heads;
     buf_u8(out, BEAT_FORMAT);
@@ -31,13 +31,13 @@ void region_beat_encode(const struct region_state *s, struct span to, struct buf
     buf_open(&heads, out->alloc);
     for (size_t i = 0; s && i < state_table(s)->n_groups; i++) {
         uint32_t group = state_table(s)->groups[i].id;
-        if (!state_in_group(s, group) || !region_in_group(state_table(s), to, group))
+        if (!region_self_is_in_group(s, group) || !region_in_group(state_table(s), to, group))
             continue;
         buf_u8(out, (uint8_t)group);
         buf_u8(out, sync_can_serve_catch_up(s, group));
         buf_u8(out, region_is_catching_up(s, group));
         buf_reset(&heads);
-        stream_positions_write(s, group, false, &heads);
+        stream_positions_encode(s, group, false, &heads);
         buf_sized(out, buf_all(&heads));
     }
     buf_close(&heads);
@@ -60,7 +60,7 @@ void sync_add_peers_from_table(struct region_sync *y)
     const struct region_state *s = *y->state;
     for (size_t i = 0; s && i < state_table(s)->n_regions; i++) {
         struct span name = state_table(s)->regions[i].name;
-        if (sync_peer_find(y, name) || span_equal(name, regions_own_name(s->table)))
+        if (sync_peer_find(y, name) || span_equal(name, regions_local_name(s->table)))
             continue;
         struct peer *p = mem_zero(y->alloc, sizeof(*p));
         region_name_set(&p->name, name);
@@ -91,10 +91,12 @@ static bool shares_group(const struct region_sync *y, const struct peer *p, uint
 {
     const struct region_state *s = *y->state;
     return s && p && group <= REGION_GROUPS_MAX && p->groups[group].told &&
-           state_in_group(s, group) && region_in_group(state_table(s), name_of(&p->name), group);
+           region_self_is_in_group(s, group) &&
+           region_in_group(state_table(s), name_of(&p->name), group);
 }
 
-bool sync_peer_is_current(const struct region_sync *y, const struct peer *p, uint32_t group)
+bool sync_peer_has_same_region_table(const struct region_sync *y, const struct peer *p,
+                                     uint32_t group)
 {
     return shares_group(y, p, group) && y->now_ms - p->heard_ms <= SYNC_SILENT_MS &&
            p->groups[group].heads.epoch == state_table(*y->state)->epoch;
@@ -104,7 +106,7 @@ static int64_t covered_ms(const struct region_sync *y, const struct peer *p, uin
 {
     const struct peer_group *g = &p->groups[group];
     bool covered = p->timed && shares_group(y, p, group) && !g->forked && !g->comparing &&
-                   state_has_applied_vector(*y->state, group, &g->heads.applied);
+                   region_has_applied_vector(*y->state, group, &g->heads.applied);
     return covered && p->state_ms > g->covered_ms ? p->state_ms : g->covered_ms;
 }
 
@@ -113,17 +115,17 @@ bool sync_caught_up_with_peer(const struct region_sync *y, const struct peer *p,
 {
     const struct peer_group *g = &p->groups[group];
     int64_t at_ms = covered_ms(y, p, group);
-    return p->timed && sync_peer_is_current(y, p, group) && !g->forked && !g->comparing && at_ms &&
-           at_ms >= since_ms;
+    return p->timed && sync_peer_has_same_region_table(y, p, group) && !g->forked &&
+           !g->comparing && at_ms && at_ms >= since_ms;
 }
 
 /* ---- chain hashes ---- */
 
-bool sync_lookup_chain(const struct region_sync *y, uint32_t group, uint64_t origin,
-                       uint64_t number, uint64_t *out)
+bool sync_lookup_history_hash(const struct region_sync *y, uint32_t group, uint64_t origin,
+                              uint64_t number, uint64_t *out)
 {
-    const struct row *row = state_find_stream(*y->state, group, origin);
-    uint64_t applied = region_vector_get(region_applied_vector(*y->state, group), origin);
+    const struct row *row = region_find_stream(*y->state, group, origin);
+    uint64_t applied = region_vector_get(region_applied_version_vector(*y->state, group), origin);
     *out = 0;
     if (!row || !number)
         return false;
@@ -131,18 +133,18 @@ bool sync_lookup_chain(const struct region_sync *y, uint32_t group, uint64_t ori
         *out = row->chain;
     else if (number > applied)
         *out = number == row->ahead.number ? row->ahead.chain : 0;
-    else if (state_find_own_hash(row, number))
-        *out = state_find_own_hash(row, number);
+    else if (region_find_local_record_hash(row, number))
+        *out = region_find_local_record_hash(row, number);
     else if (!y->io.chain(y->io.context, group, origin, number, out))
         *out = 0;
     return *out != 0;
 }
 
-bool sync_chain_differs(const struct region_sync *y, uint32_t group, uint64_t origin,
-                        struct tail tail)
+bool sync_history_hash_differs(const struct region_sync *y, uint32_t group, uint64_t origin,
+                               struct tail tail)
 {
     uint64_t chain;
-    return tail.chain && sync_lookup_chain(y, group, origin, tail.number, &chain) &&
+    return tail.chain && sync_lookup_history_hash(y, group, origin, tail.number, &chain) &&
            chain != tail.chain;
 }
 
@@ -154,7 +156,7 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
     const struct region_state *s = *y->state;
     uint64_t chain;
     return number > region_vector_get(&s->groups[group].stable, origin) &&
-           !sync_lookup_chain(y, group, origin, number, &chain);
+           !sync_lookup_history_hash(y, group, origin, number, &chain);
 }
 
 /* True if a peer reports a position in this region's own stream that cannot be verified. This is
@@ -164,13 +166,14 @@ static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_
                             struct tail tail)
 {
     const struct region_state *s = *y->state;
-    return sync_chain_differs(y, group, origin, tail) ||
+    return sync_history_hash_differs(y, group, origin, tail) ||
            (s->rewind_rules && origin == s->table->origin && !s->table->renewing &&
             tail.number < region_vector_get(&s->groups[group].applied, origin) &&
             record_is_unverified(y, group, origin, tail.number));
 }
 
-uint64_t sync_find_fork(const struct region_sync *y, uint32_t group, const struct heads *heads)
+uint64_t sync_find_diverged_writer(const struct region_sync *y, uint32_t group,
+                                   const struct heads *heads)
 {
     uint64_t origin = 0, own = (*y->state)->table->origin;
     for (const struct head *h = heads->items; h < heads->items + heads->n && origin != own; h++)
@@ -184,35 +187,35 @@ uint64_t sync_find_fork(const struct region_sync *y, uint32_t group, const struc
 
 static void receive_group_heads(struct region_sync *y, struct peer *p, struct take *in)
 {
-    uint32_t group = take_byte(in, REGION_GROUPS_MAX);
+    uint32_t group = decoder_read_byte(in, REGION_GROUPS_MAX);
     struct peer_group *g = &p->groups[group];
-    g->source = take_byte(in, 1);
-    g->comparing = take_byte(in, 1);
-    struct span bytes = take_bytes(in, INT32_MAX);
-    in->bad = in->bad || !group || g->told || !stream_positions_read(bytes, &p->arena, &g->heads);
+    g->source = decoder_read_byte(in, 1);
+    g->comparing = decoder_read_byte(in, 1);
+    struct span bytes = decoder_read_bytes(in, INT32_MAX);
+    in->bad = in->bad || !group || g->told || !stream_positions_decode(bytes, &p->arena, &g->heads);
     g->told = !in->bad;
     if (!shares_group(y, p, group))
         return;
-    uint64_t fork = sync_find_fork(y, group, &g->heads);
+    uint64_t fork = sync_find_diverged_writer(y, group, &g->heads);
     uint64_t wrote = region_vector_get(&g->heads.applied, p->origin);
     g->forked = fork != 0;
     g->forked_own = fork && fork == (*y->state)->table->origin;
-    if (region_find_origin(state_table(*y->state), p->origin) >= 0 &&
+    if (region_find_by_writer_id(state_table(*y->state), p->origin) >= 0 &&
         wrote > region_vector_get(&g->wrote, p->origin))
         region_vector_set(&g->wrote, y->alloc, p->origin, wrote);
     /* The peer may have been rolled back, in which case its earlier positions are no longer
      * valid. */
-    if (g->comparing || g->forked || !region_vector_covers(&g->heads.applied, &g->counted)) {
+    if (g->comparing || g->forked || !region_vector_dominates(&g->heads.applied, &g->counted)) {
         g->counted_epoch = g->counted.n = 0;
         buf_reset(&g->waiting);
-    } else if (!g->waiting.len || state_has_applied_vector(*y->state, group, &g->heads.applied)) {
+    } else if (!g->waiting.len || region_has_applied_vector(*y->state, group, &g->heads.applied)) {
         buf_reset(&g->waiting);
         buf_span(&g->waiting, bytes);
     }
 }
 
-enum err region_sync_on_beat(struct region_sync *y, struct span from, struct span beat,
-                             int64_t now_ms)
+enum err region_sync_on_heartbeat(struct region_sync *y, struct span from, struct span beat,
+                                  int64_t now_ms)
 {
     y->now_ms = now_ms;
     sync_add_peers_from_table(y);
@@ -226,31 +229,31 @@ enum err region_sync_on_beat(struct region_sync *y, struct span from, struct spa
     p->timed = false;
     arena_reset(&p->arena);
     struct take in = { .rest = arena_copy(&p->arena, beat) };
-    if (take_byte(&in, BEAT_FORMAT) != BEAT_FORMAT)
+    if (decoder_read_byte(&in, BEAT_FORMAT) != BEAT_FORMAT)
         return ERR_CORRUPT;
-    p->origin = take_id(&in);
-    p->proof = take_id(&in);
-    p->auth = take_byte(&in, 1);
-    p->drained = take_byte(&in, 1);
+    p->origin = decoder_read_u64(&in);
+    p->proof = decoder_read_u64(&in);
+    p->auth = decoder_read_byte(&in, 1);
+    p->drained = decoder_read_byte(&in, 1);
     while (in.rest.len && !in.bad)
         receive_group_heads(y, p, &in);
     p->heard_ms = now_ms;
     return in.bad ? ERR_CORRUPT : ERR_OK;
 }
 
-enum err region_sync_on_relayed_beat(struct region_sync *y, struct span from, struct span beat,
-                                     int64_t now_ms)
+enum err region_sync_on_relayed_heartbeat(struct region_sync *y, struct span from, struct span beat,
+                                          int64_t now_ms)
 {
     struct peer *p = sync_peer_find(y, from);
     if (!p)
         return ERR_OK;
     int64_t heard_ms = p->heard_ms;
-    enum err err = region_sync_on_beat(y, from, beat, now_ms);
+    enum err err = region_sync_on_heartbeat(y, from, beat, now_ms);
     p->heard_ms = heard_ms;
     return err;
 }
 
-void region_sync_set_beat_time(struct region_sync *y, struct span from, int64_t state_ms)
+void region_sync_set_heartbeat_time(struct region_sync *y, struct span from, int64_t state_ms)
 {
     struct peer *p = sync_peer_find(y, from);
     if (!p)
@@ -273,15 +276,15 @@ bool region_sync_may_send(const struct region_sync *y, struct span region, uint3
 bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    if (!region_sync_may_send(y, region, group) || state_pauses_streams(s, group))
+    if (!region_sync_may_send(y, region, group) || region_is_replication_paused(s, group))
         return false;
     const struct heads *h = &sync_peer_find(y, region)->groups[group].heads;
     uint64_t own = s->table->origin;
-    return state_has_applied_vector(s, group, &h->stable) &&
+    return region_has_applied_vector(s, group, &h->stable) &&
            region_vector_get(&h->applied, own) <= region_vector_get(&s->groups[group].applied, own);
 }
 
-void region_sync_on_stream_gone(struct region_sync *y, struct span region, uint32_t group)
+void region_sync_on_records_unavailable(struct region_sync *y, struct span region, uint32_t group)
 {
     struct peer *p = sync_peer_find(y, region);
     if (shares_group(y, p, group))
@@ -353,15 +356,15 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
     struct arena arena;
     struct heads h;
     arena_open_small(&arena, y->alloc);
-    bool good =
-        stream_positions_read(buf_all(&g->waiting), &arena, &h) && h.epoch == state_table(s)->epoch;
-    bool arrived = good && state_has_applied_vector(s, group, &h.applied);
-    if (arrived && !sync_find_fork(y, group, &h) &&
+    bool good = stream_positions_decode(buf_all(&g->waiting), &arena, &h) &&
+                h.epoch == state_table(s)->epoch;
+    bool arrived = good && region_has_applied_vector(s, group, &h.applied);
+    if (arrived && !sync_find_diverged_writer(y, group, &h) &&
         !has_unverified_position(y, group, &h.applied)) {
-        vector_copy(&g->counted, y->alloc, &h.applied);
+        region_vector_copy(&g->counted, y->alloc, &h.applied);
         g->counted_epoch = h.epoch;
     }
-    if (!good || arrived || !region_vector_covers(&g->heads.applied, &h.applied))
+    if (!good || arrived || !region_vector_dominates(&g->heads.applied, &h.applied))
         buf_reset(&g->waiting);
     arena_close(&arena);
 }
@@ -393,13 +396,13 @@ void sync_advance_stable_vector(struct region_sync *y, uint32_t group)
     const struct region_state *s = *y->state;
     const struct group *g = &s->groups[group];
     struct region_vector v = { 0 };
-    if (!state_in_group(s, group) || region_is_catching_up(s, group) ||
-        comparison_group_in_repair(y) == group)
+    if (!region_self_is_in_group(s, group) || region_is_catching_up(s, group) ||
+        anti_entropy_group_under_repair(y) == group)
         return;
-    vector_copy(&v, y->alloc, &g->applied);
+    region_vector_copy(&v, y->alloc, &g->applied);
     if (lower_to_peer_minimum(y, group, &v) &&
-        (g->unswept || !region_vector_covers(&g->stable, &v))) {
-        region_vector_encode(&v, sync_bytes(y));
+        (g->unswept || !region_vector_dominates(&g->stable, &v))) {
+        region_vector_encode(&v, sync_get_scratch_buffer(y));
         sync_propose(y, (struct region_command){ .kind = REGION_DO_STABLE,
                                                  .group = group,
                                                  .number = s->table->version,

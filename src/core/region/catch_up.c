@@ -31,7 +31,7 @@ static void schedule_asked_repairs(struct region_sync *y, struct region_state *s
     s->repairs_asked = 0;
 }
 
-void region_sync_trust_source(struct region_sync *y, struct span region)
+void region_sync_allow_catch_up_from(struct region_sync *y, struct span region)
 {
     for (size_t i = 0; i < y->peers.n; i++)
         y->peers.items[i]->trusted = span_equal(region, name_of(&y->peers.items[i]->name));
@@ -54,7 +54,7 @@ static bool lacks_final_records(const struct region_state *s, uint32_t group,
 static bool is_usable_source(const struct region_sync *y, const struct peer *p, uint32_t group)
 {
     const struct peer_group *g = &p->groups[group];
-    return sync_peer_is_current(y, p, group) && (g->source || p->trusted) && !g->forked;
+    return sync_peer_has_same_region_table(y, p, group) && (g->source || p->trusted) && !g->forked;
 }
 
 /* Scores a peer as a source for the missing records. Higher is better; 0 means do not use it. */
@@ -65,12 +65,12 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
     if (regions_is_joining(s->table, group)) {
         /* An entry that was discarded after a fork may have overwritten any other entry, so prefer
          * a source that has every record applied here. */
-        bool covers = region_vector_covers(&g->heads.applied, &s->groups[group].applied);
+        bool covers = region_vector_dominates(&g->heads.applied, &s->groups[group].applied);
         return covers || waited || !s->groups[group].voids ? 1 + 2 * covers + !g->comparing : 0;
     }
-    if (state_has_applied_vector(s, group, &g->heads.applied))
+    if (region_has_applied_vector(s, group, &g->heads.applied))
         return 0;
-    return g->gone || !state_has_applied_vector(s, group, &g->heads.stable) ||
+    return g->gone || !region_has_applied_vector(s, group, &g->heads.stable) ||
            (waited && lacks_final_records(s, group, &g->heads.applied));
 }
 
@@ -86,13 +86,13 @@ static void handle_no_source(struct region_sync *y, uint32_t group)
         if (!region_in_group(state_table(s), name_of(&p->name), group))
             continue;
         alone = false;
-        all = all && sync_peer_is_current(y, p, group) && p->groups[group].comparing;
+        all = all && sync_peer_has_same_region_table(y, p, group) && p->groups[group].comparing;
         if (all && y->now_ms >= p->ask_from_ms &&
             (p->groups[group].heads.applied.n || !s->groups[group].applied.n))
             chosen = p;
     }
     if (alone || (all && waited && chosen))
-        comparison_start(y, chosen, group, false);
+        anti_entropy_start(y, chosen, group, false);
     else if (waited)
         y->status.no_source = true;
 }
@@ -120,10 +120,10 @@ static void compare_if_needed(struct region_sync *y, uint32_t group)
     }
     /* Count a disk rollback if we lack records that the peer knows all regions, including ours,
      * once confirmed. */
-    if (best && !joining && !state_has_applied_vector(s, group, &best->groups[group].heads.stable))
+    if (best && !joining && !region_has_applied_vector(s, group, &best->groups[group].heads.stable))
         y->status.rollbacks++;
     if (best)
-        comparison_start(y, best, group, false);
+        anti_entropy_start(y, best, group, false);
     else if (joining && !source)
         handle_no_source(y, group);
 }
@@ -135,7 +135,7 @@ static void repair_if_due(struct region_sync *y, uint32_t group)
         if (p->groups[group].repair && is_usable_source(y, p, group) &&
             !p->groups[group].comparing && y->now_ms >= p->ask_from_ms &&
             y->now_ms >= p->groups[group].recheck_ms && !region_is_catching_up(*y->state, group))
-            comparison_start(y, p, group, true);
+            anti_entropy_start(y, p, group, true);
     }
 }
 
@@ -151,12 +151,13 @@ void catch_up_start_if_needed(struct region_sync *y)
     schedule_asked_repairs(y, *y->state);
     y->status.no_source = false;
     for (size_t i = 0;
-         i < t->n_groups && !y->pending && (!y->comparison || comparison_group_in_repair(y)); i++) {
+         i < t->n_groups && !y->pending && (!y->comparison || anti_entropy_group_under_repair(y));
+         i++) {
         uint32_t group = t->groups[i].id;
         /* Abandon a comparison that failed or that a previous leader began. */
         if (s->groups[group].comparison)
             sync_propose(y, (struct region_command){ .kind = REGION_DO_COMPARE, .group = group });
-        else if (state_in_group(s, group))
+        else if (region_self_is_in_group(s, group))
             compare_if_needed(y, group);
     }
     for (size_t i = 0; i < t->n_groups && !y->pending; i++)

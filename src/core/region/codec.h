@@ -8,4 +8,4 @@
  */
 bool region_read_varint(struct span *in, uint64_t *out);
 /* Reads a length-prefixed string, and accepts only the shortest encoding of the length. */
-bool region_read_sized(struct span *in, struct span *out);
+bool region_read_length_prefixed(struct span *in, struct span *out);

@@ -16,15 +16,15 @@ void region_command_encode(const struct region_command *c, struct buf *out)
 bool region_command_decode(struct span *bytes, struct region_command *out)
 {
     struct take in = { .rest = *bytes };
-    out->kind = take_byte(&in, REGION_DO_KINDS - 1);
-    out->flag = take_byte(&in, 1);
-    out->group = take_byte(&in, REGION_GROUPS_MAX);
-    out->origin = take_number(&in);
-    out->number = take_number(&in);
-    out->chain = take_number(&in);
-    out->cluster = take_number(&in);
-    out->proof = take_number(&in);
-    out->bytes = take_bytes(&in, INT32_MAX);
+    out->kind = decoder_read_byte(&in, REGION_DO_KINDS - 1);
+    out->flag = decoder_read_byte(&in, 1);
+    out->group = decoder_read_byte(&in, REGION_GROUPS_MAX);
+    out->origin = decoder_read_varint(&in);
+    out->number = decoder_read_varint(&in);
+    out->chain = decoder_read_varint(&in);
+    out->cluster = decoder_read_varint(&in);
+    out->proof = decoder_read_varint(&in);
+    out->bytes = decoder_read_bytes(&in, INT32_MAX);
     *bytes = in.rest;
     return !in.bad && out->kind;
 }
@@ -42,7 +42,7 @@ struct execution {
 
 static uint64_t last_applied_number(void *state, uint32_t group, uint64_t origin)
 {
-    return region_vector_get(region_applied_vector(state, group), origin);
+    return region_vector_get(region_applied_version_vector(state, group), origin);
 }
 
 static uint64_t last_chain_hash(void *state, uint32_t group, uint64_t origin)
@@ -61,8 +61,8 @@ static void record_cluster_identity(struct execution *x)
         s->table->proof = x->c->proof;
     if (!x->c->cluster)
         return;
-    if (s->cluster != x->c->cluster && s->cluster && state_in_group(s, AUTH_GROUP))
-        table_freeze_writes(s->table, REGION_END_RESTORED, x->now_ms);
+    if (s->cluster != x->c->cluster && s->cluster && region_self_is_in_group(s, AUTH_GROUP))
+        region_table_freeze_writes(s->table, REGION_END_RESTORED, x->now_ms);
     s->cluster = x->c->cluster;
 }
 
@@ -77,17 +77,17 @@ static bool all_delivered(const struct region_state *s)
 
 static enum err check_keys_of_prefix(struct region_state *s, const struct region_change *c)
 {
-    if (c->rule_type && !table_find_rule(s->table, c->prefix) &&
+    if (c->rule_type && !region_find_prefix_rule_for_key(s->table, c->prefix) &&
         region_prefix_has_keys(s, c->prefix))
         return ERR_REGION_TYPE_KEYS;
     return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
 }
 
-enum err region_check_rule_change(struct region_state *s, const struct region_change *c,
-                                  struct arena *arena)
+enum err region_validate_prefix_rule_change(struct region_state *s, const struct region_change *c,
+                                            struct arena *arena)
 {
     enum err err = check_keys_of_prefix(s, c);
-    return err ? err : regions_check_rule_change(s->table, c, arena);
+    return err ? err : regions_dry_run_prefix_rule_change(s->table, c, arena);
 }
 
 static enum err apply_table_change(struct execution *x, const struct regions_context *around)
@@ -102,7 +102,7 @@ static enum err apply_table_change(struct execution *x, const struct regions_con
     enum err err = check_keys_of_prefix(x->s, &c);
     if (err)
         return err;
-    if (c.kind == REGION_CHANGE_REMOVE && span_equal(c.name, regions_own_name(x->s->table)) &&
+    if (c.kind == REGION_CHANGE_REMOVE && span_equal(c.name, regions_local_name(x->s->table)) &&
         !all_delivered(x->s))
         return ERR_REGION_SELF;
     return regions_apply_change(x->s->table, &c, x->arena, around);
@@ -113,7 +113,7 @@ static enum err do_table(struct execution *x)
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
     uint64_t cut = state_table(s)->cut;
-    struct era_carry eras = era_before_new_rule(s, x->arena);
+    struct era_carry eras = failover_epoch_before_rule_change(s, x->arena);
     record_cluster_identity(x);
     struct before_table before = {
         origin, x->c->number, s->table->renewing == REGION_END_RESTORED && !s->table->reissuing
@@ -125,13 +125,14 @@ static enum err do_table(struct execution *x)
                        ? apply_table_change(x, &around)
                        : regions_gossip_apply(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
-        origin_on_table_changed(s, s->recovery_rules ? before : (struct before_table){ 0 });
+        writer_id_on_region_table_change(s,
+                                         s->recovery_rules ? before : (struct before_table){ 0 });
     if (cut != state_table(s)->cut) {
-        reshare_regroup_items(s);
-        era_after_new_rule(s, eras, x->now_ms);
+        rule_change_regroup_crdt_items(s);
+        failover_epoch_after_rule_change(s, eras, x->now_ms);
     }
     if (epoch != state_table(s)->epoch)
-        era_resume_in_new_rules(s, x->now_ms);
+        failover_epoch_raise_for_new_rules(s, x->now_ms);
     return err;
 }
 
@@ -151,22 +152,23 @@ static enum err do_move(struct execution *x)
      * arrived. */
     if (m.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return ERR_REGION_JOINING;
-    const struct region_rule *rule = region_find_rule(state_table(s), m.prefix);
+    const struct region_rule *rule = region_get_prefix_rule(state_table(s), m.prefix);
     struct span earlier_home = arena_copy(x->arena, regions_get_home(s->table, rule).region);
     struct region_op ops[2] = { { .kind = home ? REGION_OP_HOME : REGION_OP_HAND,
                                   .body = arena_copy(x->arena, buf_all(&s->scratch)) } };
     size_t n = 1;
-    bool starts_eras = m.kind == REGION_MOVE_FORCE && !regions_version_era(s->table, m.prefix);
-    if (m.kind == REGION_MOVE_FORCE && regions_upgraded(s->table))
-        ops[n++] = era_mark_forced_move(s->table, m.prefix, x->arena);
+    bool starts_eras =
+        m.kind == REGION_MOVE_FORCE && !regions_get_key_failover_epoch(s->table, m.prefix);
+    if (m.kind == REGION_MOVE_FORCE && regions_are_all_upgraded(s->table))
+        ops[n++] = region_build_forced_failover_op(s->table, m.prefix, x->arena);
     struct region_write_info about = { .time_ms = x->now_ms };
-    struct region_mark mark = write_record(s, group, write_next_timestamp(s), ops, n, &about);
+    struct region_mark mark = region_write_record(s, group, region_next_hlc(s), ops, n, &about);
     for (size_t i = 0; i < n; i++)
-        receive_apply_home_op(s, &ops[i], mark);
+        region_apply_home_change_op(s, &ops[i], mark);
     if (starts_eras)
-        era_exceed_stored_versions(s, rule, x->now_ms);
+        failover_epoch_raise_above_stored(s, rule, x->now_ms);
     if (m.kind == REGION_MOVE_TAKE)
-        era_start_after_loss(s, rule, earlier_home, x->now_ms);
+        failover_epoch_bump_after_data_loss(s, rule, earlier_home, x->now_ms);
     revocation_enforce_all(s, NULL);
     return ERR_OK;
 }
@@ -180,7 +182,7 @@ static enum err do_drain(struct execution *x)
 
 static enum err do_auth_groups(struct execution *x)
 {
-    if (!regions_upgraded(x->s->table))
+    if (!regions_are_all_upgraded(x->s->table))
         return ERR_LEVEL;
     x->s->table->auth_groups = (uint32_t)x->c->number;
     return ERR_OK;
@@ -192,13 +194,13 @@ static enum err do_clock(struct execution *x)
 {
     record_cluster_identity(x);
     x->s->clock_ms = x->now_ms;
-    state_forget_requests(x->s, x->now_ms - REGION_REQUEST_MS);
+    region_expire_request_ids(x->s, x->now_ms - REGION_REQUEST_MS);
     return ERR_OK;
 }
 
 static enum err do_record(struct execution *x)
 {
-    return receive_record(x->s, x->c, x->arena, &x->outcome);
+    return region_apply_remote_record(x->s, x->c, x->arena, &x->outcome);
 }
 
 /* Advances the vector of records that all regions have. It was computed for one set of regions, so
@@ -210,12 +212,12 @@ static enum err do_stable(struct execution *x)
     struct take in = { x->c->bytes, x->arena, false };
     struct region_vector v;
     region_vector_read(&in, &v);
-    if (!take_is_complete(&in) || x->c->number != s->table->version ||
-        region_is_catching_up(s, x->c->group) || !region_vector_covers(&g->applied, &v))
+    if (!decoder_is_complete(&in) || x->c->number != s->table->version ||
+        region_is_catching_up(s, x->c->group) || !region_vector_dominates(&g->applied, &v))
         return ERR_REGION_PENDING;
-    state_advance_stable_vector(s, x->c->group, &v);
-    state_drop_stable_tombstones(s, x->c->group, x->now_ms);
-    state_forget_requests(s, x->now_ms - REGION_REQUEST_MS);
+    region_advance_stable_vector(s, x->c->group, &v);
+    region_gc_stable_tombstones(s, x->c->group, x->now_ms);
+    region_expire_request_ids(s, x->now_ms - REGION_REQUEST_MS);
     return ERR_OK;
 }
 
@@ -223,22 +225,22 @@ static enum err do_reissue(struct execution *x)
 {
     if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
         return ERR_BAD_REQUEST;
-    write_reissued_entry(x->s, (uint8_t)x->c->number, x->c->bytes, x->now_ms);
+    region_rereplicate_entry(x->s, (uint8_t)x->c->number, x->c->bytes, x->now_ms);
     return ERR_OK;
 }
 
 static enum err end_comparison(struct execution *x)
 {
     struct region_vector before = { 0 };
-    vector_copy(&before, x->s->alloc, &x->s->groups[AUTH_GROUP].applied);
+    region_vector_copy(&before, x->s->alloc, &x->s->groups[AUTH_GROUP].applied);
     const struct region_table *t = state_table(x->s);
     bool joins = regions_is_joining(x->s->table, x->c->group);
-    enum err err = merge_end_comparison(x->s, x->c, x->arena);
+    enum err err = anti_entropy_finish_merge(x->s, x->c, x->arena);
     if (!err && joins)
-        era_resume_in_new_rules(x->s, x->now_ms);
+        failover_epoch_raise_for_new_rules(x->s, x->now_ms);
     for (size_t i = 0; !err && joins && i < t->n_rules; i++)
         if (t->rules[i].group == x->c->group)
-            era_start_after_loss(x->s, &t->rules[i], SPAN_NONE, x->now_ms);
+            failover_epoch_bump_after_data_loss(x->s, &t->rules[i], SPAN_NONE, x->now_ms);
     if (!err && x->c->group == AUTH_GROUP)
         revocation_enforce_all(x->s, &before);
     region_vector_close(&before, x->s->alloc);
@@ -249,7 +251,8 @@ static enum err do_leftover(struct execution *x)
 {
     if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
         return ERR_BAD_REQUEST;
-    reshare_delete_leftover(x->s, (uint8_t)x->c->number, x->c->bytes, x->c->flag, x->now_ms);
+    rule_change_delete_leftover_key(x->s, (uint8_t)x->c->number, x->c->bytes, x->c->flag,
+                                    x->now_ms);
     return ERR_OK;
 }
 
@@ -257,9 +260,9 @@ static enum err do_merge(struct execution *x)
 {
     switch (x->c->kind) {
     case REGION_DO_COMPARE:
-        return merge_begin_comparison(x->s, x->c, x->arena);
+        return anti_entropy_begin_merge(x->s, x->c, x->arena);
     case REGION_DO_ENTRY:
-        return merge_entry(x->s, x->c);
+        return anti_entropy_merge_entry(x->s, x->c);
     case REGION_DO_JOINED:
         return end_comparison(x);
     default:
@@ -273,26 +276,26 @@ static enum err do_restamp(struct execution *x)
 {
     if (x->s->table->renewing)
         return ERR_REGION_PENDING;
-    table_freeze_writes(x->s->table, REGION_END_RESTAMPED, x->now_ms);
+    region_table_freeze_writes(x->s->table, REGION_END_RESTAMPED, x->now_ms);
     return ERR_OK;
 }
 
 static enum err do_forked(struct execution *x)
 {
-    origin_on_fork_detected(x->s, x->c, x->now_ms);
+    region_on_history_diverged(x->s, x->c, x->now_ms);
     return ERR_OK;
 }
 
 static enum err do_origin(struct execution *x)
 {
-    return origin_switch_to_new_id(x->s, x->c, x->now_ms, x->arena);
+    return region_switch_to_new_writer_id(x->s, x->c, x->now_ms, x->arena);
 }
 
 static enum err do_resume(struct execution *x)
 {
     if (!x->s->table->reissuing || x->c->origin != x->s->table->origin)
         return ERR_REGION_PENDING;
-    origin_resume_writes(x->s);
+    region_resume_writes(x->s);
     return ERR_OK;
 }
 
@@ -300,7 +303,7 @@ static enum err do_purge(struct execution *x)
 {
     if (regions_removal_reason(x->s->table) != REGION_END_LEFT)
         return ERR_REGION_PENDING;
-    origin_purge_shared_keys(x->s, x->now_ms, x->arena);
+    region_purge_shared_keys(x->s, x->now_ms, x->arena);
     return ERR_OK;
 }
 
@@ -334,10 +337,10 @@ struct region_done region_execute_command(struct region_state *s, const struct r
     };
     struct execution x = { s, c, now_ms, arena, REGION_APPLIED };
     uint8_t needs = kinds[c->kind].needs;
-    if (needs != ANYWHERE && !state_in_group(s, needs == IN_GROUP ? c->group : AUTH_GROUP))
+    if (needs != ANYWHERE && !region_self_is_in_group(s, needs == IN_GROUP ? c->group : AUTH_GROUP))
         return (struct region_done){ .err = regions_current_table(s->table) ? ERR_REGION_ABSENT
                                                                             : ERR_REGION_NONE };
     enum err err = kinds[c->kind].run(&x);
-    crdt_recompute_previous_key(s, SPAN_NONE);
+    crdt_flush_pending_recompute(s, SPAN_NONE);
     return (struct region_done){ err, x.outcome, s->began };
 }

@@ -15,7 +15,7 @@ enum region_command_kind {
      * the table version on which the leader based the change. */
     REGION_DO_CHANGE = 1,
     /* Applies another region's gossip about the region table. bytes: the message; flag: adopt the
-     * sender's table after a split brain; number: from region_sync_unverified_groups. */
+     * sender's table after a split brain; number: from region_sync_maybe_diverged_groups. */
     REGION_DO_GOSSIP,
     REGION_DO_CLOCK, /* Sets the clock for write stamps to the leader's time in the command. */
     /*
@@ -29,7 +29,7 @@ enum region_command_kind {
     REGION_DO_RESTAMP,
     /* The leader's replication loop (sync.h) proposes the kinds from here on. */
     /* Advances the vector of records that all regions have. group: the replication group; number:
-     * regions_version; bytes: the vector. */
+     * regions_change_counter; bytes: the vector. */
     REGION_DO_STABLE,
     /* Rewrites a key in a new record. number: enum region_space; bytes: the key. */
     REGION_DO_REISSUE,
@@ -40,7 +40,7 @@ enum region_command_kind {
     REGION_DO_COMPARE,
     /* Merges an entry of `group` received by anti-entropy. chain: the comparison's id; bytes: the
      * entry; number: 1 if it removes a value that must be kept as a conflict; flag: from
-     * reshare_is_outdated. */
+     * region_value_is_from_stale_backup. */
     REGION_DO_ENTRY,
     /* Ends an anti-entropy comparison of `group`. chain: the comparison's id; number: how many
      * entries it merged. */
@@ -56,9 +56,9 @@ enum region_command_kind {
      * the peer's last record; flag: the peer's cumulative hash of those records differs.
      */
     REGION_DO_FORKED,
-    /* Switches this region to a new writer id. number: regions_version. bytes: the last records
-     * written under the old id, and the records that may exist on both sides of a fork. chain:
-     * after REGION_DO_RESTAMP, the highest timestamp that remains valid. */
+    /* Switches this region to a new writer id. number: regions_change_counter. bytes: the last
+     * records written under the old id, and the records that may exist on both sides of a fork.
+     * chain: after REGION_DO_RESTAMP, the highest timestamp that remains valid. */
     REGION_DO_ORIGIN,
     /* Resumes writes after the switch to a new writer id, which is in `origin`. */
     REGION_DO_RESUME,
@@ -67,7 +67,7 @@ enum region_command_kind {
      * mask in which bit (id - 1) stands for a group. */
     REGION_DO_AUTH_GROUPS,
     /* Deletes an entry left over from an earlier sharing rule of its prefix (reshare.c). number:
-     * enum region_space; bytes: the key; flag: from reshare_is_outdated. */
+     * enum region_space; bytes: the key; flag: from region_value_is_from_stale_backup. */
     REGION_DO_LEFTOVER,
     REGION_DO_KINDS
 };

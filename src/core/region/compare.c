@@ -54,7 +54,7 @@ struct comparison {
     struct map lacked;
 };
 
-uint64_t compare_hash(uint64_t id, const struct entry *e)
+uint64_t anti_entropy_hash_entry(uint64_t id, const struct entry *e)
 {
     enum { KEY_BITS = BUCKET_BITS_MAX };
     const uint64_t fields[] = { e->hlc, e->origin, e->number, (uint64_t)e->version,
@@ -78,7 +78,8 @@ static void propose_for(struct region_sync *y, const struct entry *replaced, uin
                         uint64_t number, struct span bytes)
 {
     sync_propose(y, (struct region_command){ .kind = kind,
-                                             .flag = replaced && reshare_is_outdated(y, replaced),
+                                             .flag = replaced &&
+                                                     region_value_is_from_stale_backup(y, replaced),
                                              .group = y->comparison->group,
                                              .number = number,
                                              .chain = y->exchange.id,
@@ -106,9 +107,9 @@ static enum progress send_request(struct region_sync *y, enum message_kind kind,
 
 /* ---- opening and closing ---- */
 
-void comparison_start(struct region_sync *y, struct peer *p, uint32_t group, bool repair)
+void anti_entropy_start(struct region_sync *y, struct peer *p, uint32_t group, bool repair)
 {
-    comparison_close(y);
+    anti_entropy_close(y);
     struct comparison *c = y->comparison = mem_zero(y->alloc, sizeof(*c));
     c->group = group;
     c->repair = repair;
@@ -117,8 +118,8 @@ void comparison_start(struct region_sync *y, struct peer *p, uint32_t group, boo
     arena_open(&c->arena, y->alloc);
     map_open(&c->received, y->alloc);
     map_open(&c->lacked, y->alloc);
-    sync_begin_exchange(y, p);
-    stream_positions_write(*y->state, group, !p, sync_bytes(y));
+    sync_begin_peer_exchange(y, p);
+    stream_positions_encode(*y->state, group, !p, sync_get_scratch_buffer(y));
     if (!p) { /* no other region is in the group: only remove discarded entries */
         propose(y, REGION_DO_COMPARE, 0, buf_all(&y->bytes));
         c->phase = BEGUN;
@@ -132,22 +133,22 @@ void comparison_start(struct region_sync *y, struct peer *p, uint32_t group, boo
     sync_send_exchange_request(y);
 }
 
-void comparison_close(struct region_sync *y)
+void anti_entropy_close(struct region_sync *y)
 {
     struct comparison *c = y->comparison;
     if (!c)
         return;
-    verification_return_to_source(y, &c->verification);
+    history_check_switch_to_source_peer(y, &c->verification);
     if (y->exchange.peer) {
         struct buf *q = sync_begin_request(y, MESSAGE_CLOSE);
         if (c->asks_for_repair)
             buf_u8(q, 1);
         sync_send_exchange_request(y);
     }
-    sync_begin_exchange(y, NULL);
+    sync_begin_peer_exchange(y, NULL);
     /* Tombstone collection was paused for this comparison; run it before the next one starts. */
     y->stable_ms = 0;
-    region_pin_close(c->pin);
+    region_snapshot_close(c->pin);
     VEC_CLOSE(&c->hashes, y->alloc);
     map_close(&c->received);
     map_close(&c->lacked);
@@ -157,7 +158,7 @@ void comparison_close(struct region_sync *y)
     y->comparison = NULL;
 }
 
-uint32_t comparison_group_in_repair(const struct region_sync *y)
+uint32_t anti_entropy_group_under_repair(const struct region_sync *y)
 {
     return y->comparison && y->comparison->repair ? y->comparison->group : 0;
 }
@@ -169,8 +170,8 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     const struct region_state *s = *y->state;
     struct peer *p = y->exchange.peer;
     struct heads h;
-    if (!stream_positions_read(y->exchange.in.rest, &c->arena, &h) ||
-        h.epoch != state_table(s)->epoch || sync_find_fork(y, c->group, &h))
+    if (!stream_positions_decode(y->exchange.in.rest, &c->arena, &h) ||
+        h.epoch != state_table(s)->epoch || sync_find_diverged_writer(y, c->group, &h))
         return FAILED;
     c->theirs = h.applied;
     c->their_stable = h.stable;
@@ -178,7 +179,8 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     /* A source that lacks records which all regions had could resurrect a key whose tombstone we
      * have dropped. */
     if (c->repair)
-        return region_vector_covers(&h.applied, &s->groups[c->group].stable) ? CONTINUING : FAILED;
+        return region_vector_dominates(&h.applied, &s->groups[c->group].stable) ? CONTINUING
+                                                                                : FAILED;
     p->clock_ahead = region_skew_wait_ms(s, h.last_hlc, y->wall_ms) > 0;
     if (p->clock_ahead)
         return FAILED;
@@ -191,10 +193,10 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
 
 static enum progress step_begun(struct region_sync *y, struct comparison *c)
 {
-    if (!verification_step(y, &c->verification))
+    if (!history_check_step(y, &c->verification))
         return WAITING;
     y->status.unverified += c->verification.unverified.n > 0;
-    c->pin = pin_open(*y->state, c->group);
+    c->pin = region_snapshot_open(*y->state, c->group);
     c->jumps = (*y->state)->jumps;
     c->phase = SAVING_STRAYS;
     return CONTINUING;
@@ -214,12 +216,13 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
     }
     if (!v || (v->stamped && !rule->type))
         return true;
-    struct entry here = entry_from_version(s, v), none = { .key = key, .time_ms = y->wall_ms };
-    if (!reshare_is_stray(s, &here))
+    struct entry here = region_entry_from_kv_version(s, v),
+                 none = { .key = key, .time_ms = y->wall_ms };
+    if (!region_entry_is_orphaned(s, &here))
         return true;
     if (s->failover_rules) {
         propose_for(y, &here, REGION_DO_LEFTOVER, REGION_KEY, key);
-    } else if (conflict_encode_entry(s, rule->group, &here, &none, sync_bytes(y))) {
+    } else if (conflict_encode_entry(s, rule->group, &here, &none, sync_get_scratch_buffer(y))) {
         c->entries++;
         propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
     }
@@ -239,7 +242,7 @@ static enum progress step_save_strays(struct region_sync *y, struct comparison *
     for (; due && c->strays.rule < t->n_rules; c->strays.rule++) {
         const struct region_rule *rule = &t->rules[c->strays.rule];
         bool compared = rule->group == c->group && !keys_is_reserved(rule->prefix);
-        bool foreign = c->group == AUTH_GROUP && !state_in_group(s, rule->group);
+        bool foreign = c->group == AUTH_GROUP && !region_self_is_in_group(s, rule->group);
         struct span from = c->strays.next.len ? c->strays.next : rule->prefix;
         c->strays.next = SPAN_NONE;
         if (compared || foreign)
@@ -255,7 +258,7 @@ static bool visit_hash(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
     if (comparison_uses_hash_for(e))
-        VEC_PUSH(&y->comparison->hashes, y->alloc, compare_hash(y->exchange.id, e));
+        VEC_PUSH(&y->comparison->hashes, y->alloc, anti_entropy_hash_entry(y->exchange.id, e));
     return true;
 }
 
@@ -278,7 +281,8 @@ static enum progress send_digests(struct region_sync *y, struct comparison *c, b
 
 static enum progress step_hashing(struct region_sync *y, struct comparison *c)
 {
-    return pin_step(c->pin, visit_hash, y) ? CONTINUING : send_digests(y, c, c->repair);
+    return region_snapshot_scan_step(c->pin, visit_hash, y) ? CONTINUING
+                                                            : send_digests(y, c, c->repair);
 }
 
 static enum progress step_digested(struct region_sync *y, struct comparison *c)
@@ -296,7 +300,7 @@ static enum progress step_send_hashes(struct region_sync *y, struct comparison *
 {
     /* Wait for records that are still in transit, so that a repair does not mistake their absence
      * for corruption. */
-    if (c->repair && !state_has_applied_vector(*y->state, c->group, &c->theirs))
+    if (c->repair && !region_has_applied_vector(*y->state, c->group, &c->theirs))
         return y->now_ms - y->exchange.asked_ms > SYNC_SILENT_MS ? FAILED : WAITING;
     if (c->sent == c->hashes.n)
         return send_request(y, MESSAGE_ENTRIES, RECEIVING);
@@ -318,8 +322,8 @@ static bool needs_command(const struct region_state *s, const struct comparison 
         return merge_entry_needs_repair(s, e);
     if (e->there != THERE_DELETED || e->past || s->groups[c->group].voids)
         return true;
-    struct entry here = entry_find(s, e->space, e->key);
-    return here.there ? here.fate || entry_compare(s, e, &here) != 0
+    struct entry here = region_entry_find(s, e->space, e->key);
+    return here.there ? here.fate || region_entry_compare(s, e, &here) != 0
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
 
@@ -329,10 +333,11 @@ static bool needs_command(const struct region_state *s, const struct comparison 
 static void restore_hidden_winner(struct region_sync *y, const struct entry *theirs)
 {
     const struct region_state *s = *y->state;
-    struct entry here = entry_find(s, theirs->space, theirs->key), buried;
-    if (!merge_find_overwritten_value(s, &here, &buried) || entry_compare(s, &buried, theirs) <= 0)
+    struct entry here = region_entry_find(s, theirs->space, theirs->key), buried;
+    if (!merge_find_overwritten_value(s, &here, &buried) ||
+        region_entry_compare(s, &buried, theirs) <= 0)
         return;
-    entry_encode(&buried, sync_bytes(y));
+    region_entry_encode(&buried, sync_get_scratch_buffer(y));
     y->comparison->entries++;
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
@@ -345,10 +350,10 @@ static void keep_unverified_entry(struct region_sync *y, const struct entry *the
     struct comparison *c = y->comparison;
     if (!c->verification.unverified.n)
         return;
-    struct entry here = entry_find(s, theirs->space, theirs->key);
-    if (!verification_failed_for(y, &c->verification, &here) ||
-        entry_compare(s, theirs, &here) <= 0 ||
-        !conflict_encode_entry(s, c->group, &here, theirs, sync_bytes(y)))
+    struct entry here = region_entry_find(s, theirs->space, theirs->key);
+    if (!history_check_failed_for_entry(y, &c->verification, &here) ||
+        region_entry_compare(s, theirs, &here) <= 0 ||
+        !conflict_encode_entry(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
         return;
     c->entries++;
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
@@ -359,13 +364,14 @@ static void keep_unverified_entry(struct region_sync *y, const struct entry *the
 static bool source_is_outdated(const struct region_state *s, const struct comparison *c,
                                const struct entry *theirs)
 {
-    struct entry here = entry_find(s, theirs->space, theirs->key);
+    struct entry here = region_entry_find(s, theirs->space, theirs->key);
     if (!theirs->there || !entry_is_valid(&here) || !entry_is_in_vector(&here, &c->theirs) ||
         (here.there == THERE_DELETED && theirs->there == THERE_DELETED) ||
         merge_entry_needs_repair(s, theirs))
         return false;
-    int order = entry_compare(s, theirs, &here);
-    return order ? order < 0 : compare_hash(0, theirs) != compare_hash(0, &here);
+    int order = region_entry_compare(s, theirs, &here);
+    return order ? order < 0
+                 : anti_entropy_hash_entry(0, theirs) != anti_entropy_hash_entry(0, &here);
 }
 
 /* Proposes the entries of a reply. The reply's last byte says whether more entries follow. */
@@ -377,7 +383,7 @@ static enum progress step_receive_entries(struct region_sync *y, struct comparis
         struct entry e;
         if (!window_open(y))
             return WAITING;
-        region_entry_read(in, &e);
+        region_entry_decode(in, &e);
         if (in->bad)
             return FAILED;
         bytes.len -= in->rest.len;
@@ -395,7 +401,7 @@ static enum progress step_receive_entries(struct region_sync *y, struct comparis
         else
             propose_for(y, &e, REGION_DO_ENTRY, 0, bytes);
     }
-    if (take_byte(in, 1))
+    if (decoder_read_byte(in, 1))
         return send_request(y, MESSAGE_ENTRIES, RECEIVING);
     return in->bad ? FAILED : send_request(y, MESSAGE_LACKS, LISTING_LACKS);
 }
@@ -404,13 +410,13 @@ static enum progress step_receive_lacks(struct region_sync *y, struct comparison
 {
     struct take *in = &y->exchange.in;
     while (in->rest.len > sizeof(uint64_t))
-        map_set(&c->lacked, take_id(in), c);
-    bool more = take_byte(in, 1);
-    if (!take_is_complete(in) || c->lacked.n > c->hashes.n)
+        map_set(&c->lacked, decoder_read_u64(in), c);
+    bool more = decoder_read_byte(in, 1);
+    if (!decoder_is_complete(in) || c->lacked.n > c->hashes.n)
         return FAILED;
     if (more)
         return send_request(y, MESSAGE_LACKS, LISTING_LACKS);
-    pin_restart(c->pin);
+    region_snapshot_restart_scan(c->pin);
     c->phase = PRUNING;
     return CONTINUING;
 }
@@ -421,7 +427,7 @@ static enum progress step_receive_lacks(struct region_sync *y, struct comparison
 static struct entry replacement_entry(struct region_sync *y, const struct entry *e)
 {
     const struct comparison *c = y->comparison;
-    struct entry here = entry_find(*y->state, e->space, e->key), buried;
+    struct entry here = region_entry_find(*y->state, e->space, e->key), buried;
     if (merge_find_overwritten_value(*y->state, &here, &buried) &&
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
@@ -429,7 +435,7 @@ static struct entry replacement_entry(struct region_sync *y, const struct entry 
     /* All regions had this entry when its prefix's sharing rule changed, so the source must have
      * deleted it since. Replace it with a tombstone, which avoids a conflict. reshare.c later
      * removes the tombstone as a leftover of the old rule. */
-    if (reshare_was_handed_over(*y->state, &here) && c->theirs.n) {
+    if (rule_change_entry_was_replicated(*y->state, &here) && c->theirs.n) {
         next.there = THERE_DELETED;
         next.hlc = here.hlc;
         next.origin = c->theirs.items[0].origin;
@@ -442,7 +448,7 @@ static bool source_lacks_key(struct region_sync *y, const struct entry *e)
 {
     const struct comparison *c = y->comparison;
     return comparison_uses_hash_for(e) && c->lacked.n &&
-           map_get(&c->lacked, compare_hash(y->exchange.id, e)) &&
+           map_get(&c->lacked, anti_entropy_hash_entry(y->exchange.id, e)) &&
            !map_get(&c->received, key_hash(y, e));
 }
 
@@ -461,10 +467,10 @@ static bool visit_prune(void *context, const struct entry *e)
     struct comparison *c = y->comparison;
     bool goes = source_lacks_key(y, e);
     if (e->fate && merge_must_discard_entry(s, c->group, e))
-        goes = entry_find(s, e->space, e->key).fate != FATE_VALID;
+        goes = region_entry_find(s, e->space, e->key).fate != FATE_VALID;
     if (goes) {
         struct entry next = replacement_entry(y, e);
-        entry_encode(&next, sync_bytes(y));
+        region_entry_encode(&next, sync_get_scratch_buffer(y));
         c->entries++;
         /* If the source had deleted this value, it would keep the tombstone at least until all
          * regions have the value's record. So if that point is not reached, the source never had
@@ -478,8 +484,9 @@ static bool visit_prune(void *context, const struct entry *e)
 static enum progress step_prune(struct region_sync *y, struct comparison *c)
 {
     if (c->repair)
-        return c->lacked.n && pin_step(c->pin, visit_lacked, y) ? CONTINUING : DONE;
-    if (pin_step(c->pin, visit_prune, y))
+        return c->lacked.n && region_snapshot_scan_step(c->pin, visit_lacked, y) ? CONTINUING
+                                                                                 : DONE;
+    if (region_snapshot_scan_step(c->pin, visit_prune, y))
         return CONTINUING;
     propose(y, REGION_DO_JOINED, c->entries, SPAN_NONE);
     c->phase = JOINING;
@@ -498,8 +505,8 @@ static enum progress step_join(struct region_sync *y, struct comparison *c)
 static void abandon_branch(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    uint64_t origin = take_id(&y->exchange.in), theirs = take_id(&y->exchange.in);
-    const struct region_ended *e = region_find_retired_origin(state_table(s), group, origin);
+    uint64_t origin = decoder_read_u64(&y->exchange.in), theirs = decoder_read_u64(&y->exchange.in);
+    const struct region_ended *e = region_find_retired_writer_id(state_table(s), group, origin);
     if (e && theirs == e->chain)
         sync_propose(y,
                      (struct region_command){ .kind = REGION_DO_FORKED,
@@ -513,7 +520,8 @@ static bool still_valid(const struct region_sync *y, const struct comparison *c)
     const struct exchange *x = &y->exchange;
     bool logged = !c->repair && c->phase != OPENED && c->phase != JOINING;
     bool optional = x->asked == MESSAGE_CHAIN && x->peer != c->verification.source;
-    return (x->waits || x->answered == x->asked || optional) && (!c->pin || pin_is_valid(c->pin)) &&
+    return (x->waits || x->answered == x->asked || optional) &&
+           (!c->pin || region_snapshot_is_valid(c->pin)) &&
            (!logged || (*y->state)->groups[c->group].comparison == x->id) &&
            y->now_ms - c->began_ms < REGION_PIN_MS;
 }
@@ -556,7 +564,7 @@ static void finish(struct region_sync *y, struct comparison *c)
     }
 }
 
-bool comparison_run_step(struct region_sync *y)
+bool anti_entropy_run_step(struct region_sync *y)
 {
     static enum progress (*const phases[PHASES])(struct region_sync *, struct comparison *) = {
         step_opened,      step_begun,           step_save_strays,   step_hashing, step_digested,
@@ -574,6 +582,6 @@ bool comparison_run_step(struct region_sync *y)
     if (progress == FAILED && x->peer)
         x->peer->ask_from_ms = y->now_ms + SYNC_RETRY_MS;
     if (progress >= FAILED)
-        comparison_close(y);
+        anti_entropy_close(y);
     return progress == CONTINUING || progress == DONE;
 }

@@ -24,18 +24,18 @@ static void write_writer(const struct region_state *s, struct jsonw *w, const ch
     write_hex(w, "origin", e->origin);
     jsonw_put_number(w, "number", (int64_t)e->number);
     jsonw_put_number(w, "time_ms", e->time_ms);
-    jsonw_put_text(w, "region", region_origin_name(state_table(s), named_origin));
+    jsonw_put_text(w, "region", region_name_for_writer_id(state_table(s), named_origin));
     jsonw_put_text(w, "author", e->author);
     jsonw_put_bool(w, "deleted", e->there != THERE_VALUE);
     jsonw_object_end(w);
 }
 
-void conflict_store_encoded(struct region_state *s, const struct entry *e)
+void conflict_store_from_remote(struct region_state *s, const struct entry *e)
 {
     struct kv_put_result result;
     if (kv_get(s->kv, e->key, 0))
         return;
-    state_begin_txn(s, e->time_ms, e->author);
+    region_begin_txn(s, e->time_ms, e->author);
     enum err err = kv_put(s->kv, &(struct kv_put){ .key = e->key, .value = e->value }, &result);
     CHECK(err == ERR_OK);
     s->counts.conflicts++;
@@ -60,16 +60,16 @@ static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
                                    const struct entry *lost)
 {
     const struct group *g = &s->groups[group];
-    if (s->failover_rules && lost->fate == FATE_REVIEW && !state_in_group(s, group))
+    if (s->failover_rules && lost->fate == FATE_REVIEW && !region_self_is_in_group(s, group))
         return true;
     return s->rewind_rules && lost->fate && g->comparison &&
-           !region_vector_covers(&g->theirs, &g->applied);
+           !region_vector_dominates(&g->theirs, &g->applied);
 }
 
 static bool is_bookkeeping(const struct region_state *s, struct span key)
 {
     return (s->cascade_rules && span_is(key, KEYS_DISABLED_STORE)) ||
-           (s->vault_rules && mount_key_is_bookkeeping(key)) ||
+           (s->vault_rules && mount_key_is_internal(key)) ||
            (s->conflict_rules && span_starts(key, keys_prefix(KEYS_RESOLVED)));
 }
 
@@ -79,16 +79,16 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
 static bool takes_effect(const struct region_state *s, uint32_t group, const struct entry *lost,
                          const struct entry *won)
 {
-    if (!regions_upgraded(s->table) || lost->space == REGION_PART)
+    if (!regions_are_all_upgraded(s->table) || lost->space == REGION_PART)
         return false;
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
-    if (revocation_keeps_secret_change(s, lost, won))
+    if (revocation_covers_secret_change(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !deletion_may_be_undone(s, group, lost)) ||
-               entry_is_marker(lost) || revocation_deletes(s, lost) ||
-               revocation_deletes_child(s, lost, won);
+               entry_is_marker(lost) || revocation_covers_deletion(s, lost) ||
+               revocation_cascades_to_winner(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
 }
@@ -105,9 +105,10 @@ static struct entry make_conflict(const struct region_state *s, uint32_t group,
     struct jsonw w;
     uint64_t hash = siphash((struct siphash_key){ stored->space, 0 }, stored->key, SPAN_NONE);
     if (!why)
-        why = lost->fate                                                       ? "expelled"
-              : entry_home_generation(s, lost) < entry_home_generation(s, won) ? "moved"
-                                                                               : "concurrent";
+        why = lost->fate ? "expelled"
+              : region_entry_home_move_count(s, lost) < region_entry_home_move_count(s, won)
+                  ? "moved"
+                  : "concurrent";
     buf_open(&name, s->alloc);
     buf_open(&body, s->alloc);
     jsonw_open(&w, &body);
@@ -146,15 +147,16 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
     bool revoked = why && !strcmp(why, "revoked");
     /* Revoked versions of a transit key must no longer decrypt. So save them only in the conflict,
      * and not in the key ring. */
-    bool revoked_key = s->failover_rules && revoked && keyring_is_transit(lost->key);
+    bool revoked_key = s->failover_rules && revoked && keyring_is_transit_key(lost->key);
     bool may_exist = s->failover_rules && !won->there && deletion_may_be_undone(s, group, lost);
-    if (nothing_lost(lost, won) || (!revoked_key && keyring_keep_loser(s, lost, won)) ||
+    if (nothing_lost(lost, won) ||
+        (!revoked_key && keyring_save_keys_of_losing_write(s, lost, won)) ||
         takes_effect(s, group, lost, won) ||
         (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won, may_exist)))
         return;
     /* Several regions can have had different local values for this key, and each value needs its
      * own conflict id. */
-    if ((!why || !lost->hlc) && reshare_was_local(s, lost)) {
+    if ((!why || !lost->hlc) && region_key_was_local_before_sharing(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);
         write.origin = s->table->origin;
@@ -164,7 +166,7 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
     if (!revoked) /* the enforcing write has markers even for the versions that must be kept */
         revocation_erase_destroyed_versions(s, &write, &arena);
     struct entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);
-    conflict_store_encoded(s, &conflict);
+    conflict_store_from_remote(s, &conflict);
     arena_close(&arena);
 }
 
@@ -178,7 +180,7 @@ bool conflict_encode_entry(const struct region_state *s, uint32_t group, const s
     struct entry conflict = make_conflict(s, group, lost, lost, won, won->origin, "repair", &arena);
     bool fits = conflict.value.len <= REGION_OPS_BYTES_MAX;
     if (fits)
-        entry_encode(&conflict, out);
+        region_entry_encode(&conflict, out);
     arena_close(&arena);
     return fits;
 }
@@ -189,8 +191,8 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
     add(s, group, lost, won, won->origin, why);
 }
 
-void conflict_add_revoked(struct region_state *s, const struct entry *lost, const struct entry *won,
-                          uint64_t revoker)
+void conflict_add_for_revocation(struct region_state *s, const struct entry *lost,
+                                 const struct entry *won, uint64_t revoker)
 {
     add(s, AUTH_GROUP, lost, won, s->revocation_rules ? revoker : won->origin, "revoked");
 }

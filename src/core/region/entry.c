@@ -2,7 +2,7 @@
  * user or role, together with the stamp of the record that wrote it. */
 #include "core/region/typed.h"
 
-void entry_encode(const struct entry *e, struct buf *out)
+void region_entry_encode(const struct entry *e, struct buf *out)
 {
     buf_u8(out, e->space);
     buf_u8(out, e->there);
@@ -21,24 +21,24 @@ void entry_encode(const struct entry *e, struct buf *out)
     buf_sized(out, e->value);
 }
 
-void region_entry_read(struct take *in, struct entry *out)
+void region_entry_decode(struct take *in, struct entry *out)
 {
-    *out = (struct entry){ .space = take_byte(in, REGION_SPACES - 1) };
-    out->there = take_byte(in, THERE_DELETED);
-    out->past = take_byte(in, 1);
-    out->key = take_bytes(in, INT32_MAX);
-    out->hlc = take_id(in);
-    out->origin = take_id(in);
-    out->number = take_number(in);
-    out->time_ms = (int64_t)take_number(in);
-    out->author = take_bytes(in, INT32_MAX);
+    *out = (struct entry){ .space = decoder_read_byte(in, REGION_SPACES - 1) };
+    out->there = decoder_read_byte(in, THERE_DELETED);
+    out->past = decoder_read_byte(in, 1);
+    out->key = decoder_read_bytes(in, INT32_MAX);
+    out->hlc = decoder_read_u64(in);
+    out->origin = decoder_read_u64(in);
+    out->number = decoder_read_varint(in);
+    out->time_ms = (int64_t)decoder_read_varint(in);
+    out->author = decoder_read_bytes(in, INT32_MAX);
     in->bad = in->bad || !out->key.len || out->number >> NUMBER_BITS;
     if (out->there != THERE_VALUE)
         return;
-    out->type = take_byte(in, KV_TYPE_COUNT - 1);
-    out->count = (int64_t)take_number(in);
-    out->version = (int64_t)take_number(in);
-    out->value = take_bytes(in, INT32_MAX);
+    out->type = decoder_read_byte(in, KV_TYPE_COUNT - 1);
+    out->count = (int64_t)decoder_read_varint(in);
+    out->version = (int64_t)decoder_read_varint(in);
+    out->value = decoder_read_bytes(in, INT32_MAX);
     in->bad =
         in->bad || out->version < 1 || out->count < out->version || out->count > INT64_MAX / 4;
 }
@@ -57,17 +57,18 @@ static void read_stamp(const struct region_state *s, struct kv_stamp stamp, stru
     e->fate = e->number > row->cut ? row->fate : FATE_VALID;
     if (e->fate == FATE_REISSUE && entry_is_in_vector(e, &row->seen))
         e->fate = FATE_REVIEW;
-    if (!e->fate && reshare_is_stale(s, row->group, e))
+    if (!e->fate && region_entry_predates_prefix_rule(s, row->group, e))
         e->fate = FATE_UNSTAMPED;
 }
 
-struct kv_stamp entry_make_stamp(struct region_state *s, uint32_t group, const struct entry *e)
+struct kv_stamp region_entry_make_write_stamp(struct region_state *s, uint32_t group,
+                                              const struct entry *e)
 {
     return (struct kv_stamp){ e->hlc,
-                              e->number << ROW_BITS | state_add_stream(s, group, e->origin) };
+                              e->number << ROW_BITS | region_add_stream(s, group, e->origin) };
 }
 
-struct entry entry_from_version(const struct region_state *s, const struct kv_version *v)
+struct entry region_entry_from_kv_version(const struct region_state *s, const struct kv_version *v)
 {
     struct kv_stamp stamp = { 0 };
     struct entry e = { .key = kv_key(v),
@@ -76,7 +77,7 @@ struct entry entry_from_version(const struct region_state *s, const struct kv_ve
                        .time_ms = kv_updated_ms(v),
                        .author = kv_author(s->kv, v),
                        .type = v->type,
-                       .count = kv_number(v),
+                       .count = kv_cumulative_version(v),
                        .version = kv_version(v),
                        .value = kv_value(v) };
     if (kv_stamp_of(v, &stamp))
@@ -84,7 +85,8 @@ struct entry entry_from_version(const struct region_state *s, const struct kv_ve
     return e;
 }
 
-struct entry entry_from_non_kv_item(const struct region_state *s, const struct non_kv_item *x)
+struct entry region_entry_from_non_kv_item(const struct region_state *s,
+                                           const struct non_kv_item *x)
 {
     struct entry e = { .key = span_of(x->bytes, x->key_len),
                        .space = x->space,
@@ -98,45 +100,46 @@ struct entry entry_from_non_kv_item(const struct region_state *s, const struct n
     return e;
 }
 
-struct entry entry_find(const struct region_state *s, uint8_t space, struct span key)
+struct entry region_entry_find(const struct region_state *s, uint8_t space, struct span key)
 {
     const struct kv_version *v = space == REGION_KEY ? kv_get(s->kv, key, 0) : NULL;
     if (v)
-        return entry_from_version(s, v);
+        return region_entry_from_kv_version(s, v);
     const struct non_kv_item *x = non_kv_item_find(s, space, key);
-    return x ? entry_from_non_kv_item(s, x) : (struct entry){ .key = key, .space = space };
+    return x ? region_entry_from_non_kv_item(s, x) : (struct entry){ .key = key, .space = space };
 }
 
-struct region_entry region_entry(const struct region_state *s, struct span key)
+struct region_entry region_get_key_entry(const struct region_state *s, struct span key)
 {
-    struct entry e = s ? entry_find(s, REGION_KEY, key) : (struct entry){ 0 };
+    struct entry e = s ? region_entry_find(s, REGION_KEY, key) : (struct entry){ 0 };
     return (struct region_entry){ e.hlc, e.origin, e.number, e.there == THERE_DELETED,
                                   e.there == THERE_VALUE ? kv_get(s->kv, key, 0) : NULL };
 }
 
 /* ---- ordering ---- */
 
-uint32_t entry_group(const struct region_state *s, const struct entry *e)
+uint32_t region_entry_group_id(const struct region_state *s, const struct entry *e)
 {
     if (e->space == REGION_PART) {
-        const struct region_rule *rule = table_find_rule(s->table, region_crdt_part_key(e->key));
+        const struct region_rule *rule =
+            region_find_prefix_rule_for_key(s->table, crdt_key_from_part_name(e->key));
         return rule && rule->type ? rule->group : 0;
     }
-    return e->space == REGION_KEY ? table_key_group_id(s->table, e->key) : AUTH_GROUP;
+    return e->space == REGION_KEY ? region_table_key_group_id(s->table, e->key) : AUTH_GROUP;
 }
 
-uint64_t entry_home_generation(const struct region_state *s, const struct entry *e)
+uint64_t region_entry_home_move_count(const struct region_state *s, const struct entry *e)
 {
     if (e->space == REGION_PART)
         return 0;
-    return regions_home_generation(s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE,
-                                   e->origin, e->number);
+    return regions_home_move_count_at_record(
+        s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE, e->origin, e->number);
 }
 
-int entry_compare(const struct region_state *s, const struct entry *a, const struct entry *b)
+int region_entry_compare(const struct region_state *s, const struct entry *a, const struct entry *b)
 {
-    const uint64_t x[] = { entry_home_generation(s, a), a->hlc, a->origin, a->number };
-    const uint64_t y[] = { entry_home_generation(s, b), b->hlc, b->origin, b->number };
+    const uint64_t x[] = { region_entry_home_move_count(s, a), a->hlc, a->origin, a->number };
+    const uint64_t y[] = { region_entry_home_move_count(s, b), b->hlc, b->origin, b->number };
     for (size_t i = 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;
@@ -150,7 +153,7 @@ int entry_compare(const struct region_state *s, const struct entry *a, const str
 static void reimport_users_of_role(struct region_state *s, struct span role)
 {
     for (const struct non_kv_item *x = s->groups[AUTH_LIST].first; x; x = x->next) {
-        struct entry user = entry_from_non_kv_item(s, x);
+        struct entry user = region_entry_from_non_kv_item(s, x);
         if (!x->until && x->space == REGION_USER &&
             memmem(user.value.data, user.value.len, role.data, role.len))
             auth_user_import(s->auth, user.key, user.value);
@@ -168,9 +171,9 @@ static void store_auth(struct region_state *s, const struct entry *e)
 static void store_key(struct region_state *s, uint32_t group, const struct entry *e)
 {
     struct kv_delete_result gone;
-    state_begin_txn(s, e->time_ms, e->author);
+    region_begin_txn(s, e->time_ms, e->author);
     if (e->there == THERE_VALUE) {
-        struct kv_stamp stamp = entry_make_stamp(s, group, e);
+        struct kv_stamp stamp = region_entry_make_write_stamp(s, group, e);
         struct kv_put put = { .key = e->key, .value = e->value, .type = e->type };
         kv_put_copy(s->kv, &put, e->count, e->version, &stamp);
         return;
@@ -181,13 +184,13 @@ static void store_key(struct region_state *s, uint32_t group, const struct entry
 
 static void store_part(struct region_state *s, const struct entry *e)
 {
-    state_begin_txn(s, e->time_ms, e->author);
-    crdt_recompute_previous_key(s, region_crdt_part_key(e->key));
+    region_begin_txn(s, e->time_ms, e->author);
+    crdt_flush_pending_recompute(s, crdt_key_from_part_name(e->key));
 }
 
-void entry_store(struct region_state *s, uint32_t group, const struct entry *e)
+void region_entry_store(struct region_state *s, uint32_t group, const struct entry *e)
 {
-    if (!e->there && entry_is_marker(e) && revocation_outlives_record(s, e->key))
+    if (!e->there && entry_is_marker(e) && revocation_needs_rereplication(s, e->key))
         return;
     if (e->space == REGION_KEY)
         store_key(s, group, e);
@@ -198,7 +201,7 @@ void entry_store(struct region_state *s, uint32_t group, const struct entry *e)
     if (e->there == THERE_NOTHING || (e->there == THERE_VALUE && e->space == REGION_KEY))
         non_kv_item_remove(s, non_kv_item_find(s, e->space, e->key));
     else
-        non_kv_item_add(s, group, e, entry_make_stamp(s, group, e));
+        non_kv_item_add(s, group, e, region_entry_make_write_stamp(s, group, e));
     if (e->there == THERE_DELETED && entry_is_in_vector(e, &s->groups[group].stable))
         s->groups[group].unswept = true;
 }

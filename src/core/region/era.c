@@ -27,22 +27,22 @@ static struct region_op takeover_of(const struct regions *r, struct span name, u
     struct buf body;
     buf_open(&body, arena->alloc);
     buf_sized(&body, name);
-    buf_sized(&body, regions_own_name(r));
+    buf_sized(&body, regions_local_name(r));
     buf_varint(&body, turn);
     return (struct region_op){ .kind = REGION_OP_HOME, .body = arena_take(arena, &body) };
 }
 
-struct region_op era_mark_forced_move(const struct regions *r, struct span prefix,
-                                      struct arena *arena)
+struct region_op region_build_forced_failover_op(const struct regions *r, struct span prefix,
+                                                 struct arena *arena)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
-    CHECK(regions_upgraded(r));
+    CHECK(regions_are_all_upgraded(r));
     return takeover_of(r, marker_name(prefix, bytes), 1, arena);
 }
 
 static uint64_t count_takeovers(const struct regions *r, struct span name)
 {
-    const struct home *h = table_find_home(r, name);
+    const struct home *h = region_find_home_of_prefix(r, name);
     uint64_t n = 0;
     for (size_t i = 0; h && i < r->turns.n; i++)
         n += &r->homes.items[r->turns.items[i].home] == h && r->turns.items[i].turn;
@@ -71,8 +71,8 @@ static uint64_t rank_of(const struct region_table *t, struct span name)
  * eras (era.h). Otherwise returns NULL. */
 static const struct region_rule *rule_with_eras(const struct regions *r, struct span key)
 {
-    const struct region_rule *rule = table_find_rule(r, key);
-    if (!rule || rule->kind != REGION_HOME || !regions_upgraded(r))
+    const struct region_rule *rule = region_find_prefix_rule_for_key(r, key);
+    if (!rule || rule->kind != REGION_HOME || !regions_are_all_upgraded(r))
         return NULL;
     int row = keys_find_reserved_prefix(key);
     return row < 0 || keys_rows[row].region == KEYS_REGION_HOME ? rule : NULL;
@@ -85,7 +85,7 @@ static const struct region_rule *rule_with_eras(const struct regions *r, struct 
  * era is higher than that of any earlier home whose writes it has. The rank separates two homes
  * that do not know of each other. The epoch keeps the era rising when an expelled region's
  * takeovers are discarded. */
-int64_t regions_version_era(const struct regions *r, struct span key)
+int64_t regions_get_key_failover_epoch(const struct regions *r, struct span key)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
     const struct region_rule *rule = rule_with_eras(r, key);
@@ -101,7 +101,8 @@ static void write_takeover(struct region_state *s, uint32_t group, struct region
                            int64_t now_ms)
 {
     struct region_write_info about = { .time_ms = now_ms };
-    receive_apply_home_op(s, &op, write_record(s, group, write_next_timestamp(s), &op, 1, &about));
+    region_apply_home_change_op(s, &op,
+                                region_write_record(s, group, region_next_hlc(s), &op, 1, &about));
 }
 
 /* Marks the prefix as moved by force, unless it already is. */
@@ -110,7 +111,8 @@ static void start_eras(struct region_state *s, const struct region_rule *rule, i
     uint8_t bytes[REGION_PREFIX_MAX];
     if (count_takeovers(s->table, marker_name(rule->prefix, bytes)))
         return;
-    write_takeover(s, rule->group, era_mark_forced_move(s->table, rule->prefix, &s->out), now_ms);
+    write_takeover(s, rule->group, region_build_forced_failover_op(s->table, rule->prefix, &s->out),
+                   now_ms);
 }
 
 /* True if the region was ever restored, rolled back or removed. It must then be assumed to have
@@ -126,13 +128,14 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
 
 /* A prefix that already uses eras needs no action: retiring the writer id raised the table's epoch,
  * which started a new era. */
-void era_start_after_loss(struct region_state *s, const struct region_rule *rule,
-                          struct span earlier_home, int64_t now_ms)
+void failover_epoch_bump_after_data_loss(struct region_state *s, const struct region_rule *rule,
+                                         struct span earlier_home, int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct region_home home = regions_get_home(r, rule);
-    if (s->rewind_rules && regions_upgraded(r) && !r->renewing && rule->kind == REGION_HOME &&
-        span_equal(home.region, regions_own_name(r)) && !home.handed.len &&
+    if (s->rewind_rules && regions_are_all_upgraded(r) && !r->renewing &&
+        rule->kind == REGION_HOME && span_equal(home.region, regions_local_name(r)) &&
+        !home.handed.len &&
         (may_have_lost_writes(&r->now.table, home.region, rule->group) ||
          may_have_lost_writes(&r->now.table, earlier_home, rule->group)))
         start_eras(s, rule, now_ms);
@@ -140,17 +143,17 @@ void era_start_after_loss(struct region_state *s, const struct region_rule *rule
 
 /* The current era's version numbers are unused on both sides of the fork, because switching to the
  * new writer id raised the table's epoch. */
-void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms)
+void failover_epoch_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_rule *rule = e->space == REGION_KEY ? rule_with_eras(r, e->key) : NULL;
-    if (!rule || !span_equal(regions_get_home(r, rule).region, regions_own_name(r)))
+    if (!rule || !span_equal(regions_get_home(r, rule).region, regions_local_name(r)))
         return;
     start_eras(s, rule, now_ms);
     if (e->there != THERE_VALUE)
         return;
-    struct kv_counts next =
-        kv_counts_next((struct kv_counts){ e->count, e->version }, regions_version_era(r, e->key));
+    struct kv_counts next = kv_counts_next((struct kv_counts){ e->count, e->version },
+                                           regions_get_key_failover_epoch(r, e->key));
     e->count = next.number;
     e->version = next.version;
 }
@@ -158,22 +161,24 @@ void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t 
 /* Writes of a second home region are possible in two cases. If not all regions have a forced move
  * yet, writes made without knowledge of it can still arrive. If this region has discarded records,
  * it was expelled or rolled back, and may itself have acted as a home. */
-bool era_had_two_homes(const struct region_state *s, const struct entry *e)
+bool region_write_may_be_split_brain(const struct region_state *s, const struct entry *e)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
     const struct region_rule *rule = rule_with_eras(s->table, e->key);
     if (!rule)
         return false;
     const struct group *g = &s->groups[rule->group];
-    const struct home *forced = table_find_home(s->table, marker_name(rule->prefix, bytes));
+    const struct home *forced =
+        region_find_home_of_prefix(s->table, marker_name(rule->prefix, bytes));
     return g->voids ||
            (forced && forced->mark.number > region_vector_get(&g->stable, forced->mark.origin));
 }
 
-struct era_carry era_before_new_rule(const struct region_state *s, struct arena *arena)
+struct era_carry failover_epoch_before_rule_change(const struct region_state *s,
+                                                   struct arena *arena)
 {
     struct span prefix = state_table(s)->target.prefix;
-    if (!s->failover_rules || !prefix.len || !regions_version_era(s->table, prefix))
+    if (!s->failover_rules || !prefix.len || !regions_get_key_failover_epoch(s->table, prefix))
         return (struct era_carry){ 0 };
     return (struct era_carry){ arena_copy(arena, prefix), count_takeovers(s->table, prefix) };
 }
@@ -181,11 +186,12 @@ struct era_carry era_before_new_rule(const struct region_state *s, struct arena 
 /* A new sharing rule resets the count of home takeovers, from which the era is computed. So the
  * region that shares the prefix writes the old number of takeovers again, in the command that lets
  * it write. Regions of all releases then compute an era above the earlier ones. */
-void era_after_new_rule(struct region_state *s, struct era_carry carry, int64_t now_ms)
+void failover_epoch_after_rule_change(struct region_state *s, struct era_carry carry,
+                                      int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_rule *rule = carry.prefix.len ? rule_with_eras(r, carry.prefix) : NULL;
-    if (!rule || !table_owes_initial_sync(r, rule) || r->renewing ||
+    if (!rule || !region_must_send_initial_sync(r, rule) || r->renewing ||
         regions_is_joining(r, rule->group))
         return;
     for (uint64_t turn = 1; turn <= carry.takeovers; turn++)
@@ -211,8 +217,8 @@ static bool note_version(void *context, struct span key, const struct kv_version
 /* If a key's version were above the current era, two home regions would both increment it and
  * produce equal versions. The keys must be scanned to find the highest era used, because the
  * takeover count is forgotten while a prefix has no home region. */
-void era_exceed_stored_versions(struct region_state *s, const struct region_rule *rule,
-                                int64_t now_ms)
+void failover_epoch_raise_above_stored(struct region_state *s, const struct region_rule *rule,
+                                       int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct version_search x = { .prefix = rule->prefix };
@@ -222,26 +228,27 @@ void era_exceed_stored_versions(struct region_state *s, const struct region_rule
     if (!used)
         return;
     start_eras(s, rule, now_ms);
-    for (int i = 0; i < ERA_TAKEOVERS_MAX && regions_version_era(r, rule->prefix) <= used; i++)
+    for (int i = 0;
+         i < ERA_TAKEOVERS_MAX && regions_get_key_failover_epoch(r, rule->prefix) <= used; i++)
         write_takeover(s, rule->group,
                        takeover_of(r, rule->prefix, regions_get_home(r, rule).turn + 1, &s->out),
                        now_ms);
 }
 
-void era_resume_in_new_rules(struct region_state *s, int64_t now_ms)
+void failover_epoch_raise_for_new_rules(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_table *t = state_table(s);
     for (size_t i = 0; s->era_rules && !r->renewing && i < t->n_rules; i++) {
         const struct region_rule *rule = &t->rules[i];
-        if (rule->kind != REGION_HOME || !table_owes_initial_sync(r, rule) ||
-            regions_is_joining(r, rule->group) || regions_version_era(r, rule->prefix) ||
-            !span_equal(regions_get_home(r, rule).region, regions_own_name(r)))
+        if (rule->kind != REGION_HOME || !region_must_send_initial_sync(r, rule) ||
+            regions_is_joining(r, rule->group) || regions_get_key_failover_epoch(r, rule->prefix) ||
+            !span_equal(regions_get_home(r, rule).region, regions_local_name(r)))
             continue;
         /* Treat this as a forced move: this region replaces a removed home region, which may still
          * be writing. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
-        era_exceed_stored_versions(s, rule, now_ms);
+        failover_epoch_raise_above_stored(s, rule, now_ms);
     }
 }

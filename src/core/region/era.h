@@ -15,4 +15,4 @@ struct regions;
 
 /* Returns the era (the range of version numbers) that the key's home region uses, as far as this
  * region knows. r may be NULL. */
-int64_t regions_version_era(const struct regions *r, struct span key);
+int64_t regions_get_key_failover_epoch(const struct regions *r, struct span key);

@@ -34,8 +34,8 @@ static int compare_parts(const void *key, const struct tree_node *node)
 {
     const struct extra_name *name = key;
     const struct non_kv_item *x = (const struct non_kv_item *)(const void *)node;
-    int order = span_compare(region_crdt_part_key(name->key),
-                             region_crdt_part_key(span_of(x->bytes, x->key_len)));
+    int order = span_compare(crdt_key_from_part_name(name->key),
+                             crdt_key_from_part_name(span_of(x->bytes, x->key_len)));
     return order ? order : compare(key, node);
 }
 
@@ -186,9 +186,9 @@ static void count_as_held(struct region_state *s, struct non_kv_item *x)
     x->held = true;
 }
 
-void non_kv_item_count_if_held(struct region_state *s, struct non_kv_item *x)
+void non_kv_item_recount_after_load(struct region_state *s, struct non_kv_item *x)
 {
-    struct entry e = entry_from_non_kv_item(s, x);
+    struct entry e = region_entry_from_non_kv_item(s, x);
     const struct group *g = &s->groups[x->list == AUTH_LIST ? AUTH_GROUP : x->list];
     if (!x->value_len && !e.fate && entry_is_in_vector(&e, &g->stable))
         count_as_held(s, x);
@@ -196,7 +196,7 @@ void non_kv_item_count_if_held(struct region_state *s, struct non_kv_item *x)
 
 static void note_forgotten(struct region_state *s, uint32_t group, const struct entry *e)
 {
-    struct row *row = state_find_stream(s, group, e->origin);
+    struct row *row = region_find_stream(s, group, e->origin);
     if (s->rewind_rules && row && e->number > row->forgotten)
         row->forgotten = e->number;
 }
@@ -220,7 +220,7 @@ static void collect_tombstones(struct region_state *s, const struct group *list,
         bool hidden = x->space & SPACE_HIDDEN;
         if (x->until || (x->value_len && !hidden))
             continue;
-        struct entry e = entry_from_non_kv_item(s, x);
+        struct entry e = region_entry_from_non_kv_item(s, x);
         if (!hidden) {
             if (e.fate || !entry_is_in_vector(&e, &s->groups[c->group].stable))
                 continue;
@@ -236,7 +236,7 @@ static void collect_tombstones(struct region_state *s, const struct group *list,
     }
 }
 
-void state_drop_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms)
+void region_gc_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms)
 {
     struct collection c = { group, s->rewind_rules && has_removed_region(state_table(s)), now_ms,
                             COLLECT_MAX };

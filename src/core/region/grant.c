@@ -41,7 +41,7 @@ static uint64_t grant_id(enum grant_kind kind, struct span a, struct span b)
     return siphash((struct siphash_key){ kind, a.len }, a, b);
 }
 
-uint64_t grant_of_role(struct span role)
+uint64_t grant_id_for_role(struct span role)
 {
     return grant_id(ROLE, role, SPAN_NONE);
 }
@@ -83,19 +83,19 @@ static void append_list(struct walk *w, size_t n, struct buf *items)
 static void walk_user(struct walk *w, struct span value)
 {
     struct take in = { .rest = value };
-    struct span name = take_bytes(&in, AUTH_NAME_MAX);
+    struct span name = decoder_read_bytes(&in, AUTH_NAME_MAX);
     struct buf roles;
     size_t kept = 0;
     buf_open(&roles, w->arena->alloc);
     buf_sized(&w->out, name);
-    struct span hash = take_bytes(&in, AUTH_HASH_MAX);
-    bool no_password = take_byte(&in, 1);
+    struct span hash = decoder_read_bytes(&in, AUTH_HASH_MAX);
+    bool no_password = decoder_read_byte(&in, 1);
     buf_sized(&w->out, no_password ? hash : walk_password(w, hash));
     buf_u8(&w->out, no_password);
-    for (size_t n = take_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
-        struct span role = take_bytes(&in, AUTH_NAME_MAX);
+    for (size_t n = decoder_read_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
+        struct span role = decoder_read_bytes(&in, AUTH_NAME_MAX);
         bool permanent = span_equal(name, AUTH_ROOT) && span_equal(role, AUTH_ROOT);
-        if (permanent || keeps(w, grant_of_role(role))) {
+        if (permanent || keeps(w, grant_id_for_role(role))) {
             buf_sized(&roles, role);
             kept++;
         }
@@ -109,10 +109,11 @@ static void walk_role(struct walk *w, struct span value)
     struct buf permissions;
     size_t kept = 0;
     buf_open(&permissions, w->arena->alloc);
-    buf_sized(&w->out, take_bytes(&in, AUTH_NAME_MAX));
-    for (size_t n = take_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
-        uint8_t right = take_byte(&in, AUTH_READ_WRITE);
-        struct span key = take_bytes(&in, AUTH_KEY_MAX), end = take_bytes(&in, AUTH_KEY_MAX);
+    buf_sized(&w->out, decoder_read_bytes(&in, AUTH_NAME_MAX));
+    for (size_t n = decoder_read_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
+        uint8_t right = decoder_read_byte(&in, AUTH_READ_WRITE);
+        struct span key = decoder_read_bytes(&in, AUTH_KEY_MAX),
+                    end = decoder_read_bytes(&in, AUTH_KEY_MAX);
         bool reads = right != AUTH_WRITE && keeps(w, grant_id(READ, key, end));
         bool writes = right != AUTH_READ && keeps(w, grant_id(WRITE, key, end));
         if (!reads && !writes)
@@ -216,7 +217,7 @@ static void walk_secret(struct walk *w, const struct entry *e)
         secret_write(&s, &w->out);
 }
 
-uint64_t grant_of_secret_settings(const struct entry *e, struct arena *arena)
+uint64_t grant_id_for_secret_settings(const struct entry *e, struct arena *arena)
 {
     struct secret *s = ARENA_NEW(arena, struct secret);
     struct buf b;
@@ -240,7 +241,8 @@ static bool has_version(struct secret *s, const struct secret *from, const struc
             (is_deleted(s, same, time_ms) && is_deleted(from, v, time_ms)));
 }
 
-bool grants_secret_includes(const struct entry *kept, const struct entry *lost, struct arena *arena)
+bool grants_secret_is_superset(const struct entry *kept, const struct entry *lost,
+                               struct arena *arena)
 {
     struct secret *a = ARENA_NEW(arena, struct secret), *b = ARENA_NEW(arena, struct secret);
     if (secret_read(kept->value, a) != ERR_OK || secret_read(lost->value, b) != ERR_OK)
@@ -258,14 +260,14 @@ static int row_of(uint8_t space, struct span key)
     return space == REGION_KEY ? keys_find_reserved_prefix(key) : -1;
 }
 
-bool grants_are_tracked(uint8_t space, struct span key)
+bool grants_are_tracked_for_key(uint8_t space, struct span key)
 {
     int row = row_of(space, key);
     return space == REGION_USER || space == REGION_ROLE || row == KEYS_ACCOUNT ||
            row == KEYS_APPROLE || row == KEYS_POLICY || row == KEYS_VAULT || row == KEYS_SECRET;
 }
 
-bool grants_are_of_identity(uint8_t space, struct span key)
+bool grants_key_is_auth_identity(uint8_t space, struct span key)
 {
     int row = row_of(space, key);
     return space == REGION_USER || space == REGION_ROLE || row == KEYS_ACCOUNT ||
@@ -283,7 +285,7 @@ static bool walk_entry(struct walk *w, const struct entry *e)
     bool root = entry_is_user_or_role(e) && span_equal(e->key, AUTH_ROOT);
     if (e->there == THERE_VALUE && row == KEYS_TRANSIT)
         return keeps(w, GRANT_EXISTS);
-    if (e->there != THERE_VALUE || !grants_are_tracked(e->space, e->key))
+    if (e->there != THERE_VALUE || !grants_are_tracked_for_key(e->space, e->key))
         return true;
     if (!root && row != KEYS_SECRET && !keeps(w, GRANT_EXISTS))
         return false;
@@ -309,7 +311,8 @@ static void list(const struct entry *e, bool deletions, struct arena *arena, str
     buf_close(&w.out);
 }
 
-bool grants_remove(struct entry *e, const struct map *revoked, bool deletions, struct arena *arena)
+bool grants_remove_revoked(struct entry *e, const struct map *revoked, bool deletions,
+                           struct arena *arena)
 {
     struct walk w = { .arena = arena, .revoked = revoked, .deletions = deletions };
     buf_open(&w.out, arena->alloc);
@@ -338,7 +341,7 @@ static void index_ids(struct map *out, const uint64_t *ids, size_t n, struct are
         map_set(out, ids[i], no_replacement);
 }
 
-bool grants_include(const struct entry *e, uint64_t id, bool deletions, struct alloc *alloc)
+bool grants_entry_has_grant(const struct entry *e, uint64_t id, bool deletions, struct alloc *alloc)
 {
     struct arena arena;
     struct grants all;
@@ -352,8 +355,8 @@ bool grants_include(const struct entry *e, uint64_t id, bool deletions, struct a
     return found;
 }
 
-void grants_compare(const struct entry *before, const struct entry *after, bool deletions,
-                    struct arena *arena, grant_change *changed, void *context)
+void grants_for_each_change(const struct entry *before, const struct entry *after, bool deletions,
+                            struct arena *arena, grant_change *changed, void *context)
 {
     struct grants was, is;
     struct map old, kept, destroyed;
@@ -389,7 +392,7 @@ void grants_compare(const struct entry *before, const struct entry *after, bool 
     grants_close(&is, arena);
 }
 
-bool grants_exist(const struct entry *e, struct arena *arena)
+bool grants_entry_has_any(const struct entry *e, struct arena *arena)
 {
     struct grants all;
     list(e, false, arena, &all);
@@ -404,11 +407,11 @@ static bool winning_secret_was_removed(const struct region_state *s,
                                        const struct region_conflict *c, int64_t revision)
 {
     if (row_of(c->space, c->key) != KEYS_SECRET || c->won.deleted || !c->won.number ||
-        !state_in_group(s, AUTH_GROUP) || region_is_catching_up(s, AUTH_GROUP) ||
+        !region_self_is_in_group(s, AUTH_GROUP) || region_is_catching_up(s, AUTH_GROUP) ||
         region_vector_get(&s->groups[AUTH_GROUP].applied, c->won.origin) < c->won.number)
         return false;
     const struct region_ended *end =
-        region_find_retired_origin(state_table(s), AUTH_GROUP, c->won.origin);
+        region_find_retired_writer_id(state_table(s), AUTH_GROUP, c->won.origin);
     if (end && end->rewinds && c->won.number > end->common)
         return false;
     const struct kv_version *v = kv_get(s->kv, c->key, 0);
@@ -417,8 +420,9 @@ static bool winning_secret_was_removed(const struct region_state *s,
                   now.created_ms > c->won.time_ms);
 }
 
-struct span region_restorable_value(const struct region_state *s, const struct region_conflict *c,
-                                    int64_t revision, struct arena *arena)
+struct span region_conflict_value_to_restore(const struct region_state *s,
+                                             const struct region_conflict *c, int64_t revision,
+                                             struct arena *arena)
 {
     const struct kv_version *v = s ? kv_get(s->kv, c->key, 0) : NULL;
     bool removed = winning_secret_was_removed(s, c, revision);
@@ -435,7 +439,7 @@ struct span region_restorable_value(const struct region_state *s, const struct r
     else
         index_ids(&destroyed, now.destroyed.items, now.destroyed.n, arena);
     e.value = c->value;
-    grants_remove(&e, &destroyed, false, arena);
+    grants_remove_revoked(&e, &destroyed, false, arena);
     map_close(&destroyed);
     grants_close(&now, arena);
     return e.value;
@@ -449,7 +453,7 @@ bool region_restore_may_undo_revocation(const struct region_conflict *c)
     int row = row_of(c->space, c->key);
     if (c->lost.deleted || row < 0)
         return false;
-    if (grants_are_of_identity(c->space, c->key) || row == KEYS_POLICY ||
+    if (grants_key_is_auth_identity(c->space, c->key) || row == KEYS_POLICY ||
         span_is(c->why, "revoked") || span_starts(c->key, SPAN("confman/vault/data/")) ||
         span_starts(c->key, SPAN(SECRET_TRANSIT "~auth:")))
         return true;

@@ -17,28 +17,30 @@ enum {
 };
 
 /* False if this kind of entry never has grants. */
-bool grants_are_tracked(uint8_t space, struct span key);
+bool grants_are_tracked_for_key(uint8_t space, struct span key);
 /* True for users, roles, service accounts and the records of Vault auth methods. */
-bool grants_are_of_identity(uint8_t space, struct span key);
-uint64_t grant_of_role(struct span role); /* Returns the grant id for membership in the role. */
+bool grants_key_is_auth_identity(uint8_t space, struct span key);
+uint64_t grant_id_for_role(struct span role); /* Returns the grant id for membership in the role. */
 /* Returns the grant id for a secret's settings, which removing the secret revokes along with its
  * versions. The id is a hash of the settings, so the revocation does not apply if another home
  * region has changed them. */
-uint64_t grant_of_secret_settings(const struct entry *e, struct arena *arena);
+uint64_t grant_id_for_secret_settings(const struct entry *e, struct arena *arena);
 
-bool grants_include(const struct entry *e, uint64_t id, bool deletions, struct alloc *alloc);
-bool grants_exist(const struct entry *e, struct arena *arena); /* true if e has any grant */
+bool grants_entry_has_grant(const struct entry *e, uint64_t id, bool deletions,
+                            struct alloc *alloc);
+bool grants_entry_has_any(const struct entry *e, struct arena *arena); /* true if e has any grant */
 
 /* Reports each grant that a write has revoked or added. `replacement` is the new hash if the grant
  * is a revoked password. */
 typedef void grant_change(void *context, uint64_t id, bool revoked, struct span replacement);
-void grants_compare(const struct entry *before, const struct entry *after, bool deletions,
-                    struct arena *arena, grant_change *changed, void *context);
+void grants_for_each_change(const struct entry *before, const struct entry *after, bool deletions,
+                            struct arena *arena, grant_change *changed, void *context);
 
 /* Removes from e the grants whose ids are keys of `revoked`, and returns true if any was removed.
  * Each map value points to a span. For a revoked password, the span is the new password's hash. */
-bool grants_remove(struct entry *e, const struct map *revoked, bool deletions, struct arena *arena);
+bool grants_remove_revoked(struct entry *e, const struct map *revoked, bool deletions,
+                           struct arena *arena);
 
 /* True if the secret `kept` has the settings and versions of `lost`, each in the same state. */
-bool grants_secret_includes(const struct entry *kept, const struct entry *lost,
-                            struct arena *arena);
+bool grants_secret_is_superset(const struct entry *kept, const struct entry *lost,
+                               struct arena *arena);

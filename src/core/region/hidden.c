@@ -18,7 +18,7 @@ static struct span hidden_by(const struct region_state *s, const struct entry *h
     const struct non_kv_item *x = find_item(s, here);
     if (!x)
         return SPAN_NONE;
-    struct entry item = entry_from_non_kv_item(s, x);
+    struct entry item = region_entry_from_non_kv_item(s, x);
     bool same = item.hlc == here->hlc && item.origin == here->origin && item.number == here->number;
     return same ? item.value : SPAN_NONE;
 }
@@ -30,18 +30,18 @@ static void store(struct region_state *s, uint32_t group, const struct entry *hi
                           .key = hider->key,
                           .value = encoded };
     if (encoded.len)
-        non_kv_item_add(s, group, &item, entry_make_stamp(s, group, hider));
+        non_kv_item_add(s, group, &item, region_entry_make_write_stamp(s, group, hider));
 }
 
 static struct span encode(struct region_state *s, const struct entry *e)
 {
     buf_reset(&s->scratch);
-    entry_encode(e, &s->scratch);
+    region_entry_encode(e, &s->scratch);
     return buf_all(&s->scratch);
 }
 
-void hidden_keep(struct region_state *s, uint32_t group, const struct entry *here,
-                 const struct entry *theirs)
+void region_save_overwritten_entry(struct region_state *s, uint32_t group, const struct entry *here,
+                                   const struct entry *theirs)
 {
     const struct region_vector *applied = &s->groups[group].applied;
     if (!s->recovery_rules || !theirs->there || entry_is_in_vector(theirs, applied))
@@ -50,19 +50,21 @@ void hidden_keep(struct region_state *s, uint32_t group, const struct entry *her
     store(s, group, theirs, certain ? encode(s, here) : hidden_by(s, here));
 }
 
-void hidden_keep_loser(struct region_state *s, uint32_t group, const struct entry *here,
-                       const struct entry *loser)
+void region_save_losing_entry(struct region_state *s, uint32_t group, const struct entry *here,
+                              const struct entry *loser)
 {
     struct entry kept;
     if (s->recovery_rules && !entry_is_in_vector(here, &s->groups[group].applied) &&
-        (!hidden_find(s, here, &kept) || entry_compare(s, loser, &kept) > 0))
+        (!region_find_overwritten_entry(s, here, &kept) ||
+         region_entry_compare(s, loser, &kept) > 0))
         store(s, group, here, encode(s, loser));
 }
 
-bool hidden_find(const struct region_state *s, const struct entry *here, struct entry *out)
+bool region_find_overwritten_entry(const struct region_state *s, const struct entry *here,
+                                   struct entry *out)
 {
     struct take in = { .rest = hidden_by(s, here) };
-    region_entry_read(&in, out);
-    return take_is_complete(&in) &&
-           entry_is_in_vector(out, region_applied_vector(s, entry_group(s, out)));
+    region_entry_decode(&in, out);
+    return decoder_is_complete(&in) &&
+           entry_is_in_vector(out, region_applied_version_vector(s, region_entry_group_id(s, out)));
 }

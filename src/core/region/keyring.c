@@ -10,14 +10,16 @@ static void keep(struct region_state *s, struct keyring_entry e, const struct en
     struct kv_put_result result;
     if (!e.name.len || kv_get(s->kv, e.name, 0))
         return;
-    state_begin_txn(s, won->time_ms, won->author);
+    region_begin_txn(s, won->time_ms, won->author);
     enum err err = kv_put(s->kv, &(struct kv_put){ .key = e.name, .value = e.value }, &result);
     CHECK(err == ERR_OK);
 }
 
-bool keyring_keep_loser(struct region_state *s, const struct entry *lost, const struct entry *won)
+bool keyring_save_keys_of_losing_write(struct region_state *s, const struct entry *lost,
+                                       const struct entry *won)
 {
-    if (lost->space != REGION_KEY || lost->there != THERE_VALUE || !regions_upgraded(s->table))
+    if (lost->space != REGION_KEY || lost->there != THERE_VALUE ||
+        !regions_are_all_upgraded(s->table))
         return false;
     if (span_starts(lost->key, SPAN(KEYRING_KEPT))) {
         /* The losing write is itself a saved key. Either two regions saved the same key, or its
@@ -28,19 +30,20 @@ bool keyring_keep_loser(struct region_state *s, const struct entry *lost, const 
             keep(s, again, won);
         return true;
     }
-    struct keyring_loss loss =
-        keyring_loss(lost->key, lost->value, won->there == THERE_VALUE ? won->value : SPAN_NONE,
-                     won->there == THERE_DELETED, &s->out);
+    struct keyring_loss loss = keyring_find_keys_lost_in_conflict(
+        lost->key, lost->value, won->there == THERE_VALUE ? won->value : SPAN_NONE,
+        won->there == THERE_DELETED, &s->out);
     keep(s, loss.keep, won);
     return loss.only_keys;
 }
 
 /* Assume that the destroyed key was used, because encrypting leaves no replicated trace. */
-void keyring_keep_destroyed(struct region_state *s, const struct entry *here,
-                            const struct entry *next)
+void keyring_retain_destroyed_versions(struct region_state *s, const struct entry *here,
+                                       const struct entry *next)
 {
     if (s->failover_rules && here->space == REGION_KEY && here->there == THERE_VALUE &&
-        !here->fate && keyring_is_transit(here->key) && era_had_two_homes(s, here) &&
-        keyring_drops_versions(here->value, next->value, &s->out))
+        !here->fate && keyring_is_transit_key(here->key) &&
+        region_write_may_be_split_brain(s, here) &&
+        keyring_update_drops_versions(here->value, next->value, &s->out))
         conflict_add(s, AUTH_GROUP, here, next, "revoked");
 }

@@ -9,8 +9,8 @@
 
 /* Encodes this region's stream positions. If `whole` is false, each writer's version vector and the
  * home regions are omitted, to keep heartbeats small. */
-void stream_positions_write(const struct region_state *s, uint32_t group, bool whole,
-                            struct buf *out)
+void stream_positions_encode(const struct region_state *s, uint32_t group, bool whole,
+                             struct buf *out)
 {
     const struct group *g = &s->groups[group];
     buf_varint(out, state_table(s)->epoch);
@@ -28,25 +28,26 @@ void stream_positions_write(const struct region_state *s, uint32_t group, bool w
             buf_u64(out, row->ahead.chain);
         region_vector_encode(whole ? &row->seen : &(struct region_vector){ 0 }, out);
     }
-    table_homes_write(s->table, whole ? group : UINT32_MAX, out);
+    region_encode_home_entries(s->table, whole ? group : UINT32_MAX, out);
 }
 
-bool stream_positions_read(struct span bytes, struct arena *arena, struct heads *out)
+bool stream_positions_decode(struct span bytes, struct arena *arena, struct heads *out)
 {
     enum { HEAD_MIN = 18 };
     struct take in = { bytes, arena, false };
-    *out = (struct heads){ .epoch = take_number(&in) };
-    out->last_hlc = take_id(&in);
+    *out = (struct heads){ .epoch = decoder_read_varint(&in) };
+    out->last_hlc = decoder_read_u64(&in);
     region_vector_read(&in, &out->applied);
     region_vector_read(&in, &out->stable);
-    out->n = take_count(&in, REGION_VECTOR_MAX, HEAD_MIN);
+    out->n = decoder_read_count(&in, REGION_VECTOR_MAX, HEAD_MIN);
     out->items = ARENA_ARRAY(arena, struct head, out->n);
     for (struct head *h = out->items; h < out->items + out->n; h++) {
-        h->origin = take_id(&in);
-        h->applied = (struct tail){ region_vector_get(&out->applied, h->origin), take_id(&in) };
-        h->ahead.number = take_number(&in);
+        h->origin = decoder_read_u64(&in);
+        h->applied =
+            (struct tail){ region_vector_get(&out->applied, h->origin), decoder_read_u64(&in) };
+        h->ahead.number = decoder_read_varint(&in);
         if (h->ahead.number)
-            h->ahead.chain = take_id(&in);
+            h->ahead.chain = decoder_read_u64(&in);
         else
             h->ahead = h->applied;
         region_vector_read(&in, &h->seen);
@@ -54,8 +55,8 @@ bool stream_positions_read(struct span bytes, struct arena *arena, struct heads 
             in.bad || h->ahead.number < h->applied.number || h->ahead.number >> (NUMBER_BITS - 1);
     }
     out->homes = in.rest;
-    table_homes_merge(NULL, &in);
-    return take_is_complete(&in);
+    region_decode_and_merge_homes(NULL, &in);
+    return decoder_is_complete(&in);
 }
 
 /* True if this region may accept all records up to the peer's stream positions. */
@@ -79,14 +80,14 @@ static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         const struct group *g = &s->groups[group];
-        if ((g->comparison || g->voids || state_is_ahead_of_vector(s, group)) &&
-            state_in_group(s, group))
+        if ((g->comparison || g->voids || region_data_is_ahead_of_vector(s, group)) &&
+            region_self_is_in_group(s, group))
             return true;
     }
     return false;
 }
 
-int64_t region_compaction_limit(const struct region_state *s)
+int64_t region_max_compactable_revision(const struct region_state *s)
 {
     if (!s || !has_unsettled_group(s))
         return INT64_MAX;
@@ -95,7 +96,7 @@ int64_t region_compaction_limit(const struct region_state *s)
     return compacted > s->settled_revision ? compacted : s->settled_revision;
 }
 
-void merge_abort_comparison(struct region_state *s, uint32_t group)
+void anti_entropy_abort_merge(struct region_state *s, uint32_t group)
 {
     struct group *g = &s->groups[group];
     g->comparison = g->entries = 0;
@@ -103,56 +104,56 @@ void merge_abort_comparison(struct region_state *s, uint32_t group)
     buf_shrink(&g->heads, 0);
 }
 
-enum err merge_begin_comparison(struct region_state *s, const struct region_command *c,
-                                struct arena *arena)
+enum err anti_entropy_begin_merge(struct region_state *s, const struct region_command *c,
+                                  struct arena *arena)
 {
     struct group *g = &s->groups[c->group];
     struct heads heads;
-    if (c->chain &&
-        (!stream_positions_read(c->bytes, arena, &heads) || !heads_acceptable(s, c->group, &heads)))
+    if (c->chain && (!stream_positions_decode(c->bytes, arena, &heads) ||
+                     !heads_acceptable(s, c->group, &heads)))
         return ERR_REGION_PENDING;
     if (!has_unsettled_group(s))
         s->settled_revision = kv_revision(s->kv);
-    merge_abort_comparison(s, c->group);
+    anti_entropy_abort_merge(s, c->group);
     if (!c->chain)
         return ERR_OK;
     g->comparison = c->chain;
     buf_span(&g->heads, c->bytes);
-    vector_copy(&g->theirs, s->alloc, &heads.applied);
+    region_vector_copy(&g->theirs, s->alloc, &heads.applied);
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         if (!h->ahead.number)
             continue;
-        uint32_t index = state_add_stream(s, c->group, h->origin);
+        uint32_t index = region_add_stream(s, c->group, h->origin);
         if (h->ahead.number > s->rows.items[index].ahead.number)
             s->rows.items[index].ahead = h->ahead;
     }
     if (heads.last_hlc > s->last_hlc)
         s->last_hlc = heads.last_hlc;
-    table_homes_merge(s->table, &(struct take){ .rest = heads.homes });
+    region_decode_and_merge_homes(s->table, &(struct take){ .rest = heads.homes });
     return ERR_OK;
 }
 
-enum err merge_end_comparison(struct region_state *s, const struct region_command *c,
-                              struct arena *arena)
+enum err anti_entropy_finish_merge(struct region_state *s, const struct region_command *c,
+                                   struct arena *arena)
 {
     struct group *g = &s->groups[c->group];
     struct heads heads;
     if (!c->chain || c->chain != g->comparison || c->number != g->entries ||
-        !stream_positions_read(buf_all(&g->heads), arena, &heads) ||
+        !stream_positions_decode(buf_all(&g->heads), arena, &heads) ||
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
-        struct row *row = state_find_stream(s, c->group, h->origin);
+        struct row *row = region_find_stream(s, c->group, h->origin);
         if (!row || h->applied.number < region_vector_get(&g->applied, h->origin))
             continue;
         region_vector_set(&g->applied, s->alloc, h->origin, h->applied.number);
         row->chain = h->applied.chain;
-        vector_copy(&row->seen, s->alloc, &h->seen);
+        region_vector_copy(&row->seen, s->alloc, &h->seen);
     }
     /* The source region has dropped the tombstones that all regions had, so this region will not
      * receive them either. */
-    state_advance_stable_vector(s, c->group, &heads.stable);
-    merge_abort_comparison(s, c->group);
+    region_advance_stable_vector(s, c->group, &heads.stable);
+    anti_entropy_abort_merge(s, c->group);
     regions_mark_joined(s->table, c->group);
     g->voids = false;
     s->jumps++;
@@ -169,7 +170,7 @@ bool merge_must_discard_entry(const struct region_state *s, uint32_t group,
     if (here->fate != FATE_UNSTAMPED)
         return here->fate != FATE_VALID;
     return !keys_is_reserved(here->key) && regions_is_joining(s->table, group) &&
-           table_initial_sync_done(s->table, entry_rule(s, here));
+           region_is_initial_sync_done(s->table, region_entry_find_prefix_rule(s, here));
 }
 
 /* Finds the newest valid value before the revision. Fails if a deletion lies in between. */
@@ -178,7 +179,7 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
 {
     const struct kv_version *v;
     while (revision > 1 && kv_versions(s->kv, key, revision - 1, &v, 1) && !v->tombstone) {
-        *out = entry_from_version(s, v);
+        *out = region_entry_from_kv_version(s, v);
         if (!out->fate)
             return true;
         revision = v->mod_revision;
@@ -193,13 +194,13 @@ bool merge_find_overwritten_value(const struct region_state *s, const struct ent
                                   struct entry *out)
 {
     const struct kv_version *v;
-    if (here->fate != FATE_REVIEW || table_origins_same_region(here->origin, s->table->origin))
+    if (here->fate != FATE_REVIEW || writer_ids_are_of_same_region(here->origin, s->table->origin))
         return false;
-    if (hidden_find(s, here, out))
+    if (region_find_overwritten_entry(s, here, out))
         return true;
     if (here->space != REGION_KEY || !kv_versions(s->kv, here->key, 0, &v, 1))
         return false;
-    struct entry newest = entry_from_version(s, v);
+    struct entry newest = region_entry_from_kv_version(s, v);
     return newest.time_ms == here->time_ms && span_equal(newest.author, here->author) &&
            valid_before(s, here->key, v->mod_revision, out);
 }
@@ -209,21 +210,21 @@ static void replace(struct region_state *s, uint32_t group, const struct entry *
 {
     /* If all regions had our entry when the sharing rule changed, the source's entry is the same or
      * newer, so replacing ours is no conflict. */
-    bool superseded = theirs->there && reshare_was_handed_over(s, here);
-    hidden_keep(s, group, here, theirs);
-    entry_store(s, group, theirs);
+    bool superseded = theirs->there && rule_change_entry_was_replicated(s, here);
+    region_save_overwritten_entry(s, group, here, theirs);
+    region_entry_store(s, group, theirs);
     if (conflict ||
         (here->fate > FATE_DROP && !superseded && merge_must_discard_entry(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
     else
-        keyring_keep_destroyed(s, here, theirs);
+        keyring_retain_destroyed_versions(s, here, theirs);
 }
 
 static void merge(struct region_state *s, uint32_t group, const struct entry *theirs,
                   bool never_had)
 {
     const struct group *g = &s->groups[group];
-    struct entry here = entry_find(s, theirs->space, theirs->key);
+    struct entry here = region_entry_find(s, theirs->space, theirs->key);
     bool known_here = entry_is_in_vector(theirs, &g->applied);
     bool known_there = entry_is_in_vector(&here, &g->theirs);
     if (!theirs->there) {
@@ -235,11 +236,12 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
     } else if (!here.there) {
         /* The key has no entry here. If this region had applied the source's write, the key was
          * deleted later and stays deleted, unless that deletion was discarded after a fork. */
-        bool gave_up = g->voids && !theirs->past && region_vector_covers(&g->theirs, &g->applied);
+        bool gave_up =
+            g->voids && !theirs->past && region_vector_dominates(&g->theirs, &g->applied);
         if (!known_here || gave_up)
-            entry_store(s, group, theirs);
+            region_entry_store(s, group, theirs);
     } else {
-        int order = entry_compare(s, theirs, &here);
+        int order = region_entry_compare(s, theirs, &here);
         if (order > 0)
             replace(s, group, &here, theirs, !known_there);
         else if (order < 0 && !known_here && !theirs->past)
@@ -251,10 +253,11 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
  * false if the key has no such value. */
 static bool replace_outdated(struct region_state *s, uint32_t group, const struct entry *theirs)
 {
-    struct entry here = entry_find(s, theirs->space, theirs->key);
-    if (!reshare_was_local(s, &here) || !merge_must_discard_entry(s, group, &here))
+    struct entry here = region_entry_find(s, theirs->space, theirs->key);
+    if (!region_key_was_local_before_sharing(s, &here) ||
+        !merge_must_discard_entry(s, group, &here))
         return false;
-    entry_store(s, group, theirs);
+    region_entry_store(s, group, theirs);
     return true;
 }
 
@@ -262,13 +265,13 @@ static bool read_entry(const struct region_state *s, const struct region_command
                        struct entry *e)
 {
     struct take in = { .rest = c->bytes };
-    region_entry_read(&in, e);
-    return take_is_complete(&in) &&
-           (entry_is_conflict(e) || (entry_group(s, e) == c->group &&
-                                     (!e->there || state_find_stream(s, c->group, e->origin))));
+    region_entry_decode(&in, e);
+    return decoder_is_complete(&in) &&
+           (entry_is_conflict(e) || (region_entry_group_id(s, e) == c->group &&
+                                     (!e->there || region_find_stream(s, c->group, e->origin))));
 }
 
-enum err merge_entry(struct region_state *s, const struct region_command *c)
+enum err anti_entropy_merge_entry(struct region_state *s, const struct region_command *c)
 {
     struct group *g = &s->groups[c->group];
     struct entry e;
@@ -278,11 +281,11 @@ enum err merge_entry(struct region_state *s, const struct region_command *c)
         return ERR_CORRUPT;
     g->entries++;
     if (entry_is_conflict(&e))
-        conflict_store_encoded(s, &e);
+        conflict_store_from_remote(s, &e);
     else if (!c->flag || !replace_outdated(s, c->group, &e))
         merge(s, c->group, &e, s->recovery_rules && c->number);
     if (e.there == THERE_DELETED && !entry_is_in_vector(&e, &g->applied))
-        s->deleted_user = revocation_deleted_user(s, &e);
+        s->deleted_user = revocation_get_deleted_user(s, &e);
     return ERR_OK;
 }
 
@@ -294,13 +297,13 @@ enum err merge_entry(struct region_state *s, const struct region_command *c)
  * greater value, and the other becomes a conflict. */
 bool merge_entry_needs_repair(const struct region_state *s, const struct entry *theirs)
 {
-    struct entry here = entry_find(s, theirs->space, theirs->key);
-    if (!theirs->there ||
-        !entry_is_in_vector(theirs, region_applied_vector(s, entry_group(s, theirs))))
+    struct entry here = region_entry_find(s, theirs->space, theirs->key);
+    if (!theirs->there || !entry_is_in_vector(theirs, region_applied_version_vector(
+                                                          s, region_entry_group_id(s, theirs))))
         return false;
     if (!entry_is_valid(&here))
         return theirs->there == THERE_VALUE;
-    int order = entry_compare(s, theirs, &here);
+    int order = region_entry_compare(s, theirs, &here);
     if (!order)
         order = span_compare(theirs->value, here.value);
     if (order || !s->recovery_rules || theirs->there != THERE_VALUE)
@@ -320,8 +323,8 @@ enum err merge_apply_repair_command(struct region_state *s, const struct region_
         return ERR_CORRUPT;
     if (!merge_entry_needs_repair(s, &theirs))
         return ERR_OK;
-    struct entry here = entry_find(s, theirs.space, theirs.key);
-    entry_store(s, c->group, &theirs);
+    struct entry here = region_entry_find(s, theirs.space, theirs.key);
+    region_entry_store(s, c->group, &theirs);
     if (here.there)
         conflict_add(s, c->group, &here, &theirs, "repair");
     s->counts.repaired++;

@@ -19,8 +19,8 @@ static bool contains(struct span text, struct span part)
     return text.len && memmem(text.data, text.len, part.data, part.len);
 }
 
-struct span mount_marker_key(const struct region_state *s, const struct entry *e,
-                             struct arena *arena)
+struct span mount_revocation_marker_key(const struct region_state *s, const struct entry *e,
+                                        struct arena *arena)
 {
     if (!s->era_rules || e->space != REGION_KEY || !span_starts(e->key, SPAN(MOUNT_RECORDS)))
         return SPAN_NONE;
@@ -28,7 +28,7 @@ struct span mount_marker_key(const struct region_state *s, const struct entry *e
     return uuid.len ? ARENA_JOIN(arena, SPAN(MOUNT_MARKERS), uuid) : SPAN_NONE;
 }
 
-bool mount_marker_is_move(const struct entry *before, const struct entry *after)
+bool mount_write_is_remount(const struct entry *before, const struct entry *after)
 {
     return before->there != THERE_VALUE && contains(after->value, SPAN("\"moved_from\":"));
 }
@@ -49,15 +49,15 @@ static bool visit_record(void *context, struct span key, const struct kv_version
     return true;
 }
 
-void mount_marker_list_records(const struct region_state *s, struct span key, struct arena *arena,
-                               struct children *out)
+void mount_list_keys_for_revocation(const struct region_state *s, struct span key,
+                                    struct arena *arena, struct children *out)
 {
     struct search x = { span_from(key, strlen(MOUNT_MARKERS)), arena, out };
     kv_scan(s->kv, SPAN(MOUNT_RECORDS), 0, visit_record, &x);
 }
 
-struct entry mount_marker_built_in_record(const struct region_state *s, struct span key,
-                                          struct arena *arena)
+struct entry mount_default_record_for_built_in(const struct region_state *s, struct span key,
+                                               struct arena *arena)
 {
     for (size_t i = 0; i < sizeof(built_in) / sizeof(*built_in); i++) {
         if (!span_is(span_from(key, strlen(MOUNT_MARKERS)), built_in[i].uuid))
@@ -67,8 +67,9 @@ struct entry mount_marker_built_in_record(const struct region_state *s, struct s
         struct mount_table mounts = mount_table_read_records(s->kv, arena);
         struct entry e = { .key = arena_format_span(arena, MOUNT_RECORDS "%s/", path),
                            .there = THERE_VALUE };
-        if (entry_find(s, REGION_KEY, e.key).there || mount_overlapping(&mounts, path) ||
-            mount_built_in_is_hidden(&mounts, s->kv, path, store, arena))
+        if (region_entry_find(s, REGION_KEY, e.key).there ||
+            mount_find_overlapping(&mounts, path) ||
+            mount_built_in_is_shadowed(&mounts, s->kv, path, store, arena))
             break;
         e.value = arena_format_span(
             arena, "{\"type\":\"%s\",\"store\":\"%s\",\"description\":\"%s\",\"uuid\":\"%s\"}",

@@ -9,14 +9,14 @@
 
 /* If e is a mount record, returns the UUID-based key under which its revocation markers are stored.
  * Otherwise returns an empty span. */
-struct span mount_marker_key(const struct region_state *s, const struct entry *e,
-                             struct arena *arena);
+struct span mount_revocation_marker_key(const struct region_state *s, const struct entry *e,
+                                        struct arena *arena);
 /* True if the write of a mount's record only moved the mount to this path. */
-bool mount_marker_is_move(const struct entry *before, const struct entry *after);
-/* Appends the keys of the mount records for which mount_marker_key may return `key`. */
-void mount_marker_list_records(const struct region_state *s, struct span key, struct arena *arena,
-                               struct children *out);
+bool mount_write_is_remount(const struct entry *before, const struct entry *after);
+/* Appends the keys of the mount records for which mount_revocation_marker_key may return `key`. */
+void mount_list_keys_for_revocation(const struct region_state *s, struct span key,
+                                    struct arena *arena, struct children *out);
 /* If the marker key names a built-in auth method that is active but has no stored record, returns
  * that method's default mount record. Otherwise returns an empty entry. */
-struct entry mount_marker_built_in_record(const struct region_state *s, struct span key,
-                                          struct arena *arena);
+struct entry mount_default_record_for_built_in(const struct region_state *s, struct span key,
+                                               struct arena *arena);

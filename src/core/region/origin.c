@@ -13,7 +13,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
                       enum fate fate)
 {
     struct group *g = &s->groups[group];
-    uint32_t old = state_add_stream(s, group, origin);
+    uint32_t old = region_add_stream(s, group, origin);
     size_t kept = 0;
     for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->group == group && row->origin == origin && (!row->fate || row->cut > to.number)) {
@@ -24,18 +24,18 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
         if (g->rows.items[i] != old)
             g->rows.items[kept++] = g->rows.items[i];
     g->rows.n = kept;
-    uint32_t index = state_add_stream(s, group, origin);
+    uint32_t index = region_add_stream(s, group, origin);
     uint64_t forgotten = s->rows.items[old].forgotten;
     s->rows.items[index].chain = to.chain;
     s->rows.items[index].forgotten = forgotten < to.number ? forgotten : to.number;
     region_vector_close(&s->rows.items[old].seen, s->alloc);
-    state_drop_own_hashes(s, &s->rows.items[old], UINT64_MAX);
+    region_drop_local_record_hashes(s, &s->rows.items[old], UINT64_MAX);
     region_vector_set(&g->applied, s->alloc, origin, to.number);
     if (region_vector_get(&g->stable, origin) > to.number)
         region_vector_set(&g->stable, s->alloc, origin, to.number);
-    table_homes_rewind(s->table, group, origin, to.number);
-    table_mark_joining(s->table, group);
-    merge_abort_comparison(s, group);
+    region_undo_home_moves_after_record(s->table, group, origin, to.number);
+    region_table_mark_joining(s->table, group);
+    anti_entropy_abort_merge(s, group);
     g->voids = g->voids || fate != FATE_REISSUE;
     s->jumps++;
     s->rewinds++;
@@ -57,10 +57,11 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
                                       uint64_t applied, struct before_table before)
 {
     struct tail stable = { region_vector_get(&s->groups[e->group].stable, e->origin), 0 };
-    bool suspect = s->recovery_rules ? wrote_unaware(s, e, before)
-                                     : e->why <= REGION_END_EXPELLED &&
-                                           table_origins_same_region(e->origin, s->table->origin) &&
-                                           (regions_removal_reason(s->table) || s->table->renewing);
+    bool suspect = s->recovery_rules
+                       ? wrote_unaware(s, e, before)
+                       : e->why <= REGION_END_EXPELLED &&
+                             writer_ids_are_of_same_region(e->origin, s->table->origin) &&
+                             (regions_removal_reason(s->table) || s->table->renewing);
     if (suspect && applied < e->last && applied > stable.number)
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
 }
@@ -77,7 +78,7 @@ static void rewind_to_fork(struct region_state *s, const struct region_ended *e,
     struct tail stable = { region_vector_get(&s->groups[e->group].stable, e->origin), 0 };
     struct tail common = { e->common, e->common_chain };
     enum fate fate = FATE_REVIEW;
-    if (before.restored || !span_equal(e->name, regions_own_name(s->table)))
+    if (before.restored || !span_equal(e->name, regions_local_name(s->table)))
         fate = FATE_DROP;
     else if (s->table->reissuing)
         fate = FATE_REISSUE;
@@ -108,12 +109,12 @@ static void reconcile_row_with_table(struct region_state *s, struct row row,
                                      struct before_table before)
 {
     const struct region_table *t = state_table(s);
-    const struct region_ended *e = region_find_retired_origin(t, row.group, row.origin);
+    const struct region_ended *e = region_find_retired_writer_id(t, row.group, row.origin);
     struct tail at = { region_vector_get(&s->groups[row.group].applied, row.origin), row.chain };
-    int self = region_find(t, regions_own_name(s->table));
+    int self = region_find(t, regions_local_name(s->table));
     bool ahead = row.ahead.number > at.number;
     if (!e) { /* after a split brain, the winning table may lack this writer id */
-        if (region_find_origin(t, row.origin) < 0 && (at.number || ahead))
+        if (region_find_by_writer_id(t, row.origin) < 0 && (at.number || ahead))
             rewind_to(s, row.group, row.origin, (struct tail){ 0 }, FATE_REVIEW);
         return;
     }
@@ -130,10 +131,10 @@ static void reconcile_row_with_table(struct region_state *s, struct row row,
         rewind_own_if_rolled_back(s, e, at.number, before);
 }
 
-void origin_on_table_changed(struct region_state *s, struct before_table before)
+void writer_id_on_region_table_change(struct region_state *s, struct before_table before)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
-        merge_abort_comparison(s, group);
+        anti_entropy_abort_merge(s, group);
         /* Check the tombstones again: a removed region for which they were kept may have
          * rejoined. */
         s->groups[group].unswept |= s->rewind_rules;
@@ -150,7 +151,8 @@ void origin_on_table_changed(struct region_state *s, struct before_table before)
         }
 }
 
-void origin_on_fork_detected(struct region_state *s, const struct region_command *c, int64_t now_ms)
+void region_on_history_diverged(struct region_state *s, const struct region_command *c,
+                                int64_t now_ms)
 {
     const struct group *g = &s->groups[c->group];
     uint64_t applied = region_vector_get(&g->applied, c->origin);
@@ -159,20 +161,20 @@ void origin_on_fork_detected(struct region_state *s, const struct region_command
          * writes only if that is still true: when the leader proposed this command, it may simply
          * not have applied those records yet. */
         if (!s->table->renewing && (c->flag || c->number > applied))
-            table_freeze_writes(s->table, REGION_END_FORKED, now_ms);
+            region_table_freeze_writes(s->table, REGION_END_FORKED, now_ms);
         return;
     }
     /* This region has a diverged history of a retired writer id, which was unknown when the id was
      * retired. Discard that history. */
-    if (region_find_retired_origin(state_table(s), c->group, c->origin) &&
+    if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
         c->chain == region_last_chain_hash(s, c->group, c->origin) && s->rows.n < ROWS_MAX / 2)
         rewind_to(s, c->group, c->origin, (struct tail){ 0 }, FATE_REVIEW);
 }
 
 /* ---- the new origin ---- */
 
-void origin_encode_end_positions(const struct region_state *s, const struct ending *endings,
-                                 struct buf *out)
+void writer_id_encode_final_positions(const struct region_state *s, const struct ending *endings,
+                                      struct buf *out)
 {
     for (const struct ending *e = endings + 1; e <= endings + REGION_GROUPS_MAX; e++) {
         buf_varint(out, e->last.number);
@@ -189,16 +191,16 @@ static bool endings_read(struct span bytes, struct ending *endings)
 {
     struct take in = { .rest = bytes };
     for (struct ending *e = endings + 1; e <= endings + REGION_GROUPS_MAX; e++) {
-        e->last.number = take_number(&in);
-        e->last.chain = take_id(&in);
-        e->common.number = take_number(&in);
-        e->common.chain = take_id(&in);
-        e->rewinds = (uint32_t)take_number(&in);
+        e->last.number = decoder_read_varint(&in);
+        e->last.chain = decoder_read_u64(&in);
+        e->common.number = decoder_read_varint(&in);
+        e->common.chain = decoder_read_u64(&in);
+        e->rewinds = (uint32_t)decoder_read_varint(&in);
     }
     bool more = in.rest.len > 0;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
-        endings[group].uncertain = more ? take_number(&in) : 0;
-    return take_is_complete(&in);
+        endings[group].uncertain = more ? decoder_read_varint(&in) : 0;
+    return decoder_is_complete(&in);
 }
 
 /* Stores as conflicts the discarded records that may exist on both sides of a fork. Replicating
@@ -229,16 +231,17 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
     size_t n = 0;
     for (size_t i = 0; i < r->turns.n; i++) {
         const struct turn *t = &r->turns.items[i];
-        if (t->origin == r->origin && table_home_in_group(r, &r->homes.items[t->home], group))
+        if (t->origin == r->origin &&
+            region_home_entry_is_in_group(r, &r->homes.items[t->home], group))
             held[n++] = (struct region_held){ home_prefix(&r->homes.items[t->home]), t->turn };
     }
     out.ops[0] = (struct region_op){ .kind = REGION_OP_ORIGIN,
-                                     .origin = { regions_own_name(r), r->origin, end->common.number,
-                                                 end->common.chain, held, n } };
+                                     .origin = { regions_local_name(r), r->origin,
+                                                 end->common.number, end->common.chain, held, n } };
     for (size_t i = 0; i < r->homes.n && out.n < REGION_OPS_MAX; i++) {
         const struct home *h = &r->homes.items[i];
         if (h->mark.origin != r->origin || h->mark.number <= end->common.number ||
-            !table_home_in_group(r, h, group))
+            !region_home_entry_is_in_group(r, h, group))
             continue;
         buf_reset(&s->scratch);
         buf_sized(&s->scratch, home_prefix(h));
@@ -250,21 +253,21 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
     return out;
 }
 
-enum err origin_switch_to_new_id(struct region_state *s, const struct region_command *c,
-                                 int64_t now_ms, struct arena *arena)
+enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
+                                        int64_t now_ms, struct arena *arena)
 {
     struct ending endings[REGION_GROUPS_MAX + 1];
     struct first_record first[REGION_GROUPS_MAX + 1] = { 0 };
-    if (c->number != s->table->version || !table_new_origin_is_confirmed(s->table))
+    if (c->number != s->table->version || !region_new_writer_id_is_confirmed(s->table))
         return ERR_REGION_PENDING;
     if (!endings_read(c->bytes, endings))
         return ERR_CORRUPT;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
-        if (state_in_group(s, group))
+        if (region_self_is_in_group(s, group))
             first[group] = first_record(s, group, &endings[group], arena);
     uint64_t retired = s->table->origin;
-    table_activate_new_origin(s->table, endings, arena);
-    origin_on_table_changed(s, (struct before_table){ 0 });
+    region_activate_new_writer_id(s->table, endings, arena);
+    writer_id_on_region_table_change(s, (struct before_table){ 0 });
     review_uncertain_records(s, retired, endings);
     s->clock_ms = now_ms;
     if (s->table->renewing == REGION_END_RESTAMPED) {
@@ -277,17 +280,17 @@ enum err origin_switch_to_new_id(struct region_state *s, const struct region_com
         if (!first[group].n)
             continue;
         struct region_mark mark =
-            write_record(s, group, write_next_timestamp(s), first[group].ops, first[group].n,
-                         &(struct region_write_info){ .time_ms = now_ms });
+            region_write_record(s, group, region_next_hlc(s), first[group].ops, first[group].n,
+                                &(struct region_write_info){ .time_ms = now_ms });
         for (size_t i = 0; i < first[group].n; i++)
-            receive_apply_home_op(s, &first[group].ops[i], mark);
+            region_apply_home_change_op(s, &first[group].ops[i], mark);
         /* This region must catch up, as it may have missed deletions whose tombstones are gone. */
-        table_mark_joining(s->table, group);
+        region_table_mark_joining(s->table, group);
     }
     return ERR_OK;
 }
 
-void origin_resume_writes(struct region_state *s)
+void region_resume_writes(struct region_state *s)
 {
     for (size_t i = 0; i < s->rows.n; i++)
         if (s->rows.items[i].fate == FATE_REISSUE)
@@ -323,7 +326,7 @@ static bool collect_shared_key(void *context, struct span key, const struct kv_v
     return true;
 }
 
-bool origin_has_replicated_data(const struct region_state *s)
+bool region_has_replicated_data(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
         if (s->groups[group].applied.n)
@@ -333,7 +336,7 @@ bool origin_has_replicated_data(const struct region_state *s)
 
 /* Deletes shared keys locally, without writing replication records. Users and roles are kept so
  * that operators can still log in. Conflicts are kept because this may be their only copy. */
-void origin_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena)
+void region_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena)
 {
     const struct region_table *t = state_table(s);
     struct purge p = { .keys = ARENA_ARRAY(arena, struct span, PURGE_MAX),
@@ -345,7 +348,7 @@ void origin_purge_shared_keys(struct region_state *s, int64_t now_ms, struct are
         s->groups[t->rules[i].group].voids = true;
     }
     for (size_t i = 0; i < p.n; i++)
-        entry_store(s, 0, &(struct entry){ .key = p.keys[i], .time_ms = now_ms });
+        region_entry_store(s, 0, &(struct entry){ .key = p.keys[i], .time_ms = now_ms });
     if (p.n == PURGE_MAX)
         return;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {

@@ -88,7 +88,8 @@ static struct span roles_of(struct span store, struct arena *arena)
                                             : ARENA_JOIN(arena, SPAN(DATA), store, SPAN("/role/"));
 }
 
-size_t parents_find(const struct entry *e, struct arena *arena, struct parent out[PARENTS_MAX])
+size_t revocation_find_parent_objects(const struct entry *e, struct arena *arena,
+                                      struct parent out[PARENTS_MAX])
 {
     struct span store = e->space == REGION_KEY ? store_of(e->key, e->value, arena) : SPAN_NONE;
     if (!store.len)
@@ -121,8 +122,8 @@ static bool visit_key(void *context, struct span key, const struct kv_version *v
     return true;
 }
 
-void parent_list_children(const struct region_state *s, struct parent p, struct arena *arena,
-                          struct children *out)
+void revocation_list_child_objects(const struct region_state *s, struct parent p,
+                                   struct arena *arena, struct children *out)
 {
     struct search x = { .store = store_of(p.key, SPAN_NONE, arena), .arena = arena, .found = out };
     if (!x.store.len)
@@ -145,21 +146,21 @@ void parent_list_children(const struct region_state *s, struct parent p, struct 
 
 /* A put of KEYS_DISABLED_STORE counts only if none of the mount's keys remain. A tool that copies
  * or restores all keys also puts that key, and must not cause deletions. */
-bool parent_was_disabled(const struct region_state *s, const struct entry *e, struct arena *arena,
-                         struct parent *out)
+bool revocation_was_mount_disabled(const struct region_state *s, const struct entry *e,
+                                   struct arena *arena, struct parent *out)
 {
     struct children left = { 0 };
     if (e->space != REGION_KEY || !span_is(e->key, KEYS_DISABLED_STORE) || !e->value.len ||
         memchr(e->value.data, '/', e->value.len))
         return false;
     *out = mount_of(e->value, arena);
-    parent_list_children(s, *out, arena, &left);
+    revocation_list_child_objects(s, *out, arena, &left);
     bool empty = !left.keys.n;
     VEC_CLOSE(&left.keys, arena->alloc);
     return empty;
 }
 
-bool parent_is_store(struct span key)
+bool revocation_is_mount_storage_key(struct span key)
 {
     return span_starts(key, SPAN(MOUNT_STORES));
 }

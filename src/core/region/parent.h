@@ -18,18 +18,19 @@ struct parent {
 
 enum { PARENTS_MAX = 2 };
 
-size_t parents_find(const struct entry *e, struct arena *arena, struct parent out[PARENTS_MAX]);
+size_t revocation_find_parent_objects(const struct entry *e, struct arena *arena,
+                                      struct parent out[PARENTS_MAX]);
 
 struct children {
     VEC(struct span) keys; /* the keys are in the arena; the caller closes the vector */
 };
 /* Appends the existing keys that belong to the Vault mount or AppRole p. Appends nothing if p is
  * neither. */
-void parent_list_children(const struct region_state *s, struct parent p, struct arena *arena,
-                          struct children *out);
+void revocation_list_child_objects(const struct region_state *s, struct parent p,
+                                   struct arena *arena, struct children *out);
 
 /* True if the write e, which has been applied, disabled a mount and left none of its keys. */
-bool parent_was_disabled(const struct region_state *s, const struct entry *e, struct arena *arena,
-                         struct parent *out);
+bool revocation_was_mount_disabled(const struct region_state *s, const struct entry *e,
+                                   struct arena *arena, struct parent *out);
 /* True for the key that marks a mount's storage name as in use. */
-bool parent_is_store(struct span key);
+bool revocation_is_mount_storage_key(struct span key);

@@ -8,7 +8,7 @@ enum {
     PIN_ENTRY_BYTES = 256, /* a large entry counts as one more entry per this many bytes */
 };
 
-struct region_pin *pin_open(struct region_state *s, uint32_t group)
+struct region_pin *region_snapshot_open(struct region_state *s, uint32_t group)
 {
     struct region_pin *p = mem_alloc(s->alloc, sizeof(*p));
     *p = (struct region_pin){ .alloc = s->alloc,
@@ -19,12 +19,12 @@ struct region_pin *pin_open(struct region_state *s, uint32_t group)
                               .epoch = state_table(s)->epoch,
                               .rewinds = s->rewinds };
     buf_open(&p->at, s->alloc);
-    kv_pin(s->kv);
+    kv_pin_revision(s->kv);
     VEC_PUSH(&s->pins, s->alloc, p);
     return p;
 }
 
-void region_pin_close(struct region_pin *p)
+void region_snapshot_close(struct region_pin *p)
 {
     if (!p)
         return;
@@ -32,25 +32,25 @@ void region_pin_close(struct region_pin *p)
     for (size_t i = 0; s && i < s->pins.n; i++)
         if (s->pins.items[i] == p) {
             s->pins.items[i] = s->pins.items[--s->pins.n];
-            kv_unpin(s->kv);
+            kv_unpin_revision(s->kv);
         }
     buf_close(&p->at);
     mem_free(p->alloc, p, sizeof(*p));
 }
 
-bool pin_is_valid(const struct region_pin *p)
+bool region_snapshot_is_valid(const struct region_pin *p)
 {
     return p->state && p->epoch == state_table(p->state)->epoch && p->rewinds == p->state->rewinds;
 }
 
-void pin_restart(struct region_pin *p)
+void region_snapshot_restart_scan(struct region_pin *p)
 {
     p->rule = p->list = 0;
     p->extra = NULL;
     buf_reset(&p->at);
 }
 
-const struct non_kv_item *pin_next_non_kv_item(struct region_pin *p)
+const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_pin *p)
 {
     for (; p->list <= REGION_GROUPS_MAX; p->list++, p->extra = NULL) {
         if (p->group && p->group != (p->list == AUTH_LIST ? AUTH_GROUP : p->list))
@@ -91,16 +91,16 @@ static bool visit_key(void *context, struct span key, const struct kv_version *v
         return false;
     }
     w->budget--;
-    if (!v || !(w->conflicts || v->stamped || table_key_group_id(s->table, key)))
+    if (!v || !(w->conflicts || v->stamped || region_table_key_group_id(s->table, key)))
         return true;
-    struct entry e = entry_from_version(s, v);
+    struct entry e = region_entry_from_kv_version(s, v);
     visit_and_charge(w, &e);
     return true;
 }
 
-bool pin_step(struct region_pin *p, pin_visit *visit, void *context)
+bool region_snapshot_scan_step(struct region_pin *p, pin_visit *visit, void *context)
 {
-    CHECK(pin_is_valid(p));
+    CHECK(region_snapshot_is_valid(p));
     const struct region_table *t = state_table(p->state);
     struct pin_walk w = { .pin = p, .visit = visit, .context = context, .budget = PIN_STEP };
     for (; p->rule <= t->n_rules; p->rule++, buf_reset(&p->at)) {
@@ -113,10 +113,10 @@ bool pin_step(struct region_pin *p, pin_visit *visit, void *context)
             return true;
     }
     while (w.budget) {
-        const struct non_kv_item *x = pin_next_non_kv_item(p);
+        const struct non_kv_item *x = region_snapshot_next_non_kv_item(p);
         if (!x)
             return false;
-        struct entry e = entry_from_non_kv_item(p->state, x);
+        struct entry e = region_entry_from_non_kv_item(p->state, x);
         w.budget--;
         if (!(x->space & SPACE_HIDDEN))
             visit_and_charge(&w, &e);

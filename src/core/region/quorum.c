@@ -47,15 +47,15 @@ static bool head_read(struct take *in, uint64_t *origin, struct tail *tail)
 {
     if (!in->rest.len)
         return false;
-    *origin = take_id(in);
-    tail->number = take_number(in);
-    tail->chain = take_id(in);
+    *origin = decoder_read_u64(in);
+    tail->number = decoder_read_varint(in);
+    tail->chain = decoder_read_u64(in);
     return !in->bad;
 }
 
 static void write_own_heads(const struct region_state *s, uint32_t group, struct buf *out)
 {
-    const struct region_vector *v = region_applied_vector(s, group);
+    const struct region_vector *v = region_applied_version_vector(s, group);
     for (const struct region_dot *d = v->items; d < v->items + v->n; d++)
         head_write(out, d->origin,
                    (struct tail){ .number = d->number,
@@ -67,8 +67,9 @@ static bool has_heads(const struct region_sync *y, uint32_t group, struct span h
     struct take in = { .rest = heads };
     struct tail tail;
     for (uint64_t origin; head_read(&in, &origin, &tail);)
-        if (region_vector_get(region_applied_vector(*y->state, group), origin) < tail.number ||
-            sync_chain_differs(y, group, origin, tail))
+        if (region_vector_get(region_applied_version_vector(*y->state, group), origin) <
+                tail.number ||
+            sync_history_hash_differs(y, group, origin, tail))
             return false;
     return !in.bad;
 }
@@ -90,8 +91,8 @@ static bool heads_cover(struct span heads, struct span wanted)
 
 static bool may_vote(const struct region_state *s, uint32_t group)
 {
-    return s && group <= REGION_GROUPS_MAX && state_in_group(s, group) &&
-           !regions_renewal_reason(s->table) && !regions_is_joining(s->table, group) &&
+    return s && group <= REGION_GROUPS_MAX && region_self_is_in_group(s, group) &&
+           !regions_writer_id_change_reason(s->table) && !regions_is_joining(s->table, group) &&
            !region_is_catching_up(s, group);
 }
 
@@ -153,7 +154,7 @@ static const struct peer *voter_at(const struct region_quorum *q, size_t place)
     const struct region_table *t = state_table(*q->y->state);
     struct span name = t->regions[place].name;
     return region_in_group(t, name, q->group) &&
-                   !span_equal(name, regions_own_name((*q->y->state)->table))
+                   !span_equal(name, regions_local_name((*q->y->state)->table))
                ? sync_peer_find(q->y, name)
                : NULL;
 }
@@ -162,7 +163,7 @@ static const struct peer *voter_at(const struct region_quorum *q, size_t place)
 static bool depends_on_home(const struct region_quorum *q)
 {
     return q->need.kind != REGION_NEEDS_KEY ||
-           region_place((*q->y->state)->table, q->need.key).kind == REGION_HOME;
+           region_get_key_placement((*q->y->state)->table, q->need.key).kind == REGION_HOME;
 }
 
 /* Returns the sum of the generations of the group's home regions, which increases whenever a home
@@ -226,8 +227,8 @@ static bool has_new_home(const struct region_state *s, uint32_t group)
 {
     const struct regions *r = s->table;
     for (const struct home *h = r->homes.items; h < r->homes.items + r->homes.n; h++)
-        if (h->turn && h->mark.origin == r->origin && table_home_in_group(r, h, group) &&
-            h->mark.number > region_vector_get(region_stable_vector(s, group), r->origin))
+        if (h->turn && h->mark.origin == r->origin && region_home_entry_is_in_group(r, h, group) &&
+            h->mark.number > region_vector_get(region_stable_version_vector(s, group), r->origin))
             return true;
     return false;
 }
@@ -273,9 +274,10 @@ static bool write_single_key_head(struct region_quorum *q, struct buf *heads)
     const struct region_state *s = *q->y->state;
     if (q->need.kind != REGION_NEEDS_KEY)
         return false;
-    struct entry e = entry_find(s, REGION_KEY, q->need.key);
+    struct entry e = region_entry_find(s, REGION_KEY, q->need.key);
     struct tail tail = { .number = e.number };
-    if (e.there && (e.fate || !sync_lookup_chain(q->y, q->group, e.origin, e.number, &tail.chain)))
+    if (e.there &&
+        (e.fate || !sync_lookup_history_hash(q->y, q->group, e.origin, e.number, &tail.chain)))
         return false;
     if (e.there)
         head_write(heads, e.origin, tail);
@@ -299,7 +301,7 @@ static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
  * still do it, unless the request wrote a replication record. A member that confirms a new record
  * has applied everything that its region committed earlier, so its vote is valid for the whole
  * region. */
-void region_quorum_on_executed(struct region_quorum *q, bool whole, int64_t now_ms)
+void region_quorum_on_request_executed(struct region_quorum *q, bool whole, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     CHECK(q->phase == RUNS);
@@ -326,7 +328,7 @@ static enum region_quorum_step step_confirm_round(struct region_quorum *q, int64
         return fail_request(q);
     if (!q->reached_ms)
         q->reached_ms = now_ms;
-    bool upgraded = regions_upgraded((*q->y->state)->table);
+    bool upgraded = regions_are_all_upgraded((*q->y->state)->table);
     return upgraded || n.votes == n.all || now_ms - q->reached_ms > LINGER_MAX_MS
                ? REGION_QUORUM_DONE
                : REGION_QUORUM_LINGER;

@@ -52,7 +52,7 @@ struct region_voters {
 enum region_quorum_step {
     REGION_QUORUM_WAIT,        /* waiting for votes, records, or the request itself */
     REGION_QUORUM_LINGER,      /* waiting for time to pass: step again within a few ms */
-    REGION_QUORUM_RUN,         /* run the request, then call region_quorum_on_executed */
+    REGION_QUORUM_RUN,         /* run the request, then call region_quorum_on_request_executed */
     REGION_QUORUM_DONE,        /* return the response of the request */
     REGION_QUORUM_UNREACHABLE, /* failed, and the request has not run */
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */
@@ -68,7 +68,8 @@ void region_quorum_close(struct region_quorum *q); /* call before region_sync_cl
 enum region_quorum_step region_quorum_step(struct region_quorum *q, int64_t now_ms);
 /* Reports that the request has run. `state_is_loaded` is false while a checkpoint is replacing the
  * state. */
-void region_quorum_on_executed(struct region_quorum *q, bool state_is_loaded, int64_t now_ms);
+void region_quorum_on_request_executed(struct region_quorum *q, bool state_is_loaded,
+                                       int64_t now_ms);
 /* True if the request ran without first catching up with a majority of regions. */
 bool region_quorum_skipped_catch_up(const struct region_quorum *q);
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
@@ -77,8 +78,8 @@ void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t i
 /* True if a write of this request may have been discarded and stored as a conflict. That happens if
  * the home region was moved by force, the writing region was expelled, or a concurrent revocation
  * won. */
-bool region_request_may_have_lost(const struct region_state *s, const uint8_t *id,
-                                  struct arena *arena);
+bool region_request_may_have_conflicted(const struct region_state *s, const uint8_t *id,
+                                        struct arena *arena);
 
 /*
  * Returns true if another region's quorum poll can be answered now, and then appends this region's

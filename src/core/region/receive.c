@@ -4,20 +4,21 @@
 #include "core/region/reshare.h"
 #include "core/region/state_int.h"
 
-enum region_outcome region_check_record(const struct region_state *s, uint32_t group,
-                                        uint64_t origin, uint64_t chain,
-                                        const struct region_record *r)
+enum region_outcome region_predict_record_outcome(const struct region_state *s, uint32_t group,
+                                                  uint64_t origin, uint64_t chain,
+                                                  const struct region_record *r)
 {
-    uint64_t applied = region_vector_get(region_applied_vector(s, group), origin);
+    uint64_t applied = region_vector_get(region_applied_version_vector(s, group), origin);
     if (r->number <= applied)
         return REGION_KNOWN;
     if (!s || r->epoch > state_table(s)->epoch)
         return REGION_EPOCH;
     if (origin == s->table->origin)
         return REGION_OWN;
-    if (!state_in_group(s, group) || !regions_accepts_record(s->table, group, origin, r->number))
+    if (!region_self_is_in_group(s, group) ||
+        !regions_accepts_record(s->table, group, origin, r->number))
         return REGION_ENDED;
-    if (state_pauses_streams(s, group))
+    if (region_is_replication_paused(s, group))
         return REGION_BUSY;
     if (r->number > applied + 1)
         return REGION_GAP;
@@ -27,8 +28,9 @@ enum region_outcome region_check_record(const struct region_state *s, uint32_t g
         return REGION_KIND;
     /* Also check the dependencies of the writer's earlier records: anti-entropy may have delivered
      * those records without them. */
-    return state_has_applied_vector(s, group, &r->deps) &&
-                   state_has_applied_vector(s, group, region_vector_seen_by(s, group, origin))
+    return region_has_applied_vector(s, group, &r->deps) &&
+                   region_has_applied_vector(s, group,
+                                             region_vector_seen_by_writer(s, group, origin))
                ? REGION_APPLIED
                : REGION_DEPS;
 }
@@ -37,16 +39,17 @@ static bool deps_proposed(const struct region_state *s, const struct region_arri
 {
     const struct region_vector *deps = &a->record->deps;
     for (size_t i = 0; i < deps->n; i++)
-        if (region_required_record(s, a->group, deps->items[i]) >
+        if (region_dependency_record_number(s, a->group, deps->items[i]) >
             a->proposed(a->context, a->group, deps->items[i].origin))
             return false;
     return true;
 }
 
-enum region_admission region_admit_record(const struct region_state *s,
-                                          const struct region_arrival *a)
+enum region_admission region_check_record_admission(const struct region_state *s,
+                                                    const struct region_arrival *a)
 {
-    enum region_outcome outcome = region_check_record(s, a->group, a->origin, a->chain, a->record);
+    enum region_outcome outcome =
+        region_predict_record_outcome(s, a->group, a->origin, a->chain, a->record);
     if (a->record->unknown)
         return REGION_WAIT_RELEASE;
     if (outcome == REGION_EPOCH)
@@ -72,43 +75,45 @@ static bool had_seen(const struct region_state *s, uint32_t group, const struct 
 {
     if (here->origin == op->origin)
         return true;
-    const struct region_ended *e = region_find_retired_origin(state_table(s), group, here->origin);
+    const struct region_ended *e =
+        region_find_retired_writer_id(state_table(s), group, here->origin);
     if (e && e->rewinds && r->epoch < e->epoch && here->number > e->common)
         return false;
-    return entry_is_in_vector(here,
-                              r->ahead ? &r->applied : region_vector_seen_by(s, group, op->origin));
+    return entry_is_in_vector(here, r->ahead ? &r->applied
+                                             : region_vector_seen_by_writer(s, group, op->origin));
 }
 
 static void receive_entry(struct region_state *s, uint32_t group, const struct entry *op,
                           const struct region_record *r)
 {
-    if (reshare_is_stale(s, group, op)) {
-        reshare_keep_late_write(s, op);
+    if (region_entry_predates_prefix_rule(s, group, op)) {
+        region_save_late_write_as_conflict(s, op);
         return;
     }
-    if (entry_group(s, op) != group)
+    if (region_entry_group_id(s, op) != group)
         return;
-    struct entry here = entry_find(s, op->space, op->key);
-    int order = entry_is_valid(&here) ? entry_compare(s, op, &here) : 1;
+    struct entry here = region_entry_find(s, op->space, op->key);
+    int order = entry_is_valid(&here) ? region_entry_compare(s, op, &here) : 1;
     if (order > 0) {
-        entry_store(s, group, op);
-        if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here) : reshare_was_local(s, &here))
+        region_entry_store(s, group, op);
+        if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here)
+                                  : region_key_was_local_before_sharing(s, &here))
             conflict_add(s, group, &here, op, NULL);
         else
-            keyring_keep_destroyed(s, &here, op);
+            keyring_retain_destroyed_versions(s, &here, op);
         return;
     }
-    hidden_keep_loser(s, group, &here, op);
+    region_save_losing_entry(s, group, &here, op);
     /* An entry that anti-entropy copied ahead of its stream may have been written after this
      * operation, in which case there is no conflict. */
     bool came_ahead = !entry_is_in_vector(&here, &s->groups[group].applied) &&
-                      op->number <= state_find_stream(s, group, op->origin)->ahead.number;
+                      op->number <= region_find_stream(s, group, op->origin)->ahead.number;
     if (order < 0 && !came_ahead)
         conflict_add(s, group, op, &here, NULL);
 }
 
-void receive_apply_home_op(struct region_state *s, const struct region_op *op,
-                           struct region_mark mark)
+void region_apply_home_change_op(struct region_state *s, const struct region_op *op,
+                                 struct region_mark mark)
 {
     if (op->kind == REGION_OP_HAND)
         (void)!regions_apply_home_handover(s->table, op->body, mark);
@@ -117,8 +122,8 @@ void receive_apply_home_op(struct region_state *s, const struct region_op *op,
     for (size_t i = 0; op->kind == REGION_OP_ORIGIN && i < op->origin.n_homes; i++) {
         const struct region_held *held = &op->origin.homes[i];
         if (held->prefix.len && held->prefix.len <= REGION_PREFIX_MAX)
-            table_add_home_generation(s->table, held->prefix,
-                                      (struct turn){ 0, held->turn, mark.origin, mark.number });
+            region_record_home_move(s->table, held->prefix,
+                                    (struct turn){ 0, held->turn, mark.origin, mark.number });
     }
 }
 
@@ -150,28 +155,28 @@ static void receive_op(struct region_state *s, const struct region_command *c,
         e.there = e.value.len ? THERE_VALUE : THERE_DELETED;
     } else {
         if (op->kind == REGION_OP_ORIGIN ||
-            !table_home_op_is_stale(s->table, op->body, c->group, r->hlc))
-            receive_apply_home_op(s, op, (struct region_mark){ e.hlc, e.origin, e.number });
+            !region_home_move_is_stale(s->table, op->body, c->group, r->hlc))
+            region_apply_home_change_op(s, op, (struct region_mark){ e.hlc, e.origin, e.number });
         return;
     }
     receive_entry(s, c->group, &e, r);
 }
 
-enum err receive_record(struct region_state *s, const struct region_command *c, struct arena *arena,
-                        uint8_t *outcome)
+enum err region_apply_remote_record(struct region_state *s, const struct region_command *c,
+                                    struct arena *arena, uint8_t *outcome)
 {
     struct region_record r;
     if (region_record_decode(c->bytes, arena, &r) != ERR_OK)
         return ERR_CORRUPT;
-    *outcome = (uint8_t)region_check_record(s, c->group, c->origin, c->chain, &r);
+    *outcome = (uint8_t)region_predict_record_outcome(s, c->group, c->origin, c->chain, &r);
     if (*outcome != REGION_APPLIED)
         return ERR_OK;
-    state_remember_request(s, r.request, kv_revision(s->kv) + 1, r.time_ms);
-    state_begin_txn(s, r.time_ms, r.author);
-    write_advance_stream(s, c->group, c->origin, &r, c->bytes);
+    region_record_request_id(s, r.request, kv_revision(s->kv) + 1, r.time_ms);
+    region_begin_txn(s, r.time_ms, r.author);
+    region_advance_applied_position(s, c->group, c->origin, &r, c->bytes);
     for (size_t i = 0; i < r.n_ops; i++)
         receive_op(s, c, &r, &r.ops[i]);
     if (c->group == AUTH_GROUP)
-        revocation_on_record(s, c->origin, &r);
+        revocation_on_remote_record(s, c->origin, &r);
     return ERR_OK;
 }

@@ -91,7 +91,7 @@ void region_record_encode(const struct region_record *r, struct buf *out)
     }
 }
 
-uint64_t region_chain_extend(uint64_t before, struct span record)
+uint64_t region_extend_hash_chain(uint64_t before, struct span record)
 {
     uint8_t bytes[8];
     for (size_t i = 0; i < sizeof(bytes); i++)
@@ -109,7 +109,7 @@ bool region_read_varint(struct span *in, uint64_t *out)
     return in->data - start == 1 || in->data[-1] != 0;
 }
 
-bool region_read_sized(struct span *in, struct span *out)
+bool region_read_length_prefixed(struct span *in, struct span *out)
 {
     uint64_t len;
     return region_read_varint(in, &len) && len <= in->len && span_take(in, (size_t)len, out);
@@ -126,15 +126,15 @@ static bool read_version_count(struct span *in, int64_t *out)
 
 static bool read_region_name(struct span *in, struct span *out)
 {
-    return region_read_sized(in, out) && out->len > 0 && out->len <= NAME_MAX;
+    return region_read_length_prefixed(in, out) && out->len > 0 && out->len <= NAME_MAX;
 }
 
 static bool read_put(struct span *in, struct region_op *op)
 {
-    return region_read_sized(in, &op->put.key) && op->put.key.len && span_u8(in, &op->put.type) &&
-           op->put.type < TYPES && read_version_count(in, &op->put.number) &&
-           read_version_count(in, &op->put.version) && op->put.number >= op->put.version &&
-           region_read_sized(in, &op->put.value);
+    return region_read_length_prefixed(in, &op->put.key) && op->put.key.len &&
+           span_u8(in, &op->put.type) && op->put.type < TYPES &&
+           read_version_count(in, &op->put.number) && read_version_count(in, &op->put.version) &&
+           op->put.number >= op->put.version && region_read_length_prefixed(in, &op->put.value);
 }
 
 static bool read_origin(struct span *in, struct arena *arena, struct region_op *op)
@@ -146,7 +146,8 @@ static bool read_origin(struct span *in, struct arena *arena, struct region_op *
         return false;
     struct region_held *homes = ARENA_ARRAY(arena, struct region_held, n);
     for (size_t i = 0; i < n; i++)
-        if (!region_read_sized(in, &homes[i].prefix) || !region_read_varint(in, &homes[i].turn))
+        if (!region_read_length_prefixed(in, &homes[i].prefix) ||
+            !region_read_varint(in, &homes[i].turn))
             return false;
     op->origin.homes = homes;
     op->origin.n_homes = (size_t)n;
@@ -157,7 +158,7 @@ static bool read_origin(struct span *in, struct arena *arena, struct region_op *
 static bool read_op(struct span *in, struct arena *arena, struct region_op *op)
 {
     struct span body;
-    bool ok = span_u8(in, &op->kind) && op->kind && region_read_sized(in, &body);
+    bool ok = span_u8(in, &op->kind) && op->kind && region_read_length_prefixed(in, &body);
     if (!ok)
         return false;
     switch (op->kind) {
@@ -165,13 +166,13 @@ static bool read_op(struct span *in, struct arena *arena, struct region_op *op)
         ok = read_put(&body, op);
         break;
     case REGION_OP_DELETE:
-        ok = region_read_sized(&body, &op->put.key) && op->put.key.len;
+        ok = region_read_length_prefixed(&body, &op->put.key) && op->put.key.len;
         break;
     case REGION_OP_USER:
     case REGION_OP_ROLE:
     case REGION_OP_PART:
-        ok = region_read_sized(&body, &op->auth.name) && op->auth.name.len &&
-             region_read_sized(&body, &op->auth.all);
+        ok = region_read_length_prefixed(&body, &op->auth.name) && op->auth.name.len &&
+             region_read_length_prefixed(&body, &op->auth.all);
         break;
     case REGION_OP_ORIGIN:
         ok = read_origin(&body, arena, op);
@@ -208,7 +209,8 @@ enum err region_record_decode(struct span in, struct arena *arena, struct region
     bool ok = region_read_varint(&in, &out->number) && out->number &&
               region_read_varint(&in, &out->epoch) && span_u64(&in, &out->hlc) &&
               region_vector_decode(&in, arena, &out->deps) && span_u64(&in, &time) &&
-              region_read_sized(&in, &out->author) && region_read_sized(&in, &out->request) &&
+              region_read_length_prefixed(&in, &out->author) &&
+              region_read_length_prefixed(&in, &out->request) &&
               (!out->request.len || out->request.len == REGION_REQUEST_BYTES) &&
               read_ops(&in, arena, out);
     out->ahead = ok && in.len && in.data[0] == MARK_AHEAD;

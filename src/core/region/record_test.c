@@ -83,8 +83,9 @@ TEST(region_record_bytes_stay)
     EXPECT(span_is(back.ops[0].put.value, "30") && back.ops[0].put.number == 4);
     EXPECT(back.ops[6].origin.common == 90 &&
            span_is(back.ops[6].origin.homes[0].prefix, "confman/"));
-    EXPECT(region_chain_extend(0, buf_all(&bytes)) == 0xe3591887e757d8c4);
-    EXPECT(region_chain_extend(1, buf_all(&bytes)) != region_chain_extend(0, buf_all(&bytes)));
+    EXPECT(region_extend_hash_chain(0, buf_all(&bytes)) == 0xe3591887e757d8c4);
+    EXPECT(region_extend_hash_chain(1, buf_all(&bytes)) !=
+           region_extend_hash_chain(0, buf_all(&bytes)));
     for (size_t cut = 0; cut < bytes.len; cut++)
         EXPECT(region_record_decode(span_of(bytes.data, cut), &arena, &back) == ERR_CORRUPT);
     buf_u8(&bytes, 0);
@@ -138,15 +139,15 @@ TEST(region_vectors)
     region_vector_set(&a, &heap, 3, 1);
     region_vector_set(&a, &heap, 9, 4);
     EXPECT(a.n == 3 && a.items[0].origin == 3 && region_vector_get(&a, 5) == 2);
-    EXPECT(region_vector_covers(&a, &b) && !region_vector_covers(&b, &a));
+    EXPECT(region_vector_dominates(&a, &b) && !region_vector_dominates(&b, &a));
     region_vector_set(&b, &heap, 9, 4);
-    EXPECT(region_vector_covers(&a, &b));
+    EXPECT(region_vector_dominates(&a, &b));
     region_vector_set(&b, &heap, 9, 5);
-    EXPECT(!region_vector_covers(&a, &b));
+    EXPECT(!region_vector_dominates(&a, &b));
     region_vector_set(&b, &heap, 9, 0);
     EXPECT(b.n == 0 && region_vector_get(&b, 9) == 0);
     region_vector_set(&b, &heap, 4, 1);
-    EXPECT(!region_vector_covers(&a, &b));
+    EXPECT(!region_vector_dominates(&a, &b));
     region_vector_close(&a, &heap);
     region_vector_close(&b, &heap);
     EXPECT(heap.used == 0);

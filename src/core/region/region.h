@@ -47,7 +47,7 @@ void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t or
                        uint64_t number);
 void region_vector_close(struct region_vector *v, struct alloc *alloc);
 /* True if version vector a is at least b for every writer. */
-bool region_vector_covers(const struct region_vector *a, const struct region_vector *b);
+bool region_vector_dominates(const struct region_vector *a, const struct region_vector *b);
 /*
  * Encodes a version vector as a count, then each writer id and record number. Decoding rejects
  * unsorted ids and zeros.
@@ -107,7 +107,7 @@ struct region_op {
         struct {
             struct span key;
             uint8_t type;    /* enum kv_type */
-            int64_t number;  /* the key's version in the REST API (kv_number) */
+            int64_t number;  /* the key's version in the REST API (kv_cumulative_version) */
             int64_t version; /* the key's version in the etcd API */
             struct span value;
         } put; /* for REGION_OP_PUT; REGION_OP_DELETE uses only the key */
@@ -156,7 +156,7 @@ enum err region_record_decode(struct span bytes, struct arena *arena,
  * Extends the cumulative hash of a writer's records by one encoded record. Equal hashes imply equal
  * histories. The hash before the first record is 0.
  */
-uint64_t region_chain_extend(uint64_t before, struct span record);
+uint64_t region_extend_hash_chain(uint64_t before, struct span record);
 
 /* ---- the replication state of a state machine ---- */
 
@@ -168,24 +168,26 @@ struct region_state;
  * Returns the last applied record of each writer in the replication group, including this region.
  * The vector is empty if the group is unknown or s is NULL (the machine has no region table).
  */
-const struct region_vector *region_applied_vector(const struct region_state *s, uint32_t group);
+const struct region_vector *region_applied_version_vector(const struct region_state *s,
+                                                          uint32_t group);
 /* Returns the version vector of the records whose writes a client may have read. During
  * anti-entropy it can be ahead of the applied vector. */
-struct region_vector region_visible_vector(const struct region_state *s, uint32_t group,
-                                           struct arena *arena);
+struct region_vector region_visible_version_vector(const struct region_state *s, uint32_t group,
+                                                   struct arena *arena);
 /* Returns the version vector of the records that every region of the group has. Tombstones from
  * those records can be dropped. */
-const struct region_vector *region_stable_vector(const struct region_state *s, uint32_t group);
+const struct region_vector *region_stable_version_vector(const struct region_state *s,
+                                                         uint32_t group);
 /* Returns the cumulative hash of the writer's applied records, or 0 if none is applied. */
 uint64_t region_last_chain_hash(const struct region_state *s, uint32_t group, uint64_t origin);
 /* Returns the version vector that the writer `origin` had when it wrote its last applied record. */
-const struct region_vector *region_vector_seen_by(const struct region_state *s, uint32_t group,
-                                                  uint64_t origin);
+const struct region_vector *region_vector_seen_by_writer(const struct region_state *s,
+                                                         uint32_t group, uint64_t origin);
 uint64_t region_last_hlc(const struct region_state *s);
 /* Returns the cluster id most recently carried by a region command, or 0. */
 uint64_t region_cluster_id(const struct region_state *s);
 /* Returns the number of tombstones that are kept until other regions have them. */
-size_t region_tombstones(const struct region_state *s);
+size_t region_count_tombstones(const struct region_state *s);
 
 /* A record that the last command applied, whether written in this region or another. */
 struct region_written {
@@ -214,13 +216,13 @@ enum region_outcome {
 };
 
 /* Returns the outcome that applying the record would have now, without applying it. */
-enum region_outcome region_check_record(const struct region_state *s, uint32_t group,
-                                        uint64_t origin, uint64_t chain,
-                                        const struct region_record *r);
+enum region_outcome region_predict_record_outcome(const struct region_state *s, uint32_t group,
+                                                  uint64_t origin, uint64_t chain,
+                                                  const struct region_record *r);
 /* Returns the record number that must be applied to satisfy a dependency. If the dependency's
  * writer id is retired, the number is capped at its final record. */
-uint64_t region_required_record(const struct region_state *s, uint32_t group,
-                                struct region_dot dep);
+uint64_t region_dependency_record_number(const struct region_state *s, uint32_t group,
+                                         struct region_dot dep);
 /* Returns how many of the records that the vector names are permanently lost. */
 uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
                                    const struct region_vector *v);
@@ -232,29 +234,29 @@ int64_t region_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t 
 
 /* Returns a counter that increases when a version vector changes other than by applying a record:
  * anti-entropy ended, or records were discarded after a fork. Outboxes and subscriptions must then
- * be reset to region_applied_vector and region_last_chain_hash. */
+ * be reset to region_applied_version_vector and region_last_chain_hash. */
 uint64_t region_vector_reset_count(const struct region_state *s);
 /* True while the group is catching up, so that its keys may not match its version vector. */
 bool region_is_catching_up(const struct region_state *s, uint32_t group);
 /* True if the key's prefix is newly shared with this region, which has not yet received all of its
  * existing keys. */
-bool region_awaits_copy(const struct region_state *s, struct span key);
+bool region_key_awaits_initial_sync(const struct region_state *s, struct span key);
 /* Returns ERR_OK if this region has a complete copy of the configs that it can pass on. Returns
  * ERR_REGION_ABSENT if the region was removed and deletes its copy, or ERR_REGION_JOINING if it is
  * new and still copying. */
-enum err region_check_config_copy(const struct region_state *s) MUST_CHECK;
+enum err region_check_configs_complete(const struct region_state *s) MUST_CHECK;
 /* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. Entries copied
  * by anti-entropy are discarded if their source region is lost, and their keys then need the
  * previous values. Use the limit when proposing, not when applying: members may disagree on it. */
-int64_t region_compaction_limit(const struct region_state *s);
+int64_t region_max_compactable_revision(const struct region_state *s);
 /* Returns the users whose logins the last command invalidated, because another region deleted them
  * or changed their password. */
-const struct span *region_logged_out_users(const struct region_state *s, size_t *n);
+const struct span *region_get_users_to_log_out(const struct region_state *s, size_t *n);
 
 struct region_counts { /* counted since this state was opened or loaded */
     uint64_t conflicts, repaired;
 };
-struct region_counts region_counts(const struct region_state *s);
+struct region_counts region_get_stats(const struct region_state *s);
 
 /* Request ids are remembered within these limits. region_find_request_revision returns the local
  * revision of the write with the given id, or 0 if the id is unknown. */
@@ -274,12 +276,12 @@ struct region_entry {
     bool tombstone;
     const struct kv_version *version; /* NULL for a tombstone or no entry */
 };
-struct region_entry region_entry(const struct region_state *s, struct span key);
+struct region_entry region_get_key_entry(const struct region_state *s, struct span key);
 
 /* The namespace of an entry's name. Stored: append, never renumber. */
 enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_PART, REGION_SPACES };
 struct span
-region_crdt_part_key(struct span name); /* Returns the key that a CRDT part belongs to. */
+crdt_key_from_part_name(struct span name); /* Returns the key that a CRDT part belongs to. */
 size_t region_count_crdt_parts(const struct region_state *s, struct span key);
 
 /* ---- conflicts: local keys below confman/conflict/, oldest first ---- */
@@ -308,8 +310,9 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena,
 /* Returns the value to write when a conflict is restored over the key's current value. It is the
  * lost value, except that the versions of a secret which were destroyed since stay destroyed.
  * `revision` is when this region stored the conflict, or INT64_MAX. s may be NULL. */
-struct span region_restorable_value(const struct region_state *s, const struct region_conflict *c,
-                                    int64_t revision, struct arena *arena);
+struct span region_conflict_value_to_restore(const struct region_state *s,
+                                             const struct region_conflict *c, int64_t revision,
+                                             struct arena *arena);
 
 /* True if restoring the conflict could bring back a credential, permission, secret or transit key
  * that was revoked or destroyed. */
@@ -319,10 +322,10 @@ bool region_restore_may_undo_revocation(const struct region_conflict *c);
  * (revocation.c). Users never write such keys. */
 bool region_is_revocation_marker(struct span key);
 
-/* ---- where a request may write: machine_region_verdict ---- */
+/* ---- where a request may write: machine_check_region_access ---- */
 
 /* True if the key is below a prefix that another region has proposed to share. */
-bool region_key_will_be_shared(const struct region_state *s, struct span key);
+bool region_key_will_be_replicated(const struct region_state *s, struct span key);
 
 struct region_verdict {
     /* ERR_REGION_ELSEWHERE if all keys have the same remote home, so that the request can be

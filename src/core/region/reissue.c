@@ -4,9 +4,9 @@
 #include "core/region/grant.h"
 #include "core/region/sync_int.h"
 
-void reissue_entries_stop(struct region_sync *y)
+void region_rereplication_stop(struct region_sync *y)
 {
-    region_pin_close(y->reissuing);
+    region_snapshot_close(y->reissuing);
     y->reissuing = NULL;
     y->reissue_group = 1;
 }
@@ -25,17 +25,20 @@ static void reissue(struct region_sync *y, uint8_t space, struct span key)
 static bool may_undo_revocation(const struct regions *t, const struct entry *e)
 {
     int row = e->space == REGION_KEY ? keys_find_reserved_prefix(e->key) : -1;
-    return t->renewing == REGION_END_FORKED && regions_upgraded(t) && e->there == THERE_VALUE &&
-           (grants_are_tracked(e->space, e->key) || row == KEYS_MOUNT || row == KEYS_TRANSIT);
+    return t->renewing == REGION_END_FORKED && regions_are_all_upgraded(t) &&
+           e->there == THERE_VALUE &&
+           (grants_are_tracked_for_key(e->space, e->key) || row == KEYS_MOUNT ||
+            row == KEYS_TRANSIT);
 }
 
 static bool visit_entry(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
     const struct regions *t = (*y->state)->table;
-    if (t->reissuing ? e->fate == FATE_REISSUE && !may_undo_revocation(t, e)
-                     : e->fate == FATE_UNSTAMPED && !entry_is_conflict(e) &&
-                           table_owes_initial_sync(t, entry_rule(*y->state, e)))
+    if (t->reissuing
+            ? e->fate == FATE_REISSUE && !may_undo_revocation(t, e)
+            : e->fate == FATE_UNSTAMPED && !entry_is_conflict(e) &&
+                  region_must_send_initial_sync(t, region_entry_find_prefix_rule(*y->state, e)))
         reissue(y, e->space, e->key);
     return y->pending < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
 }
@@ -44,12 +47,12 @@ static bool visit_entry(void *context, const struct entry *e)
 static bool scan_group(struct region_sync *y, uint32_t group)
 {
     if (!y->reissuing) {
-        y->reissuing = pin_open(*y->state, group);
+        y->reissuing = region_snapshot_open(*y->state, group);
         y->reissued = 0;
     }
-    if (pin_step(y->reissuing, visit_entry, y))
+    if (region_snapshot_scan_step(y->reissuing, visit_entry, y))
         return false;
-    region_pin_close(y->reissuing);
+    region_snapshot_close(y->reissuing);
     y->reissuing = NULL;
     return y->reissued == 0;
 }
@@ -77,7 +80,7 @@ static bool reissue_markers(struct region_sync *y, const struct region_state *s)
     bool found = false;
     for (const struct non_kv_item *x = s->groups[AUTH_GROUP].first;
          x && y->pending < REGION_SYNC_WINDOW / 2; x = x->next) {
-        struct entry e = entry_from_non_kv_item(s, x);
+        struct entry e = region_entry_from_non_kv_item(s, x);
         if (x->until || e.fate != FATE_REISSUE || !entry_is_marker(&e))
             continue;
         reissue(y, e.space, e.key);
@@ -91,32 +94,33 @@ static bool reissue_abandoned_branch(struct region_sync *y, const struct region_
     if (y->reissue_group == AUTH_GROUP && !y->reissuing && reissue_markers(y, s))
         return true;
     for (; y->reissue_group <= REGION_GROUPS_MAX; y->reissue_group++)
-        if (state_in_group(s, y->reissue_group) && !scan_group(y, y->reissue_group))
+        if (region_self_is_in_group(s, y->reissue_group) && !scan_group(y, y->reissue_group))
             return true;
     sync_propose(y,
                  (struct region_command){ .kind = REGION_DO_RESUME, .origin = s->table->origin });
     return false;
 }
 
-bool reissue_entries_step(struct region_sync *y)
+bool region_rereplication_step(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
     struct region_move move;
-    if (y->reissue_version != s->table->version || (y->reissuing && !pin_is_valid(y->reissuing)))
-        reissue_entries_stop(y);
+    if (y->reissue_version != s->table->version ||
+        (y->reissuing && !region_snapshot_is_valid(y->reissuing)))
+        region_rereplication_stop(y);
     y->reissue_version = s->table->version;
     if (s->table->reissuing)
         return reissue_abandoned_branch(y, s);
     if (!regions_find_due_home_move(s->table, &move))
         return false;
-    uint32_t group = table_find_rule(s->table, move.prefix)->group;
+    uint32_t group = region_find_prefix_rule_for_key(s->table, move.prefix)->group;
     if (move.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return false;
     if (move.kind == REGION_MOVE_OPEN && !y->reissuing && span_equal(move.prefix, REGION_OWN_RULE))
         reissue_users_and_roles(y);
     if (y->pending || (move.kind == REGION_MOVE_OPEN && !scan_group(y, group)))
         return true;
-    region_home_move_encode(&move, sync_bytes(y));
+    region_home_move_encode(&move, sync_get_scratch_buffer(y));
     sync_propose(y, (struct region_command){ .kind = REGION_DO_MOVE, .bytes = buf_all(&y->bytes) });
     return false;
 }

@@ -71,8 +71,8 @@ enum region_admission {
 
 /*
  * Decides whether the leader may propose a received record now. Except for REGION_WAIT_CLOCK, it
- * never holds back a record that region_check_record would apply: nothing else would deliver that
- * record, so replication would stall for good.
+ * never holds back a record that region_predict_record_outcome would apply: nothing else would
+ * deliver that record, so replication would stall for good.
  */
-enum region_admission region_admit_record(const struct region_state *s,
-                                          const struct region_arrival *a);
+enum region_admission region_check_record_admission(const struct region_state *s,
+                                                    const struct region_arrival *a);

@@ -10,7 +10,7 @@ static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_
     for (size_t i = 0; i < g->heads.n; i++)
         if (g->heads.items[i].origin == own)
             has = g->heads.items[i].ahead.number;
-    g->forked_own = g->forked_own && sync_find_fork(y, group, &g->heads) == own;
+    g->forked_own = g->forked_own && sync_find_diverged_writer(y, group, &g->heads) == own;
     if (!g->forked_own && has <= region_vector_get(&s->groups[group].applied, own))
         return false;
     sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
@@ -26,14 +26,14 @@ bool region_sync_peer_is_ahead(const struct region_sync *y, struct span region)
     const struct region_state *s = *y->state;
     const struct peer *p = sync_peer_find(y, region);
     for (uint32_t group = 1; s && p && group <= REGION_GROUPS_MAX; group++)
-        if (p->groups[group].told && state_in_group(s, group) &&
+        if (p->groups[group].told && region_self_is_in_group(s, group) &&
             region_vector_get(&p->groups[group].heads.applied, s->table->origin) >
                 region_vector_get(&s->groups[group].applied, s->table->origin))
             return true;
     return false;
 }
 
-bool renew_detect_fork(struct region_sync *y)
+bool region_detect_diverged_history(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
     const struct region_table *t = state_table(s);
@@ -43,14 +43,14 @@ bool renew_detect_fork(struct region_sync *y)
         for (size_t j = 0; j < t->n_groups; j++) {
             struct peer *p = y->peers.items[i];
             uint32_t group = t->groups[j].id;
-            if (p->groups[group].told && state_in_group(s, group) &&
+            if (p->groups[group].told && region_self_is_in_group(s, group) &&
                 detect_own_fork(y, &p->groups[group], group))
                 return true;
         }
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++) {
         uint64_t chain = region_last_chain_hash(s, e->group, e->origin);
-        if (state_in_group(s, e->group) &&
-            sync_chain_differs(y, e->group, e->origin, (struct tail){ e->last, e->chain })) {
+        if (region_self_is_in_group(s, e->group) &&
+            sync_history_hash_differs(y, e->group, e->origin, (struct tail){ e->last, e->chain })) {
             sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
                                                      .group = e->group,
                                                      .origin = e->origin,
@@ -65,22 +65,22 @@ static bool end_is_verified(const struct region_sync *y, const struct region_end
 {
     const struct region_state *s = *y->state;
     uint64_t chain;
-    if (e->last <= region_vector_get(region_stable_vector(s, e->group), e->origin))
+    if (e->last <= region_vector_get(region_stable_version_vector(s, e->group), e->origin))
         return true;
     /* Missing records are harmless, except in our own stream: this region may write different
      * records under those numbers before the table takes effect here. */
-    if (e->last > region_vector_get(region_applied_vector(s, e->group), e->origin))
+    if (e->last > region_vector_get(region_applied_version_vector(s, e->group), e->origin))
         return e->origin != s->table->origin;
-    return sync_lookup_chain(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
+    return sync_lookup_history_hash(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
 }
 
-uint64_t region_sync_unverified_groups(const struct region_sync *y, struct span gossip)
+uint64_t region_sync_maybe_diverged_groups(const struct region_sync *y, struct span gossip)
 {
     struct region_table t, next;
     struct arena arena;
     uint64_t groups = 0;
     arena_open_small(&arena, y->alloc);
-    if (*y->state && regions_gossip_tables(gossip, &arena, &t, &next))
+    if (*y->state && regions_gossip_decode_tables(gossip, &arena, &t, &next))
         for (size_t i = 0; i < t.n_ended; i++)
             if (!end_is_verified(y, &t.ended[i]))
                 groups |= UINT64_C(1) << t.ended[i].group;
@@ -95,11 +95,11 @@ bool region_sync_would_lose_deletions(const struct region_sync *y, struct span g
     struct arena arena;
     bool loses = false;
     arena_open_small(&arena, y->alloc);
-    bool readable = s && regions_gossip_tables(gossip, &arena, &t, &next);
+    bool readable = s && regions_gossip_decode_tables(gossip, &arena, &t, &next);
     for (size_t i = 0; readable && !loses && i < s->rows.n; i++) {
         const struct row *row = &s->rows.items[i];
-        const struct region_ended *e = region_find_retired_origin(&t, row->group, row->origin);
-        loses = !row->fate && region_find_origin(&t, row->origin) < 0 &&
+        const struct region_ended *e = region_find_retired_writer_id(&t, row->group, row->origin);
+        loses = !row->fate && region_find_by_writer_id(&t, row->origin) < 0 &&
                 row->forgotten > (e ? e->last : 0);
     }
     arena_close(&arena);
@@ -120,7 +120,7 @@ static bool is_reported(const struct region_sync *y, uint32_t group, struct regi
     return false;
 }
 
-uint64_t region_sync_restamp_floor(const struct region_sync *y)
+uint64_t region_sync_max_replicated_hlc(const struct region_sync *y)
 {
     const struct region_state *s = *y->state;
     uint64_t floor = 0;
@@ -134,14 +134,14 @@ uint64_t region_sync_restamp_floor(const struct region_sync *y)
     return floor;
 }
 
-/* True if region_sync_restamp_floor accounts for every record that is kept when the old writer id's
- * streams end at `endings`. */
+/* True if region_sync_max_replicated_hlc accounts for every record that is kept when the old writer
+ * id's streams end at `endings`. */
 static bool floor_is_complete(const struct region_sync *y, const struct ending *endings)
 {
     const struct region_state *s = *y->state;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         const struct region_vector *applied = &s->groups[group].applied;
-        for (size_t i = 0; state_in_group(s, group) && i < applied->n; i++) {
+        for (size_t i = 0; region_self_is_in_group(s, group) && i < applied->n; i++) {
             struct region_dot dot = applied->items[i];
             if (dot.origin == s->table->origin)
                 dot.number = endings[group].last.number;
@@ -164,10 +164,10 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
         bool complete = floor_is_complete(y, b->endings);
         if (!complete && ++y->floor_attempts <= FLOOR_ATTEMPTS)
             return;
-        c.chain = complete ? region_sync_restamp_floor(y) : s->last_hlc;
+        c.chain = complete ? region_sync_max_replicated_hlc(y) : s->last_hlc;
     }
     y->floor_attempts = 0;
-    origin_encode_end_positions(s, b->endings, sync_bytes(y));
+    writer_id_encode_final_positions(s, b->endings, sync_get_scratch_buffer(y));
     c.bytes = buf_all(&y->bytes);
     sync_propose(y, c);
 }
@@ -190,11 +190,11 @@ static enum branch branch_of(const struct region_sync *y, const struct report *r
     const struct region_state *s = *y->state;
     uint64_t origin = s->table->origin, chain;
     if (r->tail.number > own_tail(y, r->group).number ||
-        sync_chain_differs(y, r->group, origin, r->tail))
+        sync_history_hash_differs(y, r->group, origin, r->tail))
         return BRANCH_OTHER;
     bool unknown = s->table->renewing == REGION_END_FORKED &&
                    r->tail.number > region_vector_get(&s->groups[r->group].stable, origin) &&
-                   !sync_lookup_chain(y, r->group, origin, r->tail.number, &chain);
+                   !sync_lookup_history_hash(y, r->group, origin, r->tail.number, &chain);
     return unknown ? BRANCH_UNKNOWN : BRANCH_OURS;
 }
 
@@ -222,7 +222,7 @@ static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t f
         const struct report *r = &t->reports.items[b->report];
         if (r->group == b->group && r->tail.number == last.number && r->tail.chain == last.chain) {
             b->low = b->common;
-            sync_begin_exchange(y, sync_peer_find(y, t->next.table.regions[r->place].name));
+            sync_begin_peer_exchange(y, sync_peer_find(y, t->next.table.regions[r->place].name));
             return true;
         }
     }
@@ -248,7 +248,7 @@ static void begin_group(struct region_sync *y, struct bisection *b)
     b->low = b->common = other ? 0 : b->high;
     b->begun = true;
     b->diverged = false;
-    sync_begin_exchange(y, NULL);
+    sync_begin_peer_exchange(y, NULL);
     if (other)
         ask_next_region(y, b, 0);
 }
@@ -263,12 +263,12 @@ static void end_group(struct region_sync *y, struct bisection *b)
      * the group must be marked as having discarded entries. Any nonzero `uncertain` does that, and
      * 1 affects only the stream's first record. */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
-        regions_upgraded(t))
+        regions_are_all_upgraded(t))
         e->uncertain = 1;
     if (b->common != e->last.number)
-        sync_lookup_chain(y, b->group, t->origin, b->common, &e->common.chain);
+        sync_lookup_history_hash(y, b->group, t->origin, b->common, &e->common.chain);
     if (own_tail(y, b->group).number > b->common)
-        e->rewinds = UINT32_C(1) << region_find(&t->next.table, regions_own_name(t));
+        e->rewinds = UINT32_C(1) << region_find(&t->next.table, regions_local_name(t));
     bool unknown_survives = !furthest_report(y, b->group, BRANCH_OTHER);
     for (size_t i = 0; i < t->reports.n; i++) {
         const struct report *r = &t->reports.items[i];
@@ -296,9 +296,10 @@ static uint64_t next_probe(const struct bisection *b, uint64_t serial)
 static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;
-    uint64_t number = next_probe(b, y->exchange.serial), theirs = take_id(&y->exchange.in), ours;
+    uint64_t number = next_probe(b, y->exchange.serial), theirs = decoder_read_u64(&y->exchange.in),
+             ours;
     uint64_t stable = region_vector_get(&s->groups[b->group].stable, s->table->origin);
-    bool known = sync_lookup_chain(y, b->group, s->table->origin, number, &ours) && theirs;
+    bool known = sync_lookup_history_hash(y, b->group, s->table->origin, number, &ours) && theirs;
     if (known && ours != theirs) {
         b->high = number - 1;
         b->diverged = true;
@@ -339,17 +340,17 @@ static void bisect(struct region_sync *y, struct bisection *b)
     y->duty_ms = y->now_ms + SYNC_RETRY_MS;
 }
 
-bool renew_origin_step(struct region_sync *y)
+bool region_renew_writer_id_step(struct region_sync *y)
 {
     const struct regions *t = (*y->state)->table;
     struct bisection *b = &y->bisection;
-    comparison_close(y);
+    anti_entropy_close(y);
     if (t->reissuing)
-        return reissue_entries_step(y);
-    reissue_entries_stop(y);
+        return region_rereplication_step(y);
+    region_rereplication_stop(y);
     if (!regions_proposed_table(t))
-        sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_RENEW });
-    if (!table_new_origin_is_confirmed(t) || y->exchange.waits || y->now_ms < y->duty_ms)
+        sync_propose_region_table_change(y, (struct region_change){ .kind = REGION_CHANGE_RENEW });
+    if (!region_new_writer_id_is_confirmed(t) || y->exchange.waits || y->now_ms < y->duty_ms)
         return false;
     if (b->version != t->version)
         *b = (struct bisection){ .version = t->version, .group = 1 };

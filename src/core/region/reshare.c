@@ -12,20 +12,23 @@
 #include "core/region/sync_int.h"
 #include "core/region/typed.h"
 
-const struct region_rule *entry_rule(const struct region_state *s, const struct entry *e)
+const struct region_rule *region_entry_find_prefix_rule(const struct region_state *s,
+                                                        const struct entry *e)
 {
     if (e->space == REGION_PART)
-        return table_find_rule(s->table, region_crdt_part_key(e->key));
-    return e->space == REGION_KEY ? table_find_rule(s->table, e->key) : NULL;
+        return region_find_prefix_rule_for_key(s->table, crdt_key_from_part_name(e->key));
+    return e->space == REGION_KEY ? region_find_prefix_rule_for_key(s->table, e->key) : NULL;
 }
 
-bool reshare_is_stale(const struct region_state *s, uint32_t group, const struct entry *e)
+bool region_entry_predates_prefix_rule(const struct region_state *s, uint32_t group,
+                                       const struct entry *e)
 {
-    const struct region_rule *rule = state_table(s)->cut ? entry_rule(s, e) : NULL;
+    const struct region_rule *rule =
+        state_table(s)->cut ? region_entry_find_prefix_rule(s, e) : NULL;
     return rule && rule->since && (e->hlc <= rule->since || group != rule->group);
 }
 
-bool reshare_was_local(const struct region_state *s, const struct entry *e)
+bool region_key_was_local_before_sharing(const struct region_state *s, const struct entry *e)
 {
     if (!s->failover_rules || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
@@ -33,24 +36,25 @@ bool reshare_was_local(const struct region_state *s, const struct entry *e)
     /* A key with a replication timestamp can still be local, because keys keep their timestamps
      * when a prefix is unshared. If the prefix is shared again, only the keys of the region that
      * shares it are replicated. */
-    const struct region_rule *rule = entry_rule(s, e);
+    const struct region_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
-            (!rule->previous_group && !span_equal(rule->founder, regions_own_name(s->table))));
+            (!rule->previous_group && !span_equal(rule->founder, regions_local_name(s->table))));
 }
 
-bool reshare_was_handed_over(const struct region_state *s, const struct entry *e)
+bool rule_change_entry_was_replicated(const struct region_state *s, const struct entry *e)
 {
-    const struct region_rule *rule = e->fate == FATE_UNSTAMPED && e->hlc ? entry_rule(s, e) : NULL;
-    return rule && e->hlc <= rule->since && !reshare_was_local(s, e);
+    const struct region_rule *rule =
+        e->fate == FATE_UNSTAMPED && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
+    return rule && e->hlc <= rule->since && !region_key_was_local_before_sharing(s, e);
 }
 
 /* ---- keys of a backup that predates the sharing of their prefix ---- */
 
-void region_sync_note_backup(struct region_sync *y)
+void region_sync_on_backup_restored(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
-    if (!state_in_group(s, AUTH_GROUP) || s->table->renewing || s->table->joining.n)
+    if (!region_self_is_in_group(s, AUTH_GROUP) || s->table->renewing || s->table->joining.n)
         return;
     y->backup.revision = (uint64_t)kv_revision(s->kv);
     y->backup.epoch = state_table(s)->epoch;
@@ -66,7 +70,7 @@ static struct backup_note stored_backup(const struct region_state *s)
     return good ? b : (struct backup_note){ 0 };
 }
 
-bool region_sync_unsaved_backup(struct region_sync *y, struct buf *out)
+bool region_sync_encode_restore_marker(struct region_sync *y, struct buf *out)
 {
     if (y->backup.revision && stored_backup(*y->state).revision == y->backup.revision)
         y->backup = (struct backup_note){ 0 };
@@ -90,16 +94,16 @@ static bool restore_is_only_failure(const struct region_state *s, struct backup_
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++) {
         if (e->epoch <= backup.epoch || e->why == REGION_END_RESTAMPED)
             continue;
-        bool own = span_equal(e->name, regions_own_name(s->table));
+        bool own = span_equal(e->name, regions_local_name(s->table));
         if (own ? e->why <= REGION_END_EXPELLED : rule->since != 0)
             return false;
         restores += own && e->group == AUTH_GROUP;
     }
     return restores == 1 && !s->table->renewing &&
-           table_origins_same_region(backup.origin, s->table->origin);
+           writer_ids_are_of_same_region(backup.origin, s->table->origin);
 }
 
-bool reshare_is_outdated(const struct region_sync *y, const struct entry *e)
+bool region_value_is_from_stale_backup(const struct region_sync *y, const struct entry *e)
 {
     const struct region_state *s = *y->state;
     struct backup_note backup = y->backup.revision ? y->backup : stored_backup(s);
@@ -107,24 +111,25 @@ bool reshare_is_outdated(const struct region_sync *y, const struct entry *e)
         backup.revision && e->space == REGION_KEY ? kv_get(s->kv, e->key, 0) : NULL;
     if (!v || (uint64_t)v->mod_revision > backup.revision)
         return false;
-    struct entry here = entry_from_version(s, v);
-    return reshare_was_local(s, &here) && restore_is_only_failure(s, backup, entry_rule(s, &here));
+    struct entry here = region_entry_from_kv_version(s, v);
+    return region_key_was_local_before_sharing(s, &here) &&
+           restore_is_only_failure(s, backup, region_entry_find_prefix_rule(s, &here));
 }
 
 /* ---- commands ---- */
 
-void reshare_keep_late_write(struct region_state *s, const struct entry *late)
+void region_save_late_write_as_conflict(struct region_state *s, const struct entry *late)
 {
-    uint32_t group = entry_group(s, late);
-    struct entry here = entry_find(s, late->space, late->key);
-    if (state_in_group(s, group))
+    uint32_t group = region_entry_group_id(s, late);
+    struct entry here = region_entry_find(s, late->space, late->key);
+    if (region_self_is_in_group(s, group))
         conflict_add(s, group, late, &here, "moved");
 }
 
 static void regroup_item(struct region_state *s, struct non_kv_item *x)
 {
-    struct entry e = entry_from_non_kv_item(s, x);
-    const struct region_rule *rule = entry_rule(s, &e);
+    struct entry e = region_entry_from_non_kv_item(s, x);
+    const struct region_rule *rule = region_entry_find_prefix_rule(s, &e);
     if (!rule || (e.space == REGION_PART) != (rule->type != REGION_TYPE_LAST) ||
         (e.fate == FATE_UNSTAMPED && e.there == THERE_DELETED))
         non_kv_item_remove(s, x);
@@ -132,7 +137,7 @@ static void regroup_item(struct region_state *s, struct non_kv_item *x)
         non_kv_item_add(s, rule->group, &e, x->stamp);
 }
 
-void reshare_regroup_items(struct region_state *s)
+void rule_change_regroup_crdt_items(struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
         for (struct non_kv_item *x = s->groups[group].first; x; x = x->next)
@@ -146,38 +151,38 @@ static bool is_settled(const struct region_state *s, const struct region_rule *r
 {
     if (s->table->renewing || regions_removal_reason(s->table))
         return false;
-    return !state_in_group(s, rule->group) ||
-           (!region_is_catching_up(s, rule->group) && table_initial_sync_done(s->table, rule));
+    return !region_self_is_in_group(s, rule->group) ||
+           (!region_is_catching_up(s, rule->group) && region_is_initial_sync_done(s->table, rule));
 }
 
 static bool is_leftover(const struct region_state *s, const struct entry *e)
 {
-    const struct region_rule *rule = e->fate && e->hlc ? entry_rule(s, e) : NULL;
+    const struct region_rule *rule = e->fate && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
     return rule && rule->since && is_settled(s, rule);
 }
 
-bool reshare_is_stray(const struct region_state *s, const struct entry *e)
+bool region_entry_is_orphaned(const struct region_state *s, const struct entry *e)
 {
-    const struct region_rule *rule = entry_rule(s, e);
+    const struct region_rule *rule = region_entry_find_prefix_rule(s, e);
     if (!rule || e->space != REGION_KEY || e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
     return rule->type ? !region_count_crdt_parts(s, e->key) : !e->hlc && is_settled(s, rule);
 }
 
-void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span key, bool outdated,
-                             int64_t now_ms)
+void rule_change_delete_leftover_key(struct region_state *s, uint8_t space, struct span key,
+                                     bool outdated, int64_t now_ms)
 {
-    struct entry here = entry_find(s, space, key);
+    struct entry here = region_entry_find(s, space, key);
     struct entry none = { .key = key, .space = space, .time_ms = now_ms };
-    bool stray = s->failover_rules && reshare_is_stray(s, &here);
+    bool stray = s->failover_rules && region_entry_is_orphaned(s, &here);
     if (!stray && !is_leftover(s, &here))
         return;
-    const struct region_rule *rule = entry_rule(s, &here);
-    bool listed = state_in_group(s, rule->group);
-    entry_store(s, rule->group, &none);
-    if (outdated && reshare_was_local(s, &here))
+    const struct region_rule *rule = region_entry_find_prefix_rule(s, &here);
+    bool listed = region_self_is_in_group(s, rule->group);
+    region_entry_store(s, rule->group, &none);
+    if (outdated && region_key_was_local_before_sharing(s, &here))
         return;
-    if (listed || !reshare_was_handed_over(s, &here))
+    if (listed || !rule_change_entry_was_replicated(s, &here))
         conflict_add(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }
@@ -195,38 +200,38 @@ static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
         const struct peer *p = y->peers.items[i];
         if (region_in_group(t, name_of(&p->name), group) &&
             (p->groups[group].counted_epoch != t->epoch ||
-             !region_vector_covers(&p->groups[group].counted, v)))
+             !region_vector_dominates(&p->groups[group].counted, v)))
             return false;
     }
     return true;
 }
 
-void reshare_switch_if_ready(struct region_sync *y)
+void rule_change_activate_if_ready(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
     const struct region_table *t = state_table(s);
-    if (!t->target.prefix.len || !span_equal(t->target.founder, regions_own_name(s->table)))
+    if (!t->target.prefix.len || !span_equal(t->target.founder, regions_local_name(s->table)))
         return;
-    uint32_t group = table_find_rule(s->table, t->target.prefix)->group;
+    uint32_t group = region_find_prefix_rule_for_key(s->table, t->target.prefix)->group;
     if (region_is_catching_up(s, group) ||
         !peers_are_frozen(y, group, &(struct region_vector){ 0 }))
         return;
     /* Capture the vector that the peers must reach only once. Writes to the group's other prefixes
      * would otherwise keep moving it. */
     if (y->frozen_epoch != t->epoch)
-        vector_copy(&y->frozen, y->alloc, &s->groups[group].applied);
+        region_vector_copy(&y->frozen, y->alloc, &s->groups[group].applied);
     y->frozen_epoch = t->epoch;
     if (!peers_are_frozen(y, group, &y->frozen) || region_skew_wait_ms(s, s->last_hlc, y->wall_ms))
         return;
     struct region_change c = { .kind = REGION_CHANGE_SWITCH, .id = s->last_hlc };
-    region_change_encode(&c, sync_bytes(y));
+    region_change_encode(&c, sync_get_scratch_buffer(y));
     sync_propose(y, (struct region_command){
                         .kind = REGION_DO_CHANGE, .chain = t->epoch, .bytes = buf_all(&y->bytes) });
 }
 
-void reshare_sweep_stop(struct region_sync *y)
+void rule_change_cleanup_stop(struct region_sync *y)
 {
-    region_pin_close(y->sweep.pin);
+    region_snapshot_close(y->sweep.pin);
     y->sweep = (struct sweep){ 0 };
 }
 
@@ -234,10 +239,10 @@ static bool visit_leftover(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
-    if (is_leftover(s, e) || (s->failover_rules && reshare_is_stray(s, e))) {
+    if (is_leftover(s, e) || (s->failover_rules && region_entry_is_orphaned(s, e))) {
         y->sweep.found = true;
         sync_propose(y, (struct region_command){ .kind = REGION_DO_LEFTOVER,
-                                                 .flag = reshare_is_outdated(y, e),
+                                                 .flag = region_value_is_from_stale_backup(y, e),
                                                  .number = e->space,
                                                  .bytes = e->key });
     }
@@ -258,27 +263,27 @@ static uint32_t settled_groups(const struct region_state *s)
     return changed & ~unsettled;
 }
 
-bool reshare_sweep_step(struct region_sync *y)
+bool rule_change_cleanup_step(struct region_sync *y)
 {
     struct region_state *s = *y->state;
     struct sweep *w = &y->sweep;
     if (!state_table(s)->cut)
         return false;
-    if (w->version != s->table->version || (w->pin && !pin_is_valid(w->pin)))
-        reshare_sweep_stop(y);
+    if (w->version != s->table->version || (w->pin && !region_snapshot_is_valid(w->pin)))
+        rule_change_cleanup_stop(y);
     w->version = s->table->version;
     uint32_t settled = settled_groups(s), due = settled & ~w->done;
     if (!w->pin && !due)
         return false;
     if (!w->pin) {
-        w->pin = pin_open(s, (uint32_t)__builtin_ctz(due) + 1);
+        w->pin = region_snapshot_open(s, (uint32_t)__builtin_ctz(due) + 1);
         w->found = false;
     }
     uint32_t bit = UINT32_C(1) << (w->pin->group - 1);
-    if (settled & bit && pin_step(w->pin, visit_leftover, y))
+    if (settled & bit && region_snapshot_scan_step(w->pin, visit_leftover, y))
         return true;
     w->done |= w->found ? 0 : settled & bit;
-    region_pin_close(w->pin);
+    region_snapshot_close(w->pin);
     w->pin = NULL;
     return true;
 }

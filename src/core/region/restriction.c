@@ -385,10 +385,10 @@ static enum record_kind kind_of(const struct region_state *s, const struct entry
         return POLICY;
     if (span_starts(e->key, SPAN(MOUNT_RECORDS)))
         return MOUNT;
-    return keyring_is_transit(e->key) ? TRANSIT : OTHER;
+    return keyring_is_transit_key(e->key) ? TRANSIT : OTHER;
 }
 
-bool restriction_is_possible(const struct region_state *s, struct span key)
+bool acl_restriction_applies_to_key(const struct region_state *s, struct span key)
 {
     return kind_of(s, &(struct entry){ .key = key }) != OTHER;
 }
@@ -529,7 +529,7 @@ static json_t *find_changes(const struct region_state *s, enum record_kind kind,
                             json_t *is, struct arena *arena)
 {
     if (kind == POLICY)
-        return policy_edit_between(was, is);
+        return policy_diff(was, is);
     json_t *found = json_object();
     for (const struct field *f = fields; was && f < fields_end(s); f++) {
         struct change c = { f, NULL, json_object_get(was, f->name), json_object_get(is, f->name) };
@@ -550,7 +550,7 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
 {
     bool changed = false;
     if (kind == POLICY)
-        return policy_narrow(record, changes);
+        return policy_apply_restrictions(record, changes);
     for (const struct field *f = fields; f < fields_end(s); f++) {
         json_t *one = json_object_get(changes, f->name);
         struct change c = { f, record, json_object_get(one, "old"), json_object_get(one, "new") };
@@ -560,8 +560,8 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
            changed;
 }
 
-struct span restriction_of_write(const struct region_state *s, const struct entry *before,
-                                 const struct entry *after, struct arena *arena)
+struct span acl_restriction_from_write(const struct region_state *s, const struct entry *before,
+                                       const struct entry *after, struct arena *arena)
 {
     json_t *is = read_record(s, after, arena);
     if (!is)
@@ -576,13 +576,14 @@ struct span restriction_of_write(const struct region_state *s, const struct entr
     return restriction;
 }
 
-bool restriction_is_in_marker(const struct region_state *s, const struct entry *e, struct span text)
+bool revocation_marker_has_restriction(const struct region_state *s, const struct entry *e,
+                                       struct span text)
 {
     return kind_of(s, e) != OTHER && span_starts(text, SPAN("{"));
 }
 
-bool restriction_apply(const struct region_state *s, struct entry *e, struct span restriction,
-                       struct arena *arena)
+bool acl_restriction_apply(const struct region_state *s, struct entry *e, struct span restriction,
+                           struct arena *arena)
 {
     json_t *record = read_record(s, e, arena), *changes = record ? read_object(restriction) : NULL;
     bool changed = changes && repeat_changes(s, kind_of(s, e), record, changes);
@@ -599,28 +600,29 @@ static bool policy_violates(struct restriction_check *c, struct span restriction
         c->policy = policy_normalize(c->entry->value);
     if (!c->policy)
         return false;
-    json_t *edit = read_object(restriction), *narrowed = policy_narrowed_paths(c->policy, edit);
+    json_t *edit = read_object(restriction),
+           *narrowed = policy_paths_restricted_by_diff(c->policy, edit);
     bool violates = json_object_size(narrowed) > 0;
     json_decref(narrowed);
     json_decref(edit);
     return violates;
 }
 
-void restriction_check_reset(struct restriction_check *c)
+void acl_restriction_reset_checker(struct restriction_check *c)
 {
     json_decref(c->policy);
     c->policy = NULL;
 }
 
-bool restriction_is_violated(const struct region_state *s, struct restriction_check *c,
-                             struct span restriction)
+bool acl_restriction_is_violated(const struct region_state *s, struct restriction_check *c,
+                                 struct span restriction)
 {
     if (c->entry->there == THERE_VALUE && kind_of(s, c->entry) == POLICY)
         return policy_violates(c, restriction);
     struct entry copy = *c->entry;
     struct arena arena;
     arena_open_small(&arena, s->alloc);
-    bool violated = restriction_apply(s, &copy, restriction, &arena);
+    bool violated = acl_restriction_apply(s, &copy, restriction, &arena);
     arena_close(&arena);
     return violated;
 }

@@ -16,26 +16,26 @@
 #define RESTRICTION_DEFAULT_POLICY "confman/policy/default"
 
 /* True if writes to this key are tracked for changes that reduce access (restrictions). */
-bool restriction_is_possible(const struct region_state *s, struct span key);
+bool acl_restriction_applies_to_key(const struct region_state *s, struct span key);
 /* Returns a description of how the write reduces access (a restriction), allocated in the arena.
  * Returns an empty span if it does not reduce access. */
-struct span restriction_of_write(const struct region_state *s, const struct entry *before,
-                                 const struct entry *after, struct arena *arena);
+struct span acl_restriction_from_write(const struct region_state *s, const struct entry *before,
+                                       const struct entry *after, struct arena *arena);
 /* `text` is the last field in the key of one of e's revocation markers. Returns true if it is a
  * restriction, and false if it is a password hash. */
-bool restriction_is_in_marker(const struct region_state *s, const struct entry *e,
-                              struct span text);
+bool revocation_marker_has_restriction(const struct region_state *s, const struct entry *e,
+                                       struct span text);
 /* Applies the restriction to e's value, and returns true if that changed it. */
-bool restriction_apply(const struct region_state *s, struct entry *e, struct span restriction,
-                       struct arena *arena);
+bool acl_restriction_apply(const struct region_state *s, struct entry *e, struct span restriction,
+                           struct arena *arena);
 
 /* Caches a parsed policy while one entry is tested against many restrictions, which accumulate
- * while a region is unreachable. Set `entry` first. Call restriction_check_reset whenever the entry
- * changes, and when done. */
+ * while a region is unreachable. Set `entry` first. Call acl_restriction_reset_checker whenever the
+ * entry changes, and when done. */
 struct restriction_check {
     const struct entry *entry;
     struct json_t *policy;
 };
-bool restriction_is_violated(const struct region_state *s, struct restriction_check *c,
-                             struct span restriction);
-void restriction_check_reset(struct restriction_check *c);
+bool acl_restriction_is_violated(const struct region_state *s, struct restriction_check *c,
+                                 struct span restriction);
+void acl_restriction_reset_checker(struct restriction_check *c);

@@ -23,8 +23,8 @@ static struct region_state state = { .failover_rules = true };
 static bool violates(const struct entry *e, struct span restriction)
 {
     struct restriction_check check = { .entry = e };
-    bool violated = restriction_is_violated(&state, &check, restriction);
-    restriction_check_reset(&check);
+    bool violated = acl_restriction_is_violated(&state, &check, restriction);
+    acl_restriction_reset_checker(&check);
     return violated;
 }
 
@@ -38,9 +38,9 @@ static bool merges_at(const char *key, const struct merge *m)
     arena_open(&arena, &heap);
     struct entry before = entry_of(key, m->before, &arena), after = entry_of(key, m->after, &arena);
     struct entry e = entry_of(key, m->other, &arena);
-    struct span restriction = restriction_of_write(&state, &before, &after, &arena);
+    struct span restriction = acl_restriction_from_write(&state, &before, &after, &arena);
     bool violated = violates(&e, restriction);
-    bool changed = restriction_apply(&state, &e, restriction, &arena);
+    bool changed = acl_restriction_apply(&state, &e, restriction, &arena);
     bool good = span_equal(e.value, entry_of(key, m->wanted, &arena).value) &&
                 changed == (strcmp(m->other, m->wanted) != 0) && violated == changed &&
                 !violates(&e, restriction) && !violates(&after, restriction);
@@ -187,12 +187,12 @@ TEST(region_restriction_check_parses_a_policy_once)
                        .there = THERE_VALUE,
                        .value = SPAN("path \"a\" { policy = \"read\" }") };
     struct restriction_check check = { .entry = &e };
-    EXPECT(restriction_is_violated(&state, &check, removal));
+    EXPECT(acl_restriction_is_violated(&state, &check, removal));
     e.value = SPAN("path \"b\" { policy = \"read\" }");
-    EXPECT(restriction_is_violated(&state, &check, removal));
-    restriction_check_reset(&check);
-    EXPECT(!restriction_is_violated(&state, &check, removal));
-    restriction_check_reset(&check);
+    EXPECT(acl_restriction_is_violated(&state, &check, removal));
+    acl_restriction_reset_checker(&check);
+    EXPECT(!acl_restriction_is_violated(&state, &check, removal));
+    acl_restriction_reset_checker(&check);
     EXPECT(!heap.used);
 }
 

@@ -53,18 +53,18 @@ static bool is_secret(const struct entry *e)
 
 static bool is_tracked(const struct region_state *s, uint8_t space, struct span key)
 {
-    return grants_are_tracked(space, key) ||
-           (space == REGION_KEY && restriction_is_possible(s, key));
+    return grants_are_tracked_for_key(space, key) ||
+           (space == REGION_KEY && acl_restriction_applies_to_key(s, key));
 }
 
 static bool marker_read(const struct non_kv_item *x, struct marker *out)
 {
     struct take in = { .rest = span_from(span_of(x->bytes, x->key_len),
                                          keys_prefix(KEYS_REVOCATION).len) };
-    out->space = take_byte(&in, REGION_ROLE);
-    out->key = take_bytes(&in, INT32_MAX);
-    out->grant = take_id(&in);
-    take_id(&in);
+    out->space = decoder_read_byte(&in, REGION_ROLE);
+    out->key = decoder_read_bytes(&in, INT32_MAX);
+    out->grant = decoder_read_u64(&in);
+    decoder_read_u64(&in);
     out->replacement = in.rest;
     return !in.bad;
 }
@@ -72,7 +72,7 @@ static bool marker_read(const struct non_kv_item *x, struct marker *out)
 static bool is_restriction(const struct region_state *s, const struct marker *m)
 {
     struct entry e = { .space = m->space, .key = m->key };
-    return s->vault_rules && restriction_is_in_marker(s, &e, m->replacement);
+    return s->vault_rules && revocation_marker_has_restriction(s, &e, m->replacement);
 }
 
 static void write_marker_prefix(uint8_t space, struct span key, struct buf *out)
@@ -109,25 +109,26 @@ static void find_markers_for(const struct region_state *s, const struct entry *e
     if (e->space == REGION_USER)
         find_markers(s, REGION_USER, SPAN_NONE, NULL, out);
     arena_open_small(&arena, s->alloc);
-    struct span mount = mount_marker_key(s, e, &arena);
+    struct span mount = mount_revocation_marker_key(s, e, &arena);
     if (mount.len)
         find_markers(s, REGION_KEY, mount, NULL, out);
     arena_close(&arena);
 }
 
-bool revocation_deletes(const struct region_state *s, const struct entry *e)
+bool revocation_covers_deletion(const struct region_state *s, const struct entry *e)
 {
     struct items found = { 0 };
     if (is_tracked(s, e->space, e->key))
         find_markers(s, e->space, e->key, &(uint64_t){ GRANT_EXISTS }, &found);
     bool deletes = false;
     for (size_t i = 0; i < found.list.n; i++)
-        deletes = deletes || entry_from_non_kv_item(s, found.list.items[i]).origin == e->origin;
+        deletes =
+            deletes || region_entry_from_non_kv_item(s, found.list.items[i]).origin == e->origin;
     VEC_CLOSE(&found.list, s->alloc);
     return deletes;
 }
 
-struct span revocation_deleted_user(const struct region_state *s, const struct entry *e)
+struct span revocation_get_deleted_user(const struct region_state *s, const struct entry *e)
 {
     const struct non_kv_item *x =
         entry_is_marker(e) ? non_kv_item_find(s, REGION_KEY, e->key) : NULL;
@@ -187,8 +188,8 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
     }
     add_marker(c->state, &(struct marker){ c->entry->space, c->entry->key, id, replacement });
     if (id == GRANT_EXISTS && c->entry->space == REGION_ROLE)
-        add_marker(c->state,
-                   &(struct marker){ .space = REGION_USER, .grant = grant_of_role(c->entry->key) });
+        add_marker(c->state, &(struct marker){ .space = REGION_USER,
+                                               .grant = grant_id_for_role(c->entry->key) });
 }
 
 /* Prepares the revocation markers for a write that reduces a Vault record's access (a restriction).
@@ -204,18 +205,18 @@ static void note_restrictions(struct region_state *s, const struct entry *before
     find_markers_for(s, after, &found);
     for (size_t i = 0; i < found.list.n; i++)
         if (marker_read(found.list.items[i], &m) && is_restriction(s, &m) &&
-            restriction_is_violated(s, &is, m.replacement) &&
-            !restriction_is_violated(s, &was, m.replacement))
+            acl_restriction_is_violated(s, &is, m.replacement) &&
+            !acl_restriction_is_violated(s, &was, m.replacement))
             add_marker(s, &(struct marker){ m.space | REGRANTED, after->key, m.grant, SPAN_NONE });
     VEC_CLOSE(&found.list, s->alloc);
-    restriction_check_reset(&was);
-    restriction_check_reset(&is);
+    acl_restriction_reset_checker(&was);
+    acl_restriction_reset_checker(&is);
     m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
-                         restriction_of_write(s, before, after, arena) };
+                         acl_restriction_from_write(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
-    m.key = mount_marker_key(s, after, arena);
-    if (m.replacement.len && m.key.len && !mount_marker_is_move(before, after))
+    m.key = mount_revocation_marker_key(s, after, arena);
+    if (m.replacement.len && m.key.len && !mount_write_is_remount(before, after))
         add_marker(s, &m);
 }
 
@@ -229,52 +230,52 @@ static void add_parent_marker(struct region_state *s, struct parent p)
     s->markers.items[0] = name;
 }
 
-void revocation_note_change(struct region_state *s, const struct entry *before,
-                            const struct entry *after)
+void revocation_on_local_write(struct region_state *s, const struct entry *before,
+                               const struct entry *after)
 {
     struct arena arena;
     struct parent mount;
-    if (!regions_upgraded(s->table) || !is_tracked(s, after->space, after->key))
+    if (!regions_are_all_upgraded(s->table) || !is_tracked(s, after->space, after->key))
         return;
     arena_open_small(&arena, s->alloc);
-    grants_compare(before, after, s->cascade_rules, &arena, on_grant_changed,
-                   &(struct change){ s, after });
+    grants_for_each_change(before, after, s->cascade_rules, &arena, on_grant_changed,
+                           &(struct change){ s, after });
     if (s->vault_rules)
         note_restrictions(s, before, after, &arena);
     if (s->cascade_rules && is_secret(after) && before->there == THERE_VALUE &&
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
-                                        grant_of_secret_settings(before, &arena), SPAN_NONE });
-    if (s->cascade_rules && parent_was_disabled(s, after, &arena, &mount))
+                                        grant_id_for_secret_settings(before, &arena), SPAN_NONE });
+    if (s->cascade_rules && revocation_was_mount_disabled(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
 }
 
 /* Revocation markers precede the other operations, so that a receiver has them when it resolves
  * conflicts. Markers that do not fit follow in further records. */
-void revocation_write_record(struct region_state *s, uint64_t hlc, const struct region_op *ops,
-                             size_t n, const struct region_write_info *about)
+void region_write_auth_record(struct region_state *s, uint64_t hlc, const struct region_op *ops,
+                              size_t n, const struct region_write_info *about)
 {
     struct region_write_info info = *about;
     VEC(struct region_op) all = { 0 };
     size_t next = 0;
     do {
         struct entry e = { .there = THERE_DELETED, .time_ms = info.time_ms, .author = info.author };
-        write_stamp_next(s, AUTH_GROUP, hlc, &e);
+        region_stamp_new_entry(s, AUTH_GROUP, hlc, &e);
         for (size_t bytes = 0; next < s->markers.n && all.n + n < REGION_OPS_MAX; next++) {
             e.key = s->markers.items[next];
             bytes += e.key.len;
             if (bytes > MARKER_BYTES_MAX && all.n + n > 0)
                 break;
-            non_kv_item_add(s, AUTH_GROUP, &e, entry_make_stamp(s, AUTH_GROUP, &e));
-            VEC_PUSH(&all, s->alloc, write_op_of(&e));
+            non_kv_item_add(s, AUTH_GROUP, &e, region_entry_make_write_stamp(s, AUTH_GROUP, &e));
+            VEC_PUSH(&all, s->alloc, region_op_from_entry(&e));
         }
         for (; n > 0; n--)
             VEC_PUSH(&all, s->alloc, *ops++);
-        write_record(s, AUTH_GROUP, hlc, all.items, all.n, &info);
+        region_write_record(s, AUTH_GROUP, hlc, all.items, all.n, &info);
         all.n = 0;
         info.request = SPAN_NONE;
-        hlc = write_next_timestamp(s);
+        hlc = region_next_hlc(s);
     } while (next < s->markers.n);
     VEC_CLOSE(&all, s->alloc);
     VEC_CLOSE(&s->markers, s->alloc);
@@ -305,8 +306,8 @@ static bool was_unseen(const struct region_state *s, const struct entry *e,
         return false;
     if (before && entry_is_in_vector(e, before) && !entry_is_in_vector(marker, before))
         return true;
-    return entry_home_generation(s, e) < entry_home_generation(s, marker) ||
-           !entry_is_in_vector(marker, region_vector_seen_by(s, AUTH_GROUP, e->origin));
+    return region_entry_home_move_count(s, e) < region_entry_home_move_count(s, marker) ||
+           !entry_is_in_vector(marker, region_vector_seen_by_writer(s, AUTH_GROUP, e->origin));
 }
 
 /* True if the revocation marker applies to e, because e's writer had not seen it.
@@ -332,7 +333,7 @@ static void find_parent_markers(const struct region_state *s, const struct entry
     if (!s->cascade_rules || !s->tombstones)
         return;
     arena_open_small(&arena, s->alloc);
-    for (size_t i = parents_find(e, &arena, parents); i-- > 0;)
+    for (size_t i = revocation_find_parent_objects(e, &arena, parents); i-- > 0;)
         find_markers(s, REGION_KEY, parents[i].key, &parents[i].grant, out);
     arena_close(&arena);
 }
@@ -351,7 +352,7 @@ static bool is_orphan(const struct region_state *s, const struct entry *e,
     if (entry_is_in_vector(e, &s->groups[AUTH_GROUP].applied))
         find_parent_markers(s, e, &markers);
     for (size_t i = 0; !orphan && i < markers.list.n; i++) {
-        struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
+        struct entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
         orphan = !marker.fate && was_unseen(s, e, &marker, before);
         *cause = orphan ? marker : *cause;
     }
@@ -359,14 +360,14 @@ static bool is_orphan(const struct region_state *s, const struct entry *e,
     return orphan;
 }
 
-bool revocation_deletes_child(const struct region_state *s, const struct entry *lost,
-                              const struct entry *won)
+bool revocation_cascades_to_winner(const struct region_state *s, const struct entry *lost,
+                                   const struct entry *won)
 {
     struct items markers = { 0 };
     bool deletes = false;
     find_parent_markers(s, won, &markers);
     for (size_t i = 0; i < markers.list.n; i++) {
-        struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
+        struct entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
         deletes = deletes || (marker.origin == lost->origin && marker.number >= lost->number);
     }
     VEC_CLOSE(&markers.list, s->alloc);
@@ -388,19 +389,19 @@ static void reserve_policy_name(struct region_state *s, const struct entry *dele
                        .author = deletion->author };
     struct kv_counts counts = { 0 };
     if (kv_get(s->kv, e.key, 0)) {
-        struct entry old = entry_find(s, REGION_KEY, e.key);
+        struct entry old = region_entry_find(s, REGION_KEY, e.key);
         if (!s->vault_rules || (!old.fate && span_equal(old.value, last_text)))
             return;
         counts = (struct kv_counts){ old.count, old.version };
     }
-    counts = kv_counts_next(counts, regions_version_era(s->table, e.key));
+    counts = kv_counts_next(counts, regions_get_key_failover_epoch(s->table, e.key));
     e.count = counts.number;
     e.version = counts.version;
-    write_stamp_next(s, AUTH_GROUP, write_next_timestamp(s), &e);
-    entry_store(s, AUTH_GROUP, &e);
-    struct region_op op = write_op_of(&e);
-    write_record(s, AUTH_GROUP, e.hlc, &op, 1,
-                 &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
+    region_stamp_new_entry(s, AUTH_GROUP, region_next_hlc(s), &e);
+    region_entry_store(s, AUTH_GROUP, &e);
+    struct region_op op = region_op_from_entry(&e);
+    region_write_record(s, AUTH_GROUP, e.hlc, &op, 1,
+                        &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
 }
 
 /* Writes `next` over `lost` as a write of this region. */
@@ -410,7 +411,7 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
     struct region_write_info about = { cause->time_ms, cause->author, SPAN_NONE };
     struct kv_counts counts = { lost->count, lost->version };
     if (lost->space == REGION_KEY)
-        counts = kv_counts_next(counts, regions_version_era(s->table, lost->key));
+        counts = kv_counts_next(counts, regions_get_key_failover_epoch(s->table, lost->key));
     next->count = counts.number;
     next->version = counts.version;
     next->time_ms = cause->time_ms;
@@ -418,11 +419,11 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
     if (next->there == THERE_DELETED && lost->space == REGION_KEY &&
         keys_find_reserved_prefix(lost->key) == KEYS_POLICY)
         reserve_policy_name(s, next, lost->value);
-    write_stamp_next(s, AUTH_GROUP, write_next_timestamp(s), next);
-    revocation_note_change(s, lost, next);
-    entry_store(s, AUTH_GROUP, next);
-    struct region_op op = write_op_of(next);
-    revocation_write_record(s, next->hlc, &op, 1, &about);
+    region_stamp_new_entry(s, AUTH_GROUP, region_next_hlc(s), next);
+    revocation_on_local_write(s, lost, next);
+    region_entry_store(s, AUTH_GROUP, next);
+    struct region_op op = region_op_from_entry(next);
+    region_write_auth_record(s, next->hlc, &op, 1, &about);
 }
 
 /* True if e is a removed secret that has no versions left, and whose settings have not changed
@@ -430,8 +431,8 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
 static bool is_removed_secret(const struct region_state *s, const struct entry *e,
                               const struct map *revoked, struct arena *arena)
 {
-    return s->cascade_rules && revoked->n && is_secret(e) && !grants_exist(e, arena) &&
-           map_get(revoked, grant_of_secret_settings(e, arena));
+    return s->cascade_rules && revoked->n && is_secret(e) && !grants_entry_has_any(e, arena) &&
+           map_get(revoked, grant_id_for_secret_settings(e, arena));
 }
 
 /* Removes from e the grants that e's revocation markers revoke. If there were any, returns true and
@@ -453,24 +454,24 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
     map_open(&revoked, s->alloc);
     struct span *replacements = ARENA_ARRAY(arena, struct span, markers.list.n);
     for (size_t i = 0; i < markers.list.n; i++) {
-        struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
+        struct entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
         if (!marker_read(markers.list.items[i], &m) ||
             (marker.fate ? !foresee || marker.fate != FATE_REVIEW
                          : !applies(s, e, &marker, m.grant, before)))
             continue;
         if (is_restriction(s, &m)) {
-            if (!restriction_is_violated(s, &check, m.replacement))
+            if (!acl_restriction_is_violated(s, &check, m.replacement))
                 continue;
-            restricted |= restriction_apply(s, e, m.replacement, arena);
-            restriction_check_reset(&check);
+            restricted |= acl_restriction_apply(s, e, m.replacement, arena);
+            acl_restriction_reset_checker(&check);
         }
         replacements[i] = m.replacement;
         map_set(&revoked, m.grant, &replacements[i]);
         *cause = marker.hlc > cause->hlc ? marker : *cause;
     }
-    restriction_check_reset(&check);
+    acl_restriction_reset_checker(&check);
     e->time_ms = revoked.n ? cause->time_ms : e->time_ms;
-    bool changed = revoked.n && grants_remove(e, &revoked, s->cascade_rules, arena);
+    bool changed = revoked.n && grants_remove_revoked(e, &revoked, s->cascade_rules, arena);
     if (is_removed_secret(s, e, &revoked, arena)) {
         e->there = THERE_DELETED;
         e->value = SPAN_NONE;
@@ -493,18 +494,18 @@ void revocation_erase_destroyed_versions(const struct region_state *s, struct en
     find_markers_for(s, lost, &markers);
     map_open(&revoked, s->alloc);
     for (size_t i = 0; i < markers.list.n; i++) {
-        struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
+        struct entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
         if (marker_read(markers.list.items[i], &m) && !marker.fate &&
             applies(s, lost, &marker, m.grant, NULL))
             map_set(&revoked, m.grant, &no_replacement);
     }
-    grants_remove(lost, &revoked, false, arena);
+    grants_remove_revoked(lost, &revoked, false, arena);
     map_close(&revoked);
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool revocation_keeps_secret_change(const struct region_state *s, const struct entry *lost,
-                                    const struct entry *won)
+bool revocation_covers_secret_change(const struct region_state *s, const struct entry *lost,
+                                     const struct entry *won)
 {
     struct entry result = *won, cause = { 0 };
     struct arena arena;
@@ -512,7 +513,7 @@ bool revocation_keeps_secret_change(const struct region_state *s, const struct e
         return false;
     arena_open_small(&arena, s->alloc);
     bool kept = remove_revoked(s, &result, NULL, true, &arena, &cause) &&
-                (lost->there == THERE_VALUE ? grants_secret_includes(&result, lost, &arena)
+                (lost->there == THERE_VALUE ? grants_secret_is_superset(&result, lost, &arena)
                                             : result.there == THERE_DELETED);
     arena_close(&arena);
     return kept;
@@ -524,7 +525,7 @@ static void enforce_on_children(struct region_state *s, struct parent p,
 static struct entry find_entry_in_force(const struct region_state *s, uint8_t space,
                                         struct span key)
 {
-    struct entry e = entry_find(s, space, key);
+    struct entry e = region_entry_find(s, space, key);
     if (s->failover_rules && !e.there && space == REGION_KEY &&
         span_is(key, RESTRICTION_DEFAULT_POLICY))
         return (
@@ -547,7 +548,8 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
         lost.value = next.value;
     bool orphan = is_orphan(s, &e, before, &cause);
     /* If this deletes a mount, the keys that the mount's writer stored below it are deleted too. */
-    struct parent deleted = { key, parent_is_store(key) ? GRANT_CONTENTS : GRANT_EXISTS };
+    struct parent deleted = { key, revocation_is_mount_storage_key(key) ? GRANT_CONTENTS
+                                                                        : GRANT_EXISTS };
     if (orphan) {
         next.there = THERE_DELETED;
         next.value = SPAN_NONE;
@@ -556,8 +558,8 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
         add_parent_marker(s, deleted);
     if (orphan || changed) {
         overwrite(s, &e, &next, &cause);
-        if (e.origin && (!is_secret(&e) || (orphan && grants_exist(&lost, &arena))))
-            conflict_add_revoked(s, &lost, &next, cause.origin);
+        if (e.origin && (!is_secret(&e) || (orphan && grants_entry_has_any(&lost, &arena))))
+            conflict_add_for_revocation(s, &lost, &next, cause.origin);
     }
     if (space == REGION_KEY && next.there == THERE_DELETED)
         enforce_on_children(s, deleted, NULL);
@@ -572,7 +574,7 @@ static void enforce_on_children(struct region_state *s, struct parent p,
     if (!s->cascade_rules)
         return;
     arena_open_small(&arena, s->alloc);
-    parent_list_children(s, p, &arena, &children);
+    revocation_list_child_objects(s, p, &arena, &children);
     for (size_t i = 0; i < children.keys.n; i++)
         enforce_on_entry(s, REGION_KEY, children.keys.items[i], before);
     VEC_CLOSE(&children.keys, s->alloc);
@@ -591,7 +593,7 @@ static void create_key(struct region_state *s, struct span key, const char *valu
  * first tuning was discarded when the writing region was expelled. */
 static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
 {
-    struct entry e = mount_marker_built_in_record(s, key, arena), next = e, cause = { 0 };
+    struct entry e = mount_default_record_for_built_in(s, key, arena), next = e, cause = { 0 };
     if (!e.there || !remove_revoked(s, &next, NULL, false, arena, &cause))
         return;
     const struct mount *m = mount_decode(e.key, e.value, arena);
@@ -606,7 +608,7 @@ static void enforce_on_mount(struct region_state *s, struct span key,
     struct children records = { 0 };
     struct arena arena;
     arena_open_small(&arena, s->alloc);
-    mount_marker_list_records(s, key, &arena, &records);
+    mount_list_keys_for_revocation(s, key, &arena, &records);
     for (size_t i = 0; i < records.keys.n; i++)
         enforce_on_entry(s, REGION_KEY, records.keys.items[i], before);
     if (!records.keys.n)
@@ -643,15 +645,16 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
  * stopped its writes, because no other region can enforce them. */
 static bool is_home(const struct region_state *s)
 {
-    uint8_t may = region_place(s->table, REGION_OWN_RULE).may;
-    return regions_upgraded(s->table) && (may == REGION_WRITABLE || may == REGION_DRAINED);
+    uint8_t may = region_get_key_placement(s->table, REGION_OWN_RULE).may;
+    return regions_are_all_upgraded(s->table) && (may == REGION_WRITABLE || may == REGION_DRAINED);
 }
 
 static bool has_grant(const struct region_state *s, struct restriction_check *c,
                       const struct marker *m)
 {
-    return is_restriction(s, m) ? restriction_is_violated(s, c, m->replacement)
-                                : grants_include(c->entry, m->grant, s->cascade_rules, s->alloc);
+    return is_restriction(s, m)
+               ? acl_restriction_is_violated(s, c, m->replacement)
+               : grants_entry_has_grant(c->entry, m->grant, s->cascade_rules, s->alloc);
 }
 
 /* Adds the REGRANTED markers that a received entry e lacks. Its writer may have dropped a
@@ -660,21 +663,21 @@ static bool has_grant(const struct region_state *s, struct restriction_check *c,
  * e. */
 static void note_received_grants(struct region_state *s, const struct entry *e)
 {
-    const struct region_vector *seen = region_vector_seen_by(s, AUTH_GROUP, e->origin);
+    const struct region_vector *seen = region_vector_seen_by_writer(s, AUTH_GROUP, e->origin);
     struct items markers = { 0 };
     struct marker m;
     struct restriction_check check = { .entry = e };
     find_markers_for(s, e, &markers);
     for (size_t i = 0; i < markers.list.n; i++) {
-        struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
+        struct entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
         if ((marker.origin != e->origin && !entry_is_in_vector(&marker, seen)) ||
             !marker_read(markers.list.items[i], &m) || !has_grant(s, &check, &m))
             continue;
         struct marker again = { e->space | REGRANTED, e->key, m.grant, SPAN_NONE };
         marker = (struct entry){ .key = marker_name(s, &again, e->origin), .time_ms = e->time_ms };
-        non_kv_item_add(s, AUTH_GROUP, &marker, entry_make_stamp(s, AUTH_GROUP, e));
+        non_kv_item_add(s, AUTH_GROUP, &marker, region_entry_make_write_stamp(s, AUTH_GROUP, e));
     }
-    restriction_check_reset(&check);
+    acl_restriction_reset_checker(&check);
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
@@ -685,8 +688,8 @@ static void enforce_new_markers(struct region_state *s, uint64_t origin,
                                 const struct region_record *r)
 {
     struct region_vector before = { 0 };
-    if (s->cascade_rules && r->number > state_find_stream(s, AUTH_GROUP, origin)->ahead.number) {
-        vector_copy(&before, s->alloc, &s->groups[AUTH_GROUP].applied);
+    if (s->cascade_rules && r->number > region_find_stream(s, AUTH_GROUP, origin)->ahead.number) {
+        region_vector_copy(&before, s->alloc, &s->groups[AUTH_GROUP].applied);
         region_vector_set(&before, s->alloc, origin, r->number - 1);
     }
     for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++)
@@ -696,7 +699,8 @@ static void enforce_new_markers(struct region_state *s, uint64_t origin,
     region_vector_close(&before, s->alloc);
 }
 
-void revocation_on_record(struct region_state *s, uint64_t origin, const struct region_record *r)
+void revocation_on_remote_record(struct region_state *s, uint64_t origin,
+                                 const struct region_record *r)
 {
     bool home = is_home(s);
     for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++) {
@@ -709,7 +713,7 @@ void revocation_on_record(struct region_state *s, uint64_t origin, const struct 
         bool tracked = is_tracked(s, space, key);
         if (!tracked && !(home && s->cascade_rules && keys_is_reserved(key)))
             continue;
-        struct entry e = entry_find(s, space, key);
+        struct entry e = region_entry_find(s, space, key);
         if (tracked && !r->ahead && e.origin == origin && e.number == r->number)
             note_received_grants(s, &e);
         if (home)
@@ -723,9 +727,9 @@ void revocation_on_record(struct region_state *s, uint64_t origin, const struct 
  * never accepted its record. After a disk rollback, accepted records are discarded too. The other
  * regions may since have lifted the restriction or enabled the mount again, and a new marker would
  * delete the mount's data. */
-bool revocation_outlives_record(const struct region_state *s, struct span marker)
+bool revocation_needs_rereplication(const struct region_state *s, struct span marker)
 {
-    struct entry e = entry_find(s, REGION_KEY, marker);
+    struct entry e = region_entry_find(s, REGION_KEY, marker);
     struct marker m;
     if (e.fate != FATE_REVIEW)
         return false;
@@ -734,7 +738,7 @@ bool revocation_outlives_record(const struct region_state *s, struct span marker
         (m.grant != GRANT_CONTENTS && !is_restriction(s, &m)))
         return true;
     const struct region_ended *end =
-        region_find_retired_origin(state_table(s), AUTH_GROUP, e.origin);
+        region_find_retired_writer_id(state_table(s), AUTH_GROUP, e.origin);
     return !end || e.number > end->last;
 }
 
@@ -743,23 +747,23 @@ bool revocation_outlives_record(const struct region_state *s, struct span marker
 static void reissue_markers(struct region_state *s, const struct items *markers)
 {
     for (size_t i = 0; i < markers->list.n; i++) {
-        struct entry e = entry_from_non_kv_item(s, markers->list.items[i]);
-        if (!revocation_outlives_record(s, e.key))
+        struct entry e = region_entry_from_non_kv_item(s, markers->list.items[i]);
+        if (!revocation_needs_rereplication(s, e.key))
             continue;
         VEC_PUSH(&s->markers, s->alloc, e.key);
         struct non_kv_item *const *x = &markers->list.items[i];
         if (s->failover_rules && i + 1 < markers->list.n && x[1]->stamp.dot == x[0]->stamp.dot &&
-            revocation_outlives_record(s, span_of(x[1]->bytes, x[1]->key_len)))
+            revocation_needs_rereplication(s, span_of(x[1]->bytes, x[1]->key_len)))
             continue;
-        revocation_write_record(s, write_next_timestamp(s), NULL, 0,
-                                &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
+        region_write_auth_record(s, region_next_hlc(s), NULL, 0,
+                                 &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
     }
 }
 
 void revocation_enforce_all(struct region_state *s, const struct region_vector *before)
 {
     struct items markers = { 0 };
-    if (!state_in_group(s, AUTH_GROUP) || state_pauses_streams(s, AUTH_GROUP))
+    if (!region_self_is_in_group(s, AUTH_GROUP) || region_is_replication_paused(s, AUTH_GROUP))
         return;
     non_kv_items_visit(s, REGION_KEY, keys_prefix(KEYS_REVOCATION), collect_item, &markers);
     reissue_markers(s, &markers);

@@ -53,20 +53,20 @@ struct region_pin *region_state_save(struct region_state *s, struct buf *out)
         save_hash_run(i, &s->rows.items[i].oldest, out);
         save_hash_run(i, &s->rows.items[i].newest, out);
     }
-    return pin_open(s, 0);
+    return region_snapshot_open(s, 0);
 }
 
 bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *out)
 {
     for (size_t start = out->len; out->len - start < budget_bytes;) {
-        const struct non_kv_item *x = pin_next_non_kv_item(p);
+        const struct non_kv_item *x = region_snapshot_next_non_kv_item(p);
         if (!x)
             return false;
-        struct entry e = entry_from_non_kv_item(p->state, x);
+        struct entry e = region_entry_from_non_kv_item(p->state, x);
         e.past = x->space & SPACE_HIDDEN;
         e.space &= (uint8_t)~SPACE_HIDDEN;
         buf_varint(out, x->stamp.dot % ROWS_MAX);
-        entry_encode(&e, out);
+        region_entry_encode(&e, out);
     }
     return true;
 }
@@ -77,20 +77,20 @@ static void load_vector(struct region_state *s, struct take *in, struct region_v
 {
     struct region_vector v;
     region_vector_read(in, &v);
-    vector_copy(out, s->alloc, &v);
+    region_vector_copy(out, s->alloc, &v);
 }
 
 static void load_row(struct region_state *s, struct take *in)
 {
-    struct row row = { .group = take_byte(in, REGION_GROUPS_MAX) };
-    row.fate = take_byte(in, FATE_REISSUE);
-    row.origin = take_id(in);
-    row.chain = take_id(in);
-    *(row.fate ? &row.cut : &row.forgotten) = take_number(in);
-    row.ahead.number = take_number(in);
-    row.ahead.chain = take_id(in);
+    struct row row = { .group = decoder_read_byte(in, REGION_GROUPS_MAX) };
+    row.fate = decoder_read_byte(in, FATE_REISSUE);
+    row.origin = decoder_read_u64(in);
+    row.chain = decoder_read_u64(in);
+    *(row.fate ? &row.cut : &row.forgotten) = decoder_read_varint(in);
+    row.ahead.number = decoder_read_varint(in);
+    row.ahead.chain = decoder_read_u64(in);
     load_vector(s, in, &row.seen);
-    in->bad = in->bad || !row.group || state_find_stream(s, row.group, row.origin);
+    in->bad = in->bad || !row.group || region_find_stream(s, row.group, row.origin);
     if (!row.fate)
         VEC_PUSH(&s->groups[row.group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, row);
@@ -98,15 +98,15 @@ static void load_row(struct region_state *s, struct take *in)
 
 static void load_hash_run(struct region_state *s, struct take *in)
 {
-    uint64_t index = take_number(in);
+    uint64_t index = decoder_read_varint(in);
     in->bad = in->bad || index >= s->rows.n || s->rows.items[index].newest.hashes.n;
     if (in->bad)
         return;
     struct row *row = &s->rows.items[index];
     struct hash_run *run = row->oldest.hashes.n ? &row->newest : &row->oldest;
-    run->first = take_number(in);
-    for (size_t n = take_count(in, HASH_RUN_MAX, sizeof(uint64_t)); n > 0; n--)
-        VEC_PUSH(&run->hashes, s->alloc, take_id(in));
+    run->first = decoder_read_varint(in);
+    for (size_t n = decoder_read_count(in, HASH_RUN_MAX, sizeof(uint64_t)); n > 0; n--)
+        VEC_PUSH(&run->hashes, s->alloc, decoder_read_u64(in));
 }
 
 enum err region_state_load(struct region_state *s, struct span *bytes)
@@ -115,26 +115,27 @@ enum err region_state_load(struct region_state *s, struct span *bytes)
     if (err)
         return err;
     struct take in = { *bytes, &s->out, false };
-    s->last_hlc = take_id(&in);
-    s->cluster = take_id(&in);
-    s->clock_ms = (int64_t)take_id(&in);
-    s->jumps = take_number(&in);
-    for (size_t n = take_count(&in, ROWS_MAX, 1); n > 0 && !in.bad; n--)
+    s->last_hlc = decoder_read_u64(&in);
+    s->cluster = decoder_read_u64(&in);
+    s->clock_ms = (int64_t)decoder_read_u64(&in);
+    s->jumps = decoder_read_varint(&in);
+    for (size_t n = decoder_read_count(&in, ROWS_MAX, 1); n > 0 && !in.bad; n--)
         load_row(s, &in);
     for (struct group *g = s->groups + 1; g <= s->groups + REGION_GROUPS_MAX; g++) {
         load_vector(s, &in, &g->applied);
         load_vector(s, &in, &g->stable);
         load_vector(s, &in, &g->theirs);
-        g->unswept = take_byte(&in, 1);
-        g->voids = take_byte(&in, 1);
-        g->comparison = take_number(&in);
-        g->entries = take_number(&in);
-        buf_span(&g->heads, take_bytes(&in, INT32_MAX));
+        g->unswept = decoder_read_byte(&in, 1);
+        g->voids = decoder_read_byte(&in, 1);
+        g->comparison = decoder_read_varint(&in);
+        g->entries = decoder_read_varint(&in);
+        buf_span(&g->heads, decoder_read_bytes(&in, INT32_MAX));
     }
-    for (size_t n = take_count(&in, REGION_REQUESTS_MAX, REGION_REQUEST_BYTES); n > 0; n--) {
-        struct span id = take_bytes(&in, REGION_REQUEST_BYTES);
-        int64_t revision = (int64_t)take_number(&in);
-        state_remember_request(s, id, revision, (int64_t)take_number(&in));
+    for (size_t n = decoder_read_count(&in, REGION_REQUESTS_MAX, REGION_REQUEST_BYTES); n > 0;
+         n--) {
+        struct span id = decoder_read_bytes(&in, REGION_REQUEST_BYTES);
+        int64_t revision = (int64_t)decoder_read_varint(&in);
+        region_record_request_id(s, id, revision, (int64_t)decoder_read_varint(&in));
     }
     while (in.rest.len && !in.bad)
         load_hash_run(s, &in);
@@ -148,18 +149,18 @@ enum err region_load_entries(struct region_state *s, struct span *bytes)
     struct take in = { .rest = *bytes };
     while (in.rest.len) {
         struct entry e;
-        uint64_t row = take_number(&in);
-        region_entry_read(&in, &e);
+        uint64_t row = decoder_read_varint(&in);
+        region_entry_decode(&in, &e);
         if (e.past && e.value.len)
             e.space |= SPACE_HIDDEN;
         if (in.bad || row >= s->rows.n || s->rows.items[row].origin != e.origin ||
             (e.space == REGION_KEY && e.there != THERE_DELETED) ||
             non_kv_item_find(s, e.space, e.key))
             return ERR_CORRUPT;
-        const struct region_rule *rule = entry_rule(s, &e);
+        const struct region_rule *rule = region_entry_find_prefix_rule(s, &e);
         non_kv_item_add(s, rule && rule->since ? rule->group : s->rows.items[row].group, &e,
                         (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
-        non_kv_item_count_if_held(s, non_kv_item_find(s, e.space, e.key));
+        non_kv_item_recount_after_load(s, non_kv_item_find(s, e.space, e.key));
     }
     *bytes = in.rest;
     return ERR_OK;

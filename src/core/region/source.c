@@ -27,7 +27,7 @@ struct region_source {
     const struct kv_version **past;
 };
 
-struct region_source *region_source_open(struct region_sync *y, struct span region)
+struct region_source *anti_entropy_server_open(struct region_sync *y, struct span region)
 {
     struct region_source *x = mem_zero(y->alloc, sizeof(*x));
     x->sync = y;
@@ -40,7 +40,7 @@ static void unpin(struct region_source *x)
 {
     if (!x->pin)
         return;
-    region_pin_close(x->pin);
+    region_snapshot_close(x->pin);
     arena_close(&x->arena);
     map_close(&x->hashes);
     x->pin = NULL;
@@ -49,7 +49,7 @@ static void unpin(struct region_source *x)
     x->lacks_at = 0;
 }
 
-void region_source_close(struct region_source *x)
+void anti_entropy_server_close(struct region_source *x)
 {
     if (!x)
         return;
@@ -64,16 +64,17 @@ void region_source_close(struct region_source *x)
 static bool peer_may_read(const struct region_source *x, uint32_t group)
 {
     const struct region_state *s = *x->sync->state;
-    return state_in_group(s, group) && region_in_group(state_table(s), name_of(&x->region), group);
+    return region_self_is_in_group(s, group) &&
+           region_in_group(state_table(s), name_of(&x->region), group);
 }
 
 static bool handle_chain(struct region_source *x, struct take *in)
 {
-    uint32_t group = take_byte(in, REGION_GROUPS_MAX);
-    uint64_t origin = take_id(in), number = take_number(in), chain;
-    if (!take_is_complete(in) || !peer_may_read(x, group))
+    uint32_t group = decoder_read_byte(in, REGION_GROUPS_MAX);
+    uint64_t origin = decoder_read_u64(in), number = decoder_read_varint(in), chain;
+    if (!decoder_is_complete(in) || !peer_may_read(x, group))
         return false;
-    sync_lookup_chain(x->sync, group, origin, number, &chain);
+    sync_lookup_history_hash(x->sync, group, origin, number, &chain);
     buf_u64(&x->body, chain);
     return true;
 }
@@ -81,27 +82,27 @@ static bool handle_chain(struct region_source *x, struct take *in)
 static bool handle_open(struct region_source *x, struct take *in)
 {
     struct region_state *s = *x->sync->state;
-    uint32_t group = take_byte(in, REGION_GROUPS_MAX);
+    uint32_t group = decoder_read_byte(in, REGION_GROUPS_MAX);
     struct heads theirs;
-    x->repair = take_byte(in, 1);
-    bool trusted = take_byte(in, 1);
+    x->repair = decoder_read_byte(in, 1);
+    bool trusted = decoder_read_byte(in, 1);
     if (in->bad || !peer_may_read(x, group) ||
         !(sync_can_serve_catch_up(s, group) || (trusted && !s->table->renewing)))
         return false;
-    x->pin = pin_open(s, group);
+    x->pin = region_snapshot_open(s, group);
     x->opened_ms = x->asked_ms;
     arena_open(&x->arena, s->alloc);
     map_open(&x->hashes, s->alloc);
-    if (!stream_positions_read(in->rest, &x->arena, &theirs) || theirs.epoch != x->pin->epoch)
+    if (!stream_positions_decode(in->rest, &x->arena, &theirs) || theirs.epoch != x->pin->epoch)
         return false;
     x->theirs = theirs.applied;
-    uint64_t fork = sync_find_fork(x->sync, group, &theirs);
+    uint64_t fork = sync_find_diverged_writer(x->sync, group, &theirs);
     if (fork) {
         x->kind = MESSAGE_FORKED;
         buf_u64(&x->body, fork);
         buf_u64(&x->body, region_last_chain_hash(s, group, fork));
     } else {
-        stream_positions_write(s, group, true, &x->body);
+        stream_positions_encode(s, group, true, &x->body);
     }
     return true;
 }
@@ -110,21 +111,21 @@ static bool handle_digests(struct region_source *x, struct take *in)
 {
     if (x->digests && (x->bits || x->serial > 3))
         return false;
-    x->bits = take_byte(in, BUCKET_BITS_MAX);
+    x->bits = decoder_read_byte(in, BUCKET_BITS_MAX);
     size_t n = (size_t)1 << x->bits;
     if (in->bad || in->rest.len != n * sizeof(uint64_t))
         return false;
     x->digests = ARENA_ARRAY(&x->arena, uint64_t, n);
     for (size_t i = 0; i < n; i++)
-        x->digests[i] = take_id(in);
+        x->digests[i] = decoder_read_u64(in);
     return true;
 }
 
 static bool handle_hashes(struct region_source *x, struct take *in)
 {
     while (in->rest.len >= sizeof(uint64_t) && x->hashes.n < HASHES_MAX)
-        map_set(&x->hashes, take_id(in), x);
-    return take_is_complete(in);
+        map_set(&x->hashes, decoder_read_u64(in), x);
+    return decoder_is_complete(in);
 }
 
 static bool handle_lacks(struct region_source *x)
@@ -177,11 +178,11 @@ static void refuse(struct region_source *x)
     x->kind = x->kind && x->kind != MESSAGE_CLOSE ? MESSAGE_REFUSED : 0;
 }
 
-void region_source_on_request(struct region_source *x, struct span question, int64_t now_ms)
+void anti_entropy_server_on_request(struct region_source *x, struct span question, int64_t now_ms)
 {
     struct take in = { .rest = question };
-    uint8_t kind = take_byte(&in, UINT8_MAX);
-    uint64_t id = take_id(&in), serial = take_number(&in);
+    uint8_t kind = decoder_read_byte(&in, UINT8_MAX);
+    uint64_t id = decoder_read_u64(&in), serial = decoder_read_varint(&in);
     if (id != x->id || serial != x->serial + 1 || kind == MESSAGE_OPEN || x->kind)
         unpin(x);
     x->id = id;
@@ -199,7 +200,7 @@ static bool visit_digest(void *context, const struct entry *e)
 {
     struct region_source *x = context;
     if (comparison_uses_hash_for(e)) {
-        uint64_t hash = compare_hash(x->id, e);
+        uint64_t hash = anti_entropy_hash_entry(x->id, e);
         x->digests[comparison_bucket_index(hash, x->bits)] ^= hash;
     }
     return true;
@@ -217,7 +218,7 @@ static void send_older_versions(struct region_source *x, const struct entry *new
         x->past = ARENA_ARRAY(&x->arena, const struct kv_version *, PAST_MAX);
     size_t n = kv_versions(s->kv, newest->key, x->pin->revision, x->past, PAST_MAX), bytes = 0;
     for (size_t i = 1; i < n && next.hlc; i++) {
-        struct entry e = entry_from_version(s, x->past[i]);
+        struct entry e = region_entry_from_kv_version(s, x->past[i]);
         if (e.fate == FATE_UNSTAMPED) {
             e.hlc = next.hlc - 1;
             e.origin = next.origin;
@@ -227,7 +228,8 @@ static void send_older_versions(struct region_source *x, const struct entry *new
         }
         if (entry_is_in_vector(&e, &x->theirs))
             break;
-        if (entry_compare(s, &e, &next) >= 0 || (e.there == next.there && e.count == next.count))
+        if (region_entry_compare(s, &e, &next) >= 0 ||
+            (e.there == next.there && e.count == next.count))
             continue;
         bytes += e.key.len + e.value.len;
         if (bytes > PAST_BYTES_MAX)
@@ -237,7 +239,7 @@ static void send_older_versions(struct region_source *x, const struct entry *new
         VEC_PUSH(&past, s->alloc, e);
     }
     while (past.n)
-        entry_encode(&past.items[--past.n], &x->body);
+        region_entry_encode(&past.items[--past.n], &x->body);
     VEC_CLOSE(&past, s->alloc);
 }
 
@@ -264,7 +266,7 @@ static bool peer_lacks_entry(struct region_source *x, const struct entry *e)
         return !x->repair && e->value.len <= REGION_OPS_BYTES_MAX && conflict_missing(x, e);
     if (!comparison_uses_hash_for(e))
         return true; /* always send tombstones, as older writes may still reach the peer */
-    uint64_t hash = compare_hash(x->id, e);
+    uint64_t hash = anti_entropy_hash_entry(x->id, e);
     return x->digests[comparison_bucket_index(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
 
@@ -274,30 +276,30 @@ static bool visit_entry(void *context, const struct entry *e)
     /* Our entry was discarded after a fork and we do not know what it overwrote, so the peer must
      * keep its own entry. */
     if (e->fate && !entry_is_conflict(e)) {
-        entry_encode(&(struct entry){ .key = e->key, .space = e->space }, &x->body);
+        region_entry_encode(&(struct entry){ .key = e->key, .space = e->space }, &x->body);
         return x->body.len < x->sync->set.answer_bytes;
     }
     if (!peer_lacks_entry(x, e))
         return true;
-    if (!x->repair && e->space == REGION_KEY && keys_keep_history(e->key))
+    if (!x->repair && e->space == REGION_KEY && keys_is_history_retained(e->key))
         send_older_versions(x, e);
-    entry_encode(e, &x->body);
+    region_entry_encode(e, &x->body);
     return x->body.len < x->sync->set.answer_bytes;
 }
 
-bool region_source_step(struct region_source *x, int64_t now_ms, struct buf *answer)
+bool anti_entropy_server_step(struct region_source *x, int64_t now_ms, struct buf *answer)
 {
-    if (x->pin && (!pin_is_valid(x->pin) || now_ms - x->opened_ms > REGION_PIN_MS ||
+    if (x->pin && (!region_snapshot_is_valid(x->pin) || now_ms - x->opened_ms > REGION_PIN_MS ||
                    now_ms - x->asked_ms > IDLE_MS))
         refuse(x);
     if (x->kind == MESSAGE_DIGESTS) {
-        if (pin_step(x->pin, visit_digest, x))
+        if (region_snapshot_scan_step(x->pin, visit_digest, x))
             return true;
         for (size_t i = 0; i < (size_t)1 << x->bits; i++)
             buf_u8(&x->body, x->digests[i] != 0);
-        pin_restart(x->pin);
+        region_snapshot_restart_scan(x->pin);
     } else if (x->kind == MESSAGE_ENTRIES) {
-        bool more = pin_step(x->pin, visit_entry, x);
+        bool more = region_snapshot_scan_step(x->pin, visit_entry, x);
         if (more && x->body.len < x->sync->set.answer_bytes)
             return true;
         buf_u8(&x->body, more);

@@ -28,12 +28,12 @@ void region_state_close(struct region_state *s)
         return;
     for (size_t i = 0; i < s->pins.n; i++) {
         s->pins.items[i]->state = NULL;
-        kv_unpin(s->kv);
+        kv_unpin_revision(s->kv);
     }
     non_kv_items_close(s);
     for (size_t i = 0; i < s->rows.n; i++) {
         region_vector_close(&s->rows.items[i].seen, s->alloc);
-        state_drop_own_hashes(s, &s->rows.items[i], UINT64_MAX);
+        region_drop_local_record_hashes(s, &s->rows.items[i], UINT64_MAX);
     }
     for (struct group *g = s->groups; g <= s->groups + REGION_GROUPS_MAX; g++) {
         region_vector_close(&g->applied, s->alloc);
@@ -42,7 +42,7 @@ void region_state_close(struct region_state *s)
         VEC_CLOSE(&g->rows, s->alloc);
         buf_close(&g->heads);
     }
-    state_forget_requests(s, INT64_MAX);
+    region_expire_request_ids(s, INT64_MAX);
     map_close(&s->memos);
     VEC_CLOSE(&s->rows, s->alloc);
     VEC_CLOSE(&s->pins, s->alloc);
@@ -54,7 +54,7 @@ void region_state_close(struct region_state *s)
     mem_free(s->alloc, s, sizeof(*s));
 }
 
-void region_command_begin(struct region_state *s)
+void region_reset_command_output(struct region_state *s)
 {
     enum { SCRATCH_KEEP = 64 << 10 };
     if (s->began || s->written.n || s->logged_out.n) {
@@ -69,32 +69,32 @@ void region_command_begin(struct region_state *s)
         non_kv_items_free_removed(s);
 }
 
-void region_set_recovery_rules(struct region_state *s, bool enabled)
+void region_enable_recovery_features(struct region_state *s, bool enabled)
 {
     s->recovery_rules = enabled;
 }
 
-void region_set_cascade_rules(struct region_state *s, bool enabled)
+void region_enable_cascading_revocation(struct region_state *s, bool enabled)
 {
     s->cascade_rules = enabled;
 }
 
-void region_set_vault_rules(struct region_state *s, bool enabled)
+void region_enable_vault_merging(struct region_state *s, bool enabled)
 {
     s->vault_rules = enabled;
 }
 
-void region_set_rewind_rules(struct region_state *s, bool enabled)
+void region_enable_disk_rollback_handling(struct region_state *s, bool enabled)
 {
     s->rewind_rules = enabled;
 }
 
-void region_set_failover_rules(struct region_state *s, bool enabled)
+void region_enable_failover_features(struct region_state *s, bool enabled)
 {
     s->failover_rules = enabled;
 }
 
-void region_set_era_rules(struct region_state *s, bool enabled)
+void region_enable_persistent_epochs(struct region_state *s, bool enabled)
 {
     s->era_rules = enabled;
 }
@@ -104,12 +104,12 @@ void region_set_conflict_rules(struct region_state *s, bool enabled)
     s->conflict_rules = enabled;
 }
 
-void region_set_revocation_rules(struct region_state *s, bool enabled)
+void region_enable_revocation_features(struct region_state *s, bool enabled)
 {
     s->revocation_rules = enabled;
 }
 
-void state_begin_txn(struct region_state *s, int64_t time_ms, struct span author)
+void region_begin_txn(struct region_state *s, int64_t time_ms, struct span author)
 {
     if (!s->began)
         kv_begin(s->kv, time_ms > 0 ? time_ms : 0, author);
@@ -118,7 +118,7 @@ void state_begin_txn(struct region_state *s, int64_t time_ms, struct span author
 
 /* ---- streams and version vectors ---- */
 
-struct row *state_find_stream(const struct region_state *s, uint32_t group, uint64_t origin)
+struct row *region_find_stream(const struct region_state *s, uint32_t group, uint64_t origin)
 {
     if (!s || group > REGION_GROUPS_MAX)
         return NULL;
@@ -129,13 +129,13 @@ struct row *state_find_stream(const struct region_state *s, uint32_t group, uint
     return NULL;
 }
 
-uint32_t state_add_stream(struct region_state *s, uint32_t group, uint64_t origin)
+uint32_t region_add_stream(struct region_state *s, uint32_t group, uint64_t origin)
 {
-    const struct row *row = state_find_stream(s, group, origin);
+    const struct row *row = region_find_stream(s, group, origin);
     if (row)
         return (uint32_t)(row - s->rows.items);
     /* The rows cannot run out: the region table limits the number of writer ids, and
-     * origin_on_fork_detected limits the forks. */
+     * region_on_history_diverged limits the forks. */
     CHECK(s->rows.n < ROWS_MAX);
     VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, ((struct row){ .origin = origin, .group = group }));
@@ -158,7 +158,7 @@ static void drop_hashes(struct region_state *s, struct hash_run *run, uint64_t l
 
 /* Keeps both the oldest and the newest hashes of unconfirmed records. A region that has long been
  * cut off is still near the oldest such record, while the other regions are near the newest. */
-void state_keep_own_hash(struct region_state *s, struct row *row, uint64_t number)
+void region_save_local_record_hash(struct region_state *s, struct row *row, uint64_t number)
 {
     bool full = row->newest.hashes.n || row->oldest.hashes.n >= OWN_HASHES_MAX;
     struct hash_run *run = full ? &row->newest : &row->oldest;
@@ -170,7 +170,7 @@ void state_keep_own_hash(struct region_state *s, struct row *row, uint64_t numbe
         VEC_PUSH(&run->hashes, s->alloc, row->chain);
 }
 
-uint64_t state_find_own_hash(const struct row *row, uint64_t number)
+uint64_t region_find_local_record_hash(const struct row *row, uint64_t number)
 {
     const struct hash_run *run =
         row->newest.hashes.n && number >= row->newest.first ? &row->newest : &row->oldest;
@@ -178,7 +178,7 @@ uint64_t state_find_own_hash(const struct row *row, uint64_t number)
     return kept ? run->hashes.items[number - run->first] : 0;
 }
 
-void state_drop_own_hashes(struct region_state *s, struct row *row, uint64_t last)
+void region_drop_local_record_hashes(struct region_state *s, struct row *row, uint64_t last)
 {
     drop_hashes(s, &row->oldest, last);
     drop_hashes(s, &row->newest, last);
@@ -188,28 +188,28 @@ void state_drop_own_hashes(struct region_state *s, struct row *row, uint64_t las
     }
 }
 
-bool state_in_group(const struct region_state *s, uint32_t group)
+bool region_self_is_in_group(const struct region_state *s, uint32_t group)
 {
-    return s && region_in_group(state_table(s), regions_own_name(s->table), group);
+    return s && region_in_group(state_table(s), regions_local_name(s->table), group);
 }
 
-bool state_has_applied_vector(const struct region_state *s, uint32_t group,
-                              const struct region_vector *v)
+bool region_has_applied_vector(const struct region_state *s, uint32_t group,
+                               const struct region_vector *v)
 {
     for (size_t i = 0; i < v->n; i++)
         if (region_vector_get(&s->groups[group].applied, v->items[i].origin) <
-            region_required_record(s, group, v->items[i]))
+            region_dependency_record_number(s, group, v->items[i]))
             return false;
     return true;
 }
 
-bool state_pauses_streams(const struct region_state *s, uint32_t group)
+bool region_is_replication_paused(const struct region_state *s, uint32_t group)
 {
     return s->groups[group].comparison || s->table->renewing || regions_is_joining(s->table, group);
 }
 
-void state_advance_stable_vector(struct region_state *s, uint32_t group,
-                                 const struct region_vector *v)
+void region_advance_stable_vector(struct region_state *s, uint32_t group,
+                                  const struct region_vector *v)
 {
     struct group *g = &s->groups[group];
     for (size_t i = 0; i < v->n; i++) {
@@ -217,14 +217,14 @@ void state_advance_stable_vector(struct region_state *s, uint32_t group,
         if (dot.number <= region_vector_get(&g->stable, dot.origin))
             continue;
         region_vector_set(&g->stable, s->alloc, dot.origin, dot.number);
-        struct row *row = state_find_stream(s, group, dot.origin);
+        struct row *row = region_find_stream(s, group, dot.origin);
         if (row)
-            state_drop_own_hashes(s, row, dot.number);
+            region_drop_local_record_hashes(s, row, dot.number);
     }
     g->unswept = true;
 }
 
-bool state_is_ahead_of_vector(const struct region_state *s, uint32_t group)
+bool region_data_is_ahead_of_vector(const struct region_state *s, uint32_t group)
 {
     const struct group *g = &s->groups[group];
     for (size_t i = 0; i < g->rows.n; i++) {
@@ -235,7 +235,8 @@ bool state_is_ahead_of_vector(const struct region_state *s, uint32_t group)
     return false;
 }
 
-void vector_copy(struct region_vector *to, struct alloc *alloc, const struct region_vector *from)
+void region_vector_copy(struct region_vector *to, struct alloc *alloc,
+                        const struct region_vector *from)
 {
     to->n = 0;
     for (size_t i = 0; i < from->n; i++)
@@ -256,7 +257,7 @@ static uint64_t memo_key(const uint8_t *id)
     return hash_bytes(span_of(id, REGION_REQUEST_BYTES), 0);
 }
 
-void state_forget_requests(struct region_state *s, int64_t before_ms)
+void region_expire_request_ids(struct region_state *s, int64_t before_ms)
 {
     struct request_memo *m;
     while ((m = s->memo_first) && (m->at_ms <= before_ms || s->memos.n > REGION_REQUESTS_MAX)) {
@@ -266,7 +267,8 @@ void state_forget_requests(struct region_state *s, int64_t before_ms)
     }
 }
 
-void state_remember_request(struct region_state *s, struct span id, int64_t revision, int64_t at_ms)
+void region_record_request_id(struct region_state *s, struct span id, int64_t revision,
+                              int64_t at_ms)
 {
     if (id.len != REGION_REQUEST_BYTES || map_get(&s->memos, memo_key(id.data)))
         return;
@@ -277,7 +279,7 @@ void state_remember_request(struct region_state *s, struct span id, int64_t revi
     *(s->memo_first ? &s->memo_last->next : &s->memo_first) = m;
     s->memo_last = m;
     map_set(&s->memos, memo_key(m->id), m);
-    state_forget_requests(s, INT64_MIN);
+    region_expire_request_ids(s, INT64_MIN);
 }
 
 static const struct request_memo *find_request(const struct region_state *s, const uint8_t *id)
@@ -335,8 +337,8 @@ static bool has_conflict_at(const struct region_state *s, const struct request_m
     return false;
 }
 
-bool region_request_may_have_lost(const struct region_state *s, const uint8_t *id,
-                                  struct arena *arena)
+bool region_request_may_have_conflicted(const struct region_state *s, const uint8_t *id,
+                                        struct arena *arena)
 {
     const struct request_memo *m = find_request(s, id);
     /* Also search at the request's own revision, because the conflict may have been deleted
@@ -349,20 +351,21 @@ bool region_request_may_have_lost(const struct region_state *s, const uint8_t *i
 
 static const struct region_vector empty;
 
-const struct region_vector *region_applied_vector(const struct region_state *s, uint32_t group)
+const struct region_vector *region_applied_version_vector(const struct region_state *s,
+                                                          uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].applied : &empty;
 }
 
-struct region_vector region_visible_vector(const struct region_state *s, uint32_t group,
-                                           struct arena *arena)
+struct region_vector region_visible_version_vector(const struct region_state *s, uint32_t group,
+                                                   struct arena *arena)
 {
-    const struct region_vector *applied = region_applied_vector(s, group);
-    if (applied == &empty || !state_is_ahead_of_vector(s, group))
+    const struct region_vector *applied = region_applied_version_vector(s, group);
+    if (applied == &empty || !region_data_is_ahead_of_vector(s, group))
         return *applied;
     const struct group *g = &s->groups[group];
     struct region_vector v = { 0 };
-    vector_copy(&v, s->alloc, applied);
+    region_vector_copy(&v, s->alloc, applied);
     for (size_t i = 0; i < g->rows.n; i++) {
         const struct row *row = &s->rows.items[g->rows.items[i]];
         if (row->ahead.number > region_vector_get(&v, row->origin))
@@ -374,42 +377,43 @@ struct region_vector region_visible_vector(const struct region_state *s, uint32_
     return out;
 }
 
-const struct region_vector *region_stable_vector(const struct region_state *s, uint32_t group)
+const struct region_vector *region_stable_version_vector(const struct region_state *s,
+                                                         uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].stable : &empty;
 }
 
-bool region_awaits_copy(const struct region_state *s, struct span key)
+bool region_key_awaits_initial_sync(const struct region_state *s, struct span key)
 {
-    const struct region_rule *rule = s ? table_find_rule(s->table, key) : NULL;
-    if (!rule || !state_in_group(s, rule->group))
+    const struct region_rule *rule = s ? region_find_prefix_rule_for_key(s->table, key) : NULL;
+    if (!rule || !region_self_is_in_group(s, rule->group))
         return false;
     /* Only a region without any applied records lacks a copy. One that is catching up after an
      * outage or a restore has an old copy. */
     if (regions_is_joining(s->table, rule->group) && !s->groups[rule->group].applied.n)
         return true;
-    return rule->previous_group && !state_in_group(s, rule->previous_group) &&
-           !span_equal(rule->founder, regions_own_name(s->table)) &&
-           !table_initial_sync_done(s->table, rule);
+    return rule->previous_group && !region_self_is_in_group(s, rule->previous_group) &&
+           !span_equal(rule->founder, regions_local_name(s->table)) &&
+           !region_is_initial_sync_done(s->table, rule);
 }
 
-enum err region_check_config_copy(const struct region_state *s)
+enum err region_check_configs_complete(const struct region_state *s)
 {
     if (s && regions_removal_reason(s->table))
         return ERR_REGION_ABSENT;
-    return region_awaits_copy(s, REGION_OWN_RULE) ? ERR_REGION_JOINING : ERR_OK;
+    return region_key_awaits_initial_sync(s, REGION_OWN_RULE) ? ERR_REGION_JOINING : ERR_OK;
 }
 
 uint64_t region_last_chain_hash(const struct region_state *s, uint32_t group, uint64_t origin)
 {
-    const struct row *row = state_find_stream(s, group, origin);
+    const struct row *row = region_find_stream(s, group, origin);
     return row ? row->chain : 0;
 }
 
-const struct region_vector *region_vector_seen_by(const struct region_state *s, uint32_t group,
-                                                  uint64_t origin)
+const struct region_vector *region_vector_seen_by_writer(const struct region_state *s,
+                                                         uint32_t group, uint64_t origin)
 {
-    const struct row *row = state_find_stream(s, group, origin);
+    const struct row *row = region_find_stream(s, group, origin);
     return row ? &row->seen : &empty;
 }
 
@@ -423,7 +427,7 @@ uint64_t region_cluster_id(const struct region_state *s)
     return s ? s->cluster : 0;
 }
 
-size_t region_tombstones(const struct region_state *s)
+size_t region_count_tombstones(const struct region_state *s)
 {
     return s ? s->tombstones - s->held : 0;
 }
@@ -433,7 +437,7 @@ uint64_t region_vector_reset_count(const struct region_state *s)
     return s ? s->jumps : 0;
 }
 
-struct region_counts region_counts(const struct region_state *s)
+struct region_counts region_get_stats(const struct region_state *s)
 {
     return s ? s->counts : (struct region_counts){ 0 };
 }
@@ -444,12 +448,12 @@ const struct region_written *region_get_applied_records(const struct region_stat
     return s ? s->written.items : NULL;
 }
 
-struct span region_deleted_user(const struct region_state *s)
+struct span region_get_just_deleted_user(const struct region_state *s)
 {
     return s ? s->deleted_user : SPAN_NONE;
 }
 
-const struct span *region_logged_out_users(const struct region_state *s, size_t *n)
+const struct span *region_get_users_to_log_out(const struct region_state *s, size_t *n)
 {
     *n = s ? s->logged_out.n : 0;
     return s ? s->logged_out.items : NULL;
@@ -458,13 +462,14 @@ const struct span *region_logged_out_users(const struct region_state *s, size_t 
 bool region_is_catching_up(const struct region_state *s, uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX &&
-           (state_pauses_streams(s, group) || state_is_ahead_of_vector(s, group));
+           (region_is_replication_paused(s, group) || region_data_is_ahead_of_vector(s, group));
 }
 
-uint64_t region_required_record(const struct region_state *s, uint32_t group, struct region_dot dep)
+uint64_t region_dependency_record_number(const struct region_state *s, uint32_t group,
+                                         struct region_dot dep)
 {
     const struct region_ended *e =
-        s ? region_find_retired_origin(state_table(s), group, dep.origin) : NULL;
+        s ? region_find_retired_writer_id(state_table(s), group, dep.origin) : NULL;
     return e && e->last < dep.number ? e->last : dep.number;
 }
 
@@ -473,7 +478,7 @@ uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
 {
     uint64_t lost = 0;
     for (size_t i = 0; i < v->n; i++)
-        lost += v->items[i].number - region_required_record(s, group, v->items[i]);
+        lost += v->items[i].number - region_dependency_record_number(s, group, v->items[i]);
     return lost;
 }
 

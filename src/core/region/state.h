@@ -12,7 +12,7 @@ struct region_state *region_state_open(struct alloc *alloc, struct kv *kv, struc
                                        struct regions **table);
 void region_state_close(struct region_state *s); /* also closes its table; s may be NULL */
 /* Releases the output of the previous command. */
-void region_command_begin(struct region_state *s);
+void region_reset_command_output(struct region_state *s);
 
 /* Enables the behavior added in cluster version MACHINE_LEVEL_RECOVERY. Call before each
  * region_execute_command.
@@ -23,25 +23,25 @@ void region_command_begin(struct region_state *s);
  *
  * REGION_DO_GOSSIP and REGION_DO_ENTRY use `number`. REGION_DO_ORIGIN uses `chain`, and lists the
  * records that may exist on both sides of a fork. */
-void region_set_recovery_rules(struct region_state *s, bool enabled);
+void region_enable_recovery_features(struct region_state *s, bool enabled);
 /* Enables the behavior added in cluster version MACHINE_LEVEL_REVOCATIONS. Call before each
  * region_execute_command.
  *
  * A conflict with the reason "revoked" names the revoking region, not the home region that enforced
  * the revocation. A region that leaves the federation keeps its service accounts and logouts. */
-void region_set_revocation_rules(struct region_state *s, bool enabled);
+void region_enable_revocation_features(struct region_state *s, bool enabled);
 /* Enables the behavior added in cluster version MACHINE_LEVEL_CASCADE. Call before each command
  * that may write shared keys.
  *
  * Deleting a Vault mount or AppRole also deletes the keys that another home region concurrently
  * wrote below it. Deleting a secret's version counts as a revocation. */
-void region_set_cascade_rules(struct region_state *s, bool enabled);
+void region_enable_cascading_revocation(struct region_state *s, bool enabled);
 /* Enables the behavior added in cluster version MACHINE_LEVEL_VAULT_MERGE. Call before each command
  * that may write shared keys.
  *
  * Reducing a Vault role's access counts as a revocation (restriction.h). The last text of a revoked
  * Vault policy is kept. No conflicts are stored for the mount table's bookkeeping keys. */
-void region_set_vault_rules(struct region_state *s, bool enabled);
+void region_enable_vault_merging(struct region_state *s, bool enabled);
 /* Enables the behavior added in cluster version MACHINE_LEVEL_REWINDS. Call before each command
  * that may write shared keys.
  *
@@ -50,21 +50,21 @@ void region_set_vault_rules(struct region_state *s, bool enabled);
  * deletion becomes a conflict if the deleted value may reappear. Tombstones are kept longer while a
  * region is removed (extra.c). This region keeps the chain hashes of its unconfirmed records, and
  * treats a missing hash as a fork (beat.c). */
-void region_set_rewind_rules(struct region_state *s, bool enabled);
+void region_enable_disk_rollback_handling(struct region_state *s, bool enabled);
 /* Enables the rules of cluster version 18, which docs/internals/invariants.md lists. Call before
  * each command that may write shared keys. */
-void region_set_failover_rules(struct region_state *s, bool enabled);
+void region_enable_failover_features(struct region_state *s, bool enabled);
 /* Enables the behavior added in cluster version 20. Version number ranges (era.h) survive every
  * change of a prefix's sharing rule, and a mount's lowered TTLs apply even if the mount has moved.
  * Call before each command that may write shared keys. */
-void region_set_era_rules(struct region_state *s, bool enabled);
+void region_enable_persistent_epochs(struct region_state *s, bool enabled);
 /* The same for cluster version 21: a conflict omits a secret's destroyed versions, and the notes on
  * resolved conflicts get no conflicts. */
 void region_set_conflict_rules(struct region_state *s, bool enabled);
 
 /* Returns the user whose deletion the last command received through anti-entropy, or an empty span.
  * If the user has been recreated, this is the only sign of the deletion. */
-struct span region_deleted_user(const struct region_state *s);
+struct span region_get_just_deleted_user(const struct region_state *s);
 
 struct region_done {
     enum err err;    /* on error, nothing has changed */
@@ -76,15 +76,15 @@ struct region_done region_execute_command(struct region_state *s, const struct r
 /* Validates a REGION_CHANGE_RULE or REGION_CHANGE_UNSHARE without applying it, and returns its
  * error. */
 struct region_change;
-enum err region_check_rule_change(struct region_state *s, const struct region_change *c,
-                                  struct arena *arena) MUST_CHECK;
+enum err region_validate_prefix_rule_change(struct region_state *s, const struct region_change *c,
+                                            struct arena *arena) MUST_CHECK;
 
 /* ---- local writes ---- */
 
 /* Checks whether this region may execute op. Both branches of a transaction are checked, so the
  * result does not depend on its compares. */
-void region_verdict(const struct region_state *s, const struct kv_op *op,
-                    struct region_verdict *out);
+void region_check_op_allowed(const struct region_state *s, const struct kv_op *op,
+                             struct region_verdict *out);
 
 /* Replaces operations on CRDT keys with puts of the merged values, in the transaction branches that
  * will run, and adds the size of the changes to v->ops and v->bytes. Returns an error if an
@@ -114,6 +114,6 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
 struct region_pin *region_state_save(struct region_state *s, struct buf *out);
 /* Returns true if entries remain. */
 bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *out);
-void region_pin_close(struct region_pin *p);                                    /* p may be NULL */
+void region_snapshot_close(struct region_pin *p);                               /* p may be NULL */
 enum err region_state_load(struct region_state *s, struct span *in) MUST_CHECK; /* s must be new */
 enum err region_load_entries(struct region_state *s, struct span *in) MUST_CHECK;

@@ -129,19 +129,19 @@ struct region_state {
     int64_t settled_revision;
 
     /* State of the command that is being applied. */
-    bool recovery_rules;   /* see region_set_recovery_rules */
-    bool revocation_rules; /* see region_set_revocation_rules */
-    bool cascade_rules;    /* see region_set_cascade_rules */
-    bool vault_rules;      /* see region_set_vault_rules */
-    bool rewind_rules;     /* see region_set_rewind_rules */
-    bool failover_rules;   /* see region_set_failover_rules */
-    bool era_rules;        /* see region_set_era_rules */
+    bool recovery_rules;   /* see region_enable_recovery_features */
+    bool revocation_rules; /* see region_enable_revocation_features */
+    bool cascade_rules;    /* see region_enable_cascading_revocation */
+    bool vault_rules;      /* see region_enable_vault_merging */
+    bool rewind_rules;     /* see region_enable_disk_rollback_handling */
+    bool failover_rules;   /* see region_enable_failover_features */
+    bool era_rules;        /* see region_enable_persistent_epochs */
     bool conflict_rules;   /* see region_set_conflict_rules */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;
     VEC(struct span) logged_out;
-    struct span deleted_user; /* see region_deleted_user */
+    struct span deleted_user; /* see region_get_just_deleted_user */
     VEC(struct span) markers; /* the revocation markers for the next record */
     uint32_t writing;         /* the group being written to */
     struct kv_stamp stamp;
@@ -153,35 +153,36 @@ struct region_state {
 /* ---- state.c ---- */
 
 /* Returns the replication state of the writer `origin` in the group, or NULL. */
-struct row *state_find_stream(const struct region_state *s, uint32_t group, uint64_t origin);
+struct row *region_find_stream(const struct region_state *s, uint32_t group, uint64_t origin);
 /* Returns the index of the writer's replication state in s->rows, adding a row if needed. */
-uint32_t state_add_stream(struct region_state *s, uint32_t group, uint64_t origin);
+uint32_t region_add_stream(struct region_state *s, uint32_t group, uint64_t origin);
 /* Keeps row->chain as the hash of this region's record `number`. */
-void state_keep_own_hash(struct region_state *s, struct row *row, uint64_t number);
+void region_save_local_record_hash(struct region_state *s, struct row *row, uint64_t number);
 /* Returns the kept hash of the record, or 0. */
-uint64_t state_find_own_hash(const struct row *row, uint64_t number);
+uint64_t region_find_local_record_hash(const struct row *row, uint64_t number);
 /* Drops the kept hashes of the records up to `last`. */
-void state_drop_own_hashes(struct region_state *s, struct row *row, uint64_t last);
+void region_drop_local_record_hashes(struct region_state *s, struct row *row, uint64_t last);
 /* True if this region is a member of the replication group. */
-bool state_in_group(const struct region_state *s, uint32_t group);
+bool region_self_is_in_group(const struct region_state *s, uint32_t group);
 /* True if this region has applied all records in the version vector v, except those that are
  * permanently lost. */
-bool state_has_applied_vector(const struct region_state *s, uint32_t group,
-                              const struct region_vector *v);
+bool region_has_applied_vector(const struct region_state *s, uint32_t group,
+                               const struct region_vector *v);
 /* True if records from other regions have to wait, because this region is catching up or switching
  * to a new origin (writer id). */
-bool state_pauses_streams(const struct region_state *s, uint32_t group);
+bool region_is_replication_paused(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied entries from records that the applied version vector does not
  * include yet. */
-bool state_is_ahead_of_vector(const struct region_state *s, uint32_t group);
-void state_advance_stable_vector(struct region_state *s, uint32_t group,
-                                 const struct region_vector *v);
+bool region_data_is_ahead_of_vector(const struct region_state *s, uint32_t group);
+void region_advance_stable_vector(struct region_state *s, uint32_t group,
+                                  const struct region_vector *v);
 /* Begins a store transaction, unless this command already has one. */
-void state_begin_txn(struct region_state *s, int64_t time_ms, struct span author);
-void state_remember_request(struct region_state *s, struct span id, int64_t revision,
-                            int64_t at_ms);
-void state_forget_requests(struct region_state *s, int64_t before_ms);
-void vector_copy(struct region_vector *to, struct alloc *alloc, const struct region_vector *from);
+void region_begin_txn(struct region_state *s, int64_t time_ms, struct span author);
+void region_record_request_id(struct region_state *s, struct span id, int64_t revision,
+                              int64_t at_ms);
+void region_expire_request_ids(struct region_state *s, int64_t before_ms);
+void region_vector_copy(struct region_vector *to, struct alloc *alloc,
+                        const struct region_vector *from);
 void region_vector_read(struct take *in, struct region_vector *out); /* allocates in in->arena */
 
 static inline const struct region_table *state_table(const struct region_state *s)
@@ -229,19 +230,22 @@ static inline bool entry_is_valid(const struct entry *e)
     return e->there && !e->fate;
 }
 
-void entry_encode(const struct entry *e, struct buf *out);
-void region_entry_read(struct take *in, struct entry *out);
-struct entry entry_from_version(const struct region_state *s, const struct kv_version *v);
+void region_entry_encode(const struct entry *e, struct buf *out);
+void region_entry_decode(struct take *in, struct entry *out);
+struct entry region_entry_from_kv_version(const struct region_state *s, const struct kv_version *v);
 /* Converts a stored tombstone, user, role or CRDT part to an entry. */
-struct entry entry_from_non_kv_item(const struct region_state *s, const struct non_kv_item *x);
-struct entry entry_find(const struct region_state *s, uint8_t space, struct span key);
+struct entry region_entry_from_non_kv_item(const struct region_state *s,
+                                           const struct non_kv_item *x);
+struct entry region_entry_find(const struct region_state *s, uint8_t space, struct span key);
 /* Returns the id of the entry's replication group, or 0 if its key is local to this region. */
-uint32_t entry_group(const struct region_state *s, const struct entry *e);
-uint64_t entry_home_generation(const struct region_state *s, const struct entry *e);
-int entry_compare(const struct region_state *s, const struct entry *a, const struct entry *b);
-struct kv_stamp entry_make_stamp(struct region_state *s, uint32_t group, const struct entry *e);
+uint32_t region_entry_group_id(const struct region_state *s, const struct entry *e);
+uint64_t region_entry_home_move_count(const struct region_state *s, const struct entry *e);
+int region_entry_compare(const struct region_state *s, const struct entry *a,
+                         const struct entry *b);
+struct kv_stamp region_entry_make_write_stamp(struct region_state *s, uint32_t group,
+                                              const struct entry *e);
 /* Stores e as its key's entry. THERE_NOTHING removes the existing entry. */
-void entry_store(struct region_state *s, uint32_t group, const struct entry *e);
+void region_entry_store(struct region_state *s, uint32_t group, const struct entry *e);
 
 /* ---- extra.c: replicated items outside the key-value store ---- */
 
@@ -264,21 +268,22 @@ void non_kv_item_remove(struct region_state *s, struct non_kv_item *x); /* x may
 void non_kv_items_free_removed(struct region_state *s); /* does nothing while a snapshot is open */
 /* Drops a batch of the tombstones that every region of the group has, and of the overwritten
  * entries that hidden.c saved. The group must not be catching up. */
-void state_drop_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms);
+void region_gc_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms);
 /* Restores region_state.held for an item that was loaded from a checkpoint. */
-void non_kv_item_count_if_held(struct region_state *s, struct non_kv_item *x);
+void non_kv_item_recount_after_load(struct region_state *s, struct non_kv_item *x);
 
 /* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
 
 /* Saves the local entry `here`, so that it can be restored if anti-entropy is aborted. Call before
  * anti-entropy replaces it with `theirs`. */
-void hidden_keep(struct region_state *s, uint32_t group, const struct entry *here,
-                 const struct entry *theirs);
+void region_save_overwritten_entry(struct region_state *s, uint32_t group, const struct entry *here,
+                                   const struct entry *theirs);
 /* Call when an applied record's entry loses to the local entry `here`. */
-void hidden_keep_loser(struct region_state *s, uint32_t group, const struct entry *here,
-                       const struct entry *loser);
+void region_save_losing_entry(struct region_state *s, uint32_t group, const struct entry *here,
+                              const struct entry *loser);
 /* Finds the saved entry that anti-entropy overwrote with `here`. */
-bool hidden_find(const struct region_state *s, const struct entry *here, struct entry *out);
+bool region_find_overwritten_entry(const struct region_state *s, const struct entry *here,
+                                   struct entry *out);
 
 /* ---- pin.c: a snapshot of one group, unaffected by later writes ---- */
 
@@ -296,15 +301,16 @@ struct region_pin {
 };
 /* Opens a snapshot of a replication group. For group 0, the snapshot has the tombstones, users,
  * roles and CRDT parts of all groups, and no keys. */
-struct region_pin *pin_open(struct region_state *s, uint32_t group);
+struct region_pin *region_snapshot_open(struct region_state *s, uint32_t group);
 /* False once the region table has changed or records were discarded. */
-bool pin_is_valid(const struct region_pin *p);
-void pin_restart(struct region_pin *p);
-const struct non_kv_item *pin_next_non_kv_item(struct region_pin *p);
-/* pin_step passes the snapshot's entries (including discarded ones) and conflicts to this callback,
- * until it returns false or the step's budget is used up. pin_step returns true if more remain. */
+bool region_snapshot_is_valid(const struct region_pin *p);
+void region_snapshot_restart_scan(struct region_pin *p);
+const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_pin *p);
+/* region_snapshot_scan_step passes the snapshot's entries (including discarded ones) and conflicts
+ * to this callback, until it returns false or the step's budget is used up.
+ * region_snapshot_scan_step returns true if more remain. */
 typedef bool pin_visit(void *context, const struct entry *e);
-bool pin_step(struct region_pin *p, pin_visit *visit, void *context);
+bool region_snapshot_scan_step(struct region_pin *p, pin_visit *visit, void *context);
 
 /* ---- conflict.c ---- */
 
@@ -320,57 +326,60 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
 bool conflict_encode_entry(const struct region_state *s, uint32_t group, const struct entry *lost,
                            const struct entry *won, struct buf *out);
 /* Stores `lost` as a conflict, after the home region has overwritten it to enforce a revocation. */
-void conflict_add_revoked(struct region_state *s, const struct entry *lost, const struct entry *won,
-                          uint64_t revoker);
+void conflict_add_for_revocation(struct region_state *s, const struct entry *lost,
+                                 const struct entry *won, uint64_t revoker);
 /* Stores a conflict that was received from another region. */
-void conflict_store_encoded(struct region_state *s, const struct entry *e);
+void conflict_store_from_remote(struct region_state *s, const struct entry *e);
 
 /* ---- keyring.c ---- */
 
 /* Saves the encryption keys in a write that lost a conflict. Returns true if nothing else in the
  * write is lost, so that no conflict needs to be stored. */
-bool keyring_keep_loser(struct region_state *s, const struct entry *lost, const struct entry *won);
+bool keyring_save_keys_of_losing_write(struct region_state *s, const struct entry *lost,
+                                       const struct entry *won);
 /* Call when another region's write `next` replaces an entry `here` that its writer had seen. If the
  * write destroys transit key versions that a second home region may have used, `here` is saved as a
  * conflict. */
-void keyring_keep_destroyed(struct region_state *s, const struct entry *here,
-                            const struct entry *next);
+void keyring_retain_destroyed_versions(struct region_state *s, const struct entry *here,
+                                       const struct entry *next);
 
 /* ---- write.c ---- */
 
-uint64_t write_next_timestamp(const struct region_state *s);
+uint64_t region_next_hlc(const struct region_state *s);
 /* Gives e the stamp of this region's next record. */
-void write_stamp_next(const struct region_state *s, uint32_t group, uint64_t hlc, struct entry *e);
-struct region_op write_op_of(const struct entry *e);
-struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t hlc,
-                                const struct region_op *ops, size_t n,
-                                const struct region_write_info *info);
+void region_stamp_new_entry(const struct region_state *s, uint32_t group, uint64_t hlc,
+                            struct entry *e);
+struct region_op region_op_from_entry(const struct entry *e);
+struct region_mark region_write_record(struct region_state *s, uint32_t group, uint64_t hlc,
+                                       const struct region_op *ops, size_t n,
+                                       const struct region_write_info *info);
 /*
  * Updates the writer's version vector entry and cumulative hash for an applied record, whether this
  * region or another wrote it.
  */
-void write_advance_stream(struct region_state *s, uint32_t group, uint64_t origin,
-                          const struct region_record *r, struct span bytes);
+void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t origin,
+                                     const struct region_record *r, struct span bytes);
 /* Replicates a key, user or role in a new record, if it was written before its prefix was shared or
  * its record was discarded after a fork. */
-void write_reissued_entry(struct region_state *s, uint8_t space, struct span key, int64_t now_ms);
+void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span key,
+                              int64_t now_ms);
 
 /* ---- era.c ---- */
 
 /* Returns the operation that records a forced move of the prefix to this region. */
-struct region_op era_mark_forced_move(const struct regions *r, struct span prefix,
-                                      struct arena *arena);
+struct region_op region_build_forced_failover_op(const struct regions *r, struct span prefix,
+                                                 struct arena *arena);
 /* Starts a new range of version numbers (era.h) if writes to the rule's prefix may have been lost,
  * by this region or by `earlier_home` (which may be empty). Does nothing unless this region is the
  * prefix's home. Call it in the command that lets this region write as the home. */
-void era_start_after_loss(struct region_state *s, const struct region_rule *rule,
-                          struct span earlier_home, int64_t now_ms);
+void failover_epoch_bump_after_data_loss(struct region_state *s, const struct region_rule *rule,
+                                         struct span earlier_home, int64_t now_ms);
 /* Gives an entry that is replicated again after a fork a version number from a new range (era.h).
  * Does nothing unless this region is the key's home. */
-void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms);
+void failover_epoch_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms);
 /* True if a write to e's key that arrives now may have been made while two regions both acted as
  * its home. */
-bool era_had_two_homes(const struct region_state *s, const struct entry *e);
+bool region_write_may_be_split_brain(const struct region_state *s, const struct entry *e);
 
 /* The state that is carried over when a prefix's sharing rule is replaced (reshare.c), so that its
  * version numbers keep rising (era.h). */
@@ -378,57 +387,61 @@ struct era_carry {
     struct span prefix; /* empty if there is nothing to carry over */
     uint64_t takeovers;
 };
-struct era_carry era_before_new_rule(const struct region_state *s, struct arena *arena);
-void era_after_new_rule(struct region_state *s, struct era_carry carry, int64_t now_ms);
+struct era_carry failover_epoch_before_rule_change(const struct region_state *s,
+                                                   struct arena *arena);
+void failover_epoch_after_rule_change(struct region_state *s, struct era_carry carry,
+                                      int64_t now_ms);
 /* Raises this home region's range of version numbers (era.h) above the versions that the prefix's
  * keys got under earlier sharing rules. */
-void era_exceed_stored_versions(struct region_state *s, const struct region_rule *rule,
-                                int64_t now_ms);
-/* Calls era_exceed_stored_versions for each prefix that this region is about to share as its
+void failover_epoch_raise_above_stored(struct region_state *s, const struct region_rule *rule,
+                                       int64_t now_ms);
+/* Calls failover_epoch_raise_above_stored for each prefix that this region is about to share as its
  * home. */
-void era_resume_in_new_rules(struct region_state *s, int64_t now_ms);
+void failover_epoch_raise_for_new_rules(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
 
 /* If e is the revocation marker of a deleted user, returns the user's name. Otherwise returns an
  * empty span. */
-struct span revocation_deleted_user(const struct region_state *s, const struct entry *e);
+struct span revocation_get_deleted_user(const struct region_state *s, const struct entry *e);
 /* Prepares a revocation marker (revocation.c) for each grant that a local write has revoked. */
-void revocation_note_change(struct region_state *s, const struct entry *before,
-                            const struct entry *after);
-/* Like write_record for AUTH_GROUP, but adds the markers that revocation_note_change prepared. */
-void revocation_write_record(struct region_state *s, uint64_t hlc, const struct region_op *ops,
-                             size_t n, const struct region_write_info *about);
+void revocation_on_local_write(struct region_state *s, const struct entry *before,
+                               const struct entry *after);
+/* Like region_write_record for AUTH_GROUP, but adds the markers that revocation_on_local_write
+ * prepared. */
+void region_write_auth_record(struct region_state *s, uint64_t hlc, const struct region_op *ops,
+                              size_t n, const struct region_write_info *about);
 /* True if the deletion `lost` takes effect although it lost to `won`. Its writer also deleted the
  * enclosing Vault mount or AppRole, so the home region will delete `won`. */
-bool revocation_deletes_child(const struct region_state *s, const struct entry *lost,
-                              const struct entry *won);
+bool revocation_cascades_to_winner(const struct region_state *s, const struct entry *lost,
+                                   const struct entry *won);
 /* True if revocation markers will apply every change of the losing write `lost` to the winning
  * secret `won`. */
-bool revocation_keeps_secret_change(const struct region_state *s, const struct entry *lost,
-                                    const struct entry *won);
+bool revocation_covers_secret_change(const struct region_state *s, const struct entry *lost,
+                                     const struct entry *won);
 /* Erases from a secret that becomes a conflict the versions that another home has destroyed. */
 void revocation_erase_destroyed_versions(const struct region_state *s, struct entry *lost,
                                          struct arena *arena);
 /* True if the deletion e has a revocation marker, so that it takes effect even if it loses to a
  * concurrent write. */
-bool revocation_deletes(const struct region_state *s, const struct entry *e);
+bool revocation_covers_deletion(const struct region_state *s, const struct entry *e);
 /* True if the revocation marker's record was discarded, but revocation_enforce_all will replicate
  * the marker again. */
-bool revocation_outlives_record(const struct region_state *s, struct span marker);
+bool revocation_needs_rereplication(const struct region_state *s, struct span marker);
 /* Call after applying another region's record. If this is the home region, removes revoked grants
  * from the entries that the record affects. */
-void revocation_on_record(struct region_state *s, uint64_t origin, const struct region_record *r);
+void revocation_on_remote_record(struct region_state *s, uint64_t origin,
+                                 const struct region_record *r);
 /* In the home region, removes revoked grants from all entries. `before` is the version vector from
  * before the anti-entropy run that has just ended, or NULL. */
 void revocation_enforce_all(struct region_state *s, const struct region_vector *before);
 
 /* ---- receive.c: applying the records of other regions ---- */
 
-enum err receive_record(struct region_state *s, const struct region_command *c, struct arena *arena,
-                        uint8_t *outcome);
-void receive_apply_home_op(struct region_state *s, const struct region_op *op,
-                           struct region_mark mark);
+enum err region_apply_remote_record(struct region_state *s, const struct region_command *c,
+                                    struct arena *arena, uint8_t *outcome);
+void region_apply_home_change_op(struct region_state *s, const struct region_op *op,
+                                 struct region_mark mark);
 
 /* ---- merge.c: the log commands of an anti-entropy comparison ---- */
 
@@ -445,15 +458,15 @@ struct heads {
     struct region_vector applied, stable;
     struct span homes;
 };
-void stream_positions_write(const struct region_state *s, uint32_t group, bool with_details,
-                            struct buf *out);
-bool stream_positions_read(struct span bytes, struct arena *arena, struct heads *out);
-enum err merge_begin_comparison(struct region_state *s, const struct region_command *c,
-                                struct arena *arena);
-enum err merge_entry(struct region_state *s, const struct region_command *c);
-enum err merge_end_comparison(struct region_state *s, const struct region_command *c,
-                              struct arena *arena);
-void merge_abort_comparison(struct region_state *s, uint32_t group);
+void stream_positions_encode(const struct region_state *s, uint32_t group, bool with_details,
+                             struct buf *out);
+bool stream_positions_decode(struct span bytes, struct arena *arena, struct heads *out);
+enum err anti_entropy_begin_merge(struct region_state *s, const struct region_command *c,
+                                  struct arena *arena);
+enum err anti_entropy_merge_entry(struct region_state *s, const struct region_command *c);
+enum err anti_entropy_finish_merge(struct region_state *s, const struct region_command *c,
+                                   struct arena *arena);
+void anti_entropy_abort_merge(struct region_state *s, uint32_t group);
 bool merge_entry_needs_repair(const struct region_state *s, const struct entry *theirs);
 /* If `here` is a discarded entry from another region, finds the valid value that `here` overwrote.
  * Discarded entries remain when anti-entropy is aborted because its source region was lost. */
@@ -468,39 +481,41 @@ enum err merge_apply_repair_command(struct region_state *s, const struct region_
 /* What this region knew before a new version of the region table took effect. */
 struct before_table {
     uint64_t origin;     /* this region's writer id */
-    uint64_t unverified; /* the result of region_sync_unverified_groups for the new table */
+    uint64_t unverified; /* the result of region_sync_maybe_diverged_groups for the new table */
     bool restored;       /* this region was restored from a backup, and has written nothing since */
 };
 /* Call when a new version of the region table takes effect. */
-void origin_on_table_changed(struct region_state *s, struct before_table before);
-void origin_on_fork_detected(struct region_state *s, const struct region_command *c,
-                             int64_t now_ms);
-void origin_encode_end_positions(const struct region_state *s, const struct ending *endings,
-                                 struct buf *out);
-enum err origin_switch_to_new_id(struct region_state *s, const struct region_command *c,
-                                 int64_t now_ms, struct arena *arena);
-void origin_resume_writes(struct region_state *s);
-void origin_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena);
-bool origin_has_replicated_data(const struct region_state *s);
+void writer_id_on_region_table_change(struct region_state *s, struct before_table before);
+void region_on_history_diverged(struct region_state *s, const struct region_command *c,
+                                int64_t now_ms);
+void writer_id_encode_final_positions(const struct region_state *s, const struct ending *endings,
+                                      struct buf *out);
+enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
+                                        int64_t now_ms, struct arena *arena);
+void region_resume_writes(struct region_state *s);
+void region_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena);
+bool region_has_replicated_data(const struct region_state *s);
 
 /* ---- reshare.c ---- */
 
 /* Returns the sharing rule of the prefix that contains a key or a CRDT part, or NULL. */
-const struct region_rule *entry_rule(const struct region_state *s, const struct entry *e);
+const struct region_rule *region_entry_find_prefix_rule(const struct region_state *s,
+                                                        const struct entry *e);
 /* True if e, received in a record of this group, was written before its prefix's sharing rule was
  * last replaced. */
-bool reshare_is_stale(const struct region_state *s, uint32_t group, const struct entry *e);
+bool region_entry_predates_prefix_rule(const struct region_state *s, uint32_t group,
+                                       const struct entry *e);
 /* True if, when the prefix's sharing rule was replaced, all regions that shared the prefix had this
  * entry. */
-bool reshare_was_handed_over(const struct region_state *s, const struct entry *e);
+bool rule_change_entry_was_replicated(const struct region_state *s, const struct entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */
-void reshare_keep_late_write(struct region_state *s, const struct entry *late);
+void region_save_late_write_as_conflict(struct region_state *s, const struct entry *late);
 /* Call after sharing rules were replaced. Moves CRDT parts to their new replication group, and
  * drops the items that are no longer needed. */
-void reshare_regroup_items(struct region_state *s);
-void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span key, bool outdated,
-                             int64_t now_ms);
+void rule_change_regroup_crdt_items(struct region_state *s);
+void rule_change_delete_leftover_key(struct region_state *s, uint8_t space, struct span key,
+                                     bool outdated, int64_t now_ms);
 
 /* ---- verdict.c ---- */
 

@@ -6,12 +6,12 @@ static void keep_hashes(struct region_state *s, uint64_t first, uint64_t last)
 {
     struct row *row = &s->rows.items[0];
     for (row->chain = first; row->chain <= last; row->chain++)
-        state_keep_own_hash(s, row, row->chain);
+        region_save_local_record_hash(s, row, row->chain);
 }
 
 static bool has_hashes(const struct region_state *s, uint64_t first, uint64_t last)
 {
-    while (first <= last && state_find_own_hash(&s->rows.items[0], first) == first)
+    while (first <= last && region_find_local_record_hash(&s->rows.items[0], first) == first)
         first++;
     return first > last;
 }
@@ -22,7 +22,7 @@ static struct region_state *reload(struct region_state *s)
     struct region_state *loaded = region_state_open(s->alloc, s->kv, NULL, &table);
     struct buf saved;
     buf_open(&saved, s->alloc);
-    region_pin_close(region_state_save(s, &saved));
+    region_snapshot_close(region_state_save(s, &saved));
     struct span bytes = buf_all(&saved);
     CHECK(region_state_load(loaded, &bytes) == ERR_OK);
     buf_close(&saved);
@@ -38,16 +38,17 @@ TEST(region_state_keeps_oldest_and_newest_hashes)
     struct kv *kv = kv_open(&heap);
     struct regions *table;
     struct region_state *s = region_state_open(&heap, kv, NULL, &table);
-    state_add_stream(s, 1, 7);
+    region_add_stream(s, 1, 7);
     keep_hashes(s, 1, LAST);
     s = reload(s);
     EXPECT(has_hashes(s, 1, MAX) && has_hashes(s, LAST - MAX + 1, LAST));
-    EXPECT(!state_find_own_hash(&s->rows.items[0], 2 * MAX));
+    EXPECT(!region_find_local_record_hash(&s->rows.items[0], 2 * MAX));
 
-    state_drop_own_hashes(s, &s->rows.items[0], 2 * MAX);
+    region_drop_local_record_hashes(s, &s->rows.items[0], 2 * MAX);
     keep_hashes(s, LAST + 1, LAST + 10);
     s = reload(s);
-    EXPECT(!state_find_own_hash(&s->rows.items[0], 1) && has_hashes(s, LAST - MAX + 1, LAST + 10));
+    EXPECT(!region_find_local_record_hash(&s->rows.items[0], 1) &&
+           has_hashes(s, LAST - MAX + 1, LAST + 10));
     region_state_close(s);
     kv_close(kv);
     EXPECT(!heap.used);

@@ -26,9 +26,9 @@ void region_sync_set_leader(struct region_sync *y, bool leads)
     y->leads = leads;
     y->exchange.peer = NULL;
     y->exchange.waits = false;
-    comparison_close(y);
-    reissue_entries_stop(y);
-    reshare_sweep_stop(y);
+    anti_entropy_close(y);
+    region_rereplication_stop(y);
+    rule_change_cleanup_stop(y);
     y->bisection.version = 0;
     y->pending = 0;
     y->status.no_source = false;
@@ -63,18 +63,18 @@ void region_sync_on_applied(struct region_sync *y)
     y->pending -= y->pending > 0;
 }
 
-struct buf *sync_bytes(struct region_sync *y)
+struct buf *sync_get_scratch_buffer(struct region_sync *y)
 {
     buf_reset(&y->bytes);
     return &y->bytes;
 }
 
-void sync_propose_change(struct region_sync *y, struct region_change c)
+void sync_propose_region_table_change(struct region_sync *y, struct region_change c)
 {
     if (y->now_ms < y->duty_ms)
         return;
     y->duty_ms = y->now_ms + SYNC_RETRY_MS;
-    region_change_encode(&c, sync_bytes(y));
+    region_change_encode(&c, sync_get_scratch_buffer(y));
     sync_propose(y,
                  (struct region_command){ .kind = REGION_DO_CHANGE, .bytes = buf_all(&y->bytes) });
 }
@@ -88,7 +88,7 @@ void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint6
     buf_varint(out, serial);
 }
 
-void sync_begin_exchange(struct region_sync *y, struct peer *p)
+void sync_begin_peer_exchange(struct region_sync *y, struct peer *p)
 {
     struct exchange *x = &y->exchange;
     x->peer = p;
@@ -123,9 +123,9 @@ void region_sync_on_reply(struct region_sync *y, struct span from, struct span a
 {
     struct exchange *x = &y->exchange;
     struct take in = { .rest = answer };
-    uint8_t kind = take_byte(&in, MESSAGE_KINDS - 1);
-    if (!x->waits || x->peer != sync_peer_find(y, from) || take_id(&in) != x->id ||
-        take_number(&in) != x->serial || !kind)
+    uint8_t kind = decoder_read_byte(&in, MESSAGE_KINDS - 1);
+    if (!x->waits || x->peer != sync_peer_find(y, from) || decoder_read_u64(&in) != x->id ||
+        decoder_read_varint(&in) != x->serial || !kind)
         return;
     buf_reset(&x->answer);
     buf_span(&x->answer, in.rest);
@@ -155,14 +155,14 @@ static bool peer_has_auth(const struct region_sync *y, uint32_t group)
     for (size_t i = 0; i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
         const struct peer *p = sync_peer_find(y, name);
-        if (!span_equal(name, regions_own_name(s->table)) && region_in_group(t, name, group) &&
+        if (!span_equal(name, regions_local_name(s->table)) && region_in_group(t, name, group) &&
             (p && p->origin ? p->auth : remembered))
             return true;
     }
     return false;
 }
 
-bool region_sync_lacks_auth(const struct region_sync *y, uint32_t group)
+bool region_auth_is_off_unlike_peers(const struct region_sync *y, uint32_t group)
 {
     return !auth_enabled((*y->state)->auth) && peer_has_auth(y, group);
 }
@@ -184,7 +184,7 @@ static void expel_silent(struct region_sync *y, const struct region_state *s)
     size_t n = 0;
     uint32_t silent = 0;
     bool news = false, first = true;
-    if (!y->set.tombstones_max || region_tombstones(s) < y->set.tombstones_max)
+    if (!y->set.tombstones_max || region_count_tombstones(s) < y->set.tombstones_max)
         return;
     for (size_t i = 0; i < t->n_regions; i++) {
         const struct peer *p = sync_peer_find(y, t->regions[i].name);
@@ -195,25 +195,26 @@ static void expel_silent(struct region_sync *y, const struct region_state *s)
         news = news || !next || region_find(next, t->regions[i].name) >= 0;
         first = first && i > 0;
     }
-    if (region_find_orphaned_rule(t, silent, 0) || region_sync_lacks_auth(y, AUTH_GROUP))
+    if (region_find_prefix_without_replica(t, silent, 0) ||
+        region_auth_is_off_unlike_peers(y, AUTH_GROUP))
         return;
     if (news && 2 * (t->n_regions - n) + first > t->n_regions)
-        sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_EXPEL,
-                                                       .name = names[0],
-                                                       .names = names + 1,
-                                                       .n_names = n - 1 });
+        sync_propose_region_table_change(y, (struct region_change){ .kind = REGION_CHANGE_EXPEL,
+                                                                    .name = names[0],
+                                                                    .names = names + 1,
+                                                                    .n_names = n - 1 });
 }
 
 static bool final_records_are_lost(const struct region_sync *y, const struct region_state *s,
                                    const struct region_ended *e)
 {
-    if (!state_in_group(s, e->group) ||
-        region_vector_get(region_applied_vector(s, e->group), e->origin) >= e->last)
+    if (!region_self_is_in_group(s, e->group) ||
+        region_vector_get(region_applied_version_vector(s, e->group), e->origin) >= e->last)
         return false;
     for (size_t i = 0; i < y->peers.n; i++) {
         const struct peer *p = y->peers.items[i];
         if (region_in_group(state_table(s), name_of(&p->name), e->group) &&
-            (!sync_peer_is_current(y, p, e->group) ||
+            (!sync_peer_has_same_region_table(y, p, e->group) ||
              region_vector_get(&p->groups[e->group].heads.applied, e->origin) >= e->last))
             return false;
     }
@@ -226,31 +227,32 @@ static void each_second(struct region_sync *y, const struct region_state *s)
     y->stable_ms = y->now_ms + SYNC_RETRY_MS;
     remember_peer_auth(y, s);
     expel_silent(y, s);
-    struct span returning = table_rejoining_region(s->table);
+    struct span returning = region_get_rejoining_name(s->table);
     y->returning_s = returning.len ? y->returning_s + 1 : 0;
     if (y->returning_s > SYNC_RETURN_S)
-        sync_propose_change(
+        sync_propose_region_table_change(
             y, (struct region_change){ .kind = REGION_CHANGE_EXPEL, .name = returning });
     if (regions_proposed_table(s->table) || s->table->renewing)
         return;
     for (size_t i = 0; i < t->n_ended; i++)
         if (final_records_are_lost(y, s, &t->ended[i]))
-            sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
+            sync_propose_region_table_change(
+                y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
     for (size_t i = 0; i < t->n_groups; i++)
         sync_advance_stable_vector(y, t->groups[i].id);
-    reshare_switch_if_ready(y);
+    rule_change_activate_if_ready(y);
 }
 
 static void step_while_removed(struct region_sync *y, const struct region_state *s)
 {
-    reshare_sweep_stop(y);
-    comparison_close(y);
-    reissue_entries_stop(y);
-    if (regions_removal_reason(s->table) == REGION_END_LEFT && origin_has_replicated_data(s))
+    rule_change_cleanup_stop(y);
+    anti_entropy_close(y);
+    region_rereplication_stop(y);
+    if (regions_removal_reason(s->table) == REGION_END_LEFT && region_has_replicated_data(s))
         sync_propose(y, (struct region_command){ .kind = REGION_DO_PURGE });
     if (regions_removal_reason(s->table) == REGION_END_EXPELLED &&
         !regions_proposed_table(s->table))
-        sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_REJOIN });
+        sync_propose_region_table_change(y, (struct region_change){ .kind = REGION_CHANGE_REJOIN });
 }
 
 bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
@@ -270,15 +272,15 @@ bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
         step_while_removed(y, s);
         return false;
     }
-    if (renew_detect_fork(y))
+    if (region_detect_diverged_history(y))
         return false;
-    bool more = s->table->renewing ? renew_origin_step(y) : reissue_entries_step(y);
+    bool more = s->table->renewing ? region_renew_writer_id_step(y) : region_rereplication_step(y);
     if (!s->table->renewing && !y->pending)
         catch_up_start_if_needed(y);
     if (y->comparison && !y->pending)
-        more = comparison_run_step(y) || more;
+        more = anti_entropy_run_step(y) || more;
     if (!y->pending)
-        more = reshare_sweep_step(y) || more;
+        more = rule_change_cleanup_step(y) || more;
     if (now_ms >= y->stable_ms)
         each_second(y, s);
     return more;
@@ -291,7 +293,8 @@ struct region_sync_status region_sync_status(const struct region_sync *y)
         out.source = name_of(&y->exchange.peer->name);
     for (size_t i = 0; i < y->peers.n; i++)
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
-            out.repairing = out.repairing || (y->peers.items[i]->groups[group].repair &&
-                                              sync_peer_is_current(y, y->peers.items[i], group));
+            out.repairing =
+                out.repairing || (y->peers.items[i]->groups[group].repair &&
+                                  sync_peer_has_same_region_table(y, y->peers.items[i], group));
     return out;
 }

@@ -19,7 +19,7 @@ struct region_io {
      * flight. */
     void (*propose)(void *context, const struct region_command *c);
     /* Sends a request to the connected member of the region, which passes it to
-     * region_source_on_request. */
+     * anti_entropy_server_on_request. */
     void (*ask)(void *context, struct span region, struct span request);
     /*
      * Looks up the cumulative hash of a writer's records up to `number` in the on-disk replication
@@ -51,13 +51,13 @@ struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *c
 void region_sync_close(struct region_sync *y);
 /* Records that the state was restored from a backup. Call before any write. Otherwise, restored
  * keys become conflicts if their prefix was shared after the backup was taken. */
-void region_sync_note_backup(struct region_sync *y);
-/* The local key that stores what region_sync_note_backup recorded, so that it survives restarts and
- * is included in later backups. */
+void region_sync_on_backup_restored(struct region_sync *y);
+/* The local key that stores what region_sync_on_backup_restored recorded, so that it survives
+ * restarts and is included in later backups. */
 #define REGION_BACKUP_KEY "confman/failover/backup"
 /* Fills the empty buffer with the value for REGION_BACKUP_KEY. Returns false if nothing needs
  * storing. */
-bool region_sync_unsaved_backup(struct region_sync *y, struct buf *out);
+bool region_sync_encode_restore_marker(struct region_sync *y, struct buf *out);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
 void region_sync_set_leader(struct region_sync *y, bool is_leader);
 /* Call every 100 ms, and after region_sync_on_applied or region_sync_on_reply. Returns true if it
@@ -70,16 +70,16 @@ void region_sync_on_reply(struct region_sync *y, struct span from, struct span r
 /* ---- beats: the heartbeat payloads with a region's replication positions, sent in both directions
  * ---- */
 
-void region_beat_encode(const struct region_state *s, struct span to, struct buf *out);
-enum err region_sync_on_beat(struct region_sync *y, struct span from, struct span beat,
-                             int64_t now_ms) MUST_CHECK; /* may return ERR_CORRUPT */
-/* Like region_sync_on_beat, for a heartbeat that a third region relayed. Such a heartbeat does not
- * make its sender eligible for requests. */
-enum err region_sync_on_relayed_beat(struct region_sync *y, struct span from, struct span beat,
-                                     int64_t now_ms) MUST_CHECK;
-/* Call right after region_sync_on_beat if the heartbeat's delay is known. The heartbeat describes
- * the sender's state at state_ms or later. */
-void region_sync_set_beat_time(struct region_sync *y, struct span from, int64_t state_ms);
+void region_encode_heartbeat(const struct region_state *s, struct span to, struct buf *out);
+enum err region_sync_on_heartbeat(struct region_sync *y, struct span from, struct span beat,
+                                  int64_t now_ms) MUST_CHECK; /* may return ERR_CORRUPT */
+/* Like region_sync_on_heartbeat, for a heartbeat that a third region relayed. Such a heartbeat does
+ * not make its sender eligible for requests. */
+enum err region_sync_on_relayed_heartbeat(struct region_sync *y, struct span from, struct span beat,
+                                          int64_t now_ms) MUST_CHECK;
+/* Call right after region_sync_on_heartbeat if the heartbeat's delay is known. The heartbeat
+ * describes the sender's state at state_ms or later. */
+void region_sync_set_heartbeat_time(struct region_sync *y, struct span from, int64_t state_ms);
 void region_sync_set_rtt(struct region_sync *y, struct span region, int64_t rtt_ms);
 /* Call when the connection that carries our requests to the region has closed. */
 void region_sync_on_disconnect(struct region_sync *y, struct span region);
@@ -96,12 +96,12 @@ bool region_sync_may_receive(const struct region_sync *y, struct span region, ui
  * Call when the region cannot send the next records, because it no longer has them or its history
  * differs from ours.
  */
-void region_sync_on_stream_gone(struct region_sync *y, struct span region, uint32_t group);
+void region_sync_on_records_unavailable(struct region_sync *y, struct span region, uint32_t group);
 
 /* Call before proposing REGION_DO_GOSSIP. If the message's table retires a writer id, our records
  * of that writer may differ from other regions' records with the same numbers. Returns a bit mask
  * of the groups in which the chain hashes cannot prove that they match. */
-uint64_t region_sync_unverified_groups(const struct region_sync *y, struct span gossip);
+uint64_t region_sync_maybe_diverged_groups(const struct region_sync *y, struct span gossip);
 /* True if adopting the other side's table after a split brain would silently undo deletions or
  * revocations. That happens if their records are discarded and their tombstones are already
  * gone. */
@@ -111,12 +111,12 @@ bool region_sync_would_lose_deletions(const struct region_sync *y, struct span g
 
 /* Returns the highest timestamp that REGION_DO_RESTAMP would leave in place, because other regions
  * have applied it. Later writes must be stamped higher. */
-uint64_t region_sync_restamp_floor(const struct region_sync *y);
+uint64_t region_sync_max_replicated_hlc(const struct region_sync *y);
 /* Schedules an anti-entropy repair against the named region, or against every region if the name is
  * empty. */
 void region_sync_schedule_repair(struct region_sync *y, struct span region);
 /* Allows catching up from the named region even if that region is still catching up itself. */
-void region_sync_trust_source(struct region_sync *y, struct span region);
+void region_sync_allow_catch_up_from(struct region_sync *y, struct span region);
 
 struct region_sync_status {
     struct span source;            /* source region of the running comparison or repair, or empty */
@@ -148,13 +148,13 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 /* ---- serving anti-entropy requests: one source per incoming connection, on any member ---- */
 
 struct region_source;
-struct region_source *region_source_open(struct region_sync *y, struct span region);
-void region_source_close(struct region_source *x); /* call before region_sync_close */
-void region_source_on_request(struct region_source *x, struct span request, int64_t now_ms);
+struct region_source *anti_entropy_server_open(struct region_sync *y, struct span region);
+void anti_entropy_server_close(struct region_source *x); /* call before region_sync_close */
+void anti_entropy_server_on_request(struct region_source *x, struct span request, int64_t now_ms);
 /* Call after each request and once a second. Appends a complete reply when one is ready. Returns
  * true if it must be called again in the next loop iteration. */
-bool region_source_step(struct region_source *x, int64_t now_ms, struct buf *reply);
+bool anti_entropy_server_step(struct region_source *x, int64_t now_ms, struct buf *reply);
 
 /* True if authentication is off in this region but on in another region of the group. Anybody could
  * then control this region, so it must not become a home region or remove other regions. */
-bool region_sync_lacks_auth(const struct region_sync *y, uint32_t group);
+bool region_auth_is_off_unlike_peers(const struct region_sync *y, uint32_t group);

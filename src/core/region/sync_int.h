@@ -65,7 +65,7 @@ struct peer {
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
     int64_t heard_ms, rtt_ms, ask_from_ms;
-    /* True if region_sync_set_beat_time has set state_ms for the peer's last heartbeat. */
+    /* True if region_sync_set_heartbeat_time has set state_ms for the peer's last heartbeat. */
     bool timed;
     int64_t state_ms;
     struct peer_group groups[REGION_GROUPS_MAX + 1];
@@ -101,7 +101,7 @@ struct bisection {
 /* State of the scan for entries left over from a replaced sharing rule. */
 struct sweep {
     struct region_pin *pin;
-    uint64_t version; /* regions_version when the scan began */
+    uint64_t version; /* regions_change_counter when the scan began */
     uint32_t done;    /* bit (id - 1) is set for each group without leftover entries */
     bool found;       /* the current pass has found a leftover entry */
 };
@@ -113,7 +113,7 @@ struct region_sync {
     struct region_settings set;
     struct backup_note {
         uint64_t revision, epoch, origin;
-    } backup; /* what region_sync_note_backup recorded and is not stored yet, or zeros */
+    } backup; /* what region_sync_on_backup_restored recorded and is not stored yet, or zeros */
     struct prng random;
     VEC(struct peer *) peers;
     bool leads;
@@ -142,11 +142,11 @@ struct region_sync {
 /* ---- sync.c ---- */
 
 void sync_propose(struct region_sync *y, struct region_command c);
-struct buf *sync_bytes(struct region_sync *y); /* clears and returns y->bytes */
+struct buf *sync_get_scratch_buffer(struct region_sync *y); /* clears and returns y->bytes */
 /* Proposes a change of the region table, at most once per SYNC_RETRY_MS. */
-void sync_propose_change(struct region_sync *y, struct region_change c);
+void sync_propose_region_table_change(struct region_sync *y, struct region_change c);
 /* Starts a new exchange with p, or ends the current exchange if p is NULL. */
-void sync_begin_exchange(struct region_sync *y, struct peer *p);
+void sync_begin_peer_exchange(struct region_sync *y, struct peer *p);
 /* Begins a request and returns the buffer for its body. sync_send_exchange_request sends it. */
 struct buf *sync_begin_request(struct region_sync *y, enum message_kind kind);
 void sync_send_exchange_request(struct region_sync *y);
@@ -159,36 +159,38 @@ void sync_add_peers_from_table(struct region_sync *y);
 void sync_peers_close(struct region_sync *y);
 /* True if the peer is in the replication group, and its recent heartbeat had our version of the
  * region table. */
-bool sync_peer_is_current(const struct region_sync *y, const struct peer *p, uint32_t group);
+bool sync_peer_has_same_region_table(const struct region_sync *y, const struct peer *p,
+                                     uint32_t group);
 /* True if the peer can vote, and everything that it had at since_ms is applied here. */
 bool sync_caught_up_with_peer(const struct region_sync *y, const struct peer *p, uint32_t group,
                               int64_t since_ms);
 /* Looks up the cumulative hash of a writer's records up to `number`. Returns false if unknown. */
-bool sync_lookup_chain(const struct region_sync *y, uint32_t group, uint64_t origin,
-                       uint64_t number, uint64_t *out);
+bool sync_lookup_history_hash(const struct region_sync *y, uint32_t group, uint64_t origin,
+                              uint64_t number, uint64_t *out);
 /*
  * True if the local cumulative hash of the writer's records up to tail.number differs from
  * tail.chain. False if either hash is unknown.
  */
-bool sync_chain_differs(const struct region_sync *y, uint32_t group, uint64_t origin,
-                        struct tail tail);
+bool sync_history_hash_differs(const struct region_sync *y, uint32_t group, uint64_t origin,
+                               struct tail tail);
 /* Returns the id of a writer whose history in `h` has a different hash from ours, or 0. This
  * region's own id takes priority. It is also returned if the hash needed to check our own history
  * is lost. */
-uint64_t sync_find_fork(const struct region_sync *y, uint32_t group, const struct heads *h);
+uint64_t sync_find_diverged_writer(const struct region_sync *y, uint32_t group,
+                                   const struct heads *h);
 /* True if this region can serve the group to a region that is catching up. */
 bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group);
 void sync_advance_stable_vector(struct region_sync *y, uint32_t group);
 
 /* ---- the leader's work; a step returns true if it has more to do at once ---- */
 
-bool renew_detect_fork(struct region_sync *y); /* true if it proposed a command */
-bool renew_origin_step(struct region_sync *y);
-bool reissue_entries_step(struct region_sync *y);
-void reissue_entries_stop(struct region_sync *y);
-void reshare_switch_if_ready(struct region_sync *y);
-bool reshare_sweep_step(struct region_sync *y);
-void reshare_sweep_stop(struct region_sync *y);
+bool region_detect_diverged_history(struct region_sync *y); /* true if it proposed a command */
+bool region_renew_writer_id_step(struct region_sync *y);
+bool region_rereplication_step(struct region_sync *y);
+void region_rereplication_stop(struct region_sync *y);
+void rule_change_activate_if_ready(struct region_sync *y);
+bool rule_change_cleanup_step(struct region_sync *y);
+void rule_change_cleanup_stop(struct region_sync *y);
 void catch_up_start_if_needed(struct region_sync *y);
 
 /* ---- verify.c ---- */
@@ -204,24 +206,24 @@ struct verification {
     struct region_vector unverified; /* our positions that no region has confirmed */
 };
 /* Call while the exchange is not waiting. Returns true once all streams have been checked. */
-bool verification_step(struct region_sync *y, struct verification *v);
+bool history_check_step(struct region_sync *y, struct verification *v);
 /* Directs further requests to the anti-entropy source again, after a request went to the region
  * that wrote a stream. */
-void verification_return_to_source(struct region_sync *y, const struct verification *v);
+void history_check_switch_to_source_peer(struct region_sync *y, const struct verification *v);
 /* True if the source region may never have had the local entry e, although the source's version
  * vector includes e's record. */
-bool verification_failed_for(const struct region_sync *y, const struct verification *v,
-                             const struct entry *e);
+bool history_check_failed_for_entry(const struct region_sync *y, const struct verification *v,
+                                    const struct entry *e);
 
 /* ---- compare.c ---- */
 
-void comparison_start(struct region_sync *y, struct peer *p, uint32_t group, bool repair);
-bool comparison_run_step(struct region_sync *y);
-void comparison_close(struct region_sync *y);
+void anti_entropy_start(struct region_sync *y, struct peer *p, uint32_t group, bool repair);
+bool anti_entropy_run_step(struct region_sync *y);
+void anti_entropy_close(struct region_sync *y);
 /* Returns the group that an anti-entropy repair is running for, or 0. */
-uint32_t comparison_group_in_repair(const struct region_sync *y);
+uint32_t anti_entropy_group_under_repair(const struct region_sync *y);
 /* Hashes an entry. The top bits depend only on the key, and select the bucket. */
-uint64_t compare_hash(uint64_t id, const struct entry *e);
+uint64_t anti_entropy_hash_entry(uint64_t id, const struct entry *e);
 
 static inline size_t comparison_bucket_index(uint64_t hash, unsigned bits)
 {

@@ -67,7 +67,7 @@ void region_table_encode(const struct region_table *t, struct buf *out)
 
 /* ---- reading ---- */
 
-bool region_read_count(struct span *s, size_t max, size_t *out)
+bool region_decode_item_count(struct span *s, size_t max, size_t *out)
 {
     uint64_t n;
     if (!span_varint(s, &n) || n > max || n > s->len)
@@ -100,7 +100,7 @@ bool region_name_is_valid(struct span name)
 
 static bool read_urls(struct span *s, struct arena *arena, struct region_info *out)
 {
-    if (!region_read_count(s, REGION_URLS_MAX, &out->n_urls))
+    if (!region_decode_item_count(s, REGION_URLS_MAX, &out->n_urls))
         return false;
     struct span *urls = ARENA_ARRAY(arena, struct span, out->n_urls);
     out->urls = urls;
@@ -115,7 +115,7 @@ static bool read_urls(struct span *s, struct arena *arena, struct region_info *o
 static bool read_regions(struct span *s, struct arena *arena, struct region_table *out)
 {
     size_t n;
-    if (!region_read_count(s, REGIONS_MAX, &n))
+    if (!region_decode_item_count(s, REGIONS_MAX, &n))
         return false;
     struct region_info *items = ARENA_ARRAY(arena, struct region_info, n);
     out->regions = items;
@@ -123,7 +123,7 @@ static bool read_regions(struct span *s, struct arena *arena, struct region_tabl
         struct region_info *r = &items[i];
         if (!span_sized(s, REGION_NAME_MAX, &r->name) || !region_name_is_valid(r->name) ||
             !span_u64(s, &r->origin) || !read_urls(s, arena, r) || region_find(out, r->name) >= 0 ||
-            (r->origin && region_find_origin(out, r->origin) >= 0))
+            (r->origin && region_find_by_writer_id(out, r->origin) >= 0))
             return false;
         r->name = arena_copy(arena, r->name);
         out->n_regions = i + 1;
@@ -136,7 +136,7 @@ static bool read_groups(struct span *s, struct arena *arena, struct region_table
     size_t n;
     uint32_t before = 0;
     uint64_t all = (UINT64_C(1) << out->n_regions) - 1;
-    if (!region_read_count(s, REGION_GROUPS_MAX, &n))
+    if (!region_decode_item_count(s, REGION_GROUPS_MAX, &n))
         return false;
     struct region_group *items = ARENA_ARRAY(arena, struct region_group, n);
     out->groups = items;
@@ -185,14 +185,14 @@ static bool read_target(struct span *s, struct arena *arena, struct region_table
     uint8_t present;
     if (!span_varint(s, &out->cut) || !span_u8(s, &present) || present > 1)
         return false;
-    return !present ||
-           (read_rule(s, arena, out, &out->target) && region_find_rule(out, out->target.prefix));
+    return !present || (read_rule(s, arena, out, &out->target) &&
+                        region_get_prefix_rule(out, out->target.prefix));
 }
 
 static bool read_rules(struct span *s, struct arena *arena, struct region_table *out)
 {
     size_t n;
-    if (!region_read_count(s, REGION_RULES_MAX, &n))
+    if (!region_decode_item_count(s, REGION_RULES_MAX, &n))
         return false;
     struct region_rule *items = ARENA_ARRAY(arena, struct region_rule, n);
     out->rules = items;
@@ -210,7 +210,7 @@ static bool read_rules(struct span *s, struct arena *arena, struct region_table 
 static bool read_ended(struct span *s, struct arena *arena, struct region_table *out)
 {
     size_t n;
-    if (!region_read_count(s, REGION_ENDED_MAX, &n))
+    if (!region_decode_item_count(s, REGION_ENDED_MAX, &n))
         return false;
     struct region_ended *items = ARENA_ARRAY(arena, struct region_ended, n);
     out->ended = items;
@@ -253,7 +253,7 @@ int region_find(const struct region_table *t, struct span name)
     return -1;
 }
 
-int region_find_origin(const struct region_table *t, uint64_t origin)
+int region_find_by_writer_id(const struct region_table *t, uint64_t origin)
 {
     for (size_t i = 0; origin && i < t->n_regions; i++)
         if (t->regions[i].origin == origin)
@@ -261,7 +261,7 @@ int region_find_origin(const struct region_table *t, uint64_t origin)
     return -1;
 }
 
-const struct region_rule *region_find_rule(const struct region_table *t, struct span prefix)
+const struct region_rule *region_get_prefix_rule(const struct region_table *t, struct span prefix)
 {
     for (size_t i = 0; i < t->n_rules; i++)
         if (span_equal(t->rules[i].prefix, prefix))
@@ -284,8 +284,8 @@ bool region_in_group(const struct region_table *t, struct span name, uint32_t gr
     return at >= 0 && g && g->regions >> at & 1;
 }
 
-const struct region_rule *region_find_orphaned_rule(const struct region_table *t, uint32_t leaving,
-                                                    uint32_t unready)
+const struct region_rule *region_find_prefix_without_replica(const struct region_table *t,
+                                                             uint32_t leaving, uint32_t unready)
 {
     for (size_t i = 0; i < t->n_rules; i++) {
         uint32_t holders = region_group_find(t, t->rules[i].group)->regions;
@@ -295,8 +295,8 @@ const struct region_rule *region_find_orphaned_rule(const struct region_table *t
     return NULL;
 }
 
-const struct region_ended *region_find_retired_origin(const struct region_table *t, uint32_t group,
-                                                      uint64_t origin)
+const struct region_ended *region_find_retired_writer_id(const struct region_table *t,
+                                                         uint32_t group, uint64_t origin)
 {
     for (size_t i = 0; i < t->n_ended; i++)
         if (t->ended[i].origin == origin && (!group || t->ended[i].group == group))
@@ -304,10 +304,10 @@ const struct region_ended *region_find_retired_origin(const struct region_table 
     return NULL;
 }
 
-struct span region_origin_name(const struct region_table *t, uint64_t origin)
+struct span region_name_for_writer_id(const struct region_table *t, uint64_t origin)
 {
-    int at = region_find_origin(t, origin);
-    const struct region_ended *e = at < 0 ? region_find_retired_origin(t, 0, origin) : NULL;
+    int at = region_find_by_writer_id(t, origin);
+    const struct region_ended *e = at < 0 ? region_find_retired_writer_id(t, 0, origin) : NULL;
     return at >= 0 ? t->regions[at].name : e ? e->name : SPAN_NONE;
 }
 

@@ -134,7 +134,7 @@ struct region_table {
     const struct region_ended *ended;
     size_t n_regions, n_groups, n_rules, n_ended;
     int64_t accepted_ms; /* records stamped up to this time are never held back for clock skew */
-    bool upgraded;       /* see regions_upgraded */
+    bool upgraded;       /* see regions_are_all_upgraded */
     /* A pending rule that will replace the current rule of its prefix; the prefix is empty if there
      * is none. A rule of kind REGION_LOCAL stops sharing the prefix. See reshare.c. */
     struct region_rule target;
@@ -149,23 +149,23 @@ enum err region_table_decode(struct span bytes, struct arena *arena,
                              struct region_table *out) MUST_CHECK;
 int region_find(const struct region_table *t, struct span name); /* index, or -1 */
 /* Returns the index of the region whose current writer id is `origin`, or -1. */
-int region_find_origin(const struct region_table *t, uint64_t origin);
+int region_find_by_writer_id(const struct region_table *t, uint64_t origin);
 /* Returns the rule of exactly this prefix, or NULL. */
-const struct region_rule *region_find_rule(const struct region_table *t, struct span prefix);
+const struct region_rule *region_get_prefix_rule(const struct region_table *t, struct span prefix);
 /* Returns the group with this id, or NULL. */
 const struct region_group *region_group_find(const struct region_table *t, uint32_t id);
 bool region_in_group(const struct region_table *t, struct span name, uint32_t group);
 /* Looks up a retired origin (writer id). Returns NULL if the origin is not retired. Group 0 matches
  * any group. */
-const struct region_ended *region_find_retired_origin(const struct region_table *t, uint32_t group,
-                                                      uint64_t origin);
+const struct region_ended *region_find_retired_writer_id(const struct region_table *t,
+                                                         uint32_t group, uint64_t origin);
 /* Returns the name of the region that has or had the writer id `origin`. */
-struct span region_origin_name(const struct region_table *t, uint64_t origin);
+struct span region_name_for_writer_id(const struct region_table *t, uint64_t origin);
 bool region_name_is_valid(struct span name);
 /* Returns a shared prefix that would lose its last copy if the regions in the mask `leaving` were
  * removed, or NULL. Copies in the regions of the mask `unready` do not count. */
-const struct region_rule *region_find_orphaned_rule(const struct region_table *t, uint32_t leaving,
-                                                    uint32_t unready);
+const struct region_rule *region_find_prefix_without_replica(const struct region_table *t,
+                                                             uint32_t leaving, uint32_t unready);
 
 /* ---- a region's replicated table state ---- */
 
@@ -178,12 +178,12 @@ const struct region_table *
 regions_current_table(const struct regions *r); /* the table in force, or NULL */
 /* Returns the proposed next table that is in this region's log, or NULL. */
 const struct region_table *regions_proposed_table(const struct regions *r);
-struct span regions_own_name(const struct regions *r); /* this region's name, or empty */
-uint64_t regions_own_origin(const struct regions *r);  /* this region's writer id, or 0 */
+struct span regions_local_name(const struct regions *r);   /* this region's name, or empty */
+uint64_t regions_local_writer_id(const struct regions *r); /* this region's writer id, or 0 */
 /* Returns why this region is not in the table, or REGION_END_NONE. */
 enum region_end regions_removal_reason(const struct regions *r);
 /* Returns why this region is switching to a new origin (writer id), or REGION_END_NONE. */
-enum region_end regions_renewal_reason(const struct regions *r);
+enum region_end regions_writer_id_change_reason(const struct regions *r);
 /* True if this region is listed first in the replication group. The first region does the tasks
  * that must run in only one region. */
 bool regions_is_first_in_group(const struct regions *r, uint32_t group);
@@ -194,10 +194,10 @@ bool regions_is_drained(const struct regions *r);
  *
  * Regions learn of the upgrade at different times, but always before they apply a record written
  * after it, because a record waits for the table version that its writer had. */
-bool regions_upgraded(const struct regions *r);
+bool regions_are_all_upgraded(const struct regions *r);
 /* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
  * indexes into that table. */
-uint32_t regions_unconfirmed_mask(const struct regions *r);
+uint32_t regions_pending_ack_mask(const struct regions *r);
 /*
  * Lists the writer ids of the regions that must have a tombstone before it can be dropped: the
  * group's regions in the current and the proposed table. Writes at most 2 * REGIONS_MAX ids to out.
@@ -230,7 +230,7 @@ struct region_place {
     struct span home; /* name of the home region; only for REGION_HOME */
 };
 
-struct region_place region_place(const struct regions *r, struct span key);
+struct region_place region_get_key_placement(const struct regions *r, struct span key);
 
 /* ---- moving a prefix's home region: the HAND and HOME operations of a record ---- */
 
@@ -272,8 +272,8 @@ enum err regions_prepare_home_move(const struct regions *r, const struct region_
 bool regions_find_due_home_move(const struct regions *r, struct region_move *out);
 /* Returns how often the key's home region had moved when the given record was written, as far as
  * the record's writer knew. */
-uint64_t regions_home_generation(const struct regions *r, struct span key, uint64_t origin,
-                                 uint64_t number);
+uint64_t regions_home_move_count_at_record(const struct regions *r, struct span key,
+                                           uint64_t origin, uint64_t number);
 
 /* The state of a prefix's home, for status output. */
 struct region_home {
@@ -325,7 +325,7 @@ enum region_change_kind {
     /* Determines the final record of a retired writer id again, because no remaining region has the
      * records up to the recorded end. Proposed automatically. */
     REGION_CHANGE_RECOUNT,
-    REGION_CHANGE_UPGRADE, /* sets regions_upgraded; proposed automatically */
+    REGION_CHANGE_UPGRADE, /* sets regions_are_all_upgraded; proposed automatically */
     REGION_CHANGE_UNSHARE, /* ends the sharing of `prefix` */
     /* Activates the pending rule in region_table.target, with the timestamp `id`. Proposed
      * automatically. */
@@ -347,7 +347,7 @@ struct region_change {
     struct span webhook; /* new merge webhook for an existing prefix with the "siblings" policy */
     const struct span *names;
     size_t n_names;
-    bool upgraded; /* for a new federation: it starts with regions_upgraded */
+    bool upgraded; /* for a new federation: it starts with regions_are_all_upgraded */
 };
 void region_change_encode(const struct region_change *c, struct buf *out);
 enum err region_change_decode(struct span bytes, struct arena *arena,
@@ -364,31 +364,31 @@ enum err regions_apply_change(struct regions *r, const struct region_change *c, 
 
 /* Validates adding a region without applying the change, and returns the same error as
  * regions_apply_change. Sets *out to the table that would be proposed. */
-enum err regions_preview_add(const struct regions *r, const struct region_change *c,
+enum err regions_dry_run_add(const struct regions *r, const struct region_change *c,
                              struct arena *arena, struct region_table *out) MUST_CHECK;
 /* Validates a REGION_CHANGE_RULE or REGION_CHANGE_UNSHARE without applying it, and returns the same
  * error as regions_apply_change. */
-enum err regions_check_rule_change(const struct regions *r, const struct region_change *c,
-                                   struct arena *arena) MUST_CHECK;
+enum err regions_dry_run_prefix_rule_change(const struct regions *r, const struct region_change *c,
+                                            struct arena *arena) MUST_CHECK;
 
 /* Encodes the gossip message for region `to`, with the current and the proposed table. Send it when
- * a connection opens, when regions_version changes, and every few seconds while a proposal is
- * pending. */
+ * a connection opens, when regions_change_counter changes, and every few seconds while a proposal
+ * is pending. */
 void regions_gossip_encode(const struct regions *r, struct span to, struct buf *out);
-uint64_t regions_version(const struct regions *r); /* increases with each state change */
+uint64_t regions_change_counter(const struct regions *r); /* increases with each state change */
 /* Sets *changes_state if applying the gossip message would change anything; only then does it need
  * a log command. r may be NULL. Errors: ERR_CORRUPT, ERR_FORMAT, ERR_REGION_FOREIGN (another
  * federation, or addressed to another region), ERR_REGION_SPLIT (two tables with the same epoch;
  * the operator must choose a side). */
-enum err regions_gossip_check(const struct regions *r, struct span message, struct arena *arena,
-                              bool *changes_state) MUST_CHECK;
+enum err regions_gossip_validate(const struct regions *r, struct span message, struct arena *arena,
+                                 bool *changes_state) MUST_CHECK;
 /* Decodes the sender's current and proposed table from a gossip message. A table that the sender
  * lacks has epoch 0. Returns false if the message cannot be read. */
-bool regions_gossip_tables(struct span message, struct arena *arena, struct region_table *now,
-                           struct region_table *next);
+bool regions_gossip_decode_tables(struct span message, struct arena *arena,
+                                  struct region_table *now, struct region_table *next);
 /* Returns why another region refused this region's last proposed table, or ERR_OK. Sets *by to the
  * refusing region's name. */
-enum err regions_last_refusal(const struct regions *r, struct span *by);
+enum err regions_last_proposal_rejection(const struct regions *r, struct span *by);
 /* Applies a gossip message from the log. Nothing changes on an error. */
 enum err regions_gossip_apply(struct regions *r, struct span message, struct arena *arena,
                               const struct regions_context *callbacks) MUST_CHECK;

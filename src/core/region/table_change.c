@@ -14,7 +14,7 @@ static void write_list(struct buf *out, const struct span *items, size_t n)
 static bool read_list(struct span *s, struct arena *arena, size_t max, size_t len_max,
                       const struct span **out, size_t *n)
 {
-    if (!region_read_count(s, max, n))
+    if (!region_decode_item_count(s, max, n))
         return false;
     struct span *items = ARENA_ARRAY(arena, struct span, *n);
     *out = items;
@@ -127,7 +127,8 @@ static void inherit_groups(struct draft *d, struct span name)
         return;
     for (size_t i = 0; i < t->n_groups; i++)
         for (const struct region_ended *e = t->ended; e <= last; e++)
-            if (e->group == t->groups[i].id && table_origins_same_region(e->origin, last->origin))
+            if (e->group == t->groups[i].id &&
+                writer_ids_are_of_same_region(e->origin, last->origin))
                 d->groups[i].regions |= UINT32_C(1) << t->n_regions;
 }
 
@@ -163,7 +164,7 @@ static enum err rejoin(const struct regions *r, struct draft *d)
     for (size_t i = 0; i < t->n_ended; i++)
         for (size_t j = 0; j < t->n_groups; j++)
             if (t->ended[i].group == t->groups[j].id &&
-                table_origins_same_region(t->ended[i].origin, r->origin))
+                writer_ids_are_of_same_region(t->ended[i].origin, r->origin))
                 d->groups[j].regions |= UINT32_C(1) << t->n_regions;
     d->groups[0].regions |= UINT32_C(1) << t->n_regions;
     d->regions[t->n_regions] = r->former.table.regions[was];
@@ -225,7 +226,7 @@ static enum err remove_region(const struct regions *r, const struct region_chang
     }
     /* Refuse to remove a prefix's last copy. Until all regions are upgraded, only the leader checks
      * this, because older members would apply the command without the check. */
-    if (t->upgraded && !c->force && region_find_orphaned_rule(t, UINT32_C(1) << at, 0))
+    if (t->upgraded && !c->force && region_find_prefix_without_replica(t, UINT32_C(1) << at, 0))
         return ERR_REGION_LAST_COPY;
     replace_founder(d, name);
     enum err err = end_origin(d, at,
@@ -246,7 +247,7 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
                                struct draft *d)
 {
     const struct region_table *was = &r->now.table;
-    struct span returning = table_rejoining_region(r);
+    struct span returning = region_get_rejoining_name(r);
     /* Cancel another region's pending rejoin, as that region may be gone again. If it is alive, it
      * will retry. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {
@@ -273,7 +274,7 @@ static enum err renew(const struct regions *r, struct draft *d, int64_t now_ms)
     if (!r->renewing || r->reissuing)
         return ERR_REGION_THERE;
     enum err err = end_origin(d, at, r->renewing);
-    d->regions[at].origin = table_generate_origin(r, now_ms);
+    d->regions[at].origin = region_generate_writer_id(r, now_ms);
     return err;
 }
 
@@ -386,7 +387,7 @@ static enum err set_target(const struct regions *r, struct draft *d, const struc
     if (region_group_find(&d->table, rule->group)->regions &&
         !region_in_group(&d->table, target.founder, rule->group))
         return ERR_REGION_ABSENT;
-    if (!table_initial_sync_done(r, rule) || regions_is_joining(r, rule->group))
+    if (!region_is_initial_sync_done(r, rule) || regions_is_joining(r, rule->group))
         return ERR_REGION_JOINING;
     d->table.target = target;
     return ERR_OK;
@@ -416,7 +417,7 @@ static enum err change_rule(const struct regions *r, const struct region_change 
     if (was->regions && !(was->regions & regions))
         return ERR_REGION_LAST_COPY;
     if (was->regions && same_policy && rule->kind == REGION_HOME &&
-        region_place(r, rule->prefix).may == REGION_ELSEWHERE)
+        region_get_key_placement(r, rule->prefix).may == REGION_ELSEWHERE)
         return ERR_REGION_HOME;
     err = find_or_add_group(r, c, d, &target.group);
     return err ? err : set_target(r, d, rule, target);
@@ -424,7 +425,7 @@ static enum err change_rule(const struct regions *r, const struct region_change 
 
 static enum err unshare(const struct regions *r, const struct region_change *c, struct draft *d)
 {
-    const struct region_rule *rule = region_find_rule(&d->table, c->prefix);
+    const struct region_rule *rule = region_get_prefix_rule(&d->table, c->prefix);
     enum err err = check_changeable(&d->table, rule);
     return err ? err
                : set_target(r, d, rule, (struct region_rule){ .prefix = rule->prefix, .group = 1 });
@@ -436,7 +437,7 @@ static enum err switch_to_target(const struct region_change *c, struct draft *d)
     struct region_rule target = t->target;
     if (!target.prefix.len)
         return ERR_REGION_NOTHING;
-    size_t at = (size_t)(region_find_rule(t, target.prefix) - t->rules);
+    size_t at = (size_t)(region_get_prefix_rule(t, target.prefix) - t->rules);
     target.since = t->cut = c->id > t->cut ? c->id : t->cut + 1;
     target.previous_group = t->rules[at].group;
     target.heir = SPAN_NONE;
@@ -467,8 +468,8 @@ static enum err add_rule(const struct regions *r, const struct region_change *c,
     size_t at = 0;
     if (!is_valid_rule(c))
         return ERR_BAD_REQUEST;
-    if (t->upgraded && (c->n_names || c->force) && region_find_rule(t, c->prefix))
-        return change_rule(r, c, d, region_find_rule(t, c->prefix));
+    if (t->upgraded && (c->n_names || c->force) && region_get_prefix_rule(t, c->prefix))
+        return change_rule(r, c, d, region_get_prefix_rule(t, c->prefix));
     for (size_t i = 0; i < t->n_rules; i++) {
         if (span_equal(c->prefix, d->rules[i].prefix) && c->rule_type == d->rules[i].type &&
             !c->n_names && !span_equal(c->webhook, d->rules[i].webhook)) {
@@ -552,10 +553,10 @@ static enum err build_draft(struct regions *r, const struct region_change *c, st
  * region being removed. */
 static bool replaces_proposal(const struct regions *r, const struct region_table *t)
 {
-    return r->proposer == r->origin || region_find_retired_origin(t, 0, r->proposer);
+    return r->proposer == r->origin || region_find_retired_writer_id(t, 0, r->proposer);
 }
 
-enum err regions_preview_add(const struct regions *r, const struct region_change *c,
+enum err regions_dry_run_add(const struct regions *r, const struct region_change *c,
                              struct arena *arena, struct region_table *out)
 {
     if (regions_removal_reason(r))
@@ -568,8 +569,8 @@ enum err regions_preview_add(const struct regions *r, const struct region_change
     return err;
 }
 
-enum err regions_check_rule_change(const struct regions *r, const struct region_change *c,
-                                   struct arena *arena)
+enum err regions_dry_run_prefix_rule_change(const struct regions *r, const struct region_change *c,
+                                            struct arena *arena)
 {
     CHECK(r->now.table.epoch &&
           (c->kind == REGION_CHANGE_RULE || c->kind == REGION_CHANGE_UNSHARE));
@@ -587,7 +588,7 @@ enum err regions_apply_change(struct regions *r, const struct region_change *c, 
     bool founds = c->kind == REGION_CHANGE_FOUND;
     if (c->kind == REGION_CHANGE_WITHDRAW &&
         (r->next.table.epoch || !r->now.table.target.prefix.len))
-        return table_withdraw_proposal(r);
+        return region_table_withdraw_proposal(r);
     if (!r->now.table.epoch && !founds)
         return ERR_REGION_NONE;
     if (r->now.table.epoch && founds)
@@ -601,6 +602,6 @@ enum err regions_apply_change(struct regions *r, const struct region_change *c, 
     if (err == ERR_OK && r->next.table.epoch && !replaces_proposal(r, &d.table))
         return ERR_REGION_PENDING;
     if (err == ERR_OK)
-        table_propose(r, &d.table, arena, around);
+        region_table_propose(r, &d.table, arena, around);
     return err;
 }

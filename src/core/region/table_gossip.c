@@ -67,7 +67,7 @@ static enum err read_table(struct span *s, struct arena *arena, struct region_ta
     return bytes.len ? region_table_decode(bytes, arena, out) : ERR_OK;
 }
 
-enum err table_parse_error_code(struct span code)
+enum err region_table_parse_error_code(struct span code)
 {
     for (int i = 0; code.len && i < ERR_COUNT; i++)
         if (span_is(code, err_code((enum err)i)))
@@ -92,7 +92,7 @@ static bool read_tail(struct span *s, struct arena *arena, struct gossip *w)
     good = good && span_u64(s, &w->proof) && span_u8(s, &w->auth) && span_u64(s, &w->refused) &&
            span_varint(s, &w->refused_serial) && span_sized(s, 64, &why);
     if (good)
-        w->why = table_parse_error_code(why);
+        w->why = region_table_parse_error_code(why);
     return good;
 }
 
@@ -113,8 +113,8 @@ static enum err read_gossip(struct span s, struct arena *arena, struct gossip *w
     return read_tail(&s, arena, w) && !s.len ? ERR_OK : ERR_CORRUPT;
 }
 
-bool regions_gossip_tables(struct span message, struct arena *arena, struct region_table *now,
-                           struct region_table *next)
+bool regions_gossip_decode_tables(struct span message, struct arena *arena,
+                                  struct region_table *now, struct region_table *next)
 {
     struct gossip w = { 0 };
     enum err err = read_gossip(message, arena, &w);
@@ -151,7 +151,7 @@ static bool same_table(const struct region_table *a, const struct region_table *
 
 static bool was_removed(const struct region_table *t, uint64_t origin)
 {
-    const struct region_ended *e = region_find_retired_origin(t, 0, origin);
+    const struct region_ended *e = region_find_retired_writer_id(t, 0, origin);
     return e && e->why <= REGION_END_EXPELLED;
 }
 
@@ -168,7 +168,7 @@ static enum err check_addressing(const struct regions *r, const struct gossip *w
         return ERR_OK;
     int at = region_find(&w->now, w->to);
     if (at >= 0 && w->now.epoch > r->now.table.epoch &&
-        !table_origins_same_region(w->now.regions[at].origin, r->origin))
+        !writer_ids_are_of_same_region(w->now.regions[at].origin, r->origin))
         return ERR_REGION_FOREIGN; /* another cluster now uses this region's name */
     bool they = was_removed(&r->now.table, w->origin), we = was_removed(&w->now, r->origin);
     if (they || we)
@@ -198,7 +198,7 @@ static bool rejoin_must_yield(const struct regions *r, const struct gossip *w)
 {
     return regions_removal_reason(r) && w->next.epoch == r->next.table.epoch &&
            (w->next.n_regions < w->now.n_regions ||
-            (region_find_origin(&w->now, w->proposer) < 0 && w->proposer < r->origin));
+            (region_find_by_writer_id(&w->now, w->proposer) < 0 && w->proposer < r->origin));
 }
 
 static bool sender_has_priority(const struct regions *r, const struct gossip *w)
@@ -222,7 +222,7 @@ static enum step evaluate_as_proposer(const struct regions *r, const struct goss
         uint64_t origin = at >= 0 ? r->next.table.regions[at].origin : UINT64_MAX;
         return at >= 0 &&
                        (origin ? origin == w->origin
-                               : region_find_origin(&r->next.table, w->origin) < 0) &&
+                               : region_find_by_writer_id(&r->next.table, w->origin) < 0) &&
                        !(r->confirmed >> at & 1)
                    ? STEP_PEER_CONFIRMED
                    : STEP_NOTHING;
@@ -253,11 +253,11 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
                : STEP_NOTHING;
 }
 
-/* True if our table is marked as upgraded (regions_upgraded) and the sender's is not, as after an
- * earlier split brain. The sender's table must not be adopted until it is upgraded too. */
+/* True if our table is marked as upgraded (regions_are_all_upgraded) and the sender's is not, as
+ * after an earlier split brain. The sender's table must not be adopted until it is upgraded too. */
 static bool would_downgrade(const struct regions *r, const struct gossip *w)
 {
-    return regions_upgraded(r) && !w->now.upgraded;
+    return regions_are_all_upgraded(r) && !w->now.upgraded;
 }
 
 static bool should_adopt(const struct regions *r, const struct gossip *w)
@@ -268,7 +268,7 @@ static bool should_adopt(const struct regions *r, const struct gossip *w)
      * it. */
     if (!r->now.table.epoch)
         return r->next.table.epoch && w->now.epoch >= r->next.table.epoch &&
-               region_find_origin(&w->now, r->origin) >= 0;
+               region_find_by_writer_id(&w->now, r->origin) >= 0;
     if (was_removed(&w->now, r->origin))
         return true;
     return w->now.epoch > r->now.table.epoch && !expels_sender(r, w);
@@ -298,8 +298,8 @@ static enum err read_and_evaluate(const struct regions *r, struct span bytes, st
     return err;
 }
 
-enum err regions_gossip_check(const struct regions *r, struct span word, struct arena *arena,
-                              bool *news)
+enum err regions_gossip_validate(const struct regions *r, struct span word, struct arena *arena,
+                                 bool *news)
 {
     struct gossip w = { 0 };
     enum step step;
@@ -312,7 +312,7 @@ enum err regions_gossip_check(const struct regions *r, struct span word, struct 
 
 static void drop_next(struct regions *r)
 {
-    table_copy_clear(&r->next);
+    region_table_copy_clear(&r->next);
     r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;
     if (!r->now.table.epoch)
@@ -340,7 +340,7 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
 {
     for (size_t i = 0; i < w->next.n_rules; i++) {
         const struct region_rule *rule = &w->next.rules[i];
-        const struct region_rule *had = table_find_rule(r, rule->prefix);
+        const struct region_rule *had = region_find_prefix_rule_for_key(r, rule->prefix);
         if ((!had || !span_equal(had->prefix, rule->prefix)) && !span_equal(rule->founder, w->to) &&
             around->has_keys(around->context, rule->prefix))
             return ERR_REGION_KEYS;
@@ -352,7 +352,7 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
     int named = region_find(&w->next, w->to);
     if (!r->now.table.epoch && w->next.regions[named].origin)
         return ERR_REGION_FOREIGN; /* an empty cluster at an existing region's address */
-    int at = region_find_origin(&w->next, r->origin);
+    int at = region_find_by_writer_id(&w->next, r->origin);
     return at >= 0 && !span_equal(w->next.regions[at].name, w->to) ? ERR_REGION_COPY : ERR_OK;
 }
 
@@ -365,7 +365,7 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
         r->origin = around->cluster_id;
     /* Avoid a retired writer id: a cluster that is rebuilt from empty disks with the same
      * command-line flags gets its old cluster id again. */
-    while (!r->now.table.epoch && region_find_retired_origin(&w->next, 0, r->origin))
+    while (!r->now.table.epoch && region_find_retired_writer_id(&w->next, 0, r->origin))
         r->origin = prng_next(&(struct prng){ r->origin });
     enum err why = refusal_reason(r, w, around);
     if (why) {
@@ -375,7 +375,7 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
         r->refused_why = why;
         return;
     }
-    table_copy_set(&r->next, r->alloc, &w->next);
+    region_table_copy_set(&r->next, r->alloc, &w->next);
     r->refused = 0;
     r->proposer = w->proposer;
     r->serial = w->serial;
@@ -387,13 +387,13 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
 static bool proposes_new_origin(const struct regions *r)
 {
     return r->next.table.epoch && r->proposer == r->origin &&
-           region_find_retired_origin(&r->next.table, 0, r->origin) &&
+           region_find_retired_writer_id(&r->next.table, 0, r->origin) &&
            !was_removed(&r->next.table, r->origin);
 }
 
-bool table_new_origin_is_confirmed(const struct regions *r)
+bool region_new_writer_id_is_confirmed(const struct regions *r)
 {
-    return proposes_new_origin(r) && !regions_unconfirmed_mask(r);
+    return proposes_new_origin(r) && !regions_pending_ack_mask(r);
 }
 
 /* Completes the proposed table with what the confirming regions reported: the final records of
@@ -420,18 +420,19 @@ static struct region_ended *fill_in_proposal(const struct regions *r, struct are
 }
 
 /* Activates the proposed table once all regions have confirmed it. A proposal for a new writer id
- * is left to table_activate_new_origin, because the leader must first find where the histories
+ * is left to region_activate_new_writer_id, because the leader must first find where the histories
  * diverge. */
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;
-    if (regions_unconfirmed_mask(r) || proposes_new_origin(r))
+    if (regions_pending_ack_mask(r) || proposes_new_origin(r))
         return;
     fill_in_proposal(r, arena, &t);
-    table_activate(r, &t, now_ms);
+    region_table_activate(r, &t, now_ms);
 }
 
-void table_activate_new_origin(struct regions *r, const struct ending *endings, struct arena *arena)
+void region_activate_new_writer_id(struct regions *r, const struct ending *endings,
+                                   struct arena *arena)
 {
     struct region_table t;
     struct region_ended *ended = fill_in_proposal(r, arena, &t);
@@ -447,7 +448,7 @@ void table_activate_new_origin(struct regions *r, const struct ending *endings, 
     }
     r->origin = t.regions[region_find(&t, name_of(&r->self))].origin;
     r->reissuing = true;
-    table_activate(r, &t, 0);
+    region_table_activate(r, &t, 0);
 }
 
 static void count_confirmation(struct regions *r, const struct gossip *w, struct arena *arena,
@@ -482,7 +483,7 @@ static void apply_step(struct regions *r, const struct gossip *w, enum step step
 {
     switch (step) {
     case STEP_ADOPT:
-        table_activate(r, &w->now, around->now_ms);
+        region_table_activate(r, &w->now, around->now_ms);
         break;
     case STEP_FORGOTTEN:
         r->version = w->serial + FORGOTTEN_VERSIONS;
@@ -524,10 +525,10 @@ enum err regions_gossip_apply(struct regions *r, struct span word, struct arena 
     return err;
 }
 
-void table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
-                   const struct regions_context *around)
+void region_table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
+                          const struct regions_context *around)
 {
-    table_copy_set(&r->next, r->alloc, t);
+    region_table_copy_set(&r->next, r->alloc, t);
     r->version++;
     r->proposer = r->origin;
     r->serial = r->version;
@@ -537,7 +538,7 @@ void table_propose(struct regions *r, const struct region_table *t, struct arena
     activate_if_confirmed(r, arena, around->now_ms);
 }
 
-enum err table_withdraw_proposal(struct regions *r)
+enum err region_table_withdraw_proposal(struct regions *r)
 {
     if (!r->next.table.epoch)
         return ERR_REGION_NOTHING;

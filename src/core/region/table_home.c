@@ -19,12 +19,12 @@ static const struct region_rule *rule_in(const struct region_table *t, struct sp
     return low && span_starts(key, t->rules[low - 1].prefix) ? &t->rules[low - 1] : NULL;
 }
 
-const struct region_rule *table_find_rule(const struct regions *r, struct span key)
+const struct region_rule *region_find_prefix_rule_for_key(const struct regions *r, struct span key)
 {
     return rule_in(regions_current_table(r), key);
 }
 
-struct home *table_find_home(const struct regions *r, struct span prefix)
+struct home *region_find_home_of_prefix(const struct regions *r, struct span prefix)
 {
     for (size_t i = 0; i < r->homes.n; i++)
         if (span_equal(home_prefix(&r->homes.items[i]), prefix))
@@ -47,32 +47,32 @@ static uint64_t generation_at(const struct regions *r, const struct home *h, uin
     return turn;
 }
 
-bool table_initial_sync_done(const struct regions *r, const struct region_rule *rule)
+bool region_is_initial_sync_done(const struct regions *r, const struct region_rule *rule)
 {
-    const struct home *h = table_find_home(r, rule->prefix);
+    const struct home *h = region_find_home_of_prefix(r, rule->prefix);
     for (size_t i = 0; h && i < r->turns.n; i++)
         if (&r->homes.items[r->turns.items[i].home] == h && r->turns.items[i].turn == 0)
             return true;
     return !region_in_group(&r->now.table, rule->founder, rule->group);
 }
 
-bool table_owes_initial_sync(const struct regions *r, const struct region_rule *rule)
+bool region_must_send_initial_sync(const struct regions *r, const struct region_rule *rule)
 {
-    return span_equal(rule->founder, name_of(&r->self)) && !table_initial_sync_done(r, rule);
+    return span_equal(rule->founder, name_of(&r->self)) && !region_is_initial_sync_done(r, rule);
 }
 
 /* True if this region is named as the prefix's home, but has not yet confirmed that with a
  * REGION_OP_HOME record under its current writer id. */
 static bool must_take_over(const struct regions *r, const struct region_rule *rule)
 {
-    const struct home *h = table_find_home(r, rule->prefix);
+    const struct home *h = region_find_home_of_prefix(r, rule->prefix);
     return h && h->turn && span_equal(name_of(&h->region), name_of(&r->self)) &&
            (h->handed || generation_at(r, h, r->origin, UINT64_MAX) < h->turn);
 }
 
 struct region_home regions_get_home(const struct regions *r, const struct region_rule *rule)
 {
-    const struct home *h = table_find_home(r, rule->prefix);
+    const struct home *h = region_find_home_of_prefix(r, rule->prefix);
     if (!h || !h->region.len)
         return (struct region_home){ .region = rule->founder };
     return (struct region_home){ .region = name_of(h->handed ? &h->from : &h->region),
@@ -101,16 +101,16 @@ static uint8_t key_policy(const struct region_rule *rule, struct span key, struc
     return REGION_HOME;
 }
 
-uint32_t table_key_group_id(const struct regions *r, struct span key)
+uint32_t region_table_key_group_id(const struct regions *r, struct span key)
 {
-    const struct region_rule *rule = table_find_rule(r, key);
+    const struct region_rule *rule = region_find_prefix_rule_for_key(r, key);
     struct span own;
     return rule && !rule->type && key_policy(rule, key, &own) != REGION_LOCAL ? rule->group : 0;
 }
 
-uint8_t table_key_crdt_type(const struct regions *r, struct span key)
+uint8_t region_table_key_crdt_type(const struct regions *r, struct span key)
 {
-    const struct region_rule *rule = table_find_rule(r, key);
+    const struct region_rule *rule = region_find_prefix_rule_for_key(r, key);
     return rule ? rule->type : REGION_TYPE_LAST;
 }
 
@@ -135,9 +135,9 @@ static bool is_paused(const struct regions *r, const struct region_rule *rule)
            span_equal(r->now.table.target.prefix, rule->prefix);
 }
 
-struct region_place region_place(const struct regions *r, struct span key)
+struct region_place region_get_key_placement(const struct regions *r, struct span key)
 {
-    const struct region_rule *rule = table_find_rule(r, key);
+    const struct region_rule *rule = region_find_prefix_rule_for_key(r, key);
     struct span own = SPAN_NONE;
     struct region_place out = { .kind = rule ? key_policy(rule, key, &own) : REGION_LOCAL };
     if (out.kind == REGION_LOCAL)
@@ -152,7 +152,7 @@ struct region_place region_place(const struct regions *r, struct span key)
         out.may = home_access(r, rule, own, &out);
     /* A prefix that another region shared is read-only until that region's existing keys have
      * arrived. */
-    else if (!span_equal(rule->founder, name_of(&r->self)) && !table_initial_sync_done(r, rule))
+    else if (!span_equal(rule->founder, name_of(&r->self)) && !region_is_initial_sync_done(r, rule))
         out.may = REGION_JOINING;
     if (out.may == REGION_WRITABLE && is_paused(r, rule))
         out.may = REGION_JOINING;
@@ -161,7 +161,7 @@ struct region_place region_place(const struct regions *r, struct span key)
     return out;
 }
 
-bool table_proposal_shares_key(const struct regions *r, struct span key, bool *ours)
+bool region_proposal_replicates_key(const struct regions *r, struct span key, bool *ours)
 {
     const struct region_rule *rule = rule_in(regions_proposed_table(r), key);
     struct span own;
@@ -169,11 +169,12 @@ bool table_proposal_shares_key(const struct regions *r, struct span key, bool *o
     return rule && key_policy(rule, key, &own) != REGION_LOCAL;
 }
 
-uint64_t regions_home_generation(const struct regions *r, struct span key, uint64_t origin,
-                                 uint64_t number)
+uint64_t regions_home_move_count_at_record(const struct regions *r, struct span key,
+                                           uint64_t origin, uint64_t number)
 {
-    const struct region_rule *rule = r && r->turns.n ? table_find_rule(r, key) : NULL;
-    const struct home *h = rule ? table_find_home(r, rule->prefix) : NULL;
+    const struct region_rule *rule =
+        r && r->turns.n ? region_find_prefix_rule_for_key(r, key) : NULL;
+    const struct home *h = rule ? region_find_home_of_prefix(r, rule->prefix) : NULL;
     struct span own = SPAN_NONE;
     if (!h || key_policy(rule, key, &own) != REGION_HOME || own.len)
         return 0;
@@ -198,9 +199,9 @@ static int mark_compare(const struct region_mark *a, const struct region_mark *b
     return (a->number > b->number) - (a->number < b->number);
 }
 
-struct home *table_home_add(struct regions *r, struct span prefix)
+struct home *region_add_home_entry(struct regions *r, struct span prefix)
 {
-    struct home *h = table_find_home(r, prefix);
+    struct home *h = region_find_home_of_prefix(r, prefix);
     if (h)
         return h;
     uint8_t *copy = mem_zero(r->alloc, prefix.len);
@@ -209,9 +210,9 @@ struct home *table_home_add(struct regions *r, struct span prefix)
     return &r->homes.items[r->homes.n - 1];
 }
 
-void table_add_home_generation(struct regions *r, struct span prefix, struct turn t)
+void region_record_home_move(struct regions *r, struct span prefix, struct turn t)
 {
-    const struct home *h = table_home_add(r, prefix);
+    const struct home *h = region_add_home_entry(r, prefix);
     t.home = (size_t)(h - r->homes.items);
     for (size_t i = 0; i < r->turns.n; i++) {
         const struct turn *was = &r->turns.items[i];
@@ -221,9 +222,9 @@ void table_add_home_generation(struct regions *r, struct span prefix, struct tur
     VEC_PUSH(&r->turns, r->alloc, t);
 }
 
-void table_home_merge(struct regions *r, struct span prefix, const struct home *entry)
+void region_update_home_if_newer(struct regions *r, struct span prefix, const struct home *entry)
 {
-    struct home *h = table_home_add(r, prefix), next = *entry;
+    struct home *h = region_add_home_entry(r, prefix), next = *entry;
     if (next.turn < h->turn || (next.turn == h->turn && mark_compare(&next.mark, &h->mark) <= 0))
         return;
     next.prefix = h->prefix;
@@ -232,34 +233,36 @@ void table_home_merge(struct regions *r, struct span prefix, const struct home *
     r->version++;
 }
 
-bool table_home_in_group(const struct regions *r, const struct home *h, uint32_t group)
+bool region_home_entry_is_in_group(const struct regions *r, const struct home *h, uint32_t group)
 {
-    const struct region_rule *rule = table_find_rule(r, home_prefix(h));
+    const struct region_rule *rule = region_find_prefix_rule_for_key(r, home_prefix(h));
     return !group || (rule && rule->group == group);
 }
 
-void table_homes_rewind(struct regions *r, uint32_t group, uint64_t origin, uint64_t number)
+void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t origin,
+                                         uint64_t number)
 {
     size_t kept = 0;
     for (size_t i = 0; i < r->homes.n; i++) {
         struct home *h = &r->homes.items[i];
-        if (h->mark.origin == origin && h->mark.number > number && table_home_in_group(r, h, group))
+        if (h->mark.origin == origin && h->mark.number > number &&
+            region_home_entry_is_in_group(r, h, group))
             *h = (struct home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
     }
     for (size_t i = 0; i < r->turns.n; i++) {
         struct turn t = r->turns.items[i];
         if (t.origin != origin || t.number <= number ||
-            !table_home_in_group(r, &r->homes.items[t.home], group))
+            !region_home_entry_is_in_group(r, &r->homes.items[t.home], group))
             r->turns.items[kept++] = t;
     }
     r->turns.n = kept;
 }
 
-void table_homes_forget_replaced(struct regions *r, const struct region_table *t)
+void region_drop_homes_of_old_rules(struct regions *r, const struct region_table *t)
 {
     for (size_t i = 0; i < r->homes.n; i++) {
         struct home *h = &r->homes.items[i];
-        const struct region_rule *was = table_find_rule(r, home_prefix(h)),
+        const struct region_rule *was = region_find_prefix_rule_for_key(r, home_prefix(h)),
                                  *rule = rule_in(t, home_prefix(h));
         size_t kept = 0;
         if (was && rule && was->since == rule->since)
@@ -272,12 +275,13 @@ void table_homes_forget_replaced(struct regions *r, const struct region_table *t
     }
 }
 
-bool table_home_op_is_stale(const struct regions *r, struct span body, uint32_t group, uint64_t hlc)
+bool region_home_move_is_stale(const struct regions *r, struct span body, uint32_t group,
+                               uint64_t hlc)
 {
     struct span prefix;
     if (!r->now.table.cut || !span_sized(&body, REGION_PREFIX_MAX, &prefix))
         return false;
-    const struct region_rule *rule = table_find_rule(r, prefix);
+    const struct region_rule *rule = region_find_prefix_rule_for_key(r, prefix);
     return !rule || rule->group != group || hlc <= rule->since;
 }
 
@@ -289,12 +293,12 @@ static enum err apply_home_op(struct regions *r, struct span body, struct region
     if (!read_body(body, &entry, &prefix, &region))
         return ERR_CORRUPT;
     region_name_set(&entry.from,
-                    handed ? region_origin_name(&r->now.table, mark.origin) : SPAN_NONE);
+                    handed ? region_name_for_writer_id(&r->now.table, mark.origin) : SPAN_NONE);
     region_name_set(&entry.region, region);
     if (!handed)
-        table_add_home_generation(r, prefix,
-                                  (struct turn){ 0, entry.turn, mark.origin, mark.number });
-    table_home_merge(r, prefix, &entry);
+        region_record_home_move(r, prefix,
+                                (struct turn){ 0, entry.turn, mark.origin, mark.number });
+    region_update_home_if_newer(r, prefix, &entry);
     return ERR_OK;
 }
 
@@ -312,7 +316,7 @@ enum err regions_apply_home_takeover(struct regions *r, struct span body, struct
 
 static const struct region_rule *rule_find(const struct regions *r, struct span prefix)
 {
-    const struct region_rule *rule = table_find_rule(r, prefix);
+    const struct region_rule *rule = region_find_prefix_rule_for_key(r, prefix);
     return rule && span_equal(rule->prefix, prefix) ? rule : NULL;
 }
 
@@ -326,7 +330,7 @@ static enum err validate_handover(const struct regions *r, const struct region_r
         return ERR_REGION_UNKNOWN;
     if (!(region_group_find(t, rule->group)->regions >> at & 1))
         return ERR_REGION_ABSENT;
-    if (home.handed.len || table_owes_initial_sync(r, rule))
+    if (home.handed.len || region_must_send_initial_sync(r, rule))
         return ERR_REGION_MOVING;
     if (!span_equal(home.region, name_of(&r->self)))
         return ERR_REGION_ELSEWHERE;
@@ -348,7 +352,7 @@ static enum err validate_move(const struct regions *r, const struct region_rule 
     case REGION_MOVE_TAKE:
         return must_take_over(r, rule) ? ERR_OK : ERR_REGION_ELSEWHERE;
     case REGION_MOVE_OPEN:
-        return table_owes_initial_sync(r, rule) ? ERR_OK : ERR_REGION_THERE;
+        return region_must_send_initial_sync(r, rule) ? ERR_OK : ERR_REGION_THERE;
     case REGION_MOVE_KINDS:
     default:
         return ERR_BAD_REQUEST;
@@ -389,7 +393,7 @@ bool regions_find_due_home_move(const struct regions *r, struct region_move *out
             continue;
         *out = (struct region_move){ .prefix = rule->prefix };
         out->kind = must_take_over(r, rule) ? REGION_MOVE_TAKE : REGION_MOVE_OPEN;
-        if (out->kind == REGION_MOVE_TAKE || table_owes_initial_sync(r, rule))
+        if (out->kind == REGION_MOVE_TAKE || region_must_send_initial_sync(r, rule))
             return true;
     }
     return false;

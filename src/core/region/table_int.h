@@ -10,8 +10,8 @@ struct table_copy {
     struct region_table table; /* epoch is 0 if there is no table */
 };
 /* Copies t into c and frees c's previous table. t may be that previous table. */
-void table_copy_set(struct table_copy *c, struct alloc *alloc, const struct region_table *t);
-void table_copy_clear(struct table_copy *c);
+void region_table_copy_set(struct table_copy *c, struct alloc *alloc, const struct region_table *t);
+void region_table_copy_clear(struct table_copy *c);
 
 struct region_name {
     uint8_t len, bytes[REGION_NAME_MAX];
@@ -104,65 +104,67 @@ struct regions {
 };
 
 /* Looks up an error by its text code, because error numbers can differ between releases. */
-enum err table_parse_error_code(struct span code);
+enum err region_table_parse_error_code(struct span code);
 
 /* Reads a count of items that each occupy at least one byte. */
-bool region_read_count(struct span *s, size_t max, size_t *out);
+bool region_decode_item_count(struct span *s, size_t max, size_t *out);
 
 /* Returns the rule whose prefix matches the key, or NULL. */
-const struct region_rule *table_find_rule(const struct regions *r, struct span key);
+const struct region_rule *region_find_prefix_rule_for_key(const struct regions *r, struct span key);
 /* Returns the key's group, or 0 if the key is local or is the computed value of a CRDT. */
-uint32_t table_key_group_id(const struct regions *r, struct span key);
-uint8_t table_key_crdt_type(const struct regions *r, struct span key);
+uint32_t region_table_key_group_id(const struct regions *r, struct span key);
+uint8_t region_table_key_crdt_type(const struct regions *r, struct span key);
 /* Returns the home region's state for the prefix, or NULL if none has been recorded. */
-struct home *table_find_home(const struct regions *r, struct span prefix);
-void table_activate(struct regions *r, const struct region_table *t, int64_t now_ms);
-void table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
-                   const struct regions_context *callbacks);
-enum err table_withdraw_proposal(struct regions *r) MUST_CHECK;
-struct home *table_home_add(struct regions *r, struct span prefix);
+struct home *region_find_home_of_prefix(const struct regions *r, struct span prefix);
+void region_table_activate(struct regions *r, const struct region_table *t, int64_t now_ms);
+void region_table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
+                          const struct regions_context *callbacks);
+enum err region_table_withdraw_proposal(struct regions *r) MUST_CHECK;
+struct home *region_add_home_entry(struct regions *r, struct span prefix);
 
 /* ---- switching to a new origin (writer id) ---- */
 
-uint64_t table_generate_origin(const struct regions *r, int64_t now_ms);
+uint64_t region_generate_writer_id(const struct regions *r, int64_t now_ms);
 /* True if two writer ids are numerically close enough to have belonged to one region. A region's
  * new id is always slightly greater than its old id. */
-bool table_origins_same_region(uint64_t a, uint64_t b);
+bool writer_ids_are_of_same_region(uint64_t a, uint64_t b);
 /* Stops writes to shared keys until this region has a new origin (writer id), for the reason
  * `why`. */
-void table_freeze_writes(struct regions *r, enum region_end why, int64_t now_ms);
-bool table_new_origin_is_confirmed(const struct regions *r);
+void region_table_freeze_writes(struct regions *r, enum region_end why, int64_t now_ms);
+bool region_new_writer_id_is_confirmed(const struct regions *r);
 /* Activates the confirmed table that gives this region a new origin (writer id). `endings` is
  * indexed by group id. */
-void table_activate_new_origin(struct regions *r, const struct ending *endings,
-                               struct arena *arena);
+void region_activate_new_writer_id(struct regions *r, const struct ending *endings,
+                                   struct arena *arena);
 /* Returns the removed region whose rejoin this region has confirmed, or an empty name. */
-struct span table_rejoining_region(const struct regions *r);
+struct span region_get_rejoining_name(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
-void table_mark_joining(struct regions *r, uint32_t group);
+void region_table_mark_joining(struct regions *r, uint32_t group);
 
 /* ---- home regions of prefixes ---- */
 
 /* True once the region that shared the rule's prefix has replicated all keys that it already had
  * there. */
-bool table_initial_sync_done(const struct regions *r, const struct region_rule *rule);
+bool region_is_initial_sync_done(const struct regions *r, const struct region_rule *rule);
 /* True if this region shared the rule's prefix, and has yet to replicate the keys that it already
  * had there. */
-bool table_owes_initial_sync(const struct regions *r, const struct region_rule *rule);
-void table_add_home_generation(struct regions *r, struct span prefix, struct turn t);
+bool region_must_send_initial_sync(const struct regions *r, const struct region_rule *rule);
+void region_record_home_move(struct regions *r, struct span prefix, struct turn t);
 /* Undoes the home region changes that the writer `origin` made after the given record number. */
-void table_homes_rewind(struct regions *r, uint32_t group, uint64_t origin, uint64_t number);
+void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t origin,
+                                         uint64_t number);
 /* Clears the recorded home region of each prefix whose rule the new table t replaces or drops. */
-void table_homes_forget_replaced(struct regions *r, const struct region_table *t);
+void region_drop_homes_of_old_rules(struct regions *r, const struct region_table *t);
 /* True if an operation that moves a home region was written under an earlier sharing rule of its
  * prefix. */
-bool table_home_op_is_stale(const struct regions *r, struct span body, uint32_t group,
-                            uint64_t hlc);
+bool region_home_move_is_stale(const struct regions *r, struct span body, uint32_t group,
+                               uint64_t hlc);
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
-void table_homes_write(const struct regions *r, uint32_t group, struct buf *out);
-void table_homes_merge(struct regions *r, struct take *in); /* if r is NULL, only validates */
-void table_home_merge(struct regions *r, struct span prefix, const struct home *entry);
-bool table_home_in_group(const struct regions *r, const struct home *h, uint32_t group);
+void region_encode_home_entries(const struct regions *r, uint32_t group, struct buf *out);
+/* if r is NULL, only validates */
+void region_decode_and_merge_homes(struct regions *r, struct take *in);
+void region_update_home_if_newer(struct regions *r, struct span prefix, const struct home *entry);
+bool region_home_entry_is_in_group(const struct regions *r, const struct home *h, uint32_t group);
 /* True if the proposed region table would replicate the key. Sets *founded_here if this region is
  * the one that shares the key's prefix. */
-bool table_proposal_shares_key(const struct regions *r, struct span key, bool *founded_here);
+bool region_proposal_replicates_key(const struct regions *r, struct span key, bool *founded_here);

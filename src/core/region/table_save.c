@@ -18,11 +18,11 @@ static void save_table(struct buf *out, const struct table_copy *c)
 
 /* Writes two lists: the prefixes' home regions, then the history of their generations. A byte 1
  * precedes each item, and a byte 0 ends each list. */
-void table_homes_write(const struct regions *r, uint32_t group, struct buf *out)
+void region_encode_home_entries(const struct regions *r, uint32_t group, struct buf *out)
 {
     for (size_t i = 0; i < r->homes.n; i++) {
         const struct home *h = &r->homes.items[i];
-        if (!table_home_in_group(r, h, group))
+        if (!region_home_entry_is_in_group(r, h, group))
             continue;
         buf_u8(out, 1);
         buf_sized(out, home_prefix(h));
@@ -37,7 +37,7 @@ void table_homes_write(const struct regions *r, uint32_t group, struct buf *out)
     buf_u8(out, 0);
     for (size_t i = 0; i < r->turns.n; i++) {
         const struct turn *t = &r->turns.items[i];
-        if (!table_home_in_group(r, &r->homes.items[t->home], group))
+        if (!region_home_entry_is_in_group(r, &r->homes.items[t->home], group))
             continue;
         buf_u8(out, 1);
         buf_sized(out, home_prefix(&r->homes.items[t->home]));
@@ -62,7 +62,7 @@ static void save_status(const struct regions *r, struct buf *out)
         buf_varint(out, r->reports.items[i].tail.number);
         buf_u64(out, r->reports.items[i].tail.chain);
     }
-    table_homes_write(r, 0, out);
+    region_encode_home_entries(r, 0, out);
 }
 
 void regions_save(const struct regions *r, struct buf *out)
@@ -115,7 +115,7 @@ static bool load_err(struct span *s, enum err *out)
     struct span code;
     if (!span_sized(s, 64, &code))
         return false;
-    *out = table_parse_error_code(code);
+    *out = region_table_parse_error_code(code);
     return true;
 }
 
@@ -131,7 +131,7 @@ static enum err load_table(struct regions *r, struct span *s, struct table_copy 
     arena_open(&arena, r->alloc);
     enum err err = region_table_decode(bytes, &arena, &t);
     if (err == ERR_OK)
-        table_copy_set(out, r->alloc, &t);
+        region_table_copy_set(out, r->alloc, &t);
     arena_close(&arena);
     return err;
 }
@@ -143,7 +143,7 @@ static bool load_numbers(struct regions *r, struct span *s)
     for (size_t i = 0; i < r->next.table.n_regions; i++)
         if (!span_u64(s, &r->origins[i]))
             return false;
-    if (!region_read_count(s, REGION_ENDED_MAX, &n) || n != r->next.table.n_ended)
+    if (!region_decode_item_count(s, REGION_ENDED_MAX, &n) || n != r->next.table.n_ended)
         return false;
     for (size_t i = 0; i < n; i++) {
         if (!span_varint(s, &v.number) || !span_u64(s, &v.chain))
@@ -159,7 +159,7 @@ static bool load_joining(struct regions *r, struct span *s)
 {
     size_t n;
     uint64_t id;
-    if (!region_read_count(s, REGION_GROUPS_MAX, &n))
+    if (!region_decode_item_count(s, REGION_GROUPS_MAX, &n))
         return false;
     for (size_t i = 0; i < n; i++) {
         if (!span_varint(s, &id) || !id || id > REGION_GROUPS_MAX)
@@ -169,29 +169,29 @@ static bool load_joining(struct regions *r, struct span *s)
     return true;
 }
 
-void table_homes_merge(struct regions *r, struct take *in)
+void region_decode_and_merge_homes(struct regions *r, struct take *in)
 {
-    while (take_byte(in, 1)) {
-        struct span prefix = take_bytes(in, REGION_PREFIX_MAX);
-        struct home h = { .turn = take_number(in) };
-        h.mark.hlc = take_id(in);
-        h.mark.origin = take_id(in);
-        h.mark.number = take_number(in);
-        region_name_set(&h.region, take_bytes(in, REGION_NAME_MAX));
-        h.handed = take_byte(in, 1);
-        region_name_set(&h.from, take_bytes(in, REGION_NAME_MAX));
+    while (decoder_read_byte(in, 1)) {
+        struct span prefix = decoder_read_bytes(in, REGION_PREFIX_MAX);
+        struct home h = { .turn = decoder_read_varint(in) };
+        h.mark.hlc = decoder_read_u64(in);
+        h.mark.origin = decoder_read_u64(in);
+        h.mark.number = decoder_read_varint(in);
+        region_name_set(&h.region, decoder_read_bytes(in, REGION_NAME_MAX));
+        h.handed = decoder_read_byte(in, 1);
+        region_name_set(&h.from, decoder_read_bytes(in, REGION_NAME_MAX));
         in->bad = in->bad || !prefix.len;
         if (r && !in->bad)
-            table_home_merge(r, prefix, &h);
+            region_update_home_if_newer(r, prefix, &h);
     }
-    while (take_byte(in, 1)) {
-        struct span prefix = take_bytes(in, REGION_PREFIX_MAX);
-        struct turn t = { .turn = take_number(in) };
-        t.origin = take_id(in);
-        t.number = take_number(in);
+    while (decoder_read_byte(in, 1)) {
+        struct span prefix = decoder_read_bytes(in, REGION_PREFIX_MAX);
+        struct turn t = { .turn = decoder_read_varint(in) };
+        t.origin = decoder_read_u64(in);
+        t.number = decoder_read_varint(in);
         in->bad = in->bad || !prefix.len;
         if (r && !in->bad)
-            table_add_home_generation(r, prefix, t);
+            region_record_home_move(r, prefix, t);
     }
 }
 
@@ -199,20 +199,21 @@ static bool load_status(struct regions *r, struct span *s)
 {
     struct take in = { .rest = *s };
     uint64_t version = r->version;
-    r->renewing = take_byte(&in, REGION_ENDS - 1);
-    r->reissuing = take_byte(&in, 1);
-    r->drained = take_byte(&in, 1);
-    r->auth = take_byte(&in, 1);
-    r->proof = take_id(&in);
-    for (size_t n = take_count(&in, (size_t)REGIONS_MAX * REGION_GROUPS_MAX, 11); n > 0; n--) {
-        struct report report = { .place = take_byte(&in, REGIONS_MAX - 1) };
-        report.group = take_byte(&in, REGION_GROUPS_MAX);
-        report.tail.number = take_number(&in);
-        report.tail.chain = take_id(&in);
+    r->renewing = decoder_read_byte(&in, REGION_ENDS - 1);
+    r->reissuing = decoder_read_byte(&in, 1);
+    r->drained = decoder_read_byte(&in, 1);
+    r->auth = decoder_read_byte(&in, 1);
+    r->proof = decoder_read_u64(&in);
+    for (size_t n = decoder_read_count(&in, (size_t)REGIONS_MAX * REGION_GROUPS_MAX, 11); n > 0;
+         n--) {
+        struct report report = { .place = decoder_read_byte(&in, REGIONS_MAX - 1) };
+        report.group = decoder_read_byte(&in, REGION_GROUPS_MAX);
+        report.tail.number = decoder_read_varint(&in);
+        report.tail.chain = decoder_read_u64(&in);
         in.bad = in.bad || report.place >= r->next.table.n_regions;
         VEC_PUSH(&r->reports, r->alloc, report);
     }
-    table_homes_merge(r, &in);
+    region_decode_and_merge_homes(r, &in);
     r->version = version;
     *s = in.rest;
     return !in.bad;

@@ -5,14 +5,14 @@
 
 /* ---- copies ---- */
 
-void table_copy_clear(struct table_copy *c)
+void region_table_copy_clear(struct table_copy *c)
 {
     if (c->table.epoch)
         arena_close(&c->arena);
     c->table = (struct region_table){ 0 };
 }
 
-void table_copy_set(struct table_copy *c, struct alloc *alloc, const struct region_table *t)
+void region_table_copy_set(struct table_copy *c, struct alloc *alloc, const struct region_table *t)
 {
     struct table_copy old = *c;
     struct buf bytes;
@@ -22,7 +22,7 @@ void table_copy_set(struct table_copy *c, struct alloc *alloc, const struct regi
     enum err err = region_table_decode(buf_all(&bytes), &c->arena, &c->table);
     CHECK(err == ERR_OK); /* the code that built the table has already validated it */
     buf_close(&bytes);
-    table_copy_clear(&old);
+    region_table_copy_clear(&old);
 }
 
 void region_name_set(struct region_name *n, struct span name)
@@ -46,9 +46,9 @@ void regions_close(struct regions *r)
 {
     if (!r)
         return;
-    table_copy_clear(&r->now);
-    table_copy_clear(&r->next);
-    table_copy_clear(&r->former);
+    region_table_copy_clear(&r->now);
+    region_table_copy_clear(&r->next);
+    region_table_copy_clear(&r->former);
     VEC_CLOSE(&r->reports, r->alloc);
     for (size_t i = 0; i < r->homes.n; i++)
         mem_free(r->alloc, r->homes.items[i].prefix, r->homes.items[i].prefix_len);
@@ -71,17 +71,17 @@ const struct region_table *regions_proposed_table(const struct regions *r)
     return r && r->next.table.epoch ? &r->next.table : NULL;
 }
 
-struct span regions_own_name(const struct regions *r)
+struct span regions_local_name(const struct regions *r)
 {
     return r ? name_of(&r->self) : SPAN_NONE;
 }
 
-uint64_t regions_own_origin(const struct regions *r)
+uint64_t regions_local_writer_id(const struct regions *r)
 {
     return r ? r->origin : 0;
 }
 
-uint64_t regions_version(const struct regions *r)
+uint64_t regions_change_counter(const struct regions *r)
 {
     return r ? r->version : 0;
 }
@@ -97,7 +97,7 @@ enum region_end regions_removal_reason(const struct regions *r)
     return REGION_END_REMOVED;
 }
 
-enum region_end regions_renewal_reason(const struct regions *r)
+enum region_end regions_writer_id_change_reason(const struct regions *r)
 {
     return r ? r->renewing : REGION_END_NONE;
 }
@@ -114,12 +114,12 @@ bool regions_is_drained(const struct regions *r)
     return r && r->drained;
 }
 
-bool regions_upgraded(const struct regions *r)
+bool regions_are_all_upgraded(const struct regions *r)
 {
     return r && r->now.table.upgraded;
 }
 
-uint32_t regions_unconfirmed_mask(const struct regions *r)
+uint32_t regions_pending_ack_mask(const struct regions *r)
 {
     uint32_t needed = 0;
     if (!regions_proposed_table(r) || r->proposer != r->origin)
@@ -154,18 +154,18 @@ bool regions_accepts_record(const struct regions *r, uint32_t group, uint64_t or
 {
     if (!r)
         return false;
-    const struct region_ended *ended = region_find_retired_origin(&r->next.table, group, origin);
+    const struct region_ended *ended = region_find_retired_writer_id(&r->next.table, group, origin);
     if (ended && ended->last == REGION_LAST_OPEN)
         return false;
-    ended = region_find_retired_origin(&r->now.table, group, origin);
+    ended = region_find_retired_writer_id(&r->now.table, group, origin);
     if (ended)
         return number <= ended->last;
     const struct region_group *g = region_group_find(&r->now.table, group);
-    int at = region_find_origin(&r->now.table, origin);
+    int at = region_find_by_writer_id(&r->now.table, origin);
     return g && at >= 0 && g->regions >> at & 1;
 }
 
-enum err regions_last_refusal(const struct regions *r, struct span *by)
+enum err regions_last_proposal_rejection(const struct regions *r, struct span *by)
 {
     *by = r ? name_of(&r->refuser) : SPAN_NONE;
     return r ? r->refuser_why : ERR_OK;
@@ -191,14 +191,14 @@ void regions_mark_joined(struct regions *r, uint32_t group)
         }
 }
 
-struct span table_rejoining_region(const struct regions *r)
+struct span region_get_rejoining_name(const struct regions *r)
 {
     bool outsider = r->now.table.epoch && r->proposer != r->origin &&
-                    region_find_origin(&r->now.table, r->proposer) < 0;
-    return outsider ? region_origin_name(&r->next.table, r->proposer) : SPAN_NONE;
+                    region_find_by_writer_id(&r->now.table, r->proposer) < 0;
+    return outsider ? region_name_for_writer_id(&r->next.table, r->proposer) : SPAN_NONE;
 }
 
-void table_mark_joining(struct regions *r, uint32_t group)
+void region_table_mark_joining(struct regions *r, uint32_t group)
 {
     if (!regions_is_joining(r, group))
         VEC_PUSH(&r->joining, r->alloc, group);
@@ -212,20 +212,20 @@ void table_mark_joining(struct regions *r, uint32_t group)
  * distinguish its own later ids from those of another cluster with the same name. */
 enum { ORIGIN_STEP_BITS = 32, LINEAGE_BITS = 44 };
 
-uint64_t table_generate_origin(const struct regions *r, int64_t now_ms)
+uint64_t region_generate_writer_id(const struct regions *r, int64_t now_ms)
 {
     struct prng mix = { r->origin ^ (uint64_t)now_ms << 20 ^ r->version };
     return r->origin + 1 + (prng_next(&mix) >> (64 - ORIGIN_STEP_BITS));
 }
 
-bool table_origins_same_region(uint64_t a, uint64_t b)
+bool writer_ids_are_of_same_region(uint64_t a, uint64_t b)
 {
     return (a > b ? a - b : b - a) >> LINEAGE_BITS == 0;
 }
 
 /* Stops writes to shared keys. The state's version number jumps to the current time, because other
  * regions may remember a higher version than this rolled-back disk has. */
-void table_freeze_writes(struct regions *r, enum region_end why, int64_t now_ms)
+void region_table_freeze_writes(struct regions *r, enum region_end why, int64_t now_ms)
 {
     r->renewing = (uint8_t)why;
     r->reissuing = false;
@@ -237,22 +237,22 @@ static void follow_origin(struct regions *r, const struct region_table *t, int64
     int at = region_find(t, name_of(&r->self));
     bool was_in = region_find(&r->now.table, name_of(&r->self)) >= 0;
     if (at < 0 && was_in)
-        table_copy_set(&r->former, r->alloc, &r->now.table);
-    if (at < 0 && (was_in || region_find_retired_origin(t, 0, r->origin))) {
-        r->origin = table_generate_origin(r, now_ms);
+        region_table_copy_set(&r->former, r->alloc, &r->now.table);
+    if (at < 0 && (was_in || region_find_retired_writer_id(t, 0, r->origin))) {
+        r->origin = region_generate_writer_id(r, now_ms);
         r->drained = false;
-        table_freeze_writes(r, REGION_END_NONE, now_ms);
+        region_table_freeze_writes(r, REGION_END_NONE, now_ms);
     } else if (at >= 0 && t->regions[at].origin != r->origin) {
         /* The table has a newer writer id for this region than this disk does, so the disk was
          * rolled back. */
         r->origin = t->regions[at].origin;
-        table_freeze_writes(r, REGION_END_FORKED, now_ms);
+        region_table_freeze_writes(r, REGION_END_FORKED, now_ms);
     }
 }
 
 /* Puts a region table into force. This region has to catch up with each replication group that it
  * enters, unless the group is new. */
-void table_activate(struct regions *r, const struct region_table *t, int64_t now_ms)
+void region_table_activate(struct regions *r, const struct region_table *t, int64_t now_ms)
 {
     const struct region_table *was = &r->now.table;
     struct span self = name_of(&r->self);
@@ -260,13 +260,13 @@ void table_activate(struct regions *r, const struct region_table *t, int64_t now
         uint32_t id = t->groups[i].id;
         bool begins = t->epoch == 1 || (was->epoch && !region_group_find(was, id));
         if (!begins && region_in_group(t, self, id) && !region_in_group(was, self, id))
-            table_mark_joining(r, id);
+            region_table_mark_joining(r, id);
     }
     if (t->cut != was->cut)
-        table_homes_forget_replaced(r, t);
+        region_drop_homes_of_old_rules(r, t);
     follow_origin(r, t, now_ms);
-    table_copy_set(&r->now, r->alloc, t);
-    table_copy_clear(&r->next);
+    region_table_copy_set(&r->now, r->alloc, t);
+    region_table_copy_clear(&r->next);
     r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;
     r->version++;

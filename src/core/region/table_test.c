@@ -87,11 +87,11 @@ static enum err receive_gossip(int to, struct span word)
 {
     struct regions_context a = context_of(&clusters[to]);
     bool news;
-    uint64_t version = regions_version(clusters[to].regions);
-    enum err err = regions_gossip_check(clusters[to].regions, word, &arena, &news);
+    uint64_t version = regions_change_counter(clusters[to].regions);
+    enum err err = regions_gossip_validate(clusters[to].regions, word, &arena, &news);
     if (err == ERR_OK && news)
         err = regions_gossip_apply(clusters[to].regions, word, &arena, &a);
-    CHECK((regions_version(clusters[to].regions) != version) == news);
+    CHECK((regions_change_counter(clusters[to].regions) != version) == news);
     return err;
 }
 
@@ -114,7 +114,7 @@ static void exchange_gossip(int n)
     for (int round = 0; round < 8; round++)
         for (int i = 0; i < n; i++)
             for (int j = 0; j < n; j++)
-                if (i != j && regions_own_origin(clusters[i].regions))
+                if (i != j && regions_local_writer_id(clusters[i].regions))
                     (void)!send_gossip(i, j, names[j]);
 }
 
@@ -129,20 +129,23 @@ TEST(region_table_founds_and_adds)
     setup();
     EXPECT(add(0, "us") == ERR_REGION_NONE && found(0, "EU") == ERR_REGION_NAME);
     EXPECT(found(0, "eu") == ERR_OK && epoch(0) == 1 && found(0, "eu") == ERR_REGION_THERE);
-    EXPECT(region_place(clusters[0].regions, SPAN("confman/config/a/b")).may == REGION_WRITABLE);
-    EXPECT(region_place(clusters[0].regions, SPAN("other")).kind == REGION_LOCAL);
+    EXPECT(region_get_key_placement(clusters[0].regions, SPAN("confman/config/a/b")).may ==
+           REGION_WRITABLE);
+    EXPECT(region_get_key_placement(clusters[0].regions, SPAN("other")).kind == REGION_LOCAL);
     EXPECT(add(0, "eu") == ERR_REGION_THERE && add(0, "us") == ERR_OK && epoch(0) == 1);
     EXPECT(add(0, "ap") == ERR_REGION_PENDING);
     exchange_gossip(2);
     EXPECT(epoch(0) == 2 && epoch(1) == 2 && !regions_proposed_table(clusters[0].regions));
     const struct region_table *t = regions_current_table(clusters[1].regions);
     EXPECT(t->n_regions == 2 && t->regions[1].origin == 90 && t->groups[0].regions == 3);
-    EXPECT(span_is(regions_own_name(clusters[1].regions), "us"));
+    EXPECT(span_is(regions_local_name(clusters[1].regions), "us"));
     EXPECT(regions_is_joining(clusters[1].regions, 1) &&
            !regions_is_joining(clusters[0].regions, 1));
-    struct region_place p = region_place(clusters[1].regions, SPAN("confman/config/a/b"));
+    struct region_place p =
+        region_get_key_placement(clusters[1].regions, SPAN("confman/config/a/b"));
     EXPECT(p.kind == REGION_HOME && p.may == REGION_ELSEWHERE && span_is(p.home, "eu"));
-    EXPECT(region_place(clusters[1].regions, SPAN("confman/service/a")).kind == REGION_LOCAL);
+    EXPECT(region_get_key_placement(clusters[1].regions, SPAN("confman/service/a")).kind ==
+           REGION_LOCAL);
     EXPECT(teardown());
 }
 
@@ -154,7 +157,8 @@ TEST(region_table_refuses_one_with_keys)
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
     EXPECT(epoch(0) == 1 && epoch(1) == 0 && !regions_proposed_table(clusters[0].regions));
-    EXPECT(regions_last_refusal(clusters[0].regions, &by) == ERR_REGION_KEYS && span_is(by, "us"));
+    EXPECT(regions_last_proposal_rejection(clusters[0].regions, &by) == ERR_REGION_KEYS &&
+           span_is(by, "us"));
     clusters[1].has_keys = false;
     EXPECT(add(0, "us") == ERR_OK);
     exchange_gossip(2);
@@ -222,7 +226,7 @@ TEST(region_table_expels)
     out.name = SPAN("eu");
     EXPECT(apply_change(1, out) == ERR_REGION_HOME);
     EXPECT(send_gossip(0, 2, "ap") == ERR_OK && epoch(2) == 4);
-    EXPECT(region_place(clusters[2].regions, SPAN("confman/a")).may == REGION_ABSENT);
+    EXPECT(region_get_key_placement(clusters[2].regions, SPAN("confman/a")).may == REGION_ABSENT);
     EXPECT(teardown());
 }
 
@@ -245,7 +249,7 @@ static enum err move(int at, uint8_t kind, const char *to, struct region_mark ma
 
 static uint8_t write_access(int at)
 {
-    return region_place(clusters[at].regions, SPAN("confman/config/a/b")).may;
+    return region_get_key_placement(clusters[at].regions, SPAN("confman/config/a/b")).may;
 }
 
 TEST(region_home_moves)
@@ -267,8 +271,8 @@ TEST(region_home_moves)
     EXPECT(move(1, REGION_MOVE_TAKE, "", (struct region_mark){ 3, 90, 1 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_WRITABLE);
     struct span key = SPAN("confman/config/a/b");
-    EXPECT(regions_home_generation(clusters[0].regions, key, 90, 1) == 1);
-    EXPECT(regions_home_generation(clusters[0].regions, key, 100, 99) == 0);
+    EXPECT(regions_home_move_count_at_record(clusters[0].regions, key, 90, 1) == 1);
+    EXPECT(regions_home_move_count_at_record(clusters[0].regions, key, 100, 99) == 0);
     EXPECT(teardown());
 }
 
@@ -361,7 +365,7 @@ TEST(region_rules)
     EXPECT(add(0, "us") == ERR_OK);
     exchange_gossip(2);
     regions_mark_joined(clusters[1].regions, 1);
-    struct region_place p = region_place(clusters[1].regions, SPAN("shop/1"));
+    struct region_place p = region_get_key_placement(clusters[1].regions, SPAN("shop/1"));
     /* The founder's keys have not arrived. */
     EXPECT(p.kind == REGION_REPLICATED && p.may == REGION_JOINING);
     struct span eu = SPAN("eu");
@@ -370,9 +374,9 @@ TEST(region_rules)
     c.n_names = 1;
     EXPECT(apply_change(0, c) == ERR_OK);
     exchange_gossip(2);
-    p = region_place(clusters[1].regions, SPAN("data/1"));
+    p = region_get_key_placement(clusters[1].regions, SPAN("data/1"));
     EXPECT(p.may == REGION_ABSENT && p.group == 2);
-    EXPECT(region_place(clusters[0].regions, SPAN("data/1")).may == REGION_WRITABLE);
+    EXPECT(region_get_key_placement(clusters[0].regions, SPAN("data/1")).may == REGION_WRITABLE);
     EXPECT(teardown());
 }
 
@@ -387,16 +391,18 @@ TEST(region_table_upgrade_needs_all_regions_and_stays)
     region_table_encode(regions_current_table(clusters[0].regions), &b);
     EXPECT(b.data[0] == 1); /* the format that older releases read */
     buf_close(&b);
-    EXPECT(apply_change(0, upgrade) == ERR_OK && !regions_upgraded(clusters[0].regions));
-    EXPECT(!send_gossip(0, 1, "us") && !regions_upgraded(clusters[1].regions));
-    EXPECT(!send_gossip(1, 0, "eu") && regions_upgraded(clusters[0].regions));
+    EXPECT(apply_change(0, upgrade) == ERR_OK && !regions_are_all_upgraded(clusters[0].regions));
+    EXPECT(!send_gossip(0, 1, "us") && !regions_are_all_upgraded(clusters[1].regions));
+    EXPECT(!send_gossip(1, 0, "eu") && regions_are_all_upgraded(clusters[0].regions));
     EXPECT(apply_change(0, upgrade) == ERR_REGION_THERE);
     /* us removes eu before it has heard of the upgrade. */
     struct region_change remove = { .kind = REGION_CHANGE_REMOVE, .name = SPAN("eu") };
     remove.force = true;
     EXPECT(apply_change(1, remove) == ERR_OK && !send_gossip(1, 0, "eu"));
-    EXPECT(regions_upgraded(clusters[0].regions) && !regions_removal_reason(clusters[0].regions));
+    EXPECT(regions_are_all_upgraded(clusters[0].regions) &&
+           !regions_removal_reason(clusters[0].regions));
     EXPECT(apply_change(1, upgrade) == ERR_OK && !send_gossip(1, 0, "eu"));
-    EXPECT(regions_upgraded(clusters[0].regions) && regions_removal_reason(clusters[0].regions));
+    EXPECT(regions_are_all_upgraded(clusters[0].regions) &&
+           regions_removal_reason(clusters[0].regions));
     EXPECT(teardown());
 }

@@ -66,7 +66,7 @@ struct crdt_part *crdt_part_upsert(struct crdt *t, struct crdt_part name);
 
 bool crdt_parse_integer(struct span text, int64_t *out);
 /* Returns the region's share of a bounded counter. */
-int64_t crdt_get_counter_share(const struct crdt *t, struct span region);
+int64_t crdt_get_bounded_counter_share(const struct crdt *t, struct span region);
 /* Returns the winning part of a first-writer, max or min value, or NULL. */
 const struct crdt_part *crdt_find_winning_part(const struct crdt *t);
 struct span crdt_format_sibling_id(const struct crdt *t, const struct crdt_part *p);
@@ -78,7 +78,7 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *t, str
  * a part of the key `next`, or with an empty span at the end of a command. If the previous call
  * named a different key, that key's merged value is now written to the store.
  */
-void crdt_recompute_previous_key(struct region_state *s, struct span next);
+void crdt_flush_pending_recompute(struct region_state *s, struct span next);
 /* Converts a CRDT part that lost a conflict into the client write that would redo it, for the
  * conflict list. Returns false if there is nothing to keep. `may_exist` means that other regions
  * may have the part although `won` is empty. */

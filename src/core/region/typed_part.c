@@ -1,7 +1,7 @@
 /* Encodes and decodes the parts of CRDT values, and finds the parts of a key. */
 #include "core/region/typed.h"
 
-struct span region_crdt_part_key(struct span name)
+struct span crdt_key_from_part_name(struct span name)
 {
     struct span key;
     return span_sized(&name, SIZE_MAX, &key) ? key : SPAN_NONE;
@@ -12,17 +12,17 @@ bool crdt_part_from_entry(const struct entry *e, struct span *key, struct crdt_p
 {
     enum { IDS = 1 + 2 * sizeof(uint64_t) };
     struct take name = { .rest = e->key }, value = { .rest = e->value };
-    *key = take_bytes(&name, INT32_MAX);
-    *out = (struct crdt_part){ .tag = take_byte(&name, UINT8_MAX) };
+    *key = decoder_read_bytes(&name, INT32_MAX);
+    *out = (struct crdt_part){ .tag = decoder_read_byte(&name, UINT8_MAX) };
     if (name.rest.len < IDS || !span_take(&name.rest, name.rest.len - IDS, &out->text))
         return false;
-    take_byte(&name, 0);
-    out->id = __builtin_bswap64(take_id(&name));
-    out->origin = __builtin_bswap64(take_id(&name));
+    decoder_read_byte(&name, 0);
+    out->id = __builtin_bswap64(decoder_read_u64(&name));
+    out->origin = __builtin_bswap64(decoder_read_u64(&name));
     out->gone = !e->value.len;
-    out->serial = take_number(&value);
-    out->amount = (int64_t)take_number(&value);
-    out->region = take_bytes(&value, REGION_NAME_MAX);
+    out->serial = decoder_read_varint(&value);
+    out->amount = (int64_t)decoder_read_varint(&value);
+    out->region = decoder_read_bytes(&value, REGION_NAME_MAX);
     out->value = value.rest;
     return !name.bad && (out->gone || !value.bad);
 }
@@ -94,7 +94,7 @@ static size_t collect(struct tree_node *node, struct span key, bool before, bool
     while (node) {
         struct non_kv_item *x = (struct non_kv_item *)(void *)node;
         struct span name = span_of(x->bytes, x->key_len), its_key;
-        int order = before && after ? 0 : span_compare(key, region_crdt_part_key(name));
+        int order = before && after ? 0 : span_compare(key, crdt_key_from_part_name(name));
         struct crdt_part part;
         if (order == 0) {
             struct entry e = { .key = name,
@@ -115,7 +115,9 @@ static size_t collect(struct tree_node *node, struct span key, bool before, bool
 struct crdt *crdt_load_parts(const struct region_state *s, struct span key, struct arena *arena)
 {
     struct crdt *t = ARENA_NEW(arena, struct crdt);
-    *t = (struct crdt){ .key = key, .type = table_key_crdt_type(s->table, key), .arena = arena };
+    *t = (struct crdt){ .key = key,
+                        .type = region_table_key_crdt_type(s->table, key),
+                        .arena = arena };
     collect(s->parts.root, key, false, false, t);
     return t;
 }

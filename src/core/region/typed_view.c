@@ -40,7 +40,7 @@ static bool sum_counter(const struct crdt *t, int64_t *out)
 
 /* Returns a region's share of a bounded counter: its own additions, plus the transfers that it
  * received, minus the transfers that it gave. */
-int64_t crdt_get_counter_share(const struct crdt *t, struct span region)
+int64_t crdt_get_bounded_counter_share(const struct crdt *t, struct span region)
 {
     uint64_t sum = 0;
     for (size_t i = 0; i < t->n; i++) {
@@ -65,7 +65,7 @@ static bool write_bounded(const struct crdt *t, struct jsonw *w)
         if (first < i)
             continue;
         jsonw_key(w, t->parts[i].region);
-        jsonw_number(w, crdt_get_counter_share(t, t->parts[i].region));
+        jsonw_number(w, crdt_get_bounded_counter_share(t, t->parts[i].region));
     }
     jsonw_object_end(w);
     jsonw_object_end(w);
@@ -149,7 +149,7 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *t, str
 static struct entry value_entry(struct region_state *s, const struct crdt *t,
                                 const struct crdt_part *p)
 {
-    struct entry e = entry_find(s, REGION_PART, crdt_part_to_entry(s, t->key, p).key);
+    struct entry e = region_entry_find(s, REGION_PART, crdt_part_to_entry(s, t->key, p).key);
     e.space = REGION_KEY;
     e.key = t->key;
     e.value = p->value;
@@ -162,11 +162,12 @@ static void record_losing_writers(struct region_state *s, const struct crdt *t)
 {
     for (size_t i = 1; i < t->n; i++) {
         struct entry won = value_entry(s, t, t->parts), lost = value_entry(s, t, &t->parts[i]);
-        conflict_add(s, table_find_rule(s->table, t->key)->group, &lost, &won, "concurrent");
+        conflict_add(s, region_find_prefix_rule_for_key(s->table, t->key)->group, &lost, &won,
+                     "concurrent");
     }
 }
 
-void crdt_recompute_previous_key(struct region_state *s, struct span next)
+void crdt_flush_pending_recompute(struct region_state *s, struct span next)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;
@@ -230,10 +231,10 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
 static bool continues_winner(const struct region_state *s, const struct entry *lost,
                              const struct entry *won)
 {
-    uint32_t group = entry_group(s, lost);
+    uint32_t group = region_entry_group_id(s, lost);
     /* A region that has left the replication group cannot know which amount the other regions
      * kept. */
-    if (s->failover_rules && lost->fate == FATE_REVIEW && !state_in_group(s, group))
+    if (s->failover_rules && lost->fate == FATE_REVIEW && !region_self_is_in_group(s, group))
         return false;
     if (!s->recovery_rules || lost->fate != FATE_REVIEW || !won->there)
         return lost->fate != FATE_VALID;
@@ -255,7 +256,7 @@ bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const str
         return false;
     if (p.gone && ((kept.gone && !may_exist) || was_replaced(s, key, &p, lost)))
         return false;
-    uint8_t type = table_key_crdt_type(s->table, key);
+    uint8_t type = region_table_key_crdt_type(s->table, key);
     bool exact = continues_winner(s, lost, won);
     bool deletes = p.tag == TAG_RESET || (p.gone && p.tag != TAG_MEMBER);
     lost->space = REGION_KEY;
@@ -269,8 +270,8 @@ bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const str
     if (type == REGION_TYPE_MAX || type == REGION_TYPE_MIN)
         jsonw_number(&w, p.amount);
     else
-        write_lost_operation(&p, region_origin_name(state_table(s), p.origin), kept.amount, exact,
-                             &w);
+        write_lost_operation(&p, region_name_for_writer_id(state_table(s), p.origin), kept.amount,
+                             exact, &w);
     lost->value = arena_copy(&s->out, buf_all(&s->scratch));
     return true;
 }

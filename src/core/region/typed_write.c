@@ -41,7 +41,7 @@ static enum err plan_count(struct operation *o)
     if (o->body->n != 1 || !amount_of(jdoc_get(o->body, "add"), &amount))
         return ERR_REGION_TYPE;
     if (o->t->type == REGION_TYPE_BOUNDED && amount < 0 &&
-        crdt_get_counter_share(o->t, o->fresh.region) < -amount)
+        crdt_get_bounded_counter_share(o->t, o->fresh.region) < -amount)
         return ERR_REGION_BOUND;
     struct crdt_part total = { .tag = TAG_TOTAL,
                                .origin = o->fresh.origin,
@@ -53,7 +53,7 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
                                int64_t amount)
 {
     struct buf *text = &o->s->scratch;
-    if (crdt_get_counter_share(o->t, from) < amount)
+    if (crdt_get_bounded_counter_share(o->t, from) < amount)
         return ERR_REGION_BOUND;
     buf_reset(text);
     buf_sized(text, from);
@@ -80,7 +80,7 @@ static bool may_reclaim(const struct region_state *s, uint32_t group, struct spa
 
 static enum err plan_bounded(struct operation *o)
 {
-    uint32_t group = table_find_rule(o->s->table, o->t->key)->group;
+    uint32_t group = region_find_prefix_rule_for_key(o->s->table, o->t->key)->group;
     bool reclaims = jdoc_get(o->body, "reclaim") != NULL;
     const struct jdoc *other = jdoc_get(o->body, reclaims ? "from" : "to");
     int64_t amount;
@@ -200,9 +200,9 @@ static enum err plan_parts(struct region_state *s, struct crdt *t, struct span t
     struct operation o = { .s = s,
                            .t = t,
                            .fresh = { .tag = TAG_VALUE,
-                                      .id = write_next_timestamp(s),
+                                      .id = region_next_hlc(s),
                                       .origin = s->table->origin,
-                                      .region = regions_own_name(s->table) } };
+                                      .region = regions_local_name(s->table) } };
     struct jdoc_fault fault;
     struct jdoc *body;
     if (t->type == REGION_TYPE_FIRST) {
@@ -221,7 +221,7 @@ static enum err plan_parts(struct region_state *s, struct crdt *t, struct span t
 enum err region_resolve_crdt_put(struct region_state *s, struct kv_put *put,
                                  struct region_verdict *v, struct arena *arena)
 {
-    if (!table_key_crdt_type(s->table, put->key))
+    if (!region_table_key_crdt_type(s->table, put->key))
         return ERR_OK;
     struct crdt *t = crdt_load_parts(s, put->key, arena);
     enum err err = put->ignore_value ? ERR_REGION_TYPE : plan_parts(s, t, put->value);

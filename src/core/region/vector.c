@@ -46,7 +46,7 @@ void region_vector_close(struct region_vector *v, struct alloc *alloc)
     *v = (struct region_vector){ 0 };
 }
 
-bool region_vector_covers(const struct region_vector *a, const struct region_vector *b)
+bool region_vector_dominates(const struct region_vector *a, const struct region_vector *b)
 {
     size_t at = 0;
     for (size_t i = 0; i < b->n; i++) {

@@ -32,12 +32,12 @@ static bool belongs_to_home(struct region_place place, struct span key)
 static bool check_key(struct check *j, struct span key, bool lease)
 {
     struct region_verdict *out = j->out;
-    struct region_place place = region_place(j->state->table, key);
+    struct region_place place = region_get_key_placement(j->state->table, key);
     bool ours;
     if (place.kind == REGION_LOCAL) {
         /* By confirming a proposal to share a prefix, this region promised to have no keys below
          * it. The region that proposed it promised to have no keys with a lease there. */
-        if (table_proposal_shares_key(j->state->table, key, &ours) && (lease || !ours))
+        if (region_proposal_replicates_key(j->state->table, key, &ours) && (lease || !ours))
             refuse(j, lease ? ERR_REGION_LEASE : ERR_REGION_JOINING, key);
         j->local = key;
         return false;
@@ -54,7 +54,7 @@ static bool check_key(struct check *j, struct span key, bool lease)
         out->other_home = place.home;
     }
     out->needs_home = out->needs_home || belongs_to_home(place, key);
-    out->typed = out->typed || table_key_crdt_type(j->state->table, key);
+    out->typed = out->typed || region_table_key_crdt_type(j->state->table, key);
     if (lease)
         refuse(j, ERR_REGION_LEASE, key);
     out->bytes += OP_OVERHEAD_BYTES + key.len;
@@ -68,7 +68,8 @@ static bool check_key(struct check *j, struct span key, bool lease)
  * region_resolve_crdt_put. */
 static void check_put(struct check *j, const struct kv_put *put)
 {
-    if (!check_key(j, put->key, put->lease != 0) || table_key_crdt_type(j->state->table, put->key))
+    if (!check_key(j, put->key, put->lease != 0) ||
+        region_table_key_crdt_type(j->state->table, put->key))
         return;
     const struct kv_version *kept = put->ignore_value ? kv_get(j->state->kv, put->key, 0) : NULL;
     j->out->bytes += kept ? kv_value(kept).len : put->value.len;
@@ -77,7 +78,7 @@ static void check_put(struct check *j, const struct kv_put *put)
 /* A bounded counter cannot be deleted, because other regions would keep spending their shares. */
 static void check_key_deletion(struct check *j, struct span key)
 {
-    uint8_t type = table_key_crdt_type(j->state->table, key);
+    uint8_t type = region_table_key_crdt_type(j->state->table, key);
     size_t parts = type ? region_count_crdt_parts(j->state, key) : 0;
     j->out->ops += parts;
     j->out->bytes += parts * (PART_OVERHEAD_BYTES + key.len);
@@ -121,7 +122,7 @@ static bool visit_local(void *context, struct span key, const struct kv_version 
 {
     struct check *j = context;
     (void)v;
-    if (in_range(j, key) && !table_key_group_id(j->state->table, key))
+    if (in_range(j, key) && !region_table_key_group_id(j->state->table, key))
         j->local = key;
     return in_range(j, key) && !j->local.len;
 }
@@ -129,7 +130,7 @@ static bool visit_local(void *context, struct span key, const struct kv_version 
 static void check_delete(struct check *j, const struct kv_delete *d)
 {
     const struct region_table *t = state_table(j->state);
-    const struct region_rule *rule = table_find_rule(j->state->table, d->key);
+    const struct region_rule *rule = region_find_prefix_rule_for_key(j->state->table, d->key);
     size_t before = j->out->ops;
     if (!d->range_end.len) {
         check_key_deletion(j, d->key);
@@ -155,7 +156,7 @@ static void check_delete(struct check *j, const struct kv_delete *d)
 /* A region that was removed keeps serving reads from the data that it has. */
 static void check_read(struct check *j, const struct kv_range *r)
 {
-    struct region_place place = region_place(j->state->table, r->key);
+    struct region_place place = region_get_key_placement(j->state->table, r->key);
     if (place.may == REGION_ABSENT && !regions_removal_reason(j->state->table) &&
         ends_within(r->range_end, place.rule))
         refuse(j, ERR_REGION_ABSENT, r->key);
@@ -177,8 +178,8 @@ static void check_op(struct check *j, const struct kv_op *op)
         check_op(j, &op->txn->failure[i]);
 }
 
-void region_verdict(const struct region_state *s, const struct kv_op *op,
-                    struct region_verdict *out)
+void region_check_op_allowed(const struct region_state *s, const struct kv_op *op,
+                             struct region_verdict *out)
 {
     static const enum err errs[] = {
         [REGION_WRITABLE] = ERR_OK,
@@ -201,10 +202,10 @@ void region_verdict(const struct region_state *s, const struct kv_op *op,
 
 /* ---- before a prefix is shared ---- */
 
-bool region_key_will_be_shared(const struct region_state *s, struct span key)
+bool region_key_will_be_replicated(const struct region_state *s, struct span key)
 {
     bool ours;
-    return s && table_proposal_shares_key(s->table, key, &ours) && !ours;
+    return s && region_proposal_replicates_key(s->table, key, &ours) && !ours;
 }
 
 struct search {

@@ -13,9 +13,9 @@ enum { VERIFY_ATTEMPTS = 3 };
 static bool is_stable(const struct region_sync *y, const struct verification *v,
                       struct region_dot dot)
 {
-    bool stable =
-        dot.number <= region_vector_get(&v->theirs.stable, dot.origin) ||
-        dot.number <= region_vector_get(region_stable_vector(*y->state, v->group), dot.origin);
+    bool stable = dot.number <= region_vector_get(&v->theirs.stable, dot.origin) ||
+                  dot.number <= region_vector_get(region_stable_version_vector(*y->state, v->group),
+                                                  dot.origin);
     for (size_t i = 0; !stable && i < y->peers.n; i++) {
         const struct peer_group *g = &y->peers.items[i]->groups[v->group];
         stable = g->told && dot.number <= region_vector_get(&g->heads.stable, dot.origin);
@@ -36,7 +36,7 @@ static void ask_for_hash(struct region_sync *y, struct verification *v, struct p
     sync_send_exchange_request(y);
 }
 
-void verification_return_to_source(struct region_sync *y, const struct verification *v)
+void history_check_switch_to_source_peer(struct region_sync *y, const struct verification *v)
 {
     struct exchange *x = &y->exchange;
     if (!v->source || !x->peer || x->peer == v->source)
@@ -51,8 +51,9 @@ static bool verify_stream(struct region_sync *y, struct verification *v, const s
                           uint64_t answer)
 {
     const struct region_state *s = *y->state;
-    struct region_dot last = { h->origin,
-                               region_vector_get(region_applied_vector(s, v->group), h->origin) };
+    struct region_dot last = {
+        h->origin, region_vector_get(region_applied_version_vector(s, v->group), h->origin)
+    };
     uint64_t chain = region_last_chain_hash(s, v->group, h->origin);
     /* A stream without a chain hash needs no check: its records were discarded, so its fork is
      * already known. */
@@ -62,11 +63,11 @@ static bool verify_stream(struct region_sync *y, struct verification *v, const s
         ask_for_hash(y, v, v->source, last);
         return false;
     }
-    struct span name = region_origin_name(state_table(s), h->origin);
+    struct span name = region_name_for_writer_id(state_table(s), h->origin);
     struct peer *writer = sync_peer_find(y, name);
     if (!answer && writer && v->attempts < VERIFY_ATTEMPTS &&
         region_in_group(state_table(s), name, v->group)) {
-        bool reachable = sync_peer_is_current(y, writer, v->group);
+        bool reachable = sync_peer_has_same_region_table(y, writer, v->group);
         if (reachable)
             ask_for_hash(y, v, writer, last);
         if (reachable || y->now_ms < v->deadline_ms)
@@ -76,12 +77,12 @@ static bool verify_stream(struct region_sync *y, struct verification *v, const s
     return true;
 }
 
-bool verification_step(struct region_sync *y, struct verification *v)
+bool history_check_step(struct region_sync *y, struct verification *v)
 {
     struct exchange *x = &y->exchange;
-    uint64_t answer = x->answered == MESSAGE_CHAIN ? take_id(&x->in) : 0;
+    uint64_t answer = x->answered == MESSAGE_CHAIN ? decoder_read_u64(&x->in) : 0;
     x->asked = x->answered = 0;
-    verification_return_to_source(y, v);
+    history_check_switch_to_source_peer(y, v);
     for (; v->next < v->theirs.n; v->next++) {
         if (!verify_stream(y, v, &v->theirs.items[v->next], answer))
             return false;
@@ -91,8 +92,8 @@ bool verification_step(struct region_sync *y, struct verification *v)
     return true;
 }
 
-bool verification_failed_for(const struct region_sync *y, const struct verification *v,
-                             const struct entry *e)
+bool history_check_failed_for_entry(const struct region_sync *y, const struct verification *v,
+                                    const struct entry *e)
 {
     return entry_is_valid(e) && entry_is_in_vector(e, &v->unverified) &&
            !is_stable(y, v, (struct region_dot){ e->origin, e->number });

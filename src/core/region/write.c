@@ -1,31 +1,32 @@
 /* Turns this region's writes into replication records. */
 #include "core/region/typed.h"
 
-uint64_t write_next_timestamp(const struct region_state *s)
+uint64_t region_next_hlc(const struct region_state *s)
 {
     uint64_t clock = region_hlc(s->clock_ms);
     uint64_t last = s->last_hlc > state_table(s)->cut ? s->last_hlc : state_table(s)->cut;
     return clock > last ? clock : last + 1;
 }
 
-void write_stamp_next(const struct region_state *s, uint32_t group, uint64_t hlc, struct entry *e)
+void region_stamp_new_entry(const struct region_state *s, uint32_t group, uint64_t hlc,
+                            struct entry *e)
 {
     e->hlc = hlc;
     e->origin = s->table->origin;
     e->number = region_vector_get(&s->groups[group].applied, e->origin) + 1;
 }
 
-void write_advance_stream(struct region_state *s, uint32_t group, uint64_t origin,
-                          const struct region_record *r, struct span bytes)
+void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t origin,
+                                     const struct region_record *r, struct span bytes)
 {
-    uint32_t index = state_add_stream(s, group, origin);
+    uint32_t index = region_add_stream(s, group, origin);
     struct row *row = &s->rows.items[index];
     struct region_written written = { group, origin, r->number, row->chain,
                                       arena_copy(&s->out, bytes) };
     VEC_PUSH(&s->written, s->alloc, written);
-    row->chain = region_chain_extend(row->chain, bytes);
+    row->chain = region_extend_hash_chain(row->chain, bytes);
     if (s->rewind_rules && origin == s->table->origin)
-        state_keep_own_hash(s, row, r->number);
+        region_save_local_record_hash(s, row, r->number);
     for (size_t i = 0; i < r->deps.n; i++)
         region_vector_set(&row->seen, s->alloc, r->deps.items[i].origin, r->deps.items[i].number);
     region_vector_set(&s->groups[group].applied, s->alloc, origin, r->number);
@@ -38,7 +39,7 @@ void write_advance_stream(struct region_state *s, uint32_t group, uint64_t origi
 static void find_deps(struct region_state *s, uint32_t group, struct region_vector *deps)
 {
     const struct group *g = &s->groups[group];
-    const struct region_vector *seen = region_vector_seen_by(s, group, s->table->origin);
+    const struct region_vector *seen = region_vector_seen_by_writer(s, group, s->table->origin);
     for (size_t i = 0; i < g->rows.n; i++) {
         const struct row *row = &s->rows.items[g->rows.items[i]];
         uint64_t number = region_vector_get(&g->applied, row->origin);
@@ -49,12 +50,12 @@ static void find_deps(struct region_state *s, uint32_t group, struct region_vect
     }
 }
 
-struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t hlc,
-                                const struct region_op *ops, size_t n,
-                                const struct region_write_info *about)
+struct region_mark region_write_record(struct region_state *s, uint32_t group, uint64_t hlc,
+                                       const struct region_op *ops, size_t n,
+                                       const struct region_write_info *about)
 {
     struct entry dot;
-    write_stamp_next(s, group, hlc, &dot);
+    region_stamp_new_entry(s, group, hlc, &dot);
     struct region_record r = { .number = dot.number,
                                .epoch = state_table(s)->epoch,
                                .hlc = hlc,
@@ -64,17 +65,17 @@ struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t
                                .ops = ops,
                                .n_ops = n };
     find_deps(s, group, &r.deps);
-    r.ahead = state_is_ahead_of_vector(s, group);
+    r.ahead = region_data_is_ahead_of_vector(s, group);
     r.applied = s->groups[group].applied;
     buf_reset(&s->scratch);
     region_record_encode(&r, &s->scratch);
-    write_advance_stream(s, group, dot.origin, &r, buf_all(&s->scratch));
+    region_advance_applied_position(s, group, dot.origin, &r, buf_all(&s->scratch));
     region_vector_close(&r.deps, s->alloc);
-    state_remember_request(s, about->request, kv_revision(s->kv), about->time_ms);
+    region_record_request_id(s, about->request, kv_revision(s->kv), about->time_ms);
     return (struct region_mark){ hlc, dot.origin, dot.number };
 }
 
-struct region_op write_op_of(const struct entry *e)
+struct region_op region_op_from_entry(const struct entry *e)
 {
     if (e->space == REGION_PART)
         return (struct region_op){ .kind = REGION_OP_PART, .auth = { e->key, e->value } };
@@ -91,18 +92,18 @@ struct region_op write_op_of(const struct entry *e)
 static const struct kv_stamp *stamp_key(void *context, struct span key, int64_t *era)
 {
     const struct region_state *s = context;
-    if (!table_key_group_id(s->table, key))
+    if (!region_table_key_group_id(s->table, key))
         return NULL;
-    *era = regions_version_era(s->table, key);
+    *era = regions_get_key_failover_epoch(s->table, key);
     return &s->stamp;
 }
 
 void region_write_begin(struct region_state *s, uint32_t group)
 {
     struct entry dot;
-    write_stamp_next(s, group, write_next_timestamp(s), &dot);
+    region_stamp_new_entry(s, group, region_next_hlc(s), &dot);
     s->writing = group;
-    s->stamp = entry_make_stamp(s, group, &dot);
+    s->stamp = region_entry_make_write_stamp(s, group, &dot);
     kv_stamp_with(s->kv, stamp_key, s);
 }
 
@@ -121,8 +122,8 @@ static void store_changed_parts(struct region_state *s, const struct crdt *t,
         e.author = about->author;
         if (!non_kv_item_update(s, t->parts[i].stored, &e, s->stamp))
             non_kv_item_add(s, s->writing, &e, s->stamp);
-        e = entry_from_non_kv_item(s, s->groups[s->writing].last);
-        VEC_PUSH(&ops->list, s->alloc, write_op_of(&e));
+        e = region_entry_from_non_kv_item(s, s->groups[s->writing].last);
+        VEC_PUSH(&ops->list, s->alloc, region_op_from_entry(&e));
     }
 }
 
@@ -133,16 +134,16 @@ void region_write_end(struct region_state *s, const struct kv_change *changes, s
     for (size_t i = 0; i < n; i++) {
         const struct kv_version *v = changes[i].now;
         bool last = i + 1 == n || kv_get(s->kv, kv_key(v), 0) == (v->tombstone ? NULL : v);
-        if (last && !v->stamped && table_key_crdt_type(s->table, kv_key(v)))
+        if (last && !v->stamped && region_table_key_crdt_type(s->table, kv_key(v)))
             store_changed_parts(s, crdt_get_changed_parts(s, v, arena), about, &ops);
-        if (!last || !table_key_group_id(s->table, kv_key(v)))
+        if (!last || !region_table_key_group_id(s->table, kv_key(v)))
             continue;
-        struct entry e = entry_from_version(s, v);
-        VEC_PUSH(&ops.list, s->alloc, write_op_of(&e));
+        struct entry e = region_entry_from_kv_version(s, v);
+        VEC_PUSH(&ops.list, s->alloc, region_op_from_entry(&e));
         if (s->writing == AUTH_GROUP) {
-            struct entry before =
-                changes[i].prev ? entry_from_version(s, changes[i].prev) : (struct entry){ 0 };
-            revocation_note_change(s, &before, &e);
+            struct entry before = changes[i].prev ? region_entry_from_kv_version(s, changes[i].prev)
+                                                  : (struct entry){ 0 };
+            revocation_on_local_write(s, &before, &e);
         }
         if (v->tombstone)
             non_kv_item_add(s, s->writing, &e, s->stamp);
@@ -150,16 +151,16 @@ void region_write_end(struct region_state *s, const struct kv_change *changes, s
             non_kv_item_remove(s, non_kv_item_find(s, REGION_KEY, e.key));
     }
     if (s->markers.n)
-        revocation_write_record(s, s->stamp.hlc, ops.list.items, ops.list.n, about);
+        region_write_auth_record(s, s->stamp.hlc, ops.list.items, ops.list.n, about);
     else if (ops.list.n)
-        write_record(s, s->writing, s->stamp.hlc, ops.list.items, ops.list.n, about);
+        region_write_record(s, s->writing, s->stamp.hlc, ops.list.items, ops.list.n, about);
     VEC_CLOSE(&ops.list, s->alloc);
 }
 
 static void replicate_auth(struct region_state *s, enum region_space space, struct span name,
                            const struct region_write_info *about)
 {
-    struct entry e = entry_find(s, (uint8_t)space, name), before = e;
+    struct entry e = region_entry_find(s, (uint8_t)space, name), before = e;
     struct buf all;
     buf_open(&all, s->alloc);
     (space == REGION_USER ? auth_user_export : auth_role_export)(s->auth, name, &all);
@@ -168,11 +169,11 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
         e.there = e.value.len ? THERE_VALUE : THERE_DELETED;
         e.time_ms = about->time_ms;
         e.author = about->author;
-        write_stamp_next(s, AUTH_GROUP, write_next_timestamp(s), &e);
-        struct region_op op = write_op_of(&e);
-        non_kv_item_add(s, AUTH_GROUP, &e, entry_make_stamp(s, AUTH_GROUP, &e));
-        revocation_note_change(s, &before, &e);
-        revocation_write_record(s, e.hlc, &op, 1, about);
+        region_stamp_new_entry(s, AUTH_GROUP, region_next_hlc(s), &e);
+        struct region_op op = region_op_from_entry(&e);
+        non_kv_item_add(s, AUTH_GROUP, &e, region_entry_make_write_stamp(s, AUTH_GROUP, &e));
+        revocation_on_local_write(s, &before, &e);
+        region_write_auth_record(s, e.hlc, &op, 1, about);
     }
     buf_close(&all);
 }
@@ -184,7 +185,7 @@ static void drop_former_members(struct region_state *s, struct span role,
                                 const struct region_write_info *about)
 {
     for (const struct non_kv_item *x = s->groups[AUTH_LIST].first; x; x = x->next) {
-        struct entry user = entry_from_non_kv_item(s, x);
+        struct entry user = region_entry_from_non_kv_item(s, x);
         if (!x->until && x->space == REGION_USER &&
             memmem(user.value.data, user.value.len, role.data, role.len))
             replicate_auth(s, REGION_USER, user.key, about);
@@ -194,8 +195,8 @@ static void drop_former_members(struct region_state *s, struct span role,
 void region_replicate_auth_change(struct region_state *s, enum region_space space, struct span name,
                                   const struct region_write_info *about)
 {
-    if (space == REGION_ROLE && regions_upgraded(s->table) &&
-        entry_find(s, REGION_ROLE, name).there != THERE_VALUE)
+    if (space == REGION_ROLE && regions_are_all_upgraded(s->table) &&
+        region_entry_find(s, REGION_ROLE, name).there != THERE_VALUE)
         drop_former_members(s, name, about);
     replicate_auth(s, space, name, about);
 }
@@ -209,17 +210,20 @@ static uint64_t first_timestamp(const struct region_rule *rule, int64_t time_ms,
     return rule->since && hlc <= rule->since ? rule->since + 1 : hlc;
 }
 
-void write_reissued_entry(struct region_state *s, uint8_t space, struct span key, int64_t now_ms)
+void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span key,
+                              int64_t now_ms)
 {
     const struct regions *r = s->table;
-    struct entry e = entry_find(s, space, key);
-    uint32_t group = entry_group(s, &e);
+    struct entry e = region_entry_find(s, space, key);
+    uint32_t group = region_entry_group_id(s, &e);
     const struct region_rule *rule =
-        entry_rule(s, &e) ? entry_rule(s, &e)
-                          : table_find_rule(r, space == REGION_KEY ? key : REGION_OWN_RULE);
-    if (!rule || !state_in_group(s, group))
+        region_entry_find_prefix_rule(s, &e)
+            ? region_entry_find_prefix_rule(s, &e)
+            : region_find_prefix_rule_for_key(r, space == REGION_KEY ? key : REGION_OWN_RULE);
+    if (!rule || !region_self_is_in_group(s, group))
         return;
-    bool founds = table_owes_initial_sync(r, rule) && !r->renewing && !regions_is_joining(r, group);
+    bool founds =
+        region_must_send_initial_sync(r, rule) && !r->renewing && !regions_is_joining(r, group);
     if (founds && entry_is_user_or_role(&e) && !e.there) {
         region_replicate_auth_change(s, space, key,
                                      &(struct region_write_info){ .time_ms = now_ms });
@@ -230,12 +234,12 @@ void write_reissued_entry(struct region_state *s, uint8_t space, struct span key
     else if (!r->reissuing || e.fate != FATE_REISSUE)
         return;
     else if (r->renewing == REGION_END_RESTAMPED)
-        e.hlc = write_next_timestamp(s);
+        e.hlc = region_next_hlc(s);
     else if (r->renewing == REGION_END_FORKED && s->rewind_rules)
-        era_renumber_forked_write(s, &e, now_ms);
-    write_stamp_next(s, group, e.hlc, &e);
-    struct region_op op = write_op_of(&e);
-    entry_store(s, group, &e);
-    write_record(s, group, e.hlc, &op, 1,
-                 &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
+        failover_epoch_renumber_forked_write(s, &e, now_ms);
+    region_stamp_new_entry(s, group, e.hlc, &e);
+    struct region_op op = region_op_from_entry(&e);
+    region_entry_store(s, group, &e);
+    region_write_record(s, group, e.hlc, &op, 1,
+                        &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
 }

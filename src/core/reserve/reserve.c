@@ -49,7 +49,7 @@ static bool updates_instance(const struct write *w)
 static bool adds_host_for_maintenance(const struct write *w)
 {
     struct catalog_key_parts host;
-    if (!catalog_key_read(w->put->key, CATALOG_SERVICES, &host) || host.service.len)
+    if (!catalog_parse_key(w->put->key, CATALOG_SERVICES, &host) || host.service.len)
         return false;
     for (size_t i = 0; i < w->txn->n_success; i++) {
         const struct kv_op *op = &w->txn->success[i];
@@ -65,7 +65,7 @@ static const struct kv_version *current_flag(const struct write *w)
     const struct kv_version *found = w->old;
     struct span environment, name, chain[ENVIRONMENT_LEVELS_MAX];
     rollout_split_key(w->put->key, &environment, &name);
-    size_t levels = found ? 0 : environment_load_chain(w->kv, environment, 0, w->arena, chain);
+    size_t levels = found ? 0 : environment_load_ancestry(w->kv, environment, 0, w->arena, chain);
     for (size_t i = 1; i < levels && !found; i++)
         found = kv_get(w->kv, flagset_key(w->arena, chain[i], name), 0);
     return found;
@@ -76,13 +76,13 @@ static const struct kv_version *current_flag(const struct write *w)
 static bool only_switches_off(const struct write *w)
 {
     const struct kv_version *current = current_flag(w);
-    return current && flagset_only_kills(kv_value(current), w->put->value, w->arena);
+    return current && flagset_change_only_switches_off(kv_value(current), w->put->value, w->arena);
 }
 
 /* True if the write leaves the flag switched off, even if the flag is new or has other changes. */
 static bool switches_off(const struct write *w)
 {
-    return flagset_kills(w->put->value, w->arena);
+    return flagset_is_flag_switched_off(w->put->value, w->arena);
 }
 
 static bool is_being_rolled_out(const struct kv *kv, struct span key, struct arena *arena)
@@ -103,9 +103,10 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
  * nor ends a rollout. */
 static bool was_off(const struct write *w)
 {
-    if (!w->old || !flagset_kills(kv_value(w->old), w->arena))
+    if (!w->old || !flagset_is_flag_switched_off(kv_value(w->old), w->arena))
         return false;
-    if (only_switches_off(w) && !flagset_only_kills(w->put->value, kv_value(w->old), w->arena))
+    if (only_switches_off(w) &&
+        !flagset_change_only_switches_off(w->put->value, kv_value(w->old), w->arena))
         return false;
     return !is_being_rolled_out(w->kv, w->put->key, w->arena);
 }
@@ -224,8 +225,8 @@ static bool only_reads(const struct kv_op *ops, size_t count)
 /* Every put must qualify for the reserve, and the transaction gets the lowest class of its puts.
  * Switching off flags that are all off already does not count as an emergency, because it could be
  * repeated indefinitely. */
-struct request_reserve reserve_classify(const struct kv *kv, const struct request *r,
-                                        struct arena *arena)
+struct request_reserve space_reserve_classify_write(const struct kv *kv, const struct request *r,
+                                                    struct arena *arena)
 {
     const struct request_reserve none = { RESERVE_NONE, false };
     struct request_reserve found = { RESERVE_EMERGENCY, true };
@@ -259,7 +260,7 @@ struct request_reserve reserve_classify(const struct kv *kv, const struct reques
     return has_reason ? found : none;
 }
 
-int64_t reserve_limit_bytes(enum reserve_class class)
+int64_t space_reserve_limit_bytes(enum reserve_class class)
 {
     static const int64_t quarters[] = {
         [RESERVE_NONE] = 0, [RESERVE_LOGIN] = 1, [RESERVE_UPKEEP] = 3, [RESERVE_EMERGENCY] = 4
@@ -286,12 +287,12 @@ static bool withdraws_version(const struct kv_version *stored, struct span value
     return false;
 }
 
-bool reserve_is_urgent_put(const struct kv *kv, struct span key, struct span value,
-                           struct arena *arena)
+bool space_reserve_is_urgent_put(const struct kv *kv, struct span key, struct span value,
+                                 struct arena *arena)
 {
     switch (keys_find_reserved_prefix(key)) {
     case KEYS_FLAG:
-        return flagset_kills(value, arena);
+        return flagset_is_flag_switched_off(value, arena);
     case KEYS_ROLLOUT_STATE:
         return rollout_state_text_is_final(value);
     case KEYS_SECRET:
@@ -307,7 +308,7 @@ bool reserve_is_urgent_put(const struct kv *kv, struct span key, struct span val
     }
 }
 
-bool reserve_is_urgent_delete(struct span key)
+bool space_reserve_is_urgent_delete(struct span key)
 {
     int keys = keys_find_reserved_prefix(key);
     return keys == KEYS_ACCOUNT || keys == KEYS_APPROLE || keys == KEYS_POLICY ||

@@ -10,16 +10,16 @@ enum { RESERVE_BYTES = 16 << 20 };
 
 /* Returns the class that decides how much of a full store's reserve space the write may use, and
  * whether the write is also exempt from prefix quotas. */
-struct request_reserve reserve_classify(const struct kv *kv, const struct request *r,
-                                        struct arena *arena);
+struct request_reserve space_reserve_classify_write(const struct kv *kv, const struct request *r,
+                                                    struct arena *arena);
 /* Returns how much of a full store's reserve space may be in use after a write of this class.
  * Frequent writes have lower limits, so that they cannot use up the space that a kill switch or a
  * revocation needs. */
-int64_t reserve_limit_bytes(enum reserve_class class);
+int64_t space_reserve_limit_bytes(enum reserve_class class);
 
 /* True if a write from another region may switch something off or revoke access. The stored value
  * is not assumed to be its direct predecessor, because earlier writes of the key may still be
  * queued. */
-bool reserve_is_urgent_put(const struct kv *kv, struct span key, struct span value,
-                           struct arena *arena);
-bool reserve_is_urgent_delete(struct span key);
+bool space_reserve_is_urgent_put(const struct kv *kv, struct span key, struct span value,
+                                 struct arena *arena);
+bool space_reserve_is_urgent_delete(struct span key);

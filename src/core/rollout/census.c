@@ -13,7 +13,7 @@ static size_t put_error(const struct rollout_client *c, struct buf *out)
     size_t len = c->error.len ? c->user.len : 0;
     len = len < ROLLOUT_LABEL_MAX ? len : ROLLOUT_LABEL_MAX;
     if (!len) {
-        put_bytes(out, c->error, ERROR_MAX);
+        buf_put_length_prefixed(out, c->error, ERROR_MAX);
         return 0;
     }
     size_t room = ERROR_MAX - len - 2, rest = c->error.len < room ? c->error.len : room;
@@ -21,7 +21,7 @@ static size_t put_error(const struct rollout_client *c, struct buf *out)
     text[len] = ':';
     text[len + 1] = ' ';
     memcpy(text + len + 2, c->error.data, rest);
-    put_bytes(out, span_of(text, len + 2 + rest), ERROR_MAX);
+    buf_put_length_prefixed(out, span_of(text, len + 2 + rest), ERROR_MAX);
     return len;
 }
 
@@ -36,12 +36,12 @@ static void split_error(struct rollout_client *c)
     }
 }
 
-void rollout_encode_census_client(const struct rollout_client *c, struct buf *out)
+void rollout_encode_client_status(const struct rollout_client *c, struct buf *out)
 {
-    put_bytes(out, c->client, ROLLOUT_LABEL_MAX);
-    put_bytes(out, c->instance, ROLLOUT_LABEL_MAX);
-    put_bytes(out, c->host, ROLLOUT_LABEL_MAX);
-    put_bytes(out, c->zone, ROLLOUT_LABEL_MAX);
+    buf_put_length_prefixed(out, c->client, ROLLOUT_LABEL_MAX);
+    buf_put_length_prefixed(out, c->instance, ROLLOUT_LABEL_MAX);
+    buf_put_length_prefixed(out, c->host, ROLLOUT_LABEL_MAX);
+    buf_put_length_prefixed(out, c->zone, ROLLOUT_LABEL_MAX);
     size_t user_len = put_error(c, out);
     buf_varint(out, c->place.bucket);
     buf_varint(out, c->place.waves);
@@ -55,7 +55,8 @@ void rollout_encode_census_client(const struct rollout_client *c, struct buf *ou
         buf_varint(out, c->environment);
 }
 
-bool rollout_census_add_clients(struct rollout_census *c, struct span bytes, struct arena *arena)
+bool rollout_decode_and_add_clients(struct rollout_census *c, struct span bytes,
+                                    struct arena *arena)
 {
     struct take t = { .rest = arena_copy(arena, bytes) };
     while (t.rest.len && !t.bad) {
@@ -65,18 +66,19 @@ bool rollout_census_add_clients(struct rollout_census *c, struct span bytes, str
             c->clients = c->n ? memcpy(more, c->clients, c->n * sizeof(*more)) : more;
         }
         struct rollout_client *x = &c->clients[c->n];
-        x->client = take_bytes(&t, ROLLOUT_LABEL_MAX);
-        x->instance = take_bytes(&t, ROLLOUT_LABEL_MAX);
-        x->host = take_bytes(&t, ROLLOUT_LABEL_MAX);
-        x->zone = take_bytes(&t, ROLLOUT_LABEL_MAX);
-        x->error = take_bytes(&t, ERROR_MAX);
-        x->place.bucket = (uint32_t)take_number(&t);
-        x->place.waves = take_number(&t);
-        x->flags = (uint32_t)take_number(&t);
-        x->critical_ms = (int64_t)(take_number(&t) & INT64_MAX);
-        x->process = x->flags & ROLLOUT_HAS_PROCESS ? (uint32_t)take_number(&t) : 0;
-        x->gone_ms = x->flags & ROLLOUT_HAS_PROCESS ? (int64_t)(take_number(&t) & INT64_MAX) : 0;
-        x->environment = x->flags & ROLLOUT_HAS_ENVIRONMENT ? (uint32_t)take_number(&t) : 0;
+        x->client = decoder_read_bytes(&t, ROLLOUT_LABEL_MAX);
+        x->instance = decoder_read_bytes(&t, ROLLOUT_LABEL_MAX);
+        x->host = decoder_read_bytes(&t, ROLLOUT_LABEL_MAX);
+        x->zone = decoder_read_bytes(&t, ROLLOUT_LABEL_MAX);
+        x->error = decoder_read_bytes(&t, ERROR_MAX);
+        x->place.bucket = (uint32_t)decoder_read_varint(&t);
+        x->place.waves = decoder_read_varint(&t);
+        x->flags = (uint32_t)decoder_read_varint(&t);
+        x->critical_ms = (int64_t)(decoder_read_varint(&t) & INT64_MAX);
+        x->process = x->flags & ROLLOUT_HAS_PROCESS ? (uint32_t)decoder_read_varint(&t) : 0;
+        x->gone_ms =
+            x->flags & ROLLOUT_HAS_PROCESS ? (int64_t)(decoder_read_varint(&t) & INT64_MAX) : 0;
+        x->environment = x->flags & ROLLOUT_HAS_ENVIRONMENT ? (uint32_t)decoder_read_varint(&t) : 0;
         split_error(x);
         c->n += !t.bad;
     }
@@ -121,7 +123,7 @@ static void drop_superseded(struct rollout_census *c)
 }
 
 /* Radix sort, one byte per pass. */
-void rollout_census_sort(struct rollout_census *c, struct arena *arena)
+void rollout_sort_and_dedup_clients(struct rollout_census *c, struct arena *arena)
 {
     struct rollout_client *other = arena_alloc(arena, (c->n + 1) * sizeof(*other));
     for (int shift = 0; shift < 64; shift += 8) {
@@ -154,8 +156,8 @@ bool rollout_is_participant(const struct rollout_client *c)
     return (c->flags & (ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE)) == ROLLOUT_IS_UNIT;
 }
 
-bool rollout_census_next_unit(const struct rollout_state *s, const struct rollout_census *c,
-                              size_t *at, struct rollout_unit *out)
+bool rollout_next_client_group(const struct rollout_state *s, const struct rollout_census *c,
+                               size_t *at, struct rollout_unit *out)
 {
     *out = (struct rollout_unit){ .first = NULL };
     for (; *at < c->n; ++*at) {
@@ -164,7 +166,7 @@ bool rollout_census_next_unit(const struct rollout_state *s, const struct rollou
             break;
         if (!rollout_is_participant(x) || (c->only && x->environment != c->only))
             continue;
-        bool in = rollout_first_wave_reaching(s, x->place) > 0;
+        bool in = rollout_first_wave_for_client(s, x->place) > 0;
         out->first = out->first ? out->first : x;
         out->place = (struct rollout_place){ x->place.bucket, out->place.waves | x->place.waves };
         out->in = out->in || in;
@@ -212,7 +214,7 @@ static void count_left_units(const struct rollout_state *s, const struct rollout
             lately = lately || c->clients[i].flags & ROLLOUT_LEFT_LATELY;
             connected = connected || rollout_is_participant(&c->clients[i]);
         }
-        left[rollout_first_wave_reaching(s, place) > 0] += lately && !connected;
+        left[rollout_first_wave_for_client(s, place) > 0] += lately && !connected;
     }
 }
 
@@ -222,7 +224,7 @@ static void count_left_units(const struct rollout_state *s, const struct rollout
 static void count_away(const struct rollout_state *s, const struct rollout_census *c,
                        struct rollout_counts *k)
 {
-    int64_t left[2] = { 0, 0 }, lost = rollout_roster_count(&s->roster, c, k);
+    int64_t left[2] = { 0, 0 }, lost = rollout_count_tracked_processes(&s->roster, c, k);
     count_left_units(s, c, left);
     int64_t fewer = s->units - (k->in - k->polling) - left[1];
     int64_t fewer_others = s->others - (k->units - k->in - k->others_polling) - left[0];
@@ -231,7 +233,7 @@ static void count_away(const struct rollout_state *s, const struct rollout_censu
     k->others_away = fewer_others > 0 ? fewer_others : 0;
 }
 
-void rollout_record_unit_counts(struct rollout_state *s, const struct rollout_counts *k)
+void rollout_store_client_group_counts(struct rollout_state *s, const struct rollout_counts *k)
 {
     s->units = k->in - k->polling;
     s->others = k->units - k->in - k->others_polling;
@@ -249,15 +251,15 @@ static bool is_untried(const struct rollout_state *s, const struct rollout_censu
     return true;
 }
 
-struct rollout_counts rollout_count_units(const struct rollout_state *s,
-                                          const struct rollout_census *c)
+struct rollout_counts rollout_count_client_groups(const struct rollout_state *s,
+                                                  const struct rollout_census *c)
 {
     struct rollout_counts k = { 0 };
     struct rollout_unit u;
     int64_t speaking = 0;
     for (size_t i = 0; i < c->n; i++)
         count_client(&c->clients[i], &k);
-    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
+    for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);) {
         bool of_newest = u.in && u.place.waves >> (s->n_waves - 1) & 1;
         k.units++;
         k.in += u.in;
@@ -284,9 +286,9 @@ static void add_to_tally(struct rollout_tally *t, const struct rollout_unit *u)
     t->failed += u->failed != NULL;
 }
 
-void rollout_count_units_per_wave(const struct rollout_plan *p, const struct rollout_state *s,
-                                  const struct rollout_census *c,
-                                  struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX])
+void rollout_count_groups_per_wave(const struct rollout_plan *p, const struct rollout_state *s,
+                                   const struct rollout_census *c,
+                                   struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX])
 {
     struct rollout_state end = *s;
     struct rollout_unit u;
@@ -294,9 +296,9 @@ void rollout_count_units_per_wave(const struct rollout_plan *p, const struct rol
     if (end.n_waves)
         end.bounds[end.n_waves - 1] = end.final_goal ? end.final_goal : end.goal;
     for (; end.n_waves < p->n_waves; end.n_waves++)
-        end.bounds[end.n_waves] = rollout_select_wave(p, &end, c);
-    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
-        size_t wave = rollout_first_wave_reaching(&end, u.place);
+        end.bounds[end.n_waves] = rollout_select_next_wave_clients(p, &end, c);
+    for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);) {
+        size_t wave = rollout_first_wave_for_client(&end, u.place);
         if (wave)
             add_to_tally(&out[wave - 1], &u);
     }
@@ -307,12 +309,12 @@ static bool is_smaller(const struct rollout_tally *a, const struct rollout_tally
     return a->units != b->units ? a->units < b->units : span_compare(a->name, b->name) < 0;
 }
 
-size_t rollout_count_units_per_zone(const struct rollout_state *s, const struct rollout_census *c,
-                                    struct rollout_tally *out, size_t max)
+size_t rollout_count_groups_per_zone(const struct rollout_state *s, const struct rollout_census *c,
+                                     struct rollout_tally *out, size_t max)
 {
     struct rollout_unit u;
     size_t n = 0;
-    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
+    for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);) {
         size_t i = 0;
         if (!u.first->zone.len)
             continue;

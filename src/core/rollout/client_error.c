@@ -11,7 +11,8 @@
 /* Reasons are truncated, so a long key is shortened to a prefix to leave room for the error. */
 enum { TAG_BYTES_MAX = 160 };
 
-struct span client_error_tag(struct span error, struct span key, bool prefix, struct arena *arena)
+struct span client_error_tag_with_key(struct span error, struct span key, bool prefix,
+                                      struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
@@ -32,8 +33,8 @@ static size_t find(struct span text, struct span word)
     return at ? (size_t)(at - text.data) : text.len;
 }
 
-struct span client_error_filter(struct span text, client_error_allows *allows, const void *context,
-                                struct arena *arena)
+struct span client_error_redact_if_denied(struct span text, client_error_allows *allows,
+                                          const void *context, struct arena *arena)
 {
     struct span head = span_of(text.data, find(text, SPAN(TAG_WORDS ROLLOUT_ROOT)));
     if (head.len == text.len)

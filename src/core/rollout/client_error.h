@@ -10,11 +10,12 @@
 
 /* Prepends a tag that restricts the error text to users who can read `key`, or all keys below it if
  * `prefix` is set. */
-struct span client_error_tag(struct span error, struct span key, bool prefix, struct arena *arena);
+struct span client_error_tag_with_key(struct span error, struct span key, bool prefix,
+                                      struct arena *arena);
 
 /* Returns true if the caller may read the range. `end` is empty for a single key. */
 typedef bool client_error_allows(const void *context, struct span key, struct span end);
 /* Returns the text without its tag. Replaces the error with CLIENT_ERROR_HIDDEN if `allows` refuses
  * the tag's keys. If `allows` is NULL, the error is kept. */
-struct span client_error_filter(struct span text, client_error_allows *allows, const void *context,
-                                struct arena *arena);
+struct span client_error_redact_if_denied(struct span text, client_error_allows *allows,
+                                          const void *context, struct arena *arena);

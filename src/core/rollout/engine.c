@@ -156,16 +156,16 @@ static bool continue_rollout(struct step_context *x)
 static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
-    int64_t bound = rollout_limit_bound_by_restarts(&x->r->plan, s, x->f->census, x->arena);
+    int64_t bound = rollout_throttle_wave_by_restarts(&x->r->plan, s, x->f->census, x->arena);
     bool writes = bound > rollout_current_wave_bound(s) || s->skip;
     if (!writes)
         return continue_rollout(x);
     s->bounds[s->n_waves - 1] =
         bound > rollout_current_wave_bound(s) ? bound : rollout_current_wave_bound(s);
     if (x->f->tracks)
-        rollout_roster_grow(s, x->f, x->arena);
-    struct rollout_counts k = rollout_count_units(s, x->f->census);
-    rollout_record_unit_counts(s, &k);
+        rollout_track_new_wave_processes(s, x->f, x->arena);
+    struct rollout_counts k = rollout_count_client_groups(s, x->f->census);
+    rollout_store_client_group_counts(s, &k);
     s->roster.populated = x->f->tracks && k.newest;
     s->skip = false;
     continue_rollout(x);
@@ -174,7 +174,7 @@ static bool fill_wave(struct step_context *x)
 
 static void set_goal(struct step_context *x, int64_t goal)
 {
-    int64_t stop = rollout_find_catch_up_bound(&x->r->plan, x->s, x->f->census);
+    int64_t stop = rollout_next_bake_threshold(&x->r->plan, x->s, x->f->census);
     x->s->goal = stop < goal ? stop : goal;
     x->s->final_goal = stop < goal ? goal : 0;
 }
@@ -221,7 +221,7 @@ static bool open_wave(struct step_context *x)
     const struct rollout_plan *p = &x->r->plan;
     struct rollout_state *s = x->s;
     const struct rollout_wave *w = &p->waves[s->n_waves];
-    int64_t goal = rollout_select_wave(p, s, x->f->census);
+    int64_t goal = rollout_select_next_wave_clients(p, s, x->f->census);
     for (size_t i = 0; i < x->f->n_regions && !goal; i++)
         goal = adopt_wave(x, &x->f->regions[i]);
     if (!goal && !s->skip)
@@ -229,7 +229,7 @@ static bool open_wave(struct step_context *x)
                                      x->f->wall_ms);
     goal = pick_remote_canaries(x, goal);
     s->bounds[s->n_waves++] = 0;
-    set_goal(x, goal ? goal : ROLLOUT_BOUND_ALL * rollout_wave_share(w) / ROLLOUT_SHARE_SCALE);
+    set_goal(x, goal ? goal : ROLLOUT_BOUND_ALL * rollout_wave_fraction(w) / ROLLOUT_SHARE_SCALE);
     s->n_approvals = 0;
     enter_phase(x, ROLLOUT_GOING, "wave", rollout_wave_name(w, x->arena));
     fill_wave(x);
@@ -243,14 +243,14 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
     int64_t bound = rollout_current_wave_bound(x->s);
     *grown = *x->s;
     grown->n_waves--;
-    grown->goal = rollout_select_wave(&x->r->plan, grown, x->f->census);
+    grown->goal = rollout_select_next_wave_clients(&x->r->plan, grown, x->f->census);
     /* Always raise the hash bound, because that is how timers, guards and other regions detect that
      * the wave has gained clients. */
     if (grown->goal <= bound)
         grown->goal = bound + 1;
     grown->bounds[grown->n_waves++] = grown->goal;
     return grown->goal <= ROLLOUT_BOUND_ALL &&
-           rollout_count_units(grown, x->f->census).in > x->k->in;
+           rollout_count_client_groups(grown, x->f->census).in > x->k->in;
 }
 
 /* Returns the selection of `grown`, without the client groups that would exceed the limit on
@@ -264,7 +264,7 @@ static struct rollout_selection limit_refill(const struct step_context *x,
     size_t wave = grown.n_waves - 1;
     int64_t bound = x->s->bounds[wave];
     grown.bounds[wave] = 0;
-    int64_t paced = rollout_limit_bound_by_restarts(&x->r->plan, &grown, x->f->census, x->arena);
+    int64_t paced = rollout_throttle_wave_by_restarts(&x->r->plan, &grown, x->f->census, x->arena);
     if (paced >= bound || !(old->limited >> wave & 1))
         return kept;
     if (kept.limits[wave] > paced)
@@ -297,12 +297,13 @@ static bool refill_wave(struct step_context *x)
  * values, because it cannot have a result. */
 static bool is_blocked_besides_silence(const struct step_context *x)
 {
-    if (x->f->census->silent.len || rollout_evaluate_regions(x->r, x->f, 0).verdict != ROLLOUT_GOOD)
+    if (x->f->census->silent.len ||
+        rollout_evaluate_region_reports(x->r, x->f, 0).verdict != ROLLOUT_GOOD)
         return true;
     for (size_t i = ROLLOUT_HEALTH; i < ROLLOUT_BUILTIN_GATES + x->r->plan.n_gates; i++) {
         enum rollout_verdict v = verdict_at(x, i, false);
         bool moot = kind_at(x->r, i) == ROLLOUT_QUERY && !x->k->running &&
-                    rollout_query_uses_host_vars(x->r->plan.gates[i - ROLLOUT_BUILTIN_GATES].text);
+                    rollout_promql_uses_host_vars(x->r->plan.gates[i - ROLLOUT_BUILTIN_GATES].text);
         if (!moot && (v == ROLLOUT_HOLDS || v == ROLLOUT_PENDING))
             return true;
     }
@@ -317,7 +318,7 @@ static bool replace_departed_pollers(struct step_context *x)
     if (!x->k->wave_untried || is_blocked_besides_silence(x))
         return false;
     struct rollout_state grown;
-    if (!reselect_wave(x, &grown) || rollout_count_units(&grown, x->f->census).wave_silent)
+    if (!reselect_wave(x, &grown) || rollout_count_client_groups(&grown, x->f->census).wave_silent)
         return false;
     x->s->selection = grown.selection;
     set_goal(x, grown.goal);
@@ -394,9 +395,9 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
     CHECK(r->state.phase < ROLLOUT_DONE && f->now_ms > 0);
     *next = r->state;
     sync_with_wave(r, m, f->now_ms);
-    bool changed =
-        rollout_roster_update(&r->plan, next, f, rollout_census_interval_ms(m, f->now_ms), arena);
-    struct rollout_counts k = rollout_count_units(next, f->census);
+    bool changed = rollout_update_tracked_processes(
+        &r->plan, next, f, rollout_census_interval_ms(m, f->now_ms), arena);
+    struct rollout_counts k = rollout_count_client_groups(next, f->census);
     struct step_context x = { r, m, f, arena, next, &k };
     rollout_evaluate_local_gates(r, m, f, &k);
     rebake_after_restarts(&x);

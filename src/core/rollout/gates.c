@@ -12,8 +12,8 @@ const char *rollout_verdict_name(enum rollout_verdict v)
 
 /* Control characters are replaced, because reasons quote untrusted text and are shown on
  * terminals. */
-struct rollout_gate_result rollout_gate_result(enum rollout_verdict verdict, const char *format,
-                                               ...)
+struct rollout_gate_result rollout_make_gate_result(enum rollout_verdict verdict,
+                                                    const char *format, ...)
 {
     struct rollout_gate_result a = { .verdict = verdict };
     va_list args;
@@ -54,16 +54,16 @@ static bool has_excess_disconnects(const struct rollout *r, const struct rollout
  * and long texts are truncated. */
 static struct rollout_gate_result client_error_result(const struct rollout_client *c)
 {
-    return rollout_gate_result(ROLLOUT_BREAKS, "%s%.*s%s" CLIENT_FORMAT " reports: %.*s",
-                               c->user.len ? "user " : "", SPAN_ARG(c->user),
-                               c->user.len ? ", " : "", CLIENT_ARGS(c), SPAN_ARG(c->error));
+    return rollout_make_gate_result(ROLLOUT_BREAKS, "%s%.*s%s" CLIENT_FORMAT " reports: %.*s",
+                                    c->user.len ? "user " : "", SPAN_ARG(c->user),
+                                    c->user.len ? ", " : "", CLIENT_ARGS(c), SPAN_ARG(c->error));
 }
 
 static struct rollout_gate_result disconnected_result(enum rollout_verdict verdict,
                                                       const struct rollout_state *s,
                                                       const struct rollout_counts *k)
 {
-    return rollout_gate_result(
+    return rollout_make_gate_result(
         verdict, "%lld of %lld units with the new values have disconnected%s%.*s",
         (long long)k->away, (long long)(s->units > k->away ? s->units : k->away),
         k->a_lost ? ", such as " : "", SPAN_ARG(k->a_lost ? k->a_lost->name : SPAN("")));
@@ -73,20 +73,21 @@ static struct rollout_gate_result disconnected_result(enum rollout_verdict verdi
 static struct rollout_gate_result evaluate_acknowledgements(const struct rollout_counts *k)
 {
     if (k->pending)
-        return rollout_gate_result(
+        return rollout_make_gate_result(
             ROLLOUT_PENDING, "%lld of %lld have not acknowledged, such as " CLIENT_FORMAT,
             (long long)k->pending, (long long)k->in, CLIENT_ARGS(k->a_pending));
     if (k->wave_silent && k->polling)
-        return rollout_gate_result(ROLLOUT_HOLDS,
-                                   "no client of this wave sends acknowledgements; one that polls "
-                                   "must read the new values, and needs a health check, or a query "
-                                   "or hook gate");
+        return rollout_make_gate_result(
+            ROLLOUT_HOLDS, "no client of this wave sends acknowledgements; one that polls "
+                           "must read the new values, and needs a health check, or a query "
+                           "or hook gate");
     if (k->wave_silent)
-        return rollout_gate_result(ROLLOUT_HOLDS, "no client of this wave sends acknowledgements");
+        return rollout_make_gate_result(ROLLOUT_HOLDS,
+                                        "no client of this wave sends acknowledgements");
     if (!k->in)
-        return rollout_gate_result(ROLLOUT_GOOD, "no errors are reported");
-    return rollout_gate_result(ROLLOUT_GOOD, "%lld of %lld run it", (long long)k->running,
-                               (long long)k->in);
+        return rollout_make_gate_result(ROLLOUT_GOOD, "no errors are reported");
+    return rollout_make_gate_result(ROLLOUT_GOOD, "%lld of %lld run it", (long long)k->running,
+                                    (long long)k->in);
 }
 
 static struct rollout_gate_result evaluate_clients(const struct rollout *r,
@@ -106,20 +107,21 @@ static struct rollout_gate_result evaluate_clients(const struct rollout *r,
     if (k->failed > r->plan.errors_max)
         return client_error_result(k->a_failed);
     if (k->failed + k->looping > r->plan.errors_max)
-        return rollout_gate_result(ROLLOUT_BREAKS,
-                                   "%.*s is in a crash loop: it has restarted %u times",
-                                   SPAN_ARG(k->a_looping->name), k->a_looping->streak);
+        return rollout_make_gate_result(ROLLOUT_BREAKS,
+                                        "%.*s is in a crash loop: it has restarted %u times",
+                                        SPAN_ARG(k->a_looping->name), k->a_looping->streak);
     if (silent.len)
-        return rollout_gate_result(ROLLOUT_HOLDS, "member %.*s does not report its clients",
-                                   SPAN_ARG(silent));
+        return rollout_make_gate_result(ROLLOUT_HOLDS, "member %.*s does not report its clients",
+                                        SPAN_ARG(silent));
     if (losing >= 0 || (away >= 0 && (away < limit_ms || !k->in)))
         return disconnected_result(losing >= limit_ms ? ROLLOUT_BREAKS : ROLLOUT_PENDING, &r->state,
                                    k);
     if (empty >= 0 && empty < limit_ms && empty < ROLLOUT_RECONNECT_MS)
-        return rollout_gate_result(ROLLOUT_PENDING, "waiting for a unit of this wave to come back");
+        return rollout_make_gate_result(ROLLOUT_PENDING,
+                                        "waiting for a unit of this wave to come back");
     if (k->others_away && f->now_ms - m->unsettled_ms < ROLLOUT_RECONNECT_MS)
-        return rollout_gate_result(ROLLOUT_PENDING, "waiting for %lld units to reconnect",
-                                   (long long)k->others_away);
+        return rollout_make_gate_result(ROLLOUT_PENDING, "waiting for %lld units to reconnect",
+                                        (long long)k->others_away);
     return evaluate_acknowledgements(k);
 }
 
@@ -131,34 +133,35 @@ static struct rollout_gate_result evaluate_health(const struct rollout *r,
     int64_t unregistered =
         duration_true_ms(&m->unregistered_ms, k->unregistered > r->plan.errors_max, now_ms);
     if (worst)
-        return rollout_gate_result(
+        return rollout_make_gate_result(
             worst->critical_ms >= r->plan.unhealthy_s * 1000 ? ROLLOUT_BREAKS : ROLLOUT_PENDING,
             CLIENT_FORMAT " turned critical after its change", CLIENT_ARGS(worst));
     /* Tolerate a missing registration for at least ROLLOUT_RECONNECT_MS, because a process
      * registers only shortly after it has acknowledged. */
     if (unregistered >= 0)
-        return rollout_gate_result(
+        return rollout_make_gate_result(
             unregistered >= r->plan.away_s * 1000 && unregistered >= ROLLOUT_RECONNECT_MS
                 ? ROLLOUT_BREAKS
                 : ROLLOUT_PENDING,
             "%.*s was healthy and has not registered again", SPAN_ARG(k->a_unregistered->name));
     if (k->health_unknown)
-        return rollout_gate_result(ROLLOUT_HOLDS, "the health of %lld instances is not known",
-                                   (long long)k->health_unknown);
+        return rollout_make_gate_result(ROLLOUT_HOLDS, "the health of %lld instances is not known",
+                                        (long long)k->health_unknown);
     if (!k->registered)
-        return rollout_gate_result(ROLLOUT_UNUSED, "no client with the new values is registered");
-    return rollout_gate_result(ROLLOUT_GOOD, "none of %lld instances has turned critical",
-                               (long long)k->registered);
+        return rollout_make_gate_result(ROLLOUT_UNUSED,
+                                        "no client with the new values is registered");
+    return rollout_make_gate_result(ROLLOUT_GOOD, "none of %lld instances has turned critical",
+                                    (long long)k->registered);
 }
 
 static struct rollout_gate_result evaluate_approvals(const struct rollout *r, int64_t persons)
 {
     const struct rollout_state *s = &r->state;
     if (s->n_waves == r->plan.n_waves)
-        return rollout_gate_result(ROLLOUT_UNUSED, "no wave is left to approve");
-    return rollout_gate_result((int64_t)s->n_approvals < persons ? ROLLOUT_HOLDS : ROLLOUT_GOOD,
-                               "wave %zu has %zu of %lld approvals", s->n_waves + 1, s->n_approvals,
-                               (long long)persons);
+        return rollout_make_gate_result(ROLLOUT_UNUSED, "no wave is left to approve");
+    return rollout_make_gate_result(
+        (int64_t)s->n_approvals < persons ? ROLLOUT_HOLDS : ROLLOUT_GOOD,
+        "wave %zu has %zu of %lld approvals", s->n_waves + 1, s->n_approvals, (long long)persons);
 }
 
 void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *m,
@@ -166,7 +169,7 @@ void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader
 {
     struct rollout_gate_result *clients = &m->gates[ROLLOUT_CLIENTS];
     *clients = evaluate_clients(r, m, f, k);
-    rollout_keep_worse_result(clients, rollout_evaluate_regions(r, f, k->failed));
+    rollout_keep_worse_result(clients, rollout_evaluate_region_reports(r, f, k->failed));
     m->gates[ROLLOUT_HEALTH] = evaluate_health(r, m, f->now_ms, k);
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind == ROLLOUT_PERSON)
@@ -188,7 +191,7 @@ static size_t variable_at(struct span s)
     return len < s.len && is_identifier_char(s.data[len]) ? 0 : len;
 }
 
-bool rollout_query_uses_host_vars(struct span query)
+bool rollout_promql_uses_host_vars(struct span query)
 {
     while (query.len && !variable_at(query))
         query = span_from(query, 1);
@@ -228,7 +231,8 @@ static bool hosts_pattern(const struct rollout_census *c, bool in, struct buf *o
     return n > 0;
 }
 
-bool rollout_query_expand_hosts(struct span query, const struct rollout_census *c, struct buf *out)
+bool rollout_promql_expand_host_vars(struct span query, const struct rollout_census *c,
+                                     struct buf *out)
 {
     bool all = true;
     while (query.len) {
@@ -257,19 +261,19 @@ static struct rollout_gate_result evaluate_samples(const struct rollout_gate *g,
     for (uint32_t i = 0; i < (scalar ? 1 : result->n); i++) {
         double v = sample_of(scalar ? result : rollout_get_list(&result->items[i], "value"));
         if (v > max)
-            return rollout_gate_result(ROLLOUT_BREAKS, "%g is above %g", v, max);
+            return rollout_make_gate_result(ROLLOUT_BREAKS, "%g is above %g", v, max);
         if (v < min)
-            return rollout_gate_result(ROLLOUT_BREAKS, "%g is below %g", v, min);
+            return rollout_make_gate_result(ROLLOUT_BREAKS, "%g is below %g", v, min);
         unknown = unknown || isnan(v);
         if (!i || (g->max.len ? v > nearest : v < nearest))
             nearest = v;
     }
     if (!result->n)
-        return rollout_gate_result(ROLLOUT_HOLDS, "the query has no samples");
+        return rollout_make_gate_result(ROLLOUT_HOLDS, "the query has no samples");
     if (unknown)
-        return rollout_gate_result(ROLLOUT_HOLDS, "a sample is not a number");
-    return g->max.len ? rollout_gate_result(ROLLOUT_GOOD, "%g (max %g)", nearest, max)
-                      : rollout_gate_result(ROLLOUT_GOOD, "%g (min %g)", nearest, min);
+        return rollout_make_gate_result(ROLLOUT_HOLDS, "a sample is not a number");
+    return g->max.len ? rollout_make_gate_result(ROLLOUT_GOOD, "%g (max %g)", nearest, max)
+                      : rollout_make_gate_result(ROLLOUT_GOOD, "%g (min %g)", nearest, min);
 }
 
 static struct rollout_gate_result read_query(const struct rollout_gate *g, int status,
@@ -278,19 +282,20 @@ static struct rollout_gate_result read_query(const struct rollout_gate *g, int s
     const struct jdoc *data = jdoc_get(o, "data");
     struct span type = jdoc_get_text(data, "resultType"), error = jdoc_get_text(o, "error");
     if (status != 200 || !span_is(jdoc_get_text(o, "status"), "success"))
-        return rollout_gate_result(ROLLOUT_HOLDS, "the metrics server answers %d: %.*s", status,
-                                   SPAN_ARG(error.len ? error : SPAN("not the result of a query")));
+        return rollout_make_gate_result(
+            ROLLOUT_HOLDS, "the metrics server answers %d: %.*s", status,
+            SPAN_ARG(error.len ? error : SPAN("not the result of a query")));
     if (!span_is(type, "vector") && !span_is(type, "scalar"))
-        return rollout_gate_result(
+        return rollout_make_gate_result(
             ROLLOUT_HOLDS, "the query gives a %.*s, not a vector or a scalar", SPAN_ARG(type));
     /* With warnings, the result covers only the data that could be collected. VictoriaMetrics sets
      * isPartial instead. */
     const struct jdoc *warnings = rollout_get_list(o, "warnings");
     if (warnings->n || jdoc_get_bool(o, "isPartial")) {
         bool explained = warnings->n && warnings->items->type == JDOC_STRING;
-        return rollout_gate_result(ROLLOUT_HOLDS, "the metrics server's answer is partial%s%.*s",
-                                   explained ? ": " : "",
-                                   SPAN_ARG(explained ? warnings->items->text : SPAN("")));
+        return rollout_make_gate_result(
+            ROLLOUT_HOLDS, "the metrics server's answer is partial%s%.*s", explained ? ": " : "",
+            SPAN_ARG(explained ? warnings->items->text : SPAN("")));
     }
     struct rollout_gate_result a =
         evaluate_samples(g, rollout_get_list(data, "result"), span_is(type, "scalar"));
@@ -305,13 +310,14 @@ static struct rollout_gate_result read_hook(int status, const struct jdoc *o)
     const struct jdoc *go = jdoc_get(o, "go");
     struct span why = jdoc_get_text(o, "why");
     if (status / 100 != 2)
-        return rollout_gate_result(ROLLOUT_HOLDS, "the hook answers with status %d", status);
+        return rollout_make_gate_result(ROLLOUT_HOLDS, "the hook answers with status %d", status);
     struct rollout_gate_result a =
-        !jdoc_is(go, JDOC_BOOL) ? rollout_gate_result(ROLLOUT_HOLDS, "the hook has not decided")
-        : go->truth             ? rollout_gate_result(ROLLOUT_GOOD, "the hook says go")
-                                : rollout_gate_result(ROLLOUT_BREAKS, "the hook says no");
+        !jdoc_is(go, JDOC_BOOL)
+            ? rollout_make_gate_result(ROLLOUT_HOLDS, "the hook has not decided")
+        : go->truth ? rollout_make_gate_result(ROLLOUT_GOOD, "the hook says go")
+                    : rollout_make_gate_result(ROLLOUT_BREAKS, "the hook says no");
     if (why.len)
-        a = rollout_gate_result(a.verdict, "%.*s", SPAN_ARG(why));
+        a = rollout_make_gate_result(a.verdict, "%.*s", SPAN_ARG(why));
     a.understood = o != NULL;
     return a;
 }

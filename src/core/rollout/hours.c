@@ -58,7 +58,7 @@ static bool read_hours(struct span text, struct hours *h)
                          h->from != h->until && h->from < DAY_MINUTES);
 }
 
-bool rollout_hours_valid(struct span hours)
+bool rollout_time_window_is_valid(struct span hours)
 {
     struct hours h;
     return read_hours(hours, &h);

@@ -197,7 +197,7 @@ static void parse_reporters(struct plan_parser *r, const struct jdoc *list)
 
 static void parse_hours(struct plan_parser *r, const struct jdoc *v)
 {
-    if (require(r, v->type == JDOC_STRING && rollout_hours_valid(v->text), v,
+    if (require(r, v->type == JDOC_STRING && rollout_time_window_is_valid(v->text), v,
                 "must be days and times in UTC, such as \"mon-fri 08:00-15:00\""))
         r->plan->hours = v->text;
 }
@@ -273,7 +273,7 @@ static void read_environments(const struct jdoc *list, struct arena *arena, stru
             p->environments[p->n_environments++] = list->items[i].text;
 }
 
-bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_plan *out)
+bool rollout_plan_decode(struct span text, struct arena *arena, struct rollout_plan *out)
 {
     const struct jdoc *o =
         text.len <= ROLLOUT_PLAN_BYTES_MAX ? rollout_parse_object(text, arena) : NULL;
@@ -301,7 +301,7 @@ static void raw_put(struct jsonw *w, const char *name, struct span json)
         jsonw_put_raw(w, name, json);
 }
 
-void rollout_wave_write(struct jsonw *w, const struct rollout_wave *wave)
+void rollout_wave_write_json(struct jsonw *w, const struct rollout_wave *wave)
 {
     char percent[NUMBER_TEXT_MAX];
     struct buf where;
@@ -317,7 +317,7 @@ void rollout_wave_write(struct jsonw *w, const struct rollout_wave *wave)
     buf_close(&where);
 }
 
-void rollout_gate_write(struct jsonw *w, const struct rollout_gate *g)
+void rollout_gate_write_json(struct jsonw *w, const struct rollout_gate *g)
 {
     jsonw_put_text_if_set(w, rollout_gate_name(g->kind), g->text);
     raw_put(w, "min", g->min);
@@ -325,7 +325,7 @@ void rollout_gate_write(struct jsonw *w, const struct rollout_gate *g)
     jsonw_put_number_if_set(w, "person", g->persons);
 }
 
-void rollout_settings_write(struct jsonw *w, const struct rollout_plan *p)
+void rollout_settings_write_json(struct jsonw *w, const struct rollout_plan *p)
 {
     jsonw_put_number_if_set(w, "draft", p->draft);
     jsonw_put_text_if_set(w, "change_log", p->change_log);
@@ -353,7 +353,7 @@ struct span rollout_plan_encode(const struct rollout_plan *p, struct arena *aren
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
     jsonw_put_text_if_set(&w, "seed", p->seed);
-    rollout_settings_write(&w, p);
+    rollout_settings_write_json(&w, p);
     jsonw_put_number_if_set(&w, "approvals", p->approvals);
     rollout_write_field_if_true(&w, "confirmed", p->confirmed);
     rollout_write_field_if_true(&w, "forced", p->forced);
@@ -376,14 +376,14 @@ struct span rollout_plan_encode(const struct rollout_plan *p, struct arena *aren
     jsonw_put_array(&w, "waves");
     for (size_t i = 0; i < p->n_waves; i++) {
         jsonw_object(&w);
-        rollout_wave_write(&w, &p->waves[i]);
+        rollout_wave_write_json(&w, &p->waves[i]);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
     jsonw_put_array(&w, "gates");
     for (size_t i = 0; i < p->n_gates; i++) {
         jsonw_object(&w);
-        rollout_gate_write(&w, &p->gates[i]);
+        rollout_gate_write_json(&w, &p->gates[i]);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
@@ -406,7 +406,7 @@ bool rollout_wave_covers_all(const struct rollout_wave *w)
 
 /* The users of a feature flag cannot be counted, so a wave whose size is a count is treated as
  * 1%. */
-int64_t rollout_wave_share(const struct rollout_wave *w)
+int64_t rollout_wave_fraction(const struct rollout_wave *w)
 {
     return w->count ? ROLLOUT_SHARE_SCALE / 100 : w->share ? w->share : ROLLOUT_SHARE_SCALE;
 }
@@ -430,7 +430,7 @@ const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena)
     if (w->count && !w->flags)
         buf_format(&b, "%lld unit%s", (long long)w->count, w->count > 1 ? "s" : "");
     else if (w->count || w->share)
-        buf_format(&b, "%g%%", (double)rollout_wave_share(w) / 100);
+        buf_format(&b, "%g%%", (double)rollout_wave_fraction(w) / 100);
     if (b.len && (w->flags || w->where))
         buf_text(&b, " of ");
     if (w->flags)
@@ -449,7 +449,7 @@ struct span rollout_zone_label(const struct rollout_plan *p)
 }
 
 /* Config keys sort before flag keys, so checking the first or last change is enough. */
-bool rollout_plan_has_change_kind(const struct rollout_plan *p, bool flags)
+bool rollout_plan_has_flags_or_configs(const struct rollout_plan *p, bool flags)
 {
     return p->changes[flags ? p->n_changes - 1 : 0].flag == flags;
 }
@@ -473,7 +473,7 @@ bool rollout_accepts_reports_from(const struct rollout_plan *p, struct span user
     return !p->reporters;
 }
 
-bool rollout_plan_lists_environment(const struct rollout_plan *p, struct span name)
+bool rollout_plan_has_environment(const struct rollout_plan *p, struct span name)
 {
     for (size_t i = 0; i < p->n_environments; i++)
         if (span_equal(p->environments[i], name))

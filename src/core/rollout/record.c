@@ -23,7 +23,7 @@ const struct jdoc *rollout_parse_object(struct span text, struct arena *arena)
 
 bool rollout_parse_int_in_range(const struct jdoc *v, int64_t min, int64_t max, int64_t *out)
 {
-    return jdoc_count(v, out) && *out >= min && *out <= max;
+    return jdoc_to_uint(v, out) && *out >= min && *out <= max;
 }
 
 int64_t rollout_get_number(const struct jdoc *o, const char *name)

@@ -33,10 +33,10 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
         .units = count_in(o, "units_then"),
         .others = count_in(o, "others_then"),
         .why = jdoc_get_text(o, "why"),
-        .roster = rollout_roster_read(o, arena),
+        .roster = rollout_decode_tracked_processes(o, arena),
     };
     struct rollout_selection *selection = ARENA_NEW(arena, struct rollout_selection);
-    if (rollout_selection_read(o, selection) && selection->limited)
+    if (rollout_decode_client_selection(o, selection) && selection->limited)
         s.selection = selection;
     for (enum rollout_verdict i = 0; i < ROLLOUT_BREAKS; i++)
         if (span_is(jdoc_get_text(o, "verdict"), rollout_verdict_name(i)))
@@ -52,7 +52,7 @@ static bool is_current(const struct rollout_region_report *seen, const struct ro
            seen->bound == rollout_current_wave_bound(s);
 }
 
-void rollout_apply_local_report(struct rollout *r, const struct rollout_region_report *own)
+void rollout_apply_local_region_report(struct rollout *r, const struct rollout_region_report *own)
 {
     r->stopped = own->verdict == ROLLOUT_BREAKS;
     if (is_current(own, &r->state)) {
@@ -79,7 +79,7 @@ static int64_t find_canary(const struct rollout_state *s, const struct rollout_c
 {
     struct rollout_unit u;
     bool silent = false;
-    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
+    for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);) {
         if (!(u.place.waves >> s->n_waves & 1))
             continue;
         if (u.speaks)
@@ -98,26 +98,27 @@ struct span rollout_build_region_report(const struct rollout *shared,
     struct rollout_state *s = &r->state;
     *r = *shared;
     s->roster = own->roster;
-    rollout_roster_update(&r->plan, s, f, rollout_census_interval_ms(m, f->now_ms), arena);
-    struct rollout_counts k = rollout_count_units(s, f->census);
+    rollout_update_tracked_processes(&r->plan, s, f, rollout_census_interval_ms(m, f->now_ms),
+                                     arena);
+    struct rollout_counts k = rollout_count_client_groups(s, f->census);
     if (!is_current(own, s)) {
         if (f->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
         /* Clients that disappeared since the last report may have crashed because of the new
          * values, so they are counted as having had them. */
         int64_t fewer = own->tally.units > k.units ? own->tally.units - k.units : 0;
-        rollout_record_unit_counts(s, &k);
+        rollout_store_client_group_counts(s, &k);
         s->units += fewer;
         if (f->tracks)
-            rollout_roster_grow(s, f, arena);
+            rollout_track_new_wave_processes(s, f, arena);
         s->roster.partial = s->roster.partial || fewer; /* the missing clients are not tracked */
-        k = rollout_count_units(s, f->census);
+        k = rollout_count_client_groups(s, f->census);
     }
     rollout_evaluate_local_gates(r, m, f, &k);
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind != ROLLOUT_PERSON)
             m->gates[ROLLOUT_BUILTIN_GATES + i] =
-                rollout_gate_result(ROLLOUT_UNUSED, "the home region asks it");
+                rollout_make_gate_result(ROLLOUT_UNUSED, "the home region asks it");
     struct rollout_gate_result worst = m->gates[ROLLOUT_CLIENTS];
     struct buf b;
     struct jsonw w = { &b, false };
@@ -133,21 +134,23 @@ struct span rollout_build_region_report(const struct rollout *shared,
     jsonw_put_number_if_set(&w, "units_then", s->units);
     jsonw_put_number_if_set(&w, "others_then", s->others);
     if (s->n_waves < r->plan.n_waves)
-        jsonw_put_number_if_set(&w, "next_goal", rollout_select_wave(&r->plan, s, f->census));
+        jsonw_put_number_if_set(&w, "next_goal",
+                                rollout_select_next_wave_clients(&r->plan, s, f->census));
     if (s->selection.limited >> s->n_waves & 1) {
-        rollout_selection_write(&w, &s->selection);
+        rollout_encode_client_selection(&w, &s->selection);
         jsonw_put_number_if_set(&w, "next_canary", find_canary(s, f->census));
     }
     jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
     rollout_write_field_if_true(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
-    rollout_roster_write(&w, &s->roster, false);
+    rollout_encode_tracked_processes(&w, &s->roster, false);
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }
 
-struct rollout_gate_result rollout_evaluate_regions(const struct rollout *r,
-                                                    const struct rollout_inputs *f, int64_t failed)
+struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout *r,
+                                                           const struct rollout_inputs *f,
+                                                           int64_t failed)
 {
     struct rollout_gate_result all = { .verdict = ROLLOUT_GOOD };
     for (size_t i = 0; i < f->n_regions; i++) {
@@ -156,21 +159,24 @@ struct rollout_gate_result rollout_evaluate_regions(const struct rollout *r,
         failed += seen->tally.failed;
         if (seen->silent)
             rollout_keep_worse_result(
-                &all, rollout_gate_result(ROLLOUT_HOLDS, "region %.*s is silent", SPAN_ARG(name)));
+                &all,
+                rollout_make_gate_result(ROLLOUT_HOLDS, "region %.*s is silent", SPAN_ARG(name)));
         if (!is_current(seen, &r->state))
             rollout_keep_worse_result(
-                &all,
-                rollout_gate_result(ROLLOUT_PENDING, "region %.*s has not reported on this wave",
-                                    SPAN_ARG(name)));
-        rollout_keep_worse_result(&all, rollout_gate_result(seen->verdict, "region %.*s: %.*s",
-                                                            SPAN_ARG(name), SPAN_ARG(seen->why)));
+                &all, rollout_make_gate_result(ROLLOUT_PENDING,
+                                               "region %.*s has not reported on this wave",
+                                               SPAN_ARG(name)));
+        rollout_keep_worse_result(&all,
+                                  rollout_make_gate_result(seen->verdict, "region %.*s: %.*s",
+                                                           SPAN_ARG(name), SPAN_ARG(seen->why)));
     }
     if (failed > r->plan.errors_max)
         rollout_keep_worse_result(
-            &all, rollout_gate_result(ROLLOUT_BREAKS, "%lld units of all regions report errors",
-                                      (long long)failed));
+            &all,
+            rollout_make_gate_result(ROLLOUT_BREAKS, "%lld units of all regions report errors",
+                                     (long long)failed));
     if (r->stopped) /* this region stopped the rollout before it became the home region */
         rollout_keep_worse_result(
-            &all, rollout_gate_result(ROLLOUT_BREAKS, "this region has stopped it"));
+            &all, rollout_make_gate_result(ROLLOUT_BREAKS, "this region has stopped it"));
     return all;
 }

@@ -12,7 +12,7 @@ struct registration {
     const struct kv_version *record; /* the current version in the store */
 };
 
-void rollout_registry_clear(struct rollout_registry *g)
+void rollout_service_index_clear(struct rollout_registry *g)
 {
     struct alloc *alloc = g->records.alloc;
     for (size_t i = 0; i < g->records.cap; i++)
@@ -75,8 +75,8 @@ static void index_record(struct rollout_registry *g, const struct kv *kv,
     arena_close(&scratch);
 }
 
-void rollout_registry_apply_change(struct rollout_registry *g, const struct kv *kv,
-                                   const struct kv_change *c)
+void rollout_service_index_update(struct rollout_registry *g, const struct kv *kv,
+                                  const struct kv_change *c)
 {
     if (!span_starts(kv_key(c->now), keys_prefix(KEYS_SERVICE)))
         return;
@@ -104,7 +104,7 @@ const struct kv_version *rollout_find_registration(struct rollout_index *x, cons
                                                    struct span client, struct span instance,
                                                    const struct rollout_registrants *trusted)
 {
-    struct rollout_registry *g = rollout_index_get_registry(x);
+    struct rollout_registry *g = rollout_get_service_index(x);
     if (!g->built)
         build_index(g, kv);
     const struct registration *r = map_get(&g->records, hash_of(client, instance));

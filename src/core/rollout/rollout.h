@@ -150,26 +150,26 @@ const char *rollout_plan_parse_field(struct rollout_plan *p, const struct jdoc *
                                      struct arena *arena);
 /* Parse and encode the stored JSON form of a plan. The parsed spans point into the text and the
  * arena. */
-bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_plan *out);
+bool rollout_plan_decode(struct span text, struct arena *arena, struct rollout_plan *out);
 struct span rollout_plan_encode(const struct rollout_plan *p, struct arena *arena);
 /* These three functions write their fields into a JSON object that the caller has opened. */
-void rollout_settings_write(struct jsonw *w, const struct rollout_plan *p);
-void rollout_wave_write(struct jsonw *w, const struct rollout_wave *wave);
-void rollout_gate_write(struct jsonw *w, const struct rollout_gate *g);
+void rollout_settings_write_json(struct jsonw *w, const struct rollout_plan *p);
+void rollout_wave_write_json(struct jsonw *w, const struct rollout_wave *wave);
+void rollout_gate_write_json(struct jsonw *w, const struct rollout_gate *g);
 
 const char *rollout_gate_name(enum rollout_gate_kind kind);
 bool rollout_wave_covers_all(const struct rollout_wave *w);
 /* Returns a description of the wave, such as "zone b". */
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena);
 /* True if the plan changes any flag (if flags is true) or any config (if it is false). */
-bool rollout_plan_has_change_kind(const struct rollout_plan *p, bool flags);
+bool rollout_plan_has_flags_or_configs(const struct rollout_plan *p, bool flags);
 /* Returns the number of approvals that each wave needs. */
 int64_t rollout_approvals_needed(const struct rollout_plan *p);
 /* Returns the checksum of a version's type and value, or 0 for NULL. */
 int64_t rollout_value_checksum(const struct kv_version *v);
 /* True if reports from this user's clients are counted. */
 bool rollout_accepts_reports_from(const struct rollout_plan *p, struct span user);
-bool rollout_plan_lists_environment(const struct rollout_plan *p, struct span name);
+bool rollout_plan_has_environment(const struct rollout_plan *p, struct span name);
 bool rollout_in_time_window(struct span hours, int64_t wall_ms);
 
 /* ---- the state ---- */
@@ -262,7 +262,7 @@ struct rollout_state {
     size_t n_approvals, n_log;
 };
 
-bool rollout_state_read(struct span text, struct arena *arena, struct rollout_state *out);
+bool rollout_state_decode(struct span text, struct arena *arena, struct rollout_state *out);
 struct span rollout_state_encode(const struct rollout_state *s, struct arena *arena);
 /* True if the stored state is done or undone. Checks only the start of the text. */
 bool rollout_state_text_is_final(struct span state);
@@ -287,11 +287,12 @@ struct rollout {
 
 /* Returns the key of a rollout's plan (KEYS_ROLLOUT) or state (KEYS_ROLLOUT_STATE), with the suffix
  * appended. */
-struct span rollout_key(enum keys_name row, int64_t id, const char *suffix, struct arena *arena);
+struct span rollout_build_store_key(enum keys_name row, int64_t id, const char *suffix,
+                                    struct arena *arena);
 /* Returns the key that holds the not yet published new value of a key or, if mixed_flag is set, the
  * flag definition that splits users between the old and new values. */
-struct span rollout_staged_key(int64_t id, bool mixed_flag, struct span key,
-                               struct keys_buffer *buffer);
+struct span rollout_staged_value_key(int64_t id, bool mixed_flag, struct span key,
+                                     struct keys_buffer *buffer);
 /* Returns the rollout id in a state record's key, or 0 if the key is malformed. */
 int64_t rollout_id_from_state_key(const struct kv_version *state);
 /* Returns the state records of all rollouts, oldest first. In all functions of this header,
@@ -316,7 +317,7 @@ const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id);
 /* Returns the active rollout that changes this key, or NULL. */
 const struct rollout *rollout_find_by_changed_key(const struct rollout_set *s, struct span key);
 /* True if a write to this key could change the set of active rollouts. */
-bool rollout_set_depends_on(const struct rollout_set *s, struct span key);
+bool rollout_key_affects_active_set(const struct rollout_set *s, struct span key);
 /* Returns the id of an older rollout that r must wait for, or 0. */
 int64_t rollout_find_blocker_id(const struct rollout_set *s, const struct rollout *r);
 
@@ -328,11 +329,11 @@ struct rollout_place {
 };
 /* Computes a caller's hash bucket and the waves that match its labels. A caller without labels gets
  * the highest bucket and matches only the waves that cover all clients. */
-struct rollout_place rollout_place(const struct rollout_plan *p, struct span labels,
-                                   struct span region);
+struct rollout_place rollout_compute_client_bucket(const struct rollout_plan *p, struct span labels,
+                                                   struct span region);
 /* Returns the first wave (counted from 1) that gives the caller the new values, or 0 if none
  * does. */
-size_t rollout_first_wave_reaching(const struct rollout_state *s, struct rollout_place place);
+size_t rollout_first_wave_for_client(const struct rollout_state *s, struct rollout_place place);
 bool rollout_flag_waves_started(const struct rollout_plan *p, const struct rollout_state *s);
 
 struct rollout_view {
@@ -342,8 +343,8 @@ struct rollout_view {
     uint64_t in; /* bit i is set if the caller gets the new configs of set->items[i] */
     bool stable; /* the caller opted out of rollouts and gets only published values */
 };
-struct rollout_view rollout_view(const struct rollout_set *s, const struct kv *kv, int64_t revision,
-                                 struct span labels);
+struct rollout_view rollout_make_client_view(const struct rollout_set *s, const struct kv *kv,
+                                             int64_t revision, struct span labels);
 /* Returns the version that the caller gets instead of the stored version of a config or flag. A
  * NULL version, as argument or result, means that the key does not exist. In all functions that
  * take a view, it may be NULL if no rollout is active. */
@@ -360,10 +361,10 @@ size_t rollout_count_staged_deletes(const struct rollout_view *v);
 enum { FLAG_OVERRIDES_MAX = 1000, FLAG_OVERRIDES_PER_REQUEST = 50 };
 #define ROLLOUT_OVERRIDES SPAN("confman/pending/flag/")
 /* Maps "confman/X" to "confman/pending/X". Returns an empty span if that is too long. */
-struct span rollout_pending_key(struct span key, struct keys_buffer *buffer);
+struct span rollout_override_key_for_flag(struct span key, struct keys_buffer *buffer);
 /* Given the key of a region-local flag override, returns the key of the flag. Returns an empty span
  * for any other key. */
-struct span rollout_overridden_key(struct span pending, struct keys_buffer *buffer);
+struct span rollout_flag_key_for_override(struct span pending, struct keys_buffer *buffer);
 struct kv_range_result rollout_list_overrides(const struct kv *kv, int64_t revision,
                                               struct arena *arena);
 /* Returns the override that switches this flag off in this region, or NULL. An override can exist
@@ -379,7 +380,8 @@ struct rollout_mark {
     bool staged;     /* true if the new value was served */
     bool local;      /* true if a local override was served */
 };
-struct rollout_mark rollout_mark(const struct rollout_view *v, const struct kv_version *served);
+struct rollout_mark rollout_get_served_version_info(const struct rollout_view *v,
+                                                    const struct kv_version *served);
 /* Extracts the environment and name from the key of a config or flag, or from its staged key. */
 void rollout_split_key(struct span key, struct span *environment, struct span *name);
 
@@ -402,9 +404,9 @@ void rollout_index_apply_changes(struct rollout_index *x, const struct kv *kv, s
 const struct rollout_set *rollout_active_set(const struct rollout_index *x);
 /* Returns the rollouts that were active before the last rollout_index_apply_changes. The pointer
  * equals that of rollout_active_set if they did not change. */
-const struct rollout_set *rollout_previous_set(const struct rollout_index *x);
+const struct rollout_set *rollout_previous_active_set(const struct rollout_index *x);
 /* Returns the revision since which the set of active rollouts has not changed. */
-int64_t rollout_unchanged_since(const struct rollout_index *x);
+int64_t rollout_active_set_mod_revision(const struct rollout_index *x);
 /* Returns the rollouts that were active at a revision. The set is empty for a compacted
  * revision. */
 const struct rollout_set *rollout_load_set_at_revision(const struct rollout_index *x,
@@ -480,27 +482,28 @@ struct rollout_client {
 uint32_t rollout_process_id(struct span user, struct span client, struct span instance,
                             struct span labels);
 /* True if an active rollout tracks this process and has not recorded its shutdown. */
-bool rollout_set_expects_process(const struct rollout_set *s, uint32_t id);
+bool rollout_is_process_tracked(const struct rollout_set *s, uint32_t id);
 /* Returns the entry that tracks a client's process, or NULL. */
-const struct rollout_process *rollout_roster_find(const struct rollout_roster *r,
-                                                  const struct rollout_client *c);
-void rollout_encode_census_client(const struct rollout_client *c, struct buf *out);
+const struct rollout_process *rollout_find_tracked_process(const struct rollout_roster *r,
+                                                           const struct rollout_client *c);
+void rollout_encode_client_status(const struct rollout_client *c, struct buf *out);
 
 struct rollout_census {
-    struct rollout_client *clients; /* see rollout_census_sort */
+    struct rollout_client *clients; /* see rollout_sort_and_dedup_clients */
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
     uint32_t only;      /* if not 0, only clients with this environment hash are counted */
     bool limits;        /* the cluster version allows waves with limits */
-    /* After rollout_census_sort: all clients, including those with ROLLOUT_UNCOUNTED. */
+    /* After rollout_sort_and_dedup_clients: all clients, including those with ROLLOUT_UNCOUNTED. */
     const struct rollout_client *all;
     size_t n_all;
 };
-/* Decodes clients written by rollout_encode_census_client and adds copies. Returns false on
+/* Decodes clients written by rollout_encode_client_status and adds copies. Returns false on
  * malformed input. */
-bool rollout_census_add_clients(struct rollout_census *c, struct span bytes, struct arena *arena);
+bool rollout_decode_and_add_clients(struct rollout_census *c, struct span bytes,
+                                    struct arena *arena);
 /* Orders the clients by bucket and process, and drops outdated records of a process. */
-void rollout_census_sort(struct rollout_census *c, struct arena *arena);
+void rollout_sort_and_dedup_clients(struct rollout_census *c, struct arena *arena);
 struct span rollout_zone_label(const struct rollout_plan *p);
 
 struct rollout_counts {
@@ -528,23 +531,23 @@ struct rollout_counts {
     bool wave_untried;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
-struct rollout_counts rollout_count_units(const struct rollout_state *s,
-                                          const struct rollout_census *c);
+struct rollout_counts rollout_count_client_groups(const struct rollout_state *s,
+                                                  const struct rollout_census *c);
 
 /* Counts of units (groups of clients that switch together) for a wave or a zone.
- * rollout_count_units_per_wave counts a unit under the first wave that includes it, assuming for
+ * rollout_count_groups_per_wave counts a unit under the first wave that includes it, assuming for
  * future waves that the clients stay the same. */
 struct rollout_tally {
     struct span name; /* name of the zone or region */
     int64_t units, in, running, failed;
 };
-void rollout_count_units_per_wave(const struct rollout_plan *p, const struct rollout_state *s,
-                                  const struct rollout_census *c,
-                                  struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX]);
+void rollout_count_groups_per_wave(const struct rollout_plan *p, const struct rollout_state *s,
+                                   const struct rollout_census *c,
+                                   struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX]);
 /* Counts the units per zone, smallest zone first. Returns max + 1 if there are more than max
  * zones. */
-size_t rollout_count_units_per_zone(const struct rollout_state *s, const struct rollout_census *c,
-                                    struct rollout_tally *out, size_t max);
+size_t rollout_count_groups_per_zone(const struct rollout_state *s, const struct rollout_census *c,
+                                     struct rollout_tally *out, size_t max);
 struct rollout_regions {
     const struct span *names; /* the local region first */
     size_t n;
@@ -572,13 +575,14 @@ struct rollout_gate_result {
     char why[ROLLOUT_WHY_MAX];
 };
 __attribute__((format(printf, 2, 3))) struct rollout_gate_result
-rollout_gate_result(enum rollout_verdict verdict, const char *format, ...);
+rollout_make_gate_result(enum rollout_verdict verdict, const char *format, ...);
 
 /* True if the Prometheus query uses the host list variables $in or $out. */
-bool rollout_query_uses_host_vars(struct span query);
+bool rollout_promql_uses_host_vars(struct span query);
 /* Appends the Prometheus query, with $in replaced by a regex of the hosts that have the new values
  * and $out by a regex of the other hosts. Returns false if either list is empty. */
-bool rollout_query_expand_hosts(struct span query, const struct rollout_census *c, struct buf *out);
+bool rollout_promql_expand_host_vars(struct span query, const struct rollout_census *c,
+                                     struct buf *out);
 /* Evaluates a response from Prometheus or from a hook. */
 struct rollout_gate_result rollout_gate_parse_response(const struct rollout_gate *g, int status,
                                                        struct span body, struct arena *arena);

@@ -14,12 +14,12 @@ static void step(struct rollout *r, struct span clients, struct arena *arena)
     struct rollout_tally tallies[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_inputs facts = { .census = &census, .now_ms = 1, .wall_ms = 1, .tracks = true };
     struct rollout_state next;
-    rollout_census_add_clients(&census, clients, arena);
-    rollout_census_sort(&census, arena);
-    rollout_count_units_per_wave(&r->plan, &r->state, &census, tallies);
+    rollout_decode_and_add_clients(&census, clients, arena);
+    rollout_sort_and_dedup_clients(&census, arena);
+    rollout_count_groups_per_wave(&r->plan, &r->state, &census, tallies);
     for (int i = 0; i < 8 && r->state.phase < ROLLOUT_DONE; i++, facts.now_ms += 400000)
         if (rollout_compute_next_state(r, &memory, &facts, arena, &next))
-            CHECK(rollout_state_read(rollout_state_encode(&next, arena), arena, &r->state));
+            CHECK(rollout_state_decode(rollout_state_encode(&next, arena), arena, &r->state));
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -40,12 +40,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     rollout_gate_parse_response(&(struct rollout_gate){ ROLLOUT_QUERY, .max = SPAN("1") }, 200,
                                 first, &arena);
     rollout_gate_parse_response(&(struct rollout_gate){ .kind = ROLLOUT_HOOK }, 200, first, &arena);
-    flagset_blend(first, second, SPAN("true"), &arena, &out);
-    if (rollout_plan_read(first, &arena, &r.plan)) {
+    flagset_merge_by_condition(first, second, SPAN("true"), &arena, &out);
+    if (rollout_plan_decode(first, &arena, &r.plan)) {
         struct span text = rollout_plan_encode(&r.plan, &arena);
-        CHECK(text.len > ROLLOUT_PLAN_BYTES_MAX || rollout_plan_read(text, &arena, &r.plan));
-        rollout_place(&r.plan, labels, SPAN_NONE);
-        if (rollout_state_read(second, &arena, &r.state) && r.state.n_waves <= r.plan.n_waves)
+        CHECK(text.len > ROLLOUT_PLAN_BYTES_MAX || rollout_plan_decode(text, &arena, &r.plan));
+        rollout_compute_client_bucket(&r.plan, labels, SPAN_NONE);
+        if (rollout_state_decode(second, &arena, &r.state) && r.state.n_waves <= r.plan.n_waves)
             step(&r, rest, &arena);
     }
     buf_close(&out);

@@ -25,12 +25,12 @@ bool rollout_label_name_valid(struct span name);
 void rollout_label_add_if_missing(struct span labels, struct span name, struct span value,
                                   size_t *count, struct buf *out);
 size_t rollout_labels_count(struct span labels);
-bool rollout_hours_valid(struct span hours);
+bool rollout_time_window_is_valid(struct span hours);
 /* True if a client's label value matches `want`, the string or list of strings that a wave's
  * "where" filter gives for that label. */
 bool rollout_label_matches(const struct jdoc *want, struct span value);
 /* Returns the wave's share of users or hash buckets, out of ROLLOUT_SHARE_SCALE. */
-int64_t rollout_wave_share(const struct rollout_wave *w);
+int64_t rollout_wave_fraction(const struct rollout_wave *w);
 
 /* ---- census.c ---- */
 
@@ -42,55 +42,59 @@ struct rollout_unit {
 };
 bool rollout_is_participant(const struct rollout_client *c);
 /* Iterates over the units. *at is the cursor and starts at 0. Returns false at the end. */
-bool rollout_census_next_unit(const struct rollout_state *s, const struct rollout_census *c,
-                              size_t *at, struct rollout_unit *out);
+bool rollout_next_client_group(const struct rollout_state *s, const struct rollout_census *c,
+                               size_t *at, struct rollout_unit *out);
 
 /* Stores in s the numbers of subscribing client groups with and without the new values. */
-void rollout_record_unit_counts(struct rollout_state *s, const struct rollout_counts *k);
+void rollout_store_client_group_counts(struct rollout_state *s, const struct rollout_counts *k);
 
 /* ---- roster.c ---- */
 
 /* Read and write the field "roster" of a JSON object. An ended rollout keeps only the processes
  * that have restarted or disconnected. */
-struct rollout_roster rollout_roster_read(const struct jdoc *parent, struct arena *arena);
-void rollout_roster_write(struct jsonw *w, const struct rollout_roster *r, bool ended);
+struct rollout_roster rollout_decode_tracked_processes(const struct jdoc *parent,
+                                                       struct arena *arena);
+void rollout_encode_tracked_processes(struct jsonw *w, const struct rollout_roster *r, bool ended);
 /* Updates the tracked processes (s->roster) from the current list of clients. elapsed_ms is the
  * time since the previous list was collected. Returns true if the roster changed. */
-bool rollout_roster_update(const struct rollout_plan *plan, struct rollout_state *s,
-                           const struct rollout_inputs *f, int64_t elapsed_ms, struct arena *arena);
+bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct rollout_state *s,
+                                      const struct rollout_inputs *f, int64_t elapsed_ms,
+                                      struct arena *arena);
 /* Starts tracking the processes that have the new values. Call it after clients were added to the
  * wave. */
-void rollout_roster_grow(struct rollout_state *s, const struct rollout_inputs *f,
-                         struct arena *arena);
+void rollout_track_new_wave_processes(struct rollout_state *s, const struct rollout_inputs *f,
+                                      struct arena *arena);
 /* Fills in the counts that come from the tracked processes. Returns the number of client groups in
  * which a process has disappeared without a clean shutdown. */
-int64_t rollout_roster_count(const struct rollout_roster *r, const struct rollout_census *c,
-                             struct rollout_counts *k);
+int64_t rollout_count_tracked_processes(const struct rollout_roster *r,
+                                        const struct rollout_census *c, struct rollout_counts *k);
 
 /* ---- selection.c ---- */
 
 /* True if the wave will include the client once the wave's hash bound is above the client's
  * bucket. */
-bool rollout_wave_selects(const struct rollout_state *s, size_t wave, struct rollout_place place);
+bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
+                                  struct rollout_place place);
 /* Read and write the fields "limits" and "picks" of a JSON object. */
-bool rollout_selection_read(const struct jdoc *parent, struct rollout_selection *out);
-void rollout_selection_write(struct jsonw *w, const struct rollout_selection *s);
+bool rollout_decode_client_selection(const struct jdoc *parent, struct rollout_selection *out);
+void rollout_encode_client_selection(struct jsonw *w, const struct rollout_selection *s);
 
 /* ---- waves.c ---- */
 
 /* Selects the client groups of the next wave, and updates s->selection. Returns the hash bound that
  * includes all of them, or 0 if no client matches the wave. */
-int64_t rollout_select_wave(const struct rollout_plan *p, struct rollout_state *s,
-                            const struct rollout_census *c);
+int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct rollout_state *s,
+                                         const struct rollout_census *c);
 /* If an environment missed an earlier wave, the current wave must pause for observation once that
  * environment reaches the earlier wave's size. Returns the hash bound for that pause, or
  * ROLLOUT_BOUND_ALL if none is needed. */
-int64_t rollout_find_catch_up_bound(const struct rollout_plan *p, const struct rollout_state *s,
+int64_t rollout_next_bake_threshold(const struct rollout_plan *p, const struct rollout_state *s,
                                     const struct rollout_census *c);
 /* Returns how far the current wave's hash bound can rise without restarting too many instances of
  * one application at once. */
-int64_t rollout_limit_bound_by_restarts(const struct rollout_plan *p, const struct rollout_state *s,
-                                        const struct rollout_census *c, struct arena *arena);
+int64_t rollout_throttle_wave_by_restarts(const struct rollout_plan *p,
+                                          const struct rollout_state *s,
+                                          const struct rollout_census *c, struct arena *arena);
 
 /* ---- gates.c ---- */
 
@@ -113,14 +117,15 @@ static inline int64_t rollout_current_wave_bound(const struct rollout_state *s)
     return s->n_waves ? s->bounds[s->n_waves - 1] : 0;
 }
 /* Copies the stop flag and the client counts from this region's own report into the rollout. */
-void rollout_apply_local_report(struct rollout *r,
-                                const struct rollout_region_report *local_report);
+void rollout_apply_local_region_report(struct rollout *r,
+                                       const struct rollout_region_report *local_report);
 /* Replaces *a with the candidate if the candidate's verdict is worse. */
 void rollout_keep_worse_result(struct rollout_gate_result *a, struct rollout_gate_result candidate);
 /* Combines the other regions' reports into one verdict. `failed` is the number of client groups in
  * this region that report errors. */
-struct rollout_gate_result rollout_evaluate_regions(const struct rollout *r,
-                                                    const struct rollout_inputs *f, int64_t failed);
+struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout *r,
+                                                           const struct rollout_inputs *f,
+                                                           int64_t failed);
 
 /* ---- registry.c: service records indexed by client and instance ---- */
 
@@ -129,7 +134,7 @@ struct rollout_registry {
     bool built;         /* the index is built on first use */
 };
 /* Frees the index. It is built again on its next use. */
-void rollout_registry_clear(struct rollout_registry *g);
-void rollout_registry_apply_change(struct rollout_registry *g, const struct kv *kv,
-                                   const struct kv_change *c);
-struct rollout_registry *rollout_index_get_registry(struct rollout_index *x);
+void rollout_service_index_clear(struct rollout_registry *g);
+void rollout_service_index_update(struct rollout_registry *g, const struct kv *kv,
+                                  const struct kv_change *c);
+struct rollout_registry *rollout_get_service_index(struct rollout_index *x);

@@ -34,18 +34,18 @@ static void setup(const char *members, int units)
     facts = (struct rollout_inputs){ .census = &census, .now_ms = 1, .wall_ms = MONDAY_MS };
     const char *text =
         arena_format(&arena, "{\"seed\":\"s\",\"changes\":[{\"key\":\"config/p/a\"}],%s}", members);
-    CHECK(rollout_plan_read(span_text(text), &arena, &r.plan));
+    CHECK(rollout_plan_decode(span_text(text), &arena, &r.plan));
     buf_open(&b, &heap);
     for (int i = 0; i < units; i++) {
         struct span who = labels(arena_format(&arena, "shop; host=h%d", i));
         struct rollout_client c = { .client = SPAN("shop"),
                                     .host = rollout_get_label(who, SPAN("host")),
-                                    .place = rollout_place(&r.plan, who, SPAN_NONE),
+                                    .place = rollout_compute_client_bucket(&r.plan, who, SPAN_NONE),
                                     .flags = ROLLOUT_IS_UNIT };
-        rollout_encode_census_client(&c, &b);
+        rollout_encode_client_status(&c, &b);
     }
-    CHECK(rollout_census_add_clients(&census, arena_take(&arena, &b), &arena));
-    rollout_census_sort(&census, &arena);
+    CHECK(rollout_decode_and_add_clients(&census, arena_take(&arena, &b), &arena));
+    rollout_sort_and_dedup_clients(&census, &arena);
 }
 
 /* Advances time, runs the engine, and makes every reached client acknowledge. */
@@ -55,9 +55,9 @@ static enum rollout_phase step(int64_t ms)
     facts.now_ms += ms;
     facts.wall_ms += ms;
     if (rollout_compute_next_state(&r, &memory, &facts, &arena, &next))
-        CHECK(rollout_state_read(rollout_state_encode(&next, &arena), &arena, &r.state));
+        CHECK(rollout_state_decode(rollout_state_encode(&next, &arena), &arena, &r.state));
     for (size_t i = 0; i < census.n; i++)
-        if (rollout_first_wave_reaching(&r.state, census.clients[i].place))
+        if (rollout_first_wave_for_client(&r.state, census.clients[i].place))
             census.clients[i].flags |= ROLLOUT_DELIVERED | ROLLOUT_ACKED;
     return r.state.phase;
 }
@@ -70,7 +70,8 @@ TEST(rollout_labels_and_their_hash)
     struct span who = labels(" bill%20ing ;Zone = a;; restarts; host=n3; host=other;");
     EXPECT(span_is(rollout_get_label(who, SPAN("zone")), "a"));
     EXPECT(span_is(rollout_get_label(who, SPAN("restarts")), "true"));
-    EXPECT(rollout_place(&r.plan, who, SPAN_NONE).bucket == flag_murmur3(SPAN("sbill ing/n3"), 0));
+    EXPECT(rollout_compute_client_bucket(&r.plan, who, SPAN_NONE).bucket ==
+           flag_murmur3(SPAN("sbill ing/n3"), 0));
     EXPECT(!labels("").len && !labels("zone=a").len && !labels("a; b=%f").len);
     EXPECT(!labels("a; b=%ff").len && !labels(arena_format(&arena, "a; b=%0129d", 0)).len);
     EXPECT(!labels(arena_format(&arena, "a;%2048s", "")).len);
@@ -87,7 +88,7 @@ TEST(rollout_percentages_are_counted)
     for (int units = 1; units < 60; units++) {
         setup("\"waves\":[{\"percent\":10},{}]", units);
         step(1);
-        EXPECT(rollout_count_units(&r.state, &census).in == (units + 9) / 10);
+        EXPECT(rollout_count_client_groups(&r.state, &census).in == (units + 9) / 10);
     }
 }
 
@@ -105,7 +106,7 @@ static int count_other_readers(void)
     int n = 0;
     for (uint32_t i = 1; i <= 1000; i++) {
         struct rollout_place place = { i * (UINT32_MAX / 1000), UINT64_MAX };
-        n += rollout_first_wave_reaching(&r.state, place) > 0;
+        n += rollout_first_wave_for_client(&r.state, place) > 0;
     }
     return n;
 }
@@ -168,7 +169,7 @@ TEST(rollout_a_refill_obeys_the_limit_on_restarts)
     census.clients[8].flags = ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE | ROLLOUT_LEFT;
     for (int i = 0; i < 3 && !(census.clients[0].flags & ROLLOUT_DELIVERED); i++)
         step(ROLLOUT_RECONNECT_MS);
-    EXPECT(r.state.n_waves == 1 && rollout_count_units(&r.state, &census).in == 2);
+    EXPECT(r.state.n_waves == 1 && rollout_count_client_groups(&r.state, &census).in == 2);
     for (int i = 0; i < 20 && r.state.phase != ROLLOUT_DONE; i++)
         step(r.plan.bake_s * 1000);
     EXPECT(r.state.phase == ROLLOUT_DONE);
@@ -188,7 +189,8 @@ TEST(rollout_hours)
     EXPECT(rollout_in_time_window(night, MONDAY_MS + HOUR_MS));
     EXPECT(!rollout_in_time_window(night, MONDAY_MS + 23 * HOUR_MS));
     EXPECT(rollout_in_time_window(night, MONDAY_MS + 47 * HOUR_MS));
-    EXPECT(!rollout_hours_valid(SPAN("mon 8-9")) && !rollout_hours_valid(SPAN("08:00-25:00")));
+    EXPECT(!rollout_time_window_is_valid(SPAN("mon 8-9")) &&
+           !rollout_time_window_is_valid(SPAN("08:00-25:00")));
     setup(HALF ",\"hours\":\"mon-fri 08:00-15:00\"", 2);
     EXPECT(step(HOUR_MS) == ROLLOUT_WAITING && step(7 * HOUR_MS) == ROLLOUT_GOING);
     step(1);
@@ -236,8 +238,8 @@ TEST(rollout_a_reporter_survives_the_census_whatever_its_error)
                                     .flags = ROLLOUT_FAILED | ROLLOUT_HEALTH_UNKNOWN };
         struct buf b;
         buf_open(&b, &heap);
-        rollout_encode_census_client(&c, &b);
-        EXPECT(rollout_census_add_clients(&census, buf_all(&b), &arena));
+        rollout_encode_client_status(&c, &b);
+        EXPECT(rollout_decode_and_add_clients(&census, buf_all(&b), &arena));
         buf_close(&b);
         const struct rollout_client *got = &census.clients[census.n - 1];
         EXPECT(span_equal(got->user, c.user) && got->flags == c.flags);
@@ -247,7 +249,8 @@ TEST(rollout_a_reporter_survives_the_census_whatever_its_error)
 
 static enum rollout_phase report_gate_result(enum rollout_verdict verdict)
 {
-    rollout_gate_record_result(&r, &memory, 0, facts.now_ms, rollout_gate_result(verdict, "so"));
+    rollout_gate_record_result(&r, &memory, 0, facts.now_ms,
+                               rollout_make_gate_result(verdict, "so"));
     return step(1);
 }
 
@@ -296,7 +299,7 @@ TEST(rollout_hosts_stay_inside_the_string_of_a_query)
     census.clients[0].host = SPAN("a.b\"}\\|\xc3\xa4");
     census.clients[0].flags |= ROLLOUT_DELIVERED;
     buf_open(&b, &heap);
-    bool filled = rollout_query_expand_hosts(SPAN("$in $index $out"), &census, &b);
+    bool filled = rollout_promql_expand_host_vars(SPAN("$in $index $out"), &census, &b);
     struct span query = arena_take(&arena, &b);
     EXPECT(filled && span_starts(query, SPAN("(a[.]b.....) $index (h")));
     for (size_t i = 0; i < query.len; i++)
@@ -410,7 +413,7 @@ TEST(rollout_a_full_roster_prefers_the_newest_wave)
     step(1);
     step(1000);
     EXPECT(r.state.n_waves == 2 && r.state.roster.partial);
-    EXPECT(rollout_roster_find(&r.state.roster, &census.clients[census.n - 1]));
+    EXPECT(rollout_find_tracked_process(&r.state.roster, &census.clients[census.n - 1]));
     for (size_t i = 0; i < 100; i++)
         census.clients[i].flags |= ROLLOUT_IS_GONE;
     step(1);
@@ -427,7 +430,7 @@ TEST(rollout_a_process_that_several_members_know_is_listed_once)
             census.clients[1] = census.clients[0];
             census.clients[0].flags = records[a] | ROLLOUT_HAS_PROCESS;
             census.clients[1].flags = records[b] | ROLLOUT_HAS_PROCESS;
-            rollout_census_sort(&census, &arena);
+            rollout_sort_and_dedup_clients(&census, &arena);
             EXPECT(census.n == (a == b && a >= 3 ? 2U : 1U));
             EXPECT(census.clients[0].flags == (records[a > b ? a : b] | ROLLOUT_HAS_PROCESS));
         }
@@ -443,10 +446,11 @@ TEST(rollout_a_wave_of_departed_pollers_grows_unless_they_read_the_values)
         census.clients[0].flags |= ROLLOUT_IS_SILENT | read * ROLLOUT_HAS_READ;
         census.clients[1].flags |= ROLLOUT_IS_SILENT;
         census.silent = SPAN("n2");
-        EXPECT(step(1) == ROLLOUT_HELD && rollout_count_units(&r.state, &census).in == 1);
+        EXPECT(step(1) == ROLLOUT_HELD && rollout_count_client_groups(&r.state, &census).in == 1);
         census.silent = SPAN_NONE;
         EXPECT(step(1) == (read ? ROLLOUT_HELD : ROLLOUT_GOING));
-        EXPECT(r.state.n_waves == 1 && rollout_count_units(&r.state, &census).in == (read ? 1 : 2));
+        EXPECT(r.state.n_waves == 1 &&
+               rollout_count_client_groups(&r.state, &census).in == (read ? 1 : 2));
     }
 }
 
@@ -461,7 +465,8 @@ TEST(rollout_an_empty_wave_without_bake_time_is_refilled_under_a_hook)
         rollout_gate_record_result(&r, &memory, 0, facts.now_ms,
                                    (struct rollout_gate_result){ .verdict = ROLLOUT_GOOD });
     }
-    EXPECT(r.state.n_waves == 1 && rollout_first_wave_reaching(&r.state, census.clients[1].place));
+    EXPECT(r.state.n_waves == 1 &&
+           rollout_first_wave_for_client(&r.state, census.clients[1].place));
 }
 
 /* Lets the last client of the census connect only after the single wave has begun. */
@@ -506,7 +511,7 @@ static void report_again(struct rollout_region_report *own)
         .wave = rollout_get_number(o, "wave"),
         .bound = rollout_get_number(o, "bound"),
         .verdict = jdoc_get_bool(o, "stop") ? ROLLOUT_BREAKS : ROLLOUT_GOOD,
-        .roster = rollout_roster_read(o, &arena),
+        .roster = rollout_decode_tracked_processes(o, &arena),
     };
 }
 

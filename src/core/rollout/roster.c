@@ -34,7 +34,8 @@ static bool read_process(const struct jdoc *list, struct rollout_process *p)
     return true;
 }
 
-struct rollout_roster rollout_roster_read(const struct jdoc *parent, struct arena *arena)
+struct rollout_roster rollout_decode_tracked_processes(const struct jdoc *parent,
+                                                       struct arena *arena)
 {
     const struct jdoc *o = jdoc_get(parent, "roster"), *list = rollout_get_list(o, "processes");
     struct rollout_roster r = { .region = jdoc_get_text(o, "region"),
@@ -56,7 +57,7 @@ struct rollout_roster rollout_roster_read(const struct jdoc *parent, struct aren
     return r;
 }
 
-void rollout_roster_write(struct jsonw *w, const struct rollout_roster *r, bool ended)
+void rollout_encode_tracked_processes(struct jsonw *w, const struct rollout_roster *r, bool ended)
 {
     if (!r->grown_ms)
         return;
@@ -136,8 +137,8 @@ static size_t first_of_unit(const struct rollout_roster *r, uint32_t bucket)
     return low;
 }
 
-const struct rollout_process *rollout_roster_find(const struct rollout_roster *r,
-                                                  const struct rollout_client *c)
+const struct rollout_process *rollout_find_tracked_process(const struct rollout_roster *r,
+                                                           const struct rollout_client *c)
 {
     for (size_t i = first_of_unit(r, c->place.bucket);
          i < r->n && r->items[i].bucket == c->place.bucket; i++)
@@ -156,7 +157,7 @@ uint32_t rollout_process_id(struct span user, struct span client, struct span in
     return id;
 }
 
-bool rollout_set_expects_process(const struct rollout_set *s, uint32_t id)
+bool rollout_is_process_tracked(const struct rollout_set *s, uint32_t id)
 {
     for (size_t i = 0; i < s->n; i++) {
         const struct rollout_roster *r = &s->items[i]->state.roster;
@@ -264,7 +265,7 @@ static void merge_with_successor(struct update *u, size_t at)
 static bool is_tracked(const struct update *u, const struct rollout_client *c)
 {
     return rollout_is_participant(c) && !(c->flags & ROLLOUT_POLLS) &&
-           rollout_first_wave_reaching(u->state, c->place);
+           rollout_first_wave_for_client(u->state, c->place);
 }
 
 static void add(struct update *u, const struct rollout_client *c, uint32_t flags)
@@ -321,8 +322,9 @@ static bool has_left_for_good(const struct rollout_process *p, const struct roll
            wall_ms - p->left_ms > (p->restarts ? ROLLOUT_CRASH_LOOP_MS : plan->away_s * 1000);
 }
 
-bool rollout_roster_update(const struct rollout_plan *plan, struct rollout_state *s,
-                           const struct rollout_inputs *f, int64_t elapsed_ms, struct arena *arena)
+bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct rollout_state *s,
+                                      const struct rollout_inputs *f, int64_t elapsed_ms,
+                                      struct arena *arena)
 {
     if (!s->roster.grown_ms)
         return false;
@@ -348,7 +350,7 @@ bool rollout_roster_update(const struct rollout_plan *plan, struct rollout_state
     }
     for (size_t i = 0; i < f->census->n; i++) {
         const struct rollout_client *c = &f->census->clients[i];
-        if (is_tracked(&u, c) && !rollout_roster_find(u.roster, c))
+        if (is_tracked(&u, c) && !rollout_find_tracked_process(u.roster, c))
             on_unknown(&u, c, absent > 0);
     }
     return u.changed;
@@ -356,8 +358,8 @@ bool rollout_roster_update(const struct rollout_plan *plan, struct rollout_state
 
 /* Processes that have disappeared are dropped, because the gates have passed or were skipped. If
  * not all processes fit in the roster, those of the newest wave have priority. */
-void rollout_roster_grow(struct rollout_state *s, const struct rollout_inputs *f,
-                         struct arena *arena)
+void rollout_track_new_wave_processes(struct rollout_state *s, const struct rollout_inputs *f,
+                                      struct arena *arena)
 {
     struct update u = begin_update(s, f, arena);
     for (size_t i = u.roster->n; i-- > 0;) {
@@ -373,8 +375,8 @@ void rollout_roster_grow(struct rollout_state *s, const struct rollout_inputs *f
     for (int older = 0; older < 2; older++)
         for (size_t i = 0; i < f->census->n; i++) {
             const struct rollout_client *c = &f->census->clients[i];
-            if (is_tracked(&u, c) && !rollout_roster_find(u.roster, c) &&
-                (older || rollout_first_wave_reaching(s, c->place) == s->n_waves))
+            if (is_tracked(&u, c) && !rollout_find_tracked_process(u.roster, c) &&
+                (older || rollout_first_wave_for_client(s, c->place) == s->n_waves))
                 add(&u, c, 0);
         }
 }
@@ -404,8 +406,8 @@ static bool is_expected_to_stay(const struct rollout_process *p)
     return !p->left_ms && (!(p->flags & ROLLOUT_JOINED_LATER) || p->flags & ROLLOUT_WAS_HEALTHY);
 }
 
-int64_t rollout_roster_count(const struct rollout_roster *r, const struct rollout_census *c,
-                             struct rollout_counts *k)
+int64_t rollout_count_tracked_processes(const struct rollout_roster *r,
+                                        const struct rollout_census *c, struct rollout_counts *k)
 {
     int64_t lost = 0;
     for (size_t i = 0; i < r->n; i++) {

@@ -2,7 +2,8 @@
  * that it includes individually. */
 #include "core/rollout/rollout_int.h"
 
-bool rollout_wave_selects(const struct rollout_state *s, size_t wave, struct rollout_place place)
+bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
+                                  struct rollout_place place)
 {
     const struct rollout_selection *x = &s->selection;
     if (!(place.waves >> wave & 1))
@@ -22,7 +23,7 @@ static bool read_pair(const struct jdoc *pair, int64_t max, int64_t *wave, int64
            rollout_parse_int_in_range(&pair->items[1], 0, max, value);
 }
 
-bool rollout_selection_read(const struct jdoc *parent, struct rollout_selection *out)
+bool rollout_decode_client_selection(const struct jdoc *parent, struct rollout_selection *out)
 {
     const struct jdoc *limits = rollout_get_list(parent, "limits");
     const struct jdoc *picks = rollout_get_list(parent, "picks");
@@ -50,7 +51,7 @@ static void write_pair(struct jsonw *w, int64_t wave, int64_t value)
     jsonw_array_end(w);
 }
 
-void rollout_selection_write(struct jsonw *w, const struct rollout_selection *s)
+void rollout_encode_client_selection(struct jsonw *w, const struct rollout_selection *s)
 {
     if (!s->limited)
         return;

@@ -36,14 +36,14 @@ static bool read_lists(const struct jdoc *o, struct rollout_state *s)
     return true;
 }
 
-bool rollout_state_read(struct span text, struct arena *arena, struct rollout_state *out)
+bool rollout_state_decode(struct span text, struct arena *arena, struct rollout_state *out)
 {
     const struct jdoc *o = rollout_parse_object(text, arena);
     *out = (struct rollout_state){ .goal = rollout_get_number(o, "goal"),
                                    .final_goal = rollout_get_number(o, "final_goal"),
                                    .units = rollout_get_number(o, "units"),
                                    .others = rollout_get_number(o, "others"),
-                                   .roster = rollout_roster_read(o, arena),
+                                   .roster = rollout_decode_tracked_processes(o, arena),
                                    .since_ms = rollout_get_number(o, "since_ms"),
                                    .why = jdoc_get_text(o, "why"),
                                    .gate = jdoc_get_text(o, "gate"),
@@ -56,7 +56,7 @@ bool rollout_state_read(struct span text, struct arena *arena, struct rollout_st
            out->final_goal <= ROLLOUT_BOUND_ALL &&
            (!out->final_goal || rollout_get_list(o, "bounds")->n) && out->units <= INT32_MAX &&
            out->others <= INT32_MAX && read_lists(o, out) &&
-           rollout_selection_read(o, &out->selection);
+           rollout_decode_client_selection(o, &out->selection);
 }
 
 struct span rollout_state_encode(const struct rollout_state *s, struct arena *arena)
@@ -72,7 +72,7 @@ struct span rollout_state_encode(const struct rollout_state *s, struct arena *ar
     for (size_t i = 0; i < s->n_waves; i++)
         jsonw_number(&w, s->bounds[i]);
     jsonw_array_end(&w);
-    rollout_selection_write(&w, &s->selection);
+    rollout_encode_client_selection(&w, &s->selection);
     jsonw_put_number_if_set(&w, "goal", s->goal);
     jsonw_put_number_if_set(&w, "final_goal", s->final_goal);
     jsonw_put_number_if_set(&w, "units", s->units);
@@ -96,7 +96,7 @@ struct span rollout_state_encode(const struct rollout_state *s, struct arena *ar
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
-    rollout_roster_write(&w, &s->roster, s->phase >= ROLLOUT_DONE);
+    rollout_encode_tracked_processes(&w, &s->roster, s->phase >= ROLLOUT_DONE);
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }

@@ -8,13 +8,15 @@
 
 /* ---- keys ---- */
 
-struct span rollout_key(enum keys_name row, int64_t id, const char *below, struct arena *arena)
+struct span rollout_build_store_key(enum keys_name row, int64_t id, const char *below,
+                                    struct arena *arena)
 {
     return arena_format_span(arena, "%.*s%016lld%s", SPAN_ARG(keys_prefix(row)), (long long)id,
                              below);
 }
 
-struct span rollout_staged_key(int64_t id, bool mix, struct span key, struct keys_buffer *room)
+struct span rollout_staged_value_key(int64_t id, bool mix, struct span key,
+                                     struct keys_buffer *room)
 {
     struct span rest = span_from(key, SPAN(ROLLOUT_ROOT).len);
     int len = snprintf((char *)room->bytes, KEYS_BUFFER_BYTES, "%.*s%016lld/%s/%.*s",
@@ -50,7 +52,7 @@ static bool is_unchanged(const struct kv *kv, const struct rollout_change *c, in
 {
     const struct kv_version *v = kv_get(kv, c->key, revision);
     if (v)
-        return kv_number(v) == c->version && rollout_value_checksum(v) == c->crc;
+        return kv_cumulative_version(v) == c->version && rollout_value_checksum(v) == c->crc;
     return !c->version && (!kv_versions(kv, c->key, revision, &v, 1) || v->mod_revision < started);
 }
 
@@ -60,8 +62,8 @@ static struct span overtaken_key(const struct kv *kv, const struct rollout *r, i
     for (size_t i = 0; i < r->plan.n_changes; i++) {
         const struct rollout_change *c = &r->plan.changes[i];
         struct keys_buffer room;
-        bool staged =
-            c->deletes || kv_get(kv, rollout_staged_key(r->id, false, c->key, &room), revision);
+        bool staged = c->deletes ||
+                      kv_get(kv, rollout_staged_value_key(r->id, false, c->key, &room), revision);
         if (!staged || !is_unchanged(kv, c, started, revision))
             return c->key;
     }
@@ -70,9 +72,10 @@ static struct span overtaken_key(const struct kv *kv, const struct rollout *r, i
 
 struct rollout *rollout_load(const struct kv *kv, int64_t id, int64_t revision, struct arena *arena)
 {
-    const struct kv_version *plan = kv_get(kv, rollout_key(KEYS_ROLLOUT, id, "", arena), revision);
+    const struct kv_version *plan =
+        kv_get(kv, rollout_build_store_key(KEYS_ROLLOUT, id, "", arena), revision);
     const struct kv_version *state =
-        kv_get(kv, rollout_key(KEYS_ROLLOUT_STATE, id, "", arena), revision);
+        kv_get(kv, rollout_build_store_key(KEYS_ROLLOUT_STATE, id, "", arena), revision);
     if (!id || !plan || !state)
         return NULL;
     struct rollout *r = ARENA_NEW(arena, struct rollout);
@@ -82,8 +85,8 @@ struct rollout *rollout_load(const struct kv *kv, int64_t id, int64_t revision, 
     r->started_ms = kv_updated_ms(plan);
     r->author = arena_copy(arena, kv_author(kv, plan));
     r->text = arena_copy(arena, kv_value(plan));
-    if (!rollout_plan_read(r->text, arena, &r->plan) ||
-        !rollout_state_read(arena_copy(arena, kv_value(state)), arena, &r->state) ||
+    if (!rollout_plan_decode(r->text, arena, &r->plan) ||
+        !rollout_state_decode(arena_copy(arena, kv_value(state)), arena, &r->state) ||
         !r->plan.n_waves || r->state.n_waves > r->plan.n_waves)
         return NULL;
     if (r->state.phase < ROLLOUT_DONE)
@@ -98,7 +101,7 @@ static void load_overrides(struct rollout_set *s, const struct kv *kv, int64_t r
     struct span *keys = all.n ? ARENA_ARRAY(arena, struct span, all.n) : NULL;
     struct keys_buffer buffer;
     for (size_t i = 0; i < all.n; i++)
-        if (rollout_overridden_key(kv_key(all.items[i]), &buffer).len)
+        if (rollout_flag_key_for_override(kv_key(all.items[i]), &buffer).len)
             keys[s->n_overrides++] = arena_copy(arena, buffer.key);
     s->overrides = keys;
 }
@@ -122,7 +125,7 @@ static const struct rollout_set *set_load(const struct kv *kv, int64_t revision,
             continue;
         struct rollout_region_report own =
             rollout_region_report_load(kv, region, r->id, revision, arena);
-        rollout_apply_local_report(r, &own);
+        rollout_apply_local_region_report(r, &own);
         s->items[s->n++] = r;
     }
     return s;
@@ -146,7 +149,7 @@ const struct rollout *rollout_find_by_changed_key(const struct rollout_set *s, s
     return NULL;
 }
 
-bool rollout_set_depends_on(const struct rollout_set *s, struct span key)
+bool rollout_key_affects_active_set(const struct rollout_set *s, struct span key)
 {
     bool touched =
         span_starts(key, SPAN(ROLLOUT_ROOT "rollout")) || span_starts(key, ROLLOUT_OVERRIDES);
@@ -221,7 +224,7 @@ void rollout_index_close(struct rollout_index *x)
 {
     arena_close(&x->arenas[0]);
     arena_close(&x->arenas[1]);
-    rollout_registry_clear(&x->registry);
+    rollout_service_index_clear(&x->registry);
     map_close(&x->registry.records);
     mem_free(x->alloc, x, sizeof(*x));
 }
@@ -244,7 +247,7 @@ void rollout_index_reset(struct rollout_index *x, const struct kv *kv, struct sp
     x->before = x->now;
     bool active = x->now->n || x->now->n_overrides;
     x->since = !kv ? 0 : active ? kv_revision(kv) : last_end(kv, &x->arenas[x->current_arena]);
-    rollout_registry_clear(&x->registry);
+    rollout_service_index_clear(&x->registry);
 }
 
 void rollout_index_apply_changes(struct rollout_index *x, const struct kv *kv, struct span region,
@@ -253,9 +256,9 @@ void rollout_index_apply_changes(struct rollout_index *x, const struct kv *kv, s
     bool touched = false;
     x->before = x->now;
     for (size_t i = 0; i < n; i++) {
-        touched = touched || rollout_set_depends_on(x->now, kv_key(changes[i].now));
+        touched = touched || rollout_key_affects_active_set(x->now, kv_key(changes[i].now));
         if (x->registry.built)
-            rollout_registry_apply_change(&x->registry, kv, &changes[i]);
+            rollout_service_index_update(&x->registry, kv, &changes[i]);
     }
     if (touched) {
         reload(x, kv, region);
@@ -268,17 +271,17 @@ const struct rollout_set *rollout_active_set(const struct rollout_index *x)
     return x->now;
 }
 
-const struct rollout_set *rollout_previous_set(const struct rollout_index *x)
+const struct rollout_set *rollout_previous_active_set(const struct rollout_index *x)
 {
     return x->before;
 }
 
-int64_t rollout_unchanged_since(const struct rollout_index *x)
+int64_t rollout_active_set_mod_revision(const struct rollout_index *x)
 {
     return x->since;
 }
 
-struct rollout_registry *rollout_index_get_registry(struct rollout_index *x)
+struct rollout_registry *rollout_get_service_index(struct rollout_index *x)
 {
     return &x->registry;
 }
@@ -300,8 +303,8 @@ size_t rollout_build_flag_events(const struct rollout_index *x, const struct kv 
     *out = NULL;
     if (x->before == x->now)
         return 0;
-    struct rollout_view before = rollout_view(x->before, kv, revision - 1, SPAN_NONE);
-    struct rollout_view now = rollout_view(x->now, kv, revision, SPAN_NONE);
+    struct rollout_view before = rollout_make_client_view(x->before, kv, revision - 1, SPAN_NONE);
+    struct rollout_view now = rollout_make_client_view(x->now, kv, revision, SPAN_NONE);
     *out = ARENA_ARRAY(arena, struct kv_change, total * ROLLOUT_CHANGES_MAX + 1);
     for (size_t i = 0; i < total; i++) {
         const struct rollout *r =

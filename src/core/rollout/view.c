@@ -50,8 +50,8 @@ static uint32_t bucket_of(const struct rollout_plan *p, struct span labels, stru
     return flag_murmur3(span_of(text, len), 0);
 }
 
-struct rollout_place rollout_place(const struct rollout_plan *p, struct span labels,
-                                   struct span region)
+struct rollout_place rollout_compute_client_bucket(const struct rollout_plan *p, struct span labels,
+                                                   struct span region)
 {
     struct rollout_place out = { labels.len ? bucket_of(p, labels, region) : UINT32_MAX, 0 };
     for (size_t i = 0; i < p->n_waves && !p->waves[i].flags; i++)
@@ -61,10 +61,10 @@ struct rollout_place rollout_place(const struct rollout_plan *p, struct span lab
     return out;
 }
 
-size_t rollout_first_wave_reaching(const struct rollout_state *s, struct rollout_place place)
+size_t rollout_first_wave_for_client(const struct rollout_state *s, struct rollout_place place)
 {
     for (size_t i = 0; i < s->n_waves; i++)
-        if (place.bucket < s->bounds[i] && rollout_wave_selects(s, i, place))
+        if (place.bucket < s->bounds[i] && rollout_wave_includes_client(s, i, place))
             return i + 1;
     return 0;
 }
@@ -74,14 +74,15 @@ bool rollout_flag_waves_started(const struct rollout_plan *p, const struct rollo
     return s->n_waves && p->waves[s->n_waves - 1].flags;
 }
 
-struct rollout_view rollout_view(const struct rollout_set *s, const struct kv *kv, int64_t revision,
-                                 struct span labels)
+struct rollout_view rollout_make_client_view(const struct rollout_set *s, const struct kv *kv,
+                                             int64_t revision, struct span labels)
 {
     struct rollout_view v = { .set = s, .kv = kv, .revision = revision };
     for (size_t i = 0; i < s->n; i++) {
         const struct rollout *r = s->items[i];
         if (r->state.n_waves && !r->overtaken.len && !r->stopped &&
-            rollout_first_wave_reaching(&r->state, rollout_place(&r->plan, labels, s->region)))
+            rollout_first_wave_for_client(
+                &r->state, rollout_compute_client_bucket(&r->plan, labels, s->region)))
             v.in |= UINT64_C(1) << i;
     }
     return v;
@@ -93,7 +94,7 @@ static const struct kv_version *staged(const struct rollout_view *v, const struc
                                        const struct rollout_change *c)
 {
     struct keys_buffer room;
-    return kv_get(v->kv, rollout_staged_key(r->id, c->flag, c->key, &room), v->revision);
+    return kv_get(v->kv, rollout_staged_value_key(r->id, c->flag, c->key, &room), v->revision);
 }
 
 const struct kv_version *rollout_select_version(const struct rollout_view *v, struct span key,
@@ -185,15 +186,16 @@ void rollout_apply_view_to_range(const struct rollout_view *v, const struct kv_r
             add_created(v, v->set->items[i], range, arena, found);
 }
 
-struct rollout_mark rollout_mark(const struct rollout_view *v, const struct kv_version *served)
+struct rollout_mark rollout_get_served_version_info(const struct rollout_view *v,
+                                                    const struct kv_version *served)
 {
-    struct rollout_mark m = { .key = kv_key(served), .number = kv_number(served) };
+    struct rollout_mark m = { .key = kv_key(served), .number = kv_cumulative_version(served) };
     if (!v)
         return m;
     struct keys_buffer buffer;
-    if (rollout_overridden_key(m.key, &buffer).len) {
+    if (rollout_flag_key_for_override(m.key, &buffer).len) {
         const struct kv_version *stored = kv_get(v->kv, buffer.key, v->revision);
-        m.number = stored ? kv_number(stored) : 0;
+        m.number = stored ? kv_cumulative_version(stored) : 0;
         m.local = true;
         return m;
     }
@@ -226,7 +228,7 @@ void rollout_split_key(struct span key, struct span *environment, struct span *n
  * hashed, and matches only waves that have no percentage. */
 static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w, struct buf *out)
 {
-    long long share = rollout_wave_share(w);
+    long long share = rollout_wave_fraction(w);
     buf_text(out, "{\"and\":[true");
     for (uint32_t i = 0; w->where && i < w->where->n; i++) {
         const struct jdoc *want = &w->where->items[i];
@@ -263,7 +265,8 @@ const char *rollout_merge_flag_versions(const struct rollout_plan *p, const stru
             buf_u8(&rule, ',');
         }
     buf_text(&rule, "false]}");
-    const char *why = flagset_blend(before, after, arena_take(arena, &rule), arena, &mix);
+    const char *why =
+        flagset_merge_by_condition(before, after, arena_take(arena, &rule), arena, &mix);
     *out = arena_take(arena, &mix);
     return why;
 }

@@ -11,7 +11,7 @@ static int64_t count_matching_units(const struct rollout_census *c, size_t wave)
 {
     struct rollout_unit u;
     int64_t n = 0;
-    for (size_t at = 0; rollout_census_next_unit(&not_begun, c, &at, &u);)
+    for (size_t at = 0; rollout_next_client_group(&not_begun, c, &at, &u);)
         n += (int64_t)(u.place.waves >> wave & 1);
     return n;
 }
@@ -44,7 +44,7 @@ static int64_t bound_for_units(const struct rollout_plan *p, const struct rollou
     int64_t want = planned_units(w, all);
     struct rollout_unit u;
     bool speaks = false;
-    for (size_t at = 0; (want > 0 || !speaks) && rollout_census_next_unit(s, c, &at, &u);) {
+    for (size_t at = 0; (want > 0 || !speaks) && rollout_next_client_group(s, c, &at, &u);) {
         if (!(u.place.waves >> s->n_waves & 1))
             continue;
         speaks = speaks || u.speaks;
@@ -92,7 +92,7 @@ static int64_t limit_for_units(const struct rollout_wave *w, const struct rollou
 {
     int64_t want = planned_units(w, count_matching_units(c, s->n_waves));
     struct rollout_unit u;
-    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);)
+    for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);)
         if (u.place.waves >> s->n_waves & 1 && !want--)
             return u.place.bucket;
     return ROLLOUT_BOUND_ALL;
@@ -109,13 +109,13 @@ static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
     struct rollout_unit u;
     bool speaks = false;
     bool fits = true;
-    for (size_t at = 0; (want > 0 || !speaks) && rollout_census_next_unit(s, c, &at, &u);) {
+    for (size_t at = 0; (want > 0 || !speaks) && rollout_next_client_group(s, c, &at, &u);) {
         if (!(u.place.waves >> s->n_waves & 1))
             continue;
         bool canary = u.speaks && !speaks;
         bool planned = want-- > 0;
         speaks = speaks || u.speaks;
-        if ((!planned && !canary) || rollout_wave_selects(s, s->n_waves, u.place))
+        if ((!planned && !canary) || rollout_wave_includes_client(s, s->n_waves, u.place))
             continue;
         if (x->n_picks < (canary ? ROLLOUT_PICKS_MAX : ROLLOUT_PICKS_MAX / 4 * 3))
             x->picks[x->n_picks++] = (struct rollout_pick){ (uint32_t)s->n_waves, u.place.bucket };
@@ -147,8 +147,8 @@ static bool select_units(const struct rollout_wave *w, struct rollout_state *s,
     return fits;
 }
 
-int64_t rollout_select_wave(const struct rollout_plan *p, struct rollout_state *s,
-                            const struct rollout_census *c)
+int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct rollout_state *s,
+                                         const struct rollout_census *c)
 {
     const struct rollout_wave *w = &p->waves[s->n_waves];
     struct rollout_selection *x = &s->selection;
@@ -179,15 +179,15 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     struct rollout_unit u;
     bool speaks = false, any_speaks = false;
     int64_t bound = 0;
-    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);)
+    for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);)
         if (u.place.waves & waves) {
             want -= u.in;
             speaks = speaks || (u.in && u.speaks);
             any_speaks = any_speaks || u.speaks;
         }
     speaks = speaks || !any_speaks;
-    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
-        if (u.in || !rollout_wave_selects(s, s->n_waves - 1, u.place))
+    for (size_t at = 0; rollout_next_client_group(s, c, &at, &u);) {
+        if (u.in || !rollout_wave_includes_client(s, s->n_waves - 1, u.place))
             continue;
         if (want <= 0 && speaks)
             return bound ? bound : ROLLOUT_BOUND_ALL;
@@ -200,7 +200,7 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-int64_t rollout_find_catch_up_bound(const struct rollout_plan *p, const struct rollout_state *s,
+int64_t rollout_next_bake_threshold(const struct rollout_plan *p, const struct rollout_state *s,
                                     const struct rollout_census *c)
 {
     int64_t lowest = ROLLOUT_BOUND_ALL;
@@ -243,8 +243,9 @@ static void count_once(int64_t *count, int64_t *last, const struct rollout_clien
     *last = (int64_t)x->place.bucket + 1;
 }
 
-int64_t rollout_limit_bound_by_restarts(const struct rollout_plan *p, const struct rollout_state *s,
-                                        const struct rollout_census *c, struct arena *arena)
+int64_t rollout_throttle_wave_by_restarts(const struct rollout_plan *p,
+                                          const struct rollout_state *s,
+                                          const struct rollout_census *c, struct arena *arena)
 {
     int64_t bound = s->goal;
     struct map programs;
@@ -255,15 +256,15 @@ int64_t rollout_limit_bound_by_restarts(const struct rollout_plan *p, const stru
         if (!g)
             continue;
         count_once(&g->units, &g->last, x);
-        if (rollout_first_wave_reaching(s, x->place) &&
+        if (rollout_first_wave_for_client(s, x->place) &&
             !(x->flags & (ROLLOUT_ACKED | ROLLOUT_FAILED)) && !s->skip)
             count_once(&g->down, &g->last_down, x);
     }
     for (size_t i = 0; i < c->n && c->clients[i].place.bucket < bound; i++) {
         const struct rollout_client *x = &c->clients[i];
         struct application *g = application_of(&programs, x, arena);
-        if (!g || !rollout_wave_selects(s, s->n_waves - 1, x->place) ||
-            rollout_first_wave_reaching(s, x->place))
+        if (!g || !rollout_wave_includes_client(s, s->n_waves - 1, x->place) ||
+            rollout_first_wave_for_client(s, x->place))
             continue;
         count_once(&g->down, &g->last_down, x);
         if (g->down > 1 && g->down * 100 > g->units * p->restarts_percent)
@@ -349,7 +350,7 @@ static void find_zones(struct wave_builder *x)
         x->regions.n > 1 && !x->asked->n_waves ? SPAN("region") : rollout_zone_label(x->asked);
     if (!span_is(x->label, "region")) {
         x->n_zones =
-            rollout_count_units_per_zone(&not_begun, x->census, x->zones, ROLLOUT_WAVES_MAX);
+            rollout_count_groups_per_zone(&not_begun, x->census, x->zones, ROLLOUT_WAVES_MAX);
         return;
     }
     x->n_zones = x->regions.n;
@@ -383,7 +384,7 @@ static bool lacks_unit_labels(const struct rollout_plan *p, const struct rollout
 {
     struct span bare = rollout_labels_from_hello(x->client, SPAN(""), SPAN("{}"), arena);
     return (p->n_by > 1 || !groups_by(p, "client")) &&
-           rollout_place(p, bare, SPAN_NONE).bucket == x->place.bucket;
+           rollout_compute_client_bucket(p, bare, SPAN_NONE).bucket == x->place.bucket;
 }
 
 static struct span host_or_instance(const struct rollout_client *x)
@@ -423,7 +424,7 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
 static const char *add_for_configs(struct wave_builder *x)
 {
     bool federated = x->regions.n > 1;
-    struct rollout_counts k = rollout_count_units(&not_begun, x->census);
+    struct rollout_counts k = rollout_count_client_groups(&not_begun, x->census);
     if (!k.units && !federated)
         return no_clients_message(x, k.unnamed);
     find_zones(x);
@@ -453,7 +454,7 @@ static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
     if (!x->asked->guarded || !x->asked->n_waves)
         return;
-    int64_t share = rollout_wave_share(x->asked->waves);
+    int64_t share = rollout_wave_fraction(x->asked->waves);
     if (share > ROLLOUT_SHARE_SCALE / 100)
         share = ROLLOUT_SHARE_SCALE / 100;
     if (share < next_share)
@@ -474,7 +475,7 @@ static const char *add_for_flags(struct wave_builder *x)
         if (rollout_wave_covers_all(w) || w->each.len || (first && w->where))
             continue;
         if (i && x->n == first)
-            replace_first_wave(x, rollout_wave_share(w));
+            replace_first_wave(x, rollout_wave_fraction(w));
         add_wave(x, *w);
     }
     bool at_once = x->asked->n_waves && rollout_wave_covers_all(x->asked->waves);
@@ -495,7 +496,7 @@ enum err rollout_waves_expand(struct rollout_plan *p, const struct rollout_censu
     struct wave_builder x = {
         .asked = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX
     };
-    *why = rollout_plan_has_change_kind(p, false) ? add_for_configs(&x) : NULL;
+    *why = rollout_plan_has_flags_or_configs(p, false) ? add_for_configs(&x) : NULL;
     if (*why)
         return ERR_ROLLOUT_REACHES_NOBODY;
     if (p->guarded && (hosts_are_inseparable(&x, c->clients, c->n) ||
@@ -505,7 +506,7 @@ enum err rollout_waves_expand(struct rollout_plan *p, const struct rollout_censu
             "on all clients, so all hosts would change at once";
         return ERR_GUARD_ROLLOUT;
     }
-    *why = rollout_plan_has_change_kind(p, true) ? add_for_flags(&x) : NULL;
+    *why = rollout_plan_has_flags_or_configs(p, true) ? add_for_flags(&x) : NULL;
     if (x.over)
         *why = "these come to more than 20 waves, with the last one for everybody";
     if (*why)

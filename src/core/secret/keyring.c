@@ -10,28 +10,28 @@
 
 /* Excludes the credentials of Vault's auth methods. They are stored as transit keys, but encrypt
  * nothing. */
-bool keyring_is_transit(struct span key)
+bool keyring_is_transit_key(struct span key)
 {
     return span_starts(key, SPAN(SECRET_TRANSIT)) &&
            !span_starts(key, SPAN(SECRET_TRANSIT "~auth:"));
 }
 
-bool keyring_is_ring(struct span key)
+bool keyring_is_stored_at_key(struct span key)
 {
     return span_is(key, SECRET_SEAL) || span_starts(key, SPAN(SECRET_SEAL "/")) ||
-           span_starts(key, SPAN(SECRET_MESH)) || keyring_is_transit(key);
+           span_starts(key, SPAN(SECRET_MESH)) || keyring_is_transit_key(key);
 }
 
 /* The prefix ends with two slashes. That is unambiguous, because no key ring's name has an empty
  * path segment. */
-struct span keyring_prefix(const char *root, struct span at, struct arena *arena)
+struct span keyring_entry_key_prefix(const char *root, struct span at, struct arena *arena)
 {
     CHECK(span_starts(at, RESERVED));
     return ARENA_JOIN(arena, span_text(root), span_from(at, RESERVED.len), SPAN("//"));
 }
 
-struct keyring_entry keyring_entry(const char *root, struct span at, const struct secret_keys *keys,
-                                   struct arena *arena)
+struct keyring_entry keyring_encode_entry(const char *root, struct span at,
+                                          const struct secret_keys *keys, struct arena *arena)
 {
     struct buf b;
     if (!keys->n)
@@ -42,16 +42,17 @@ struct keyring_entry keyring_entry(const char *root, struct span at, const struc
     struct span id = arena_format_span(arena, "%016" PRIx64 "%016" PRIx64,
                                        siphash((struct siphash_key){ 0, 0 }, value, SPAN_NONE),
                                        siphash((struct siphash_key){ 1, 0 }, value, SPAN_NONE));
-    return (struct keyring_entry){ ARENA_JOIN(arena, keyring_prefix(root, at, arena), id), value };
+    return (struct keyring_entry){ ARENA_JOIN(arena, keyring_entry_key_prefix(root, at, arena), id),
+                                   value };
 }
 
-uint64_t keyring_fingerprint(const struct secret_key *k)
+uint64_t keyring_key_fingerprint(const struct secret_key *k)
 {
     struct siphash_key key = { (uint64_t)k->number, (uint64_t)k->created_ms };
     return siphash(key, k->material, SPAN_NONE);
 }
 
-bool keyring_drops_versions(struct span before, struct span after, struct arena *arena)
+bool keyring_update_drops_versions(struct span before, struct span after, struct arena *arena)
 {
     struct secret_keys was, is;
     size_t found = 0;
@@ -60,7 +61,8 @@ bool keyring_drops_versions(struct span before, struct span after, struct arena 
     if (secret_keys_read(after, arena, &is) != ERR_OK)
         return true;
     for (size_t i = 0; i < is.n && found < was.n; i++) /* both are sorted by number */
-        found += keyring_fingerprint(&is.items[i]) == keyring_fingerprint(&was.items[found]);
+        found +=
+            keyring_key_fingerprint(&is.items[i]) == keyring_key_fingerprint(&was.items[found]);
     return found < was.n;
 }
 
@@ -80,13 +82,14 @@ static bool has_same_settings(struct span at, const struct secret_keys *a,
     return a->deletable == b->deletable && span_equal(a->settings, b->settings);
 }
 
-struct keyring_loss keyring_loss(struct span at, struct span lost, struct span won, bool deleted,
-                                 struct arena *arena)
+struct keyring_loss keyring_find_keys_lost_in_conflict(struct span at, struct span lost,
+                                                       struct span won, bool deleted,
+                                                       struct arena *arena)
 {
     struct keyring_loss out = { 0 };
     struct secret_keys loser, winner;
     size_t n = 0, next = 0;
-    if (!keyring_is_ring(at) || (deleted && span_starts(at, SPAN(SECRET_TRANSIT))) ||
+    if (!keyring_is_stored_at_key(at) || (deleted && span_starts(at, SPAN(SECRET_TRANSIT))) ||
         secret_keys_read(lost, arena, &loser) != ERR_OK)
         return out;
     if (secret_keys_read(won, arena, &winner) != ERR_OK)
@@ -99,7 +102,7 @@ struct keyring_loss keyring_loss(struct span at, struct span lost, struct span w
             loser.items[n++] = loser.items[i];
     }
     loser.n = n;
-    out.keep = keyring_entry(KEYRING_NEW, at, &loser, arena);
+    out.keep = keyring_encode_entry(KEYRING_NEW, at, &loser, arena);
     return out;
 }
 

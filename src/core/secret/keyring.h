@@ -18,26 +18,26 @@
 #define KEYRING_DELETED KEYRING_KEPT "deleted/" /* fingerprints of deleted transit keys */
 
 /* True if the store key holds a key ring. */
-bool keyring_is_ring(struct span key);
-/* Like keyring_is_ring, but true only for a key of the transit engine. */
-bool keyring_is_transit(struct span key);
+bool keyring_is_stored_at_key(struct span key);
+/* Like keyring_is_stored_at_key, but true only for a key of the transit engine. */
+bool keyring_is_transit_key(struct span key);
 /* Returns the key prefix for the saved encryption keys of the key ring stored at `at`. `root` is
  * KEYRING_KEPT or KEYRING_NEW. */
-struct span keyring_prefix(const char *root, struct span at, struct arena *arena);
+struct span keyring_entry_key_prefix(const char *root, struct span at, struct arena *arena);
 
 struct keyring_entry {
     struct span name, value; /* both empty if there is nothing to keep */
 };
 /* Encodes keys of the ring `at` as an entry below `root`. */
-struct keyring_entry keyring_entry(const char *root, struct span at, const struct secret_keys *keys,
-                                   struct arena *arena);
+struct keyring_entry keyring_encode_entry(const char *root, struct span at,
+                                          const struct secret_keys *keys, struct arena *arena);
 
 /* Returns the transit key version after `last` for a home in this era (core/region/era.h). */
 int64_t keyring_next_version(int64_t last, int64_t era);
 /* Identifies a version of a transit key, whichever root key encrypts it. */
-uint64_t keyring_fingerprint(const struct secret_key *k);
+uint64_t keyring_key_fingerprint(const struct secret_key *k);
 /* True if the transit key `before` has a version that `after`, which may be empty, lacks. */
-bool keyring_drops_versions(struct span before, struct span after, struct arena *arena);
+bool keyring_update_drops_versions(struct span before, struct span after, struct arena *arena);
 
 /* What is lost when a conflict replaces one version of a key ring with another. */
 struct keyring_loss {
@@ -47,5 +47,6 @@ struct keyring_loss {
 /* Computes what is lost when `won` replaces `lost` as the value of the key ring at `at`. `won` is
  * empty if the ring has no value afterwards, and `deleted` is true if a deletion caused that.
  * Nothing is kept of a deleted transit key, because it was destroyed on purpose. */
-struct keyring_loss keyring_loss(struct span at, struct span lost, struct span won, bool deleted,
-                                 struct arena *arena);
+struct keyring_loss keyring_find_keys_lost_in_conflict(struct span at, struct span lost,
+                                                       struct span won, bool deleted,
+                                                       struct arena *arena);

@@ -39,13 +39,14 @@ TEST(keyring_keeps_what_only_the_loser_has)
     alloc_heap(&heap);
     arena_open(&a, &heap);
     struct span lost = ring_of("abc", "", &a), won = ring_of("ax", "", &a);
-    struct keyring_loss loss = keyring_loss(NAMESPACE, lost, won, false, &a);
-    struct keyring_loss other = keyring_loss(NAMESPACE, won, lost, false, &a);
+    struct keyring_loss loss = keyring_find_keys_lost_in_conflict(NAMESPACE, lost, won, false, &a);
+    struct keyring_loss other = keyring_find_keys_lost_in_conflict(NAMESPACE, won, lost, false, &a);
     EXPECT(loss.only_keys && keeps(loss, "bc", &a) && keeps(other, "x", &a));
-    EXPECT(span_starts(loss.keep.name, keyring_prefix(KEYRING_NEW, NAMESPACE, &a)));
-    EXPECT(!span_starts(loss.keep.name, keyring_prefix(KEYRING_NEW, SPAN(SECRET_SEAL), &a)));
+    EXPECT(span_starts(loss.keep.name, keyring_entry_key_prefix(KEYRING_NEW, NAMESPACE, &a)));
+    EXPECT(
+        !span_starts(loss.keep.name, keyring_entry_key_prefix(KEYRING_NEW, SPAN(SECRET_SEAL), &a)));
     EXPECT(!span_equal(loss.keep.name, other.keep.name));
-    loss = keyring_loss(NAMESPACE, ring_of("a", "", &a), won, false, &a);
+    loss = keyring_find_keys_lost_in_conflict(NAMESPACE, ring_of("a", "", &a), won, false, &a);
     EXPECT(loss.only_keys && !loss.keep.name.len);
     arena_close(&a);
 }
@@ -57,14 +58,18 @@ TEST(keyring_reports_lost_settings_and_respects_a_destroyed_transit_key)
     alloc_heap(&heap);
     arena_open(&a, &heap);
     struct span lost = ring_of("ab", "{}", &a);
-    struct keyring_loss loss = keyring_loss(TRANSIT, lost, ring_of("a", "[]", &a), false, &a);
+    struct keyring_loss loss =
+        keyring_find_keys_lost_in_conflict(TRANSIT, lost, ring_of("a", "[]", &a), false, &a);
     EXPECT(!loss.only_keys && keeps(loss, "b", &a));
-    loss = keyring_loss(TRANSIT, lost, SPAN_NONE, false, &a);
+    loss = keyring_find_keys_lost_in_conflict(TRANSIT, lost, SPAN_NONE, false, &a);
     EXPECT(!loss.only_keys && keeps(loss, "ab", &a));
-    EXPECT(!keyring_loss(TRANSIT, lost, SPAN_NONE, true, &a).keep.name.len);
-    EXPECT(keeps(keyring_loss(NAMESPACE, lost, SPAN_NONE, true, &a), "ab", &a));
-    EXPECT(!keyring_loss(SPAN(SECRET_SEAL_CONFIG), lost, SPAN_NONE, false, &a).keep.name.len);
-    EXPECT(!keyring_loss(NAMESPACE, SPAN("damaged"), lost, false, &a).only_keys);
+    EXPECT(!keyring_find_keys_lost_in_conflict(TRANSIT, lost, SPAN_NONE, true, &a).keep.name.len);
+    EXPECT(
+        keeps(keyring_find_keys_lost_in_conflict(NAMESPACE, lost, SPAN_NONE, true, &a), "ab", &a));
+    EXPECT(!keyring_find_keys_lost_in_conflict(SPAN(SECRET_SEAL_CONFIG), lost, SPAN_NONE, false, &a)
+                .keep.name.len);
+    EXPECT(
+        !keyring_find_keys_lost_in_conflict(NAMESPACE, SPAN("damaged"), lost, false, &a).only_keys);
     arena_close(&a);
 }
 

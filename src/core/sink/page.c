@@ -98,7 +98,7 @@ static void add_change(struct page_builder *f, const struct kv_version *v, bool 
                              .value = kv_value(v),
                              .author = kv_author(f->kv, v),
                              .revision = v->mod_revision,
-                             .version = kv_number(v),
+                             .version = kv_cumulative_version(v),
                              .updated_ms = time_of(v) };
     struct span creator;
     if (!split_key(f, kv_key(v), &c)) {
@@ -107,11 +107,11 @@ static void add_change(struct page_builder *f, const struct kv_version *v, bool 
     }
     if (!c.flag && !span_starts(c.key, f->query->prefix))
         return;
-    if (!f->query->created || kv_version(v) <= 1 || !kv_born(f->kv, v, &c.created_ms, &creator) ||
-        c.created_ms < 0)
+    if (!f->query->created || kv_version(v) <= 1 ||
+        !kv_get_creation_info(f->kv, v, &c.created_ms, &creator) || c.created_ms < 0)
         c.created_ms = c.updated_ms;
     if (!alone)
-        c.reason = change_log_of_version(f->kv, v);
+        c.reason = change_log_for_version(f->kv, v);
     feed_write_change(&c, f->out);
     f->page.n++;
 }
@@ -242,8 +242,8 @@ static enum err fill_by_key(struct page_builder *f, struct arena *arena)
     return e;
 }
 
-enum err sink_write_page(const struct kv *kv, const struct sink_query *q, struct arena *arena,
-                         struct buf *out)
+enum err sink_encode_change_feed_page(const struct kv *kv, const struct sink_query *q,
+                                      struct arena *arena, struct buf *out)
 {
     struct page_builder f = { .kv = kv, .query = q, .page.cursor = q->cursor, .out = out };
     if (q->cursor.revision > kv_revision(kv))

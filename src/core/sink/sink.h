@@ -39,8 +39,8 @@ struct sink_query {
 void sink_query_add_environment(struct sink_query *q, struct span environment, bool flags,
                                 struct arena *arena);
 /* Appends a page to out. Returns ERR_COMPACTED if the cursor is not in the stored history. */
-enum err sink_write_page(const struct kv *kv, const struct sink_query *q, struct arena *arena,
-                         struct buf *out) MUST_CHECK;
+enum err sink_encode_change_feed_page(const struct kv *kv, const struct sink_query *q,
+                                      struct arena *arena, struct buf *out) MUST_CHECK;
 
 /* ---- status ---- */
 
@@ -65,5 +65,5 @@ struct sink_lag_limits {
 };
 /* Returns the highest revision that may be compacted, or INT64_MAX if no sink holds compaction
  * back. Sinks that lag by more than the limits are ignored. */
-int64_t sink_compaction_limit(const struct kv *kv, const struct sink_lag_limits *limits,
-                              int64_t now_ms, struct arena *arena);
+int64_t sink_max_compactable_revision(const struct kv *kv, const struct sink_lag_limits *limits,
+                                      int64_t now_ms, struct arena *arena);

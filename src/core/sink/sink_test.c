@@ -41,7 +41,7 @@ static struct feed_page next_page(struct sink_query *q)
     struct feed_page page;
     struct buf b;
     buf_open(&b, &heap);
-    CHECK(sink_write_page(kv, q, &arena, &b) == ERR_OK);
+    CHECK(sink_encode_change_feed_page(kv, q, &arena, &b) == ERR_OK);
     CHECK(!feed_decode_page(span_of(b.data, b.len - 1), &arena, &page));
     CHECK(feed_decode_page(arena_copy(&arena, buf_all(&b)), &arena, &page));
     buf_close(&b);
@@ -102,7 +102,7 @@ TEST(sink_deletions_are_listed_after_a_compaction)
 {
     struct sink_query q = { .deletions = true };
     open_store();
-    kv_keep_begin(kv);
+    kv_enable_history_retention(kv);
     sink_query_add_environment(&q, SPAN_NONE, true, &arena);
     write(1, "confman/config/e/early", 1, "v");
     delete_prefix("confman/config/e/early");
@@ -145,12 +145,12 @@ TEST(sink_holds_compaction_within_its_bounds)
 {
     const struct sink_lag_limits bounds = { .revisions = 2, .ms = 100 };
     open_store();
-    EXPECT(sink_compaction_limit(kv, &bounds, 0, &arena) == INT64_MAX);
+    EXPECT(sink_max_compactable_revision(kv, &bounds, 0, &arena) == INT64_MAX);
     write(0, FEED_SINKS "s" FEED_STATUS, 1, "{\"state\":\"running\",\"revision\":1}");
     write(5000, "a", 1, "v");
-    EXPECT(sink_compaction_limit(kv, &bounds, 5100, &arena) == 1);
-    EXPECT(sink_compaction_limit(kv, &bounds, 5101, &arena) == INT64_MAX);
+    EXPECT(sink_max_compactable_revision(kv, &bounds, 5100, &arena) == 1);
+    EXPECT(sink_max_compactable_revision(kv, &bounds, 5101, &arena) == INT64_MAX);
     write(5000, "a", 1, "v");
-    EXPECT(sink_compaction_limit(kv, &bounds, 5000, &arena) == INT64_MAX);
+    EXPECT(sink_max_compactable_revision(kv, &bounds, 5000, &arena) == INT64_MAX);
     close_store();
 }

@@ -97,8 +97,8 @@ size_t sink_list_statuses(const struct kv *kv, int64_t now_ms, struct arena *are
     return n;
 }
 
-int64_t sink_compaction_limit(const struct kv *kv, const struct sink_lag_limits *bounds,
-                              int64_t now_ms, struct arena *arena)
+int64_t sink_max_compactable_revision(const struct kv *kv, const struct sink_lag_limits *bounds,
+                                      int64_t now_ms, struct arena *arena)
 {
     struct sink_status all[SINKS_MAX];
     int64_t held = INT64_MAX;

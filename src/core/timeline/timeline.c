@@ -225,7 +225,7 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
                : kv_is_creation(v) ? TIMELINE_CREATED
                                    : TIMELINE_CHANGED;
     if (!c.version && !v->tombstone)
-        c.version = kv_number(v);
+        c.version = kv_cumulative_version(v);
     if (!in_time_range(t->ask, c.place) || (t->ask->has_by && !span_equal(c.by, t->ask->by)) ||
         !sight->may(sight->context, kv_key(v)))
         return;
@@ -337,7 +337,8 @@ static void add_rollout(struct timeline *t, const struct rollout *r,
         c.place.at_ms = e->at_ms;
         c.place.rank = rank_of(id, c.sub);
         c.by = e->by.len ? e->by : SPAN("rollout");
-        c.why = c.sub ? client_error_filter(e->why, sight->may_read_range, sight->context, arena)
+        c.why = c.sub ? client_error_redact_if_denied(e->why, sight->may_read_range, sight->context,
+                                                      arena)
                       : r->plan.change_log;
         const char *wave =
             arena_format(arena, ", wave %lld of %zu", (long long)e->wave, r->plan.n_waves);
@@ -422,7 +423,7 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
     return t->source < SOURCES;
 }
 
-void timeline_add_journal(struct timeline *t, const struct journal *j)
+void timeline_add_journal_entries(struct timeline *t, const struct journal *j)
 {
     if (t->ask->prefix.len || t->ask->has_scope)
         return;
@@ -467,7 +468,7 @@ const char *timeline_kind_name(const struct timeline_change *c)
     return sources[i].kind;
 }
 
-const char *timeline_action(const struct timeline_change *c)
+const char *timeline_action_name(const struct timeline_change *c)
 {
     static const char *const actions[] = { "created", "changed", "deleted" };
     if (!c->line && c->row == KEYS_ROLLOUT_STATE)

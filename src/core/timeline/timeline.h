@@ -75,12 +75,12 @@ struct timeline_callbacks {
 /* Scans the next keys. Returns false once all keys have been scanned. */
 bool timeline_scan_step(struct timeline *t, const struct kv *kv,
                         const struct timeline_callbacks *callbacks, struct arena *arena);
-void timeline_add_journal(struct timeline *t, const struct journal *j);
+void timeline_add_journal_entries(struct timeline *t, const struct journal *j);
 
 /* Call after the last timeline_scan_step. Returns the changes newest first, valid until the
  * timeline is closed. *truncated is set if older changes were dropped; the oldest revision may then
  * be incomplete. */
 const struct timeline_change *timeline_get_sorted_changes(struct timeline *t, size_t *n,
                                                           bool *truncated);
-const char *timeline_kind_name(const struct timeline_change *c); /* for example "config" */
-const char *timeline_action(const struct timeline_change *c);    /* for example "changed" */
+const char *timeline_kind_name(const struct timeline_change *c);   /* for example "config" */
+const char *timeline_action_name(const struct timeline_change *c); /* for example "changed" */

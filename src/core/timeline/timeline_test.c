@@ -16,7 +16,7 @@ static void bench_open(struct line_bench *b)
     arena_open(&b->arena, &b->heap);
     b->kv = kv_open(&b->heap);
     b->journal = journal_open(&b->heap);
-    kv_keep_begin(b->kv);
+    kv_enable_history_retention(b->kv);
 }
 
 static bool bench_close(struct line_bench *b)
@@ -61,11 +61,11 @@ static struct span run_query(struct line_bench *b, const struct timeline_query *
     buf_open(&out, &b->heap);
     while (timeline_scan_step(t, b->kv, &sight, &b->arena))
         ;
-    timeline_add_journal(t, b->journal);
+    timeline_add_journal_entries(t, b->journal);
     const struct timeline_change *c = timeline_get_sorted_changes(t, &n, &cut);
     for (size_t i = 0; i < n; i++)
         buf_format(&out, "%s%s %s %.*s/%.*s v%lld", i ? "; " : "", timeline_kind_name(&c[i]),
-                   timeline_action(&c[i]), (int)c[i].scope.len, (const char *)c[i].scope.data,
+                   timeline_action_name(&c[i]), (int)c[i].scope.len, (const char *)c[i].scope.data,
                    (int)c[i].name.len, (const char *)c[i].name.data, (long long)c[i].version);
     struct span text = arena_copy(&b->arena, buf_all(&out));
     buf_close(&out);

@@ -2,7 +2,7 @@
 #include "core/txn/txn.h"
 #include "base/check.h"
 
-void txn_if_revision(struct txn *t, struct span key, int64_t mod_revision)
+void txn_require_mod_revision(struct txn *t, struct span key, int64_t mod_revision)
 {
     CHECK(t->n_compares < TXN_MAX);
     t->compares[t->n_compares++] = (struct kv_compare){
@@ -10,10 +10,10 @@ void txn_if_revision(struct txn *t, struct span key, int64_t mod_revision)
     };
 }
 
-void txn_if_unchanged(struct txn *t, const struct kv *kv, struct span key)
+void txn_require_unchanged(struct txn *t, const struct kv *kv, struct span key)
 {
     const struct kv_version *v = kv_get(kv, key, 0);
-    txn_if_revision(t, key, v ? v->mod_revision : 0);
+    txn_require_mod_revision(t, key, v ? v->mod_revision : 0);
 }
 
 void txn_put(struct txn *t, struct span key, struct buf *value)

@@ -19,9 +19,9 @@ struct txn {
 };
 
 /* Requires the key to have this mod revision. Revision 0 requires that the key does not exist. */
-void txn_if_revision(struct txn *t, struct span key, int64_t mod_revision);
+void txn_require_mod_revision(struct txn *t, struct span key, int64_t mod_revision);
 /* Requires the key to remain as it is now in kv. */
-void txn_if_unchanged(struct txn *t, const struct kv *kv, struct span key);
+void txn_require_unchanged(struct txn *t, const struct kv *kv, struct span key);
 void txn_put(struct txn *t, struct span key, struct buf *value); /* closes `value` */
 void txn_delete(struct txn *t, struct span key, struct span range_end);
 

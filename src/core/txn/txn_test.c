@@ -38,14 +38,14 @@ TEST(txn_writes_only_on_what_was_read)
     struct buf one = text(&heap, "1"), two = text(&heap, "2"), three = text(&heap, "3");
     struct txn first = { .arena = &arena }, late, again = { .arena = &arena };
 
-    txn_if_revision(&first, SPAN("a"), 0);
+    txn_require_mod_revision(&first, SPAN("a"), 0);
     txn_put(&first, SPAN("a"), &one);
     late = first;
     EXPECT(writes(&m, &first, 1));
     EXPECT(!writes(&m, &late, 2)); /* it requires that the key does not exist */
 
-    txn_if_unchanged(&again, m.kv, SPAN("a"));
-    txn_if_unchanged(&again, m.kv, SPAN("b"));
+    txn_require_unchanged(&again, m.kv, SPAN("a"));
+    txn_require_unchanged(&again, m.kv, SPAN("b"));
     txn_put(&again, SPAN("a"), &two);
     late = again;
     EXPECT(writes(&m, &again, 3));
@@ -53,7 +53,7 @@ TEST(txn_writes_only_on_what_was_read)
     EXPECT(!writes(&m, &late, 4));
     struct buf four = text(&heap, "4"); /* now with a key that was modified after its creation */
     struct txn third = { .arena = &arena };
-    txn_if_unchanged(&third, m.kv, SPAN("a"));
+    txn_require_unchanged(&third, m.kv, SPAN("a"));
     txn_put(&third, SPAN("a"), &four);
     EXPECT(writes(&m, &third, 5));
 

@@ -67,7 +67,7 @@ static void run_leave(struct watch_hub *hub, struct entry *e)
     ring_remove(&r->first, e);
     e->public.run = 0;
     if (r->match && e->after == e)
-        match_forget_group(r->match, e->group);
+        watch_matcher_remove_group(r->match, e->group);
 }
 
 void unsynced_add_watcher(struct watch_hub *hub, struct entry *e)
@@ -89,7 +89,7 @@ void unsynced_remove_watcher(struct watch_hub *hub, struct entry *e)
     index_remove(r ? &r->index : &hub->waiting, e);
 }
 
-void watch_wait(struct watch_hub *hub, struct watcher *w)
+void watch_pause_catch_up(struct watch_hub *hub, struct watcher *w)
 {
     struct entry *e = entry_of(w);
     struct run *r = run_of(hub, e);
@@ -101,7 +101,7 @@ void watch_wait(struct watch_hub *hub, struct watcher *w)
     wait_begin(hub, e);
 }
 
-void watch_fall_behind(struct watch_hub *hub, struct watcher *w, int64_t next_revision)
+void watch_mark_unsynced(struct watch_hub *hub, struct watcher *w, int64_t next_revision)
 {
     struct entry *e = entry_of(w);
     CHECK(next_revision > 0);
@@ -110,7 +110,7 @@ void watch_fall_behind(struct watch_hub *hub, struct watcher *w, int64_t next_re
         index_move(&hub->index, &hub->waiting, e);
         unsynced_add_watcher(hub, e);
     }
-    watch_wait(hub, w);
+    watch_pause_catch_up(hub, w);
     w->next_revision = next_revision;
     w->awaits = false;
 }
@@ -132,7 +132,7 @@ static void mark_synced(struct watch_hub *hub, struct entry *e, int64_t now)
         e->public.next_revision = now + 1;
 }
 
-struct watcher *watch_next_behind(struct watch_hub *hub)
+struct watcher *watch_next_unsynced(struct watch_hub *hub)
 {
     struct entry *e = hub->turn;
     if (!e)
@@ -141,7 +141,7 @@ struct watcher *watch_next_behind(struct watch_hub *hub)
     return &e->public;
 }
 
-int64_t watch_pending(const struct watch_hub *hub, int64_t revision_now)
+int64_t watch_count_pending_revisions(const struct watch_hub *hub, int64_t revision_now)
 {
     int64_t sum = 0;
     for (size_t i = 0; i <= RUNS; i++) {
@@ -194,7 +194,7 @@ static bool read_revisions(const struct kv *kv, const struct group *g, int64_t r
     for (; more && next.now->mod_revision == last;
          more = read_history(kv, g, &cursor, &next, 1) == 1) {
         past->items =
-            match_grow_array(arena, past->items, past->n, &past->cap, sizeof(*past->items));
+            watch_matcher_grow_array(arena, past->items, past->n, &past->cap, sizeof(*past->items));
         past->items[past->n++] = next;
     }
     return more;
@@ -204,7 +204,7 @@ void watch_catch_up(struct watch_hub *hub, const struct kv *kv, struct watcher *
                     struct arena *arena, struct watch_batch *out, bool *compacted)
 {
     CHECK(!w->synced && w->next_revision > 0);
-    watch_wait(hub, w);
+    watch_pause_catch_up(hub, w);
     const struct group *g = entry_of(w)->group;
     int64_t now = kv_revision(kv);
     *out = (struct watch_batch){ .watcher = w };
@@ -217,7 +217,7 @@ void watch_catch_up(struct watch_hub *hub, const struct kv *kv, struct watcher *
     for (size_t i = 0; i < past.n; i++) {
         const struct kv_change *c = &past.items[i];
         CHECK(c->now->mod_revision >= w->next_revision);
-        if (match_passes_filters(w, c) && group_covers(g, kv_key(c->now)))
+        if (watch_change_passes_filters(w, c) && group_covers(g, kv_key(c->now)))
             out->changes[out->n++] = c;
     }
     if (more) {
@@ -236,7 +236,7 @@ static void reset_run_match(struct watch_hub *hub, struct run *r)
     r->match = NULL;
 }
 
-void watch_restart(struct watch_hub *hub)
+void watch_on_store_replaced(struct watch_hub *hub)
 {
     for (size_t i = 0; i < RUNS; i++)
         reset_run_match(hub, &hub->runs[i]);
@@ -256,7 +256,7 @@ static struct run *nearest_run(struct watch_hub *hub, int64_t revision, struct r
     return best;
 }
 
-bool watch_go_on(struct watch_hub *hub, struct watcher *w)
+bool watch_resume_catch_up(struct watch_hub *hub, struct watcher *w)
 {
     struct entry *e = entry_of(w);
     struct run *free, *r = nearest_run(hub, w->next_revision, &free);
@@ -290,7 +290,7 @@ static void evict_from_run(struct watch_hub *hub, struct run *r, int64_t compact
 {
     for (size_t i = 0; i < MOVE_MAX && r->first; i++) {
         struct watcher *w = &r->first->public;
-        watch_wait(hub, w);
+        watch_pause_catch_up(hub, w);
         if (w->next_revision < compact)
             news->compacted[news->n_compacted++] = w;
     }
@@ -314,18 +314,18 @@ static void read_large_revision(struct watch_hub *hub, struct run *r, const stru
     hub->keeps = true;
     if (!r->match || r->compact != kv_compact_revision(kv)) {
         reset_run_match(hub, r);
-        r->match = match_open(&r->index, &r->arena);
+        r->match = watch_matcher_open(&r->index, &r->arena);
         r->cursor = (struct kv_cursor){ .revision = r->next };
         r->compact = kv_compact_revision(kv);
     }
     size_t n = kv_past(kv, &r->cursor, past, LONG_STEP), i = 0;
     for (; i < n && past[i]->mod_revision == r->next; i++)
-        match_add_past_version(r->match, kv, past[i]);
+        watch_matcher_add_past_version(r->match, kv, past[i]);
     if (n && i == n)
         return;
     struct match *m = r->match;
     r->match = NULL;
-    match_finish_batches(m, r->next, &news->batches, &news->n);
+    watch_matcher_finish_batches(m, r->next, &news->batches, &news->n);
     r->next++;
 }
 
@@ -335,7 +335,7 @@ static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
 {
     struct kv_cursor cursor = { .revision = r->next };
     const struct kv_version **past = ARENA_ARRAY(arena, const struct kv_version *, r->look + 1);
-    struct match *m = match_open(&r->index, arena);
+    struct match *m = watch_matcher_open(&r->index, arena);
     size_t n = kv_past(kv, &cursor, past, r->look + 1), whole = n;
     int64_t next = kv_revision(kv) + 1;
     if (n > r->look) {
@@ -348,9 +348,9 @@ static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
         return;
     }
     for (size_t i = 0; i < whole; i++)
-        match_add_past_version(m, kv, past[i]);
+        watch_matcher_add_past_version(m, kv, past[i]);
     r->next = next;
-    match_finish_batches(m, next - 1, &news->batches, &news->n);
+    watch_matcher_finish_batches(m, next - 1, &news->batches, &news->n);
     size_t heard = news->n;
     for (size_t i = 0; i < news->n; i++)
         heard += news->batches[i].n;
@@ -365,8 +365,8 @@ bool watch_is_idle(const struct watch_hub *hub)
     return !hub->n_behind && !hub->keeps;
 }
 
-bool watch_read(struct watch_hub *hub, const struct kv *kv, struct arena *arena,
-                struct watch_news *news)
+bool watch_read_history_step(struct watch_hub *hub, const struct kv *kv, struct arena *arena,
+                             struct watch_news *news)
 {
     struct run *r = NULL;
     *news = (struct watch_news){ .n = 0 };

@@ -8,7 +8,7 @@ enum {
     SEARCH_COST = 20, /* cost of one binary search in sorted changes, in index lookups */
 };
 
-bool match_passes_filters(const struct watcher *w, const struct kv_change *c)
+bool watch_change_passes_filters(const struct watcher *w, const struct kv_change *c)
 {
     return !(c->now->tombstone ? w->no_delete : w->no_put);
 }
@@ -44,7 +44,7 @@ struct match {
     size_t n_batches, cap_batches;
 };
 
-void *match_grow_array(struct arena *arena, void *items, size_t n, size_t *cap, size_t size)
+void *watch_matcher_grow_array(struct arena *arena, void *items, size_t n, size_t *cap, size_t size)
 {
     if (n < *cap)
         return items;
@@ -62,7 +62,8 @@ static void add_hit(struct match *m, struct group *g, const struct kv_change *ch
     hit->n = n;
     if (g->slot >= m->n || m->touched[g->slot].group != g) {
         CHECK(m->n < UINT32_MAX);
-        m->touched = match_grow_array(m->arena, m->touched, m->n, &m->cap, sizeof(*m->touched));
+        m->touched =
+            watch_matcher_grow_array(m->arena, m->touched, m->n, &m->cap, sizeof(*m->touched));
         g->slot = (uint32_t)m->n++;
         m->touched[g->slot] = (struct touched){ .group = g, .first = hit };
     } else {
@@ -88,7 +89,7 @@ static void list_changes(struct match *m, struct touched *t, const struct watche
     t->changes[filter] = ARENA_ARRAY(m->arena, const struct kv_change *, t->n_hits);
     for (const struct hit *h = t->first; h; h = h->next)
         for (size_t i = 0; i < h->n; i++)
-            if (match_passes_filters(w, &h->changes[i]))
+            if (watch_change_passes_filters(w, &h->changes[i]))
                 t->changes[filter][t->n_changes[filter]++] = &h->changes[i];
 }
 
@@ -115,8 +116,8 @@ static void emit(struct match *m, struct touched *t, int64_t revision)
         size_t from = before_start(w, t->changes[filter], t->n_changes[filter]);
         if (from == t->n_changes[filter])
             continue;
-        m->batches = match_grow_array(m->arena, m->batches, m->n_batches, &m->cap_batches,
-                                      sizeof(*m->batches));
+        m->batches = watch_matcher_grow_array(m->arena, m->batches, m->n_batches, &m->cap_batches,
+                                              sizeof(*m->batches));
         m->batches[m->n_batches++] =
             (struct watch_batch){ w, t->changes[filter] + from, t->n_changes[filter] - from };
         w->next_revision = revision + 1;
@@ -161,7 +162,7 @@ static void sort(struct match *m)
     m->batches = from;
 }
 
-struct match *match_open(struct index *x, struct arena *arena)
+struct match *watch_matcher_open(struct index *x, struct arena *arena)
 {
     struct match *m = ARENA_NEW(arena, struct match);
     m->index = x;
@@ -169,13 +170,14 @@ struct match *match_open(struct index *x, struct arena *arena)
     return m;
 }
 
-void match_add_change(struct match *m, const struct kv_change *change)
+void watch_matcher_add_change(struct match *m, const struct kv_change *change)
 {
     m->change = change;
     index_find(m->index, kv_key(change->now), on_group_matched, m);
 }
 
-void match_add_past_version(struct match *m, const struct kv *kv, const struct kv_version *v)
+void watch_matcher_add_past_version(struct match *m, const struct kv *kv,
+                                    const struct kv_version *v)
 {
     m->change = NULL;
     m->kv = kv;
@@ -183,14 +185,14 @@ void match_add_past_version(struct match *m, const struct kv *kv, const struct k
     index_find(m->index, kv_key(v), on_group_matched, m);
 }
 
-void match_forget_group(struct match *m, const struct group *g)
+void watch_matcher_remove_group(struct match *m, const struct group *g)
 {
     if (g->slot < m->n && m->touched[g->slot].group == g)
         m->touched[g->slot].group = NULL;
 }
 
-void match_finish_batches(struct match *m, int64_t revision, struct watch_batch **out,
-                          size_t *n_out)
+void watch_matcher_finish_batches(struct match *m, int64_t revision, struct watch_batch **out,
+                                  size_t *n_out)
 {
     for (size_t i = 0; i < m->n; i++)
         if (m->touched[i].group)
@@ -200,18 +202,18 @@ void match_finish_batches(struct match *m, int64_t revision, struct watch_batch 
     *n_out = m->n_batches;
 }
 
-void watch_match(struct watch_hub *hub, const struct kv_change *changes, size_t n,
-                 struct arena *arena, struct watch_batch **out, size_t *n_out)
+void watch_match_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
+                         struct arena *arena, struct watch_batch **out, size_t *n_out)
 {
-    struct match *m = match_open(&hub->index, arena);
+    struct match *m = watch_matcher_open(&hub->index, arena);
     int64_t revision = n ? changes[0].now->mod_revision : 0;
     if (hub->n == hub->n_behind)
         n = 0; /* there are no synced watchers */
     for (size_t i = 0; i < n; i++) {
         CHECK(changes[i].now->mod_revision == revision);
-        match_add_change(m, &changes[i]);
+        watch_matcher_add_change(m, &changes[i]);
     }
-    match_finish_batches(m, revision, out, n_out);
+    watch_matcher_finish_batches(m, revision, out, n_out);
 }
 
 /* ---- many changes, in runs of ascending keys ---- */
@@ -252,16 +254,16 @@ static void match_group_in_runs(struct group *g, void *context)
     }
 }
 
-void watch_match_runs(struct watch_hub *hub, const struct kv_change *changes, size_t n,
-                      const size_t *runs, size_t n_runs, struct arena *arena,
-                      struct watch_batch **out, size_t *n_out)
+void watch_match_sorted_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
+                                const size_t *runs, size_t n_runs, struct arena *arena,
+                                struct watch_batch **out, size_t *n_out)
 {
     size_t groups = hub->index.n_singles + (size_t)hub->index.n_ranges;
     if (!n_runs || n_runs > n / SEARCH_COST / (groups + 1)) {
-        watch_match(hub, changes, n, arena, out, n_out);
+        watch_match_changes(hub, changes, n, arena, out, n_out);
         return;
     }
-    struct runs r = { match_open(&hub->index, arena), changes, n, runs, n_runs };
+    struct runs r = { watch_matcher_open(&hub->index, arena), changes, n, runs, n_runs };
     index_each(&hub->index, match_group_in_runs, &r);
-    match_finish_batches(r.match, changes[0].now->mod_revision, out, n_out);
+    watch_matcher_finish_batches(r.match, changes[0].now->mod_revision, out, n_out);
 }

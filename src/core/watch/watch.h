@@ -1,13 +1,13 @@
 /* watch: who wants to hear of which keys. Finds for a change the watchers that match, no others.
  *
  * A watcher is synced (it has heard of everything up to the store's newest revision, and
- * watch_match finds it) or behind. Single keys stand in a hash, ranges in an interval tree, so a
- * change costs by the watchers that match it. The owner (a stream) decides how much it may queue:
- * when full, it says watch_fall_behind, and nobody else notices.
+ * watch_match_changes finds it) or behind. Single keys stand in a hash, ranges in an interval tree,
+ * so a change costs by the watchers that match it. The owner (a stream) decides how much it may
+ * queue: when full, it says watch_mark_unsynced, and nobody else notices.
  *
  * Who is behind waits until its owner has room. Then a watcher of a range reads history together
- * with others (watch_go_on, watch_read): it is read once for all of them. One of a single key reads
- * what that key has (watch_catch_up).
+ * with others (watch_resume_catch_up, watch_read_history_step): it is read once for all of them.
+ * One of a single key reads what that key has (watch_catch_up).
  *
  * Pure. Watchers belong to the hub; pointers are valid until watch_remove. */
 #pragma once
@@ -63,7 +63,7 @@ void watch_stats(const struct watch_hub *hub, struct watch_stats *out);
 /* How many watch this key. */
 int64_t watch_count(const struct watch_hub *hub, struct span key);
 /* Revisions that those which are behind have yet to look at, in all. Costs as many as they are. */
-int64_t watch_pending(const struct watch_hub *hub, int64_t revision_now);
+int64_t watch_count_pending_revisions(const struct watch_hub *hub, int64_t revision_now);
 
 /* What one watcher is to hear of one revision (or, when catching up, of several: in order). */
 struct watch_batch {
@@ -75,20 +75,20 @@ struct watch_batch {
 /* For the changes of one revision: a batch for every synced watcher that matches and whose
  * next_revision has come; moves its next_revision on. In the arena. Order of batches: by when the
  * watchers were added. */
-void watch_match(struct watch_hub *hub, const struct kv_change *changes, size_t n,
-                 struct arena *arena, struct watch_batch **out, size_t *n_out);
+void watch_match_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
+                         struct arena *arena, struct watch_batch **out, size_t *n_out);
 
 /* The same for very many changes. Their keys rise from each of the runs (places in changes, the
  * first is 0) to the next, so what a watcher is to hear is searched for, when that costs less. */
-void watch_match_runs(struct watch_hub *hub, const struct kv_change *changes, size_t n,
-                      const size_t *runs, size_t n_runs, struct arena *arena,
-                      struct watch_batch **out, size_t *n_out);
+void watch_match_sorted_changes(struct watch_hub *hub, const struct kv_change *changes, size_t n,
+                                const size_t *runs, size_t n_runs, struct arena *arena,
+                                struct watch_batch **out, size_t *n_out);
 
 /* The owner has no room: from next_revision on, w has heard nothing, and waits. */
-void watch_fall_behind(struct watch_hub *hub, struct watcher *w, int64_t next_revision);
+void watch_mark_unsynced(struct watch_hub *hub, struct watcher *w, int64_t next_revision);
 
 /* Those that wait, in a ring, each in turn; NULL when none does. */
-struct watcher *watch_next_behind(struct watch_hub *hub);
+struct watcher *watch_next_unsynced(struct watch_hub *hub);
 
 enum { WATCH_CATCH_UP_MAX = 1000 }; /* history entries looked at in one step */
 
@@ -102,16 +102,16 @@ void watch_catch_up(struct watch_hub *hub, const struct kv *kv, struct watcher *
 bool watch_is_range(const struct watcher *w);
 
 /* A range that waits reads on, together with others; false: all runs are elsewhere, and it is to be
- * tried again when watch_read has been called. */
-bool watch_go_on(struct watch_hub *hub, struct watcher *w);
-/* It reads no further now. What watch_read has given last counts as heard. */
-void watch_wait(struct watch_hub *hub, struct watcher *w);
+ * tried again when watch_read_history_step has been called. */
+bool watch_resume_catch_up(struct watch_hub *hub, struct watcher *w);
+/* It reads no further now. What watch_read_history_step has given last counts as heard. */
+void watch_pause_catch_up(struct watch_hub *hub, struct watcher *w);
 
 /* The store is another one: nothing is known of its versions any more. */
-void watch_restart(struct watch_hub *hub);
+void watch_on_store_replaced(struct watch_hub *hub);
 
 struct watch_news {
-    struct watch_batch *batches; /* to be told; or watch_fall_behind is */
+    struct watch_batch *batches; /* to be told; or watch_mark_unsynced is */
     struct watcher **synced;     /* have heard of everything, and are synced now */
     struct watcher **compacted;  /* cannot hear of everything any more; they wait */
     size_t n, n_synced, n_compacted;
@@ -121,5 +121,5 @@ struct watch_news {
 bool watch_is_idle(const struct watch_hub *hub);
 /* One step of one run, each in turn: about WATCH_CATCH_UP_MAX history entries, or as many watchers
  * moved, less when many hear of them. In the arena. False: nobody reads. */
-bool watch_read(struct watch_hub *hub, const struct kv *kv, struct arena *arena,
-                struct watch_news *news);
+bool watch_read_history_step(struct watch_hub *hub, const struct kv *kv, struct arena *arena,
+                             struct watch_news *news);

@@ -54,13 +54,15 @@ void unsynced_remove_watcher(struct watch_hub *hub, struct entry *e);
  * watcher. */
 struct match;
 /* Makes room for one more item in an arena array, doubling its capacity if needed. */
-void *match_grow_array(struct arena *arena, void *items, size_t n, size_t *cap, size_t size);
-struct match *match_open(struct index *x, struct arena *arena);
-void match_add_change(struct match *m, const struct kv_change *change);
-void match_add_past_version(struct match *m, const struct kv *kv, const struct kv_version *v);
+void *watch_matcher_grow_array(struct arena *arena, void *items, size_t n, size_t *cap,
+                               size_t size);
+struct match *watch_matcher_open(struct index *x, struct arena *arena);
+void watch_matcher_add_change(struct match *m, const struct kv_change *change);
+void watch_matcher_add_past_version(struct match *m, const struct kv *kv,
+                                    const struct kv_version *v);
 /* Call when the last watcher of a key or range has been removed. */
-void match_forget_group(struct match *m, const struct group *g);
-void match_finish_batches(struct match *m, int64_t revision, struct watch_batch **out,
-                          size_t *n_out);
+void watch_matcher_remove_group(struct match *m, const struct group *g);
+void watch_matcher_finish_batches(struct match *m, int64_t revision, struct watch_batch **out,
+                                  size_t *n_out);
 /* True if the change passes the watcher's filters. */
-bool match_passes_filters(const struct watcher *w, const struct kv_change *c);
+bool watch_change_passes_filters(const struct watcher *w, const struct kv_change *c);

@@ -35,7 +35,7 @@ static bool bench_close(struct bench *b)
 static void end(struct bench *b)
 {
     kv_end(b->kv, &b->changes, &b->n_changes);
-    watch_match(b->hub, b->changes, b->n_changes, &b->arena, &b->batches, &b->n_batches);
+    watch_match_changes(b->hub, b->changes, b->n_changes, &b->arena, &b->batches, &b->n_batches);
 }
 
 static bool put_all(struct bench *b, const struct span *keys, size_t n)
@@ -55,7 +55,7 @@ static bool put(struct bench *b, const char *key)
     return put_all(b, &k, 1);
 }
 
-static bool delete(struct bench *b, const char *key, struct span range_end)
+static bool delete (struct bench *b, const char *key, struct span range_end)
 {
     struct kv_delete_result r;
     kv_begin(b->kv, 1, SPAN_NONE);
@@ -69,8 +69,9 @@ static bool delete(struct bench *b, const char *key, struct span range_end)
 static struct watcher *add(struct bench *b, int64_t id, const char *key, struct span range_end,
                            int64_t start)
 {
-    struct watch_spec s = { .key = span_text(key), .range_end = range_end, .id = id,
-                            .start_revision = start, .owner = b };
+    struct watch_spec s = {
+        .key = span_text(key), .range_end = range_end, .id = id, .start_revision = start, .owner = b
+    };
     return watch_add(b->hub, &s, kv_revision(b->kv));
 }
 
@@ -101,7 +102,7 @@ TEST(watch_keys_ranges_and_order)
     EXPECT(put(&b, "bb") && heard(&b, "1 3 4 "));
     EXPECT(put(&b, "c") && heard(&b, "1 4 "));
     EXPECT(put(&b, "A") && heard(&b, "1 7 "));
-    EXPECT(delete(&b, "a", SPAN("\0")) && heard(&b, "1 2 3 4 5 6 7 "));
+    EXPECT(delete (&b, "a", SPAN("\0")) && heard(&b, "1 2 3 4 5 6 7 "));
     EXPECT(b.batches[0].n == 4 && b.batches[1].n == 1 && b.batches[2].n == 3);
     EXPECT(span_is(kv_key(b.batches[2].changes[1]->now), "b"));
     struct watch_stats stats;
@@ -124,7 +125,7 @@ TEST(watch_filters_and_start)
     struct watcher *future = watch_add(b.hub, &s, 1);
     EXPECT(future->synced && future->next_revision == 4 && !watch_is_level(future, 1));
     EXPECT(put(&b, "k") && heard(&b, "2 "));
-    EXPECT(delete(&b, "k", SPAN_NONE) && heard(&b, "1 ") && !watch_is_level(future, 3));
+    EXPECT(delete (&b, "k", SPAN_NONE) && heard(&b, "1 ") && !watch_is_level(future, 3));
     EXPECT(put(&b, "k") && heard(&b, "2 3 ") && future->next_revision == 5);
     s.start_revision = 0;
     EXPECT(watch_is_level(future, 4) && watch_is_level(watch_add(b.hub, &s, 4), 4));
@@ -146,17 +147,17 @@ TEST(watch_from_the_past)
     struct bench b;
     bench_open(&b);
     bool compacted;
-    EXPECT(put(&b, "a") && put(&b, "b") && delete(&b, "a", SPAN_NONE) && put(&b, "a"));
+    EXPECT(put(&b, "a") && put(&b, "b") && delete (&b, "a", SPAN_NONE) && put(&b, "a"));
     struct watcher *one = add(&b, 1, "a", SPAN_NONE, 2), *all = add(&b, 2, "", SPAN("\0"), 3);
     EXPECT(!one->synced && !all->synced && put(&b, "a") && heard(&b, ""));
-    EXPECT(watch_next_behind(b.hub) == one && watch_next_behind(b.hub) == all);
-    EXPECT(watch_next_behind(b.hub) == one);
+    EXPECT(watch_next_unsynced(b.hub) == one && watch_next_unsynced(b.hub) == all);
+    EXPECT(watch_next_unsynced(b.hub) == one);
     struct watch_batch batch = catch_up(&b, one, &compacted);
     EXPECT(!compacted && batch.n == 4 && one->synced && one->next_revision == 7);
     EXPECT(batch.changes[0]->now->mod_revision == 2 && batch.changes[1]->now->tombstone);
     batch = catch_up(&b, all, &compacted);
     EXPECT(!compacted && batch.n == 4 && batch.changes[0]->now->mod_revision == 3 && all->synced);
-    EXPECT(!watch_next_behind(b.hub) && put(&b, "a") && heard(&b, "1 2 "));
+    EXPECT(!watch_next_unsynced(b.hub) && put(&b, "a") && heard(&b, "1 2 "));
     EXPECT(bench_close(&b));
 }
 
@@ -169,15 +170,15 @@ TEST(watch_fall_behind_and_come_back)
     struct watcher *one = add(&b, 1, "a", SPAN_NONE, 0);
     add(&b, 2, "", SPAN("\0"), 0);
     EXPECT(put(&b, "a") && heard(&b, "1 2 "));
-    watch_fall_behind(b.hub, one, 5); /* what it has not heard has not been written yet */
+    watch_mark_unsynced(b.hub, one, 5); /* what it has not heard has not been written yet */
     struct watch_batch batch = catch_up(&b, one, &compacted);
     EXPECT(batch.n == 0 && one->synced && one->next_revision == 5);
     EXPECT(put(&b, "a") && heard(&b, "2 ") && put(&b, "a") && heard(&b, "2 1 "));
-    watch_fall_behind(b.hub, one, 5);
-    watch_fall_behind(b.hub, one, 4);
+    watch_mark_unsynced(b.hub, one, 5);
+    watch_mark_unsynced(b.hub, one, 4);
     EXPECT(put(&b, "a") && heard(&b, "2 "));
     batch = catch_up(&b, one, &compacted);
-    EXPECT(batch.n == 3 && one->synced && one->next_revision == 7 && !watch_next_behind(b.hub));
+    EXPECT(batch.n == 3 && one->synced && one->next_revision == 7 && !watch_next_unsynced(b.hub));
     EXPECT(bench_close(&b));
 }
 
@@ -245,16 +246,16 @@ TEST(watch_reads_a_large_revision_in_steps)
     EXPECT(put(&b, "k") && put_all(&b, keys, N) && put(&b, "k1"));
     struct watcher *all = add(&b, 1, "k", SPAN("l"), 3), *gone = add(&b, 2, "k0", SPAN("k1"), 3);
     struct watcher *late = add(&b, 3, "k00001", SPAN("k00003"), 3);
-    EXPECT(watch_go_on(b.hub, all) && watch_go_on(b.hub, gone));
-    EXPECT(watch_read(b.hub, b.kv, &b.arena, &news) && !news.n);
+    EXPECT(watch_resume_catch_up(b.hub, all) && watch_resume_catch_up(b.hub, gone));
+    EXPECT(watch_read_history_step(b.hub, b.kv, &b.arena, &news) && !news.n);
     watch_remove(b.hub, gone);
-    EXPECT(watch_go_on(b.hub, late)); /* in a run of its own */
+    EXPECT(watch_resume_catch_up(b.hub, late)); /* in a run of its own */
     EXPECT(kv_compact(b.kv, 3) == ERR_OK);
     while (kv_compact_step(b.kv, 1000))
         ;
     size_t heard[4] = { 0 }, steps = 0;
     for (; !all->synced || !late->synced; steps++) {
-        EXPECT(watch_read(b.hub, b.kv, &b.arena, &news) && steps < 100);
+        EXPECT(watch_read_history_step(b.hub, b.kv, &b.arena, &news) && steps < 100);
         for (size_t i = 0; i < news.n; i++) {
             const struct watch_batch *x = &news.batches[i];
             EXPECT(x->changes[0]->now->mod_revision == (heard[x->watcher->id] ? 4 : 3));
@@ -320,8 +321,7 @@ static bool meant_for(const struct ear *e, const struct past *x)
         return false;
     if (e->end.len == 0)
         return span_equal(e->key, key);
-    return span_compare(e->key, key) <= 0 &&
-           (e->end.data[0] == 0 || span_compare(key, e->end) < 0);
+    return span_compare(e->key, key) <= 0 && (e->end.data[0] == 0 || span_compare(key, e->end) < 0);
 }
 
 /* The batch is exactly what is meant for the ear from what it heard up to revision. */
@@ -353,7 +353,7 @@ static bool write(struct world *x)
             keys[i] = span_text(letters[first + i]);
         if (!put_all(b, keys, n))
             return false;
-    } else if (!delete(b, letters[first], prng_below(&x->p, 2) ? SPAN("f") : SPAN_NONE)) {
+    } else if (!delete (b, letters[first], prng_below(&x->p, 2) ? SPAN("f") : SPAN_NONE)) {
         return false;
     }
     for (size_t i = 0; i < b->n_changes; i++) {
@@ -366,7 +366,7 @@ static bool write(struct world *x)
         if (e->w != b->batches[i].watcher)
             return false;
         if (prng_below(&x->p, 4) == 0)
-            watch_fall_behind(b->hub, e->w, kv_revision(b->kv));
+            watch_mark_unsynced(b->hub, e->w, kv_revision(b->kv));
         else if (!hear(x, e, &b->batches[i], kv_revision(b->kv)))
             return false;
     }
@@ -381,15 +381,20 @@ static void replace(struct world *x)
     if (e->w)
         watch_remove(x->b.hub, e->w);
     size_t first = prng_below(&x->p, 8);
-    *e = (struct ear){ .key = span_text(letters[first]), .no_put = prng_below(&x->p, 8) == 0,
+    *e = (struct ear){ .key = span_text(letters[first]),
+                       .no_put = prng_below(&x->p, 8) == 0,
                        .no_delete = prng_below(&x->p, 8) == 0,
                        .heard = start > 0 ? start - 1 : now };
     if (prng_below(&x->p, 2))
         e->end = first < 7 && prng_below(&x->p, 2)
                      ? span_text(letters[first + 1 + prng_below(&x->p, 7 - first)])
                      : SPAN("\0");
-    struct watch_spec s = { .key = e->key, .range_end = e->end, .start_revision = start,
-                            .id = (int64_t)i, .no_put = e->no_put, .no_delete = e->no_delete };
+    struct watch_spec s = { .key = e->key,
+                            .range_end = e->end,
+                            .start_revision = start,
+                            .id = (int64_t)i,
+                            .no_put = e->no_put,
+                            .no_delete = e->no_delete };
     e->w = watch_add(x->b.hub, &s, now);
 }
 
@@ -398,7 +403,7 @@ static bool some_read(struct world *x)
 {
     struct watch_news news;
     int64_t now = kv_revision(x->b.kv);
-    if (!watch_read(x->b.hub, x->b.kv, &x->b.arena, &news))
+    if (!watch_read_history_step(x->b.hub, x->b.kv, &x->b.arena, &news))
         return true;
     for (size_t i = 0; i < news.n; i++) {
         const struct watch_batch *b = &news.batches[i];
@@ -406,7 +411,7 @@ static bool some_read(struct world *x)
         if (e->w != b->watcher || b->watcher->synced)
             return false;
         if (prng_below(&x->p, 4) == 0)
-            watch_fall_behind(x->b.hub, e->w, b->changes[0]->now->mod_revision);
+            watch_mark_unsynced(x->b.hub, e->w, b->changes[0]->now->mod_revision);
         else if (!hear(x, e, b, b->changes[b->n - 1]->now->mod_revision))
             return false;
     }
@@ -421,16 +426,16 @@ static bool some_read(struct world *x)
 
 static bool one_catches_up(struct world *x)
 {
-    struct watcher *w = watch_next_behind(x->b.hub);
+    struct watcher *w = watch_next_unsynced(x->b.hub);
     bool compacted;
     if (prng_below(&x->p, 8) == 0) { /* its stream is full */
         struct ear *e = &x->ears[prng_below(&x->p, WATCHERS)];
         if (e->w)
-            watch_wait(x->b.hub, e->w);
+            watch_pause_catch_up(x->b.hub, e->w);
     }
     if (!w || prng_below(&x->p, 2))
         return some_read(x);
-    if (watch_is_range(w) && prng_below(&x->p, 4) && watch_go_on(x->b.hub, w))
+    if (watch_is_range(w) && prng_below(&x->p, 4) && watch_resume_catch_up(x->b.hub, w))
         return true;
     struct watch_batch batch = catch_up(&x->b, w, &compacted);
     return !compacted && hear(x, &x->ears[w->id], &batch, w->next_revision - 1);
@@ -481,8 +486,9 @@ TEST(watch_matches_runs_alike)
     for (int i = 0; i < SOME; i++) {
         snprintf(text, sizeof(text), "k%04d", (int)prng_below(&p, KEYS));
         snprintf(end_text, sizeof(end_text), "k%04d", (int)prng_below(&p, KEYS));
-        struct watch_spec s = { .key = span_text(i % 4 ? text : ""), .id = i, .owner = &b,
-                                .no_delete = i % 5 == 0 };
+        struct watch_spec s = {
+            .key = span_text(i % 4 ? text : ""), .id = i, .owner = &b, .no_delete = i % 5 == 0
+        };
         if (i % 3)
             s.range_end = i % 2 ? SPAN("\0") : span_text(end_text);
         if (s.range_end.len > 1 && strcmp(text, end_text) >= 0)
@@ -499,7 +505,7 @@ TEST(watch_matches_runs_alike)
     end(&b);
     struct watch_batch *batches;
     size_t n;
-    watch_match_runs(other, b.changes, b.n_changes, runs, 2, &b.arena, &batches, &n);
+    watch_match_sorted_changes(other, b.changes, b.n_changes, runs, 2, &b.arena, &batches, &n);
     same = n == b.n_batches && n > 3;
     for (size_t i = 0; same && i < n; i++) {
         same = batches[i].watcher->id == b.batches[i].watcher->id && batches[i].n == b.batches[i].n;

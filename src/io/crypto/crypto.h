@@ -18,7 +18,7 @@ struct crypto_key_type {
 };
 /* Looks up a key type by name, or by number if name is NULL. Returns NULL if there is no such
  * type. */
-const struct crypto_key_type *crypto_key_type(const char *name, int64_t number);
+const struct crypto_key_type *crypto_find_key_type(const char *name, int64_t number);
 /* Maps Vault's names such as "sha2-256" to OpenSSL's; NULL if unknown. */
 const char *crypto_get_openssl_digest_name(const char *name);
 

@@ -6,7 +6,7 @@
 #include <openssl/rand.h>
 #include "base/check.h"
 
-const struct crypto_key_type *crypto_key_type(const char *name, int64_t number)
+const struct crypto_key_type *crypto_find_key_type(const char *name, int64_t number)
 {
     static const struct crypto_key_type types[] = {
         { "aes256-gcm96", 0, CRYPTO_AEAD, "AES-256-GCM", 32 },

@@ -19,7 +19,7 @@ static void close_all(const int *fds, size_t n)
             close(fds[i]);
 }
 
-enum err process_child(const char *const argv[], int *id, int *talk, int *output, char *why)
+enum err process_spawn_self(const char *const argv[], int *id, int *talk, int *output, char *why)
 {
     const struct timeval timeout = { .tv_sec = CHILD_TIMEOUT_S };
     int pair[2] = { -1, -1 }, out[2] = { -1, -1 };
@@ -31,8 +31,9 @@ enum err process_child(const char *const argv[], int *id, int *talk, int *output
     /* Block these signals in the child. A signal meant for the server may be sent to every process
      * that has the server's name or belongs to its system service. */
     sigset_t held;
-    process_held_set(&held);
-    int error = made ? process_spawn_with(PROCESS_SELF, argv, environ, theirs, &held, id) : errno;
+    process_get_blocked_sigset(&held);
+    int error =
+        made ? process_spawn_with_fds(PROCESS_SELF, argv, environ, theirs, &held, id) : errno;
     close_all(theirs, 2);
     *talk = pair[0];
     *output = out[0];
@@ -61,7 +62,8 @@ static const char *collect(struct process_filter *f, struct pollfd fds[3], struc
         for (int i = 0; i < 2; i++) {
             if (!fds[i].revents)
                 continue;
-            long n = process_ask_read(fds[i].fd, buf_room(into[i], READ_BYTES), READ_BYTES);
+            long n =
+                process_script_read_output(fds[i].fd, buf_room(into[i], READ_BYTES), READ_BYTES);
             if (n <= 0)
                 fds[i].fd = -1;
             else
@@ -81,7 +83,7 @@ static enum err finish(struct process_filter *f, int id, int out, int err)
     struct pollfd fds[3] = { { out, POLLIN, 0 }, { err, POLLIN, 0 }, { ended, POLLIN, 0 } };
     buf_open(&errors, f->output->alloc);
     const char *fault = ended < 0 ? strerrordesc_np(errno) : collect(f, fds, &errors);
-    int status = process_ask_over(id);
+    int status = process_script_kill_and_wait(id);
     while (errors.len && errors.data[errors.len - 1] <= ' ')
         errors.len--;
     for (size_t i = 0; i < errors.len; i++)
@@ -96,7 +98,7 @@ static enum err finish(struct process_filter *f, int id, int out, int err)
     return fault || status ? ERR_IO : ERR_OK;
 }
 
-enum err process_filter(struct process_filter *f)
+enum err process_run_and_capture_output(struct process_filter *f)
 {
     int in[2] = { -1, -1 }, out[2] = { -1, -1 }, err[2] = { -1, -1 }, id = 0;
     CHECK(f->input.len <= PROCESS_INPUT_MAX);
@@ -107,7 +109,7 @@ enum err process_filter(struct process_filter *f)
                 write(in[1], f->input.data, f->input.len) == (ssize_t)f->input.len &&
                 fcntl(in[0], F_SETFL, 0) == 0;
     const int theirs[4] = { in[0], out[1], err[1], in[1] };
-    int error = made ? process_spawn_with(f->path, f->argv, environ, theirs, NULL, &id) : errno;
+    int error = made ? process_spawn_with_fds(f->path, f->argv, environ, theirs, NULL, &id) : errno;
     close_all(theirs, 4);
     if (error)
         snprintf(f->why, sizeof(f->why), "it cannot be started: %s", strerrordesc_np(error));

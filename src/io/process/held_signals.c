@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "io/process/process_int.h"
 
-void process_held_set(sigset_t *out)
+void process_get_blocked_sigset(sigset_t *out)
 {
     sigemptyset(out);
     sigaddset(out, SIGHUP);
@@ -13,25 +13,25 @@ void process_held_set(sigset_t *out)
     sigaddset(out, SIGUSR2);
 }
 
-void process_hold_signals(void)
+void process_block_signals(void)
 {
     sigset_t held;
-    process_held_set(&held);
+    process_get_blocked_sigset(&held);
     CHECK(sigprocmask(SIG_BLOCK, &held, NULL) == 0);
     signal(SIGPIPE, SIG_IGN);
     signal(SIGXFSZ, SIG_IGN);
 }
 
-int process_held_signals_open(void)
+int process_open_signalfd(void)
 {
     sigset_t held;
-    process_held_set(&held);
+    process_get_blocked_sigset(&held);
     int fd = signalfd(-1, &held, SFD_CLOEXEC | SFD_NONBLOCK);
     CHECK(fd >= 0);
     return fd;
 }
 
-int process_held_signal(int fd)
+int process_read_signalfd(int fd)
 {
     struct signalfd_siginfo info;
     return read(fd, &info, sizeof(info)) == (ssize_t)sizeof(info) ? (int)info.ssi_signo : 0;

@@ -28,11 +28,11 @@ int process_wait(int *status);
 
 /* ---- signals of a server ---- */
 
-/* From now on SIGHUP, SIGUSR1 and SIGUSR2 stay pending until process_held_signal reads them, and
+/* From now on SIGHUP, SIGUSR1 and SIGUSR2 stay pending until process_read_signalfd reads them, and
  * SIGPIPE and SIGXFSZ only make the write fail. Call it before any thread is started. */
-void process_hold_signals(void);
-int process_held_signals_open(void); /* a descriptor that is readable while one is pending */
-int process_held_signal(int fd);     /* the number of the next pending one, or 0 */
+void process_block_signals(void);
+int process_open_signalfd(void);   /* a descriptor that is readable while one is pending */
+int process_read_signalfd(int fd); /* the number of the next pending one, or 0 */
 
 /* ---- to look after a command with other work beside it ---- */
 
@@ -76,26 +76,27 @@ void process_signal_tree(int command, int number);
  * says, on both outputs, comes by *output, which does not wait; *ended is readable when it has
  * ended. Both are the caller's to close. ERR_IO: why, PROCESS_WHY_MAX bytes. */
 enum { PROCESS_WHY_MAX = 200 };
-enum err process_ask(const char *path, char *const environment[], int *id, int *output, int *ended,
-                     char *why) MUST_CHECK;
+enum err process_script_start(const char *path, char *const environment[], int *id, int *output,
+                              int *ended, char *why) MUST_CHECK;
 /* The same with arguments (ended by NULL), of which the first is the file's path. */
-enum err process_ask_with(const char *const argv[], char *const environment[], int *id, int *output,
-                          int *ended, char *why) MUST_CHECK;
+enum err process_script_start_with_args(const char *const argv[], char *const environment[],
+                                        int *id, int *output, int *ended, char *why) MUST_CHECK;
 /* Bytes; 0: there will be no more; -1: none now. */
-long process_ask_read(int output, void *data, size_t len);
+long process_script_read_output(int output, void *data, size_t len);
 /* Ends what is left of the group, and waits for it. Its exit status as of process_wait. */
-int process_ask_over(int id);
+int process_script_kill_and_wait(int id);
 /* The same for an event loop, which must not wait for a program that cannot be killed, such as one
- * under sudo. That is reaped by a later process_ask, which must come from the same thread. */
-void process_ask_abandon(int id);
+ * under sudo. That is reaped by a later process_script_start, which must come from the same
+ * thread. */
+void process_script_kill_nowait(int id);
 
 #define PROCESS_SELF "/proc/self/exe"
 
 /* Starts a copy of this program. Its standard input is a socket whose other end is *talk; both its
- * outputs come by *output. Neither blocks, and both are the caller's to close. process_ask_over
- * ends it. ERR_IO: why, PROCESS_WHY_MAX bytes. */
-enum err process_child(const char *const argv[], int *id, int *talk, int *output,
-                       char *why) MUST_CHECK;
+ * outputs come by *output. Neither blocks, and both are the caller's to close.
+ * process_script_kill_and_wait ends it. ERR_IO: why, PROCESS_WHY_MAX bytes. */
+enum err process_spawn_self(const char *const argv[], int *id, int *talk, int *output,
+                            char *why) MUST_CHECK;
 
 /* A program that turns a short input into an output. */
 struct process_filter {
@@ -110,7 +111,7 @@ struct process_filter {
 };
 enum { PROCESS_INPUT_MAX = 16 << 10 };
 /* Waits for it. ERR_IO: it did not start, failed, wrote too much or took too long. */
-enum err process_filter(struct process_filter *f) MUST_CHECK;
+enum err process_run_and_capture_output(struct process_filter *f) MUST_CHECK;
 
 /* Whether the file system that path is to be on keeps its files in memory alone. */
 bool process_in_memory(const char *path);
@@ -134,9 +135,9 @@ void process_return_memory(void);
 
 /* How much more memory can be had before the system, or the limit of the control group we run in,
  * ends a process for it; file caches count as free. -1: it cannot be found out. */
-int64_t process_memory_left(void);
+int64_t process_available_memory(void);
 /* How many it may use at once, by its affinity and the quota of its control group; at least 1. */
-int process_processors(void);
+int process_cpu_count(void);
 
 struct process_usage {
     int64_t resident_bytes, virtual_bytes;

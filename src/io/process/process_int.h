@@ -3,7 +3,7 @@
 #include <signal.h>
 #include "io/process/process.h"
 
-void process_held_set(sigset_t *out); /* the signals that process_hold_signals blocks */
+void process_get_blocked_sigset(sigset_t *out); /* the signals that process_block_signals blocks */
 
 /* In a child whose exec has failed: says why, and ends it, as a shell does, with 127 when there is
  * no such program, else 126. */
@@ -11,5 +11,5 @@ _Noreturn void process_missing(const char *name);
 
 /* Starts a program in a group of its own, with these as descriptors 0 to 2 (-1: /dev/null) and no
  * others. blocked: its signal mask; NULL is an empty one. 0, or an errno. */
-int process_spawn_with(const char *path, const char *const argv[], char *const environment[],
-                       const int fds[3], const sigset_t *blocked, int *id);
+int process_spawn_with_fds(const char *path, const char *const argv[], char *const environment[],
+                           const int fds[3], const sigset_t *blocked, int *id);

@@ -72,7 +72,7 @@ static int64_t memory_left_of(const char *folder)
     return max < 0 || used < 0 ? -1 : left > 0 ? left : 0;
 }
 
-int64_t process_memory_left(void)
+int64_t process_available_memory(void)
 {
     int64_t kib = read_number("/proc", "meminfo", "MemAvailable:");
     return lesser(kib < 0 ? -1 : kib * 1024, least_of_groups(memory_left_of));
@@ -91,7 +91,7 @@ static int64_t processors_of(const char *folder)
     return read && quota > 0 && period > 0 ? (quota + period - 1) / period : -1;
 }
 
-int process_processors(void)
+int process_cpu_count(void)
 {
     cpu_set_t set;
     bool known = sched_getaffinity(0, sizeof(set), &set) == 0;

@@ -27,8 +27,8 @@ static void reap_abandoned(void)
 
 /* Spawns a process in its own process group, with default signal handling. It inherits no file
  * descriptors except the three given. */
-int process_spawn_with(const char *path, const char *const argv[], char *const environment[],
-                       const int fds[3], const sigset_t *blocked, int *id)
+int process_spawn_with_fds(const char *path, const char *const argv[], char *const environment[],
+                           const int fds[3], const sigset_t *blocked, int *id)
 {
     posix_spawn_file_actions_t files;
     posix_spawnattr_t how;
@@ -54,14 +54,15 @@ int process_spawn_with(const char *path, const char *const argv[], char *const e
     return error;
 }
 
-enum err process_ask(const char *path, char *const environment[], int *id, int *output, int *ended,
-                     char *why)
+enum err process_script_start(const char *path, char *const environment[], int *id, int *output,
+                              int *ended, char *why)
 {
-    return process_ask_with((const char *[]){ path, NULL }, environment, id, output, ended, why);
+    return process_script_start_with_args((const char *[]){ path, NULL }, environment, id, output,
+                                          ended, why);
 }
 
-enum err process_ask_with(const char *const argv[], char *const environment[], int *id, int *output,
-                          int *ended, char *why)
+enum err process_script_start_with_args(const char *const argv[], char *const environment[],
+                                        int *id, int *output, int *ended, char *why)
 {
     int ends[2];
     reap_abandoned();
@@ -75,8 +76,8 @@ enum err process_ask_with(const char *const argv[], char *const environment[], i
     }
     /* Make the child's end of the pipe blocking, as programs expect. */
     (void)fcntl(ends[1], F_SETFL, 0);
-    int error =
-        process_spawn_with(argv[0], argv, environment, (int[]){ -1, ends[1], ends[1] }, NULL, id);
+    int error = process_spawn_with_fds(argv[0], argv, environment, (int[]){ -1, ends[1], ends[1] },
+                                       NULL, id);
     close(ends[1]);
     *output = ends[0];
     if (!error) {
@@ -84,14 +85,14 @@ enum err process_ask_with(const char *const argv[], char *const environment[], i
         if (*ended >= 0)
             return ERR_OK;
         error = errno;
-        (void)process_ask_over(*id);
+        (void)process_script_kill_and_wait(*id);
     }
     close(ends[0]);
     snprintf(why, PROCESS_WHY_MAX, "%s", strerror(error));
     return ERR_IO;
 }
 
-long process_ask_read(int output, void *data, size_t len)
+long process_script_read_output(int output, void *data, size_t len)
 {
     ssize_t got;
     while ((got = read(output, data, len)) < 0 && errno == EINTR)
@@ -99,7 +100,7 @@ long process_ask_read(int output, void *data, size_t len)
     return got;
 }
 
-int process_ask_over(int id)
+int process_script_kill_and_wait(int id)
 {
     int how = 0;
     kill(-id, SIGKILL);
@@ -108,7 +109,7 @@ int process_ask_over(int id)
     return WIFEXITED(how) ? WEXITSTATUS(how) : 128 + WTERMSIG(how);
 }
 
-void process_ask_abandon(int id)
+void process_script_kill_nowait(int id)
 {
     struct pollfd ended = { .fd = (int)syscall(SYS_pidfd_open, id, 0), .events = POLLIN };
     kill(-id, SIGKILL);

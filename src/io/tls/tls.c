@@ -28,7 +28,7 @@ struct tls *tls_open(struct tls_context *c, const char *host)
     if (!c->o.client) {
         t->nameless = !c->o.ca_file && !c->o.ask;
         if (c->mesh_roots)
-            tls_mesh_ask(c, t->ssl);
+            tls_request_mesh_client_cert(c, t->ssl);
         SSL_set_accept_state(t->ssl);
         return t;
     }
@@ -215,7 +215,7 @@ static void alternative_name(X509 *cert, int kind, struct buf *out)
 
 bool tls_peer_mesh(const struct tls *t, struct buf *out)
 {
-    return tls_mesh_pem(SSL_get0_peer_certificate(t->ssl), out);
+    return tls_mesh_cert_to_pem(SSL_get0_peer_certificate(t->ssl), out);
 }
 
 void tls_peer_certificate(const struct tls *t, struct buf *out)

@@ -48,16 +48,16 @@ bool tls_context_is_outdated(const struct tls_context *c);
 /* Loads `member` (a key and its certificate chain) and `trusted`, both PEM, into a server and a
  * client, which then verify each other in a handshake. Validity periods are ignored. Returns false
  * with the reason, TLS_WHY_MAX bytes. */
-bool tls_try_certificate(struct span member, struct span trusted, char *why);
+bool tls_test_handshake_with_cert(struct span member, struct span trusted, char *why);
 /* True if common TLS clients support the key of every certificate in this PEM text. */
-bool tls_clients_support(struct span certificates);
+bool tls_key_types_are_widely_supported(struct span certificates);
 
 /* Server: also asks for certificates of the mesh's roots (PEM), without demanding one. One whose
  * issuer has this organization passes the handshake unverified, because the handshake runs on
  * another thread than the mesh's state: the caller must judge what tls_peer_mesh gives before it
  * reads a request. */
 #define TLS_MESH_ORGANIZATION "confman mesh"
-void tls_context_mesh(struct tls_context *c, struct span roots);
+void tls_context_set_mesh_roots(struct tls_context *c, struct span roots);
 /* Appends the peer's certificate as PEM if it claims to be of the mesh. */
 bool tls_peer_mesh(const struct tls *t, struct buf *out);
 /* Appends the peer's certificate and its intermediate CAs as DER, if it has shown one. */
@@ -68,8 +68,8 @@ int64_t tls_certificate_ends_s(const struct tls_context *c, struct span der);
 
 /* The earliest expiry in cert_file (with its chain) and in ca_file, in seconds since 1970. Both
  * return 0 if there is no such file, or if c is NULL. */
-int64_t tls_context_ends_s(const struct tls_context *c);
-int64_t tls_context_ca_ends_s(const struct tls_context *c);
+int64_t tls_context_cert_expiry_s(const struct tls_context *c);
+int64_t tls_context_ca_expiry_s(const struct tls_context *c);
 
 /* Leaves alone a pair of files that is good for another day; else makes a key and a certificate
  * that signs itself, for these names and addresses and for localhost. The key is its owner's alone

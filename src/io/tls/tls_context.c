@@ -367,7 +367,7 @@ static SSL_CTX *new_context(const struct tls_options *o)
         CHECK(SSL_CTX_set_alpn_protos(ctx, protocols, 3) == 0);
     if (!o->client) {
         SSL_CTX_set_alpn_select_cb(ctx, choose, NULL);
-        tls_resume_open(ctx);
+        tls_enable_session_tickets(ctx);
     }
     /* Without one, a client that shows a certificate could not resume its session. */
     CHECK(SSL_CTX_set_session_id_context(ctx, protocols, sizeof(protocols)) == 1);
@@ -444,7 +444,7 @@ enum err tls_context_open(const struct tls_options *o, struct tls_context **out,
     c->o.version_min = copy_of(o->version_min);
     c->o.version_max = copy_of(o->version_max);
     memcpy(c->stamps, stamps, sizeof(stamps));
-    tls_context_find_expiry(c);
+    tls_context_compute_expiry(c);
     *out = c;
     return ERR_OK;
 }
@@ -485,7 +485,7 @@ enum err tls_context_refresh(struct tls_context *c, bool *again, char *why)
         return e;
     SSL_CTX_free(c->ctx);
     c->ctx = ctx;
-    tls_context_find_expiry(c);
+    tls_context_compute_expiry(c);
     *again = true;
     return ERR_OK;
 }

@@ -53,7 +53,7 @@ static int64_t find_ca_end(SSL_CTX *ctx, X509 *chain_top)
     return needed ? needed : leftover;
 }
 
-void tls_context_find_expiry(struct tls_context *c)
+void tls_context_compute_expiry(struct tls_context *c)
 {
     STACK_OF(X509) *chain = NULL;
     X509 *top = SSL_CTX_get0_certificate(c->ctx);
@@ -67,12 +67,12 @@ void tls_context_find_expiry(struct tls_context *c)
     ERR_clear_error();
 }
 
-int64_t tls_context_ends_s(const struct tls_context *c)
+int64_t tls_context_cert_expiry_s(const struct tls_context *c)
 {
     return c ? c->end_s : 0;
 }
 
-int64_t tls_context_ca_ends_s(const struct tls_context *c)
+int64_t tls_context_ca_expiry_s(const struct tls_context *c)
 {
     return c ? c->ca_end_s : 0;
 }

@@ -20,13 +20,15 @@ struct tls_context {
     } stamps[TLS_FILES];
 };
 
-void tls_context_find_expiry(struct tls_context *c); /* sets end_s and ca_end_s */
-void tls_mesh_ask(struct tls_context *c, SSL *ssl);  /* of a server's new connection */
-bool tls_mesh_pem(X509 *cert, struct buf *out);      /* false: it is not of the mesh */
+void tls_context_compute_expiry(struct tls_context *c); /* sets end_s and ca_end_s */
+/* of a server's new connection */
+void tls_request_mesh_client_cert(struct tls_context *c, SSL *ssl);
+bool tls_mesh_cert_to_pem(X509 *cert, struct buf *out); /* false: it is not of the mesh */
 bool tls_is_usable_key(const EVP_PKEY *key);
 /* A context with the default settings that verifies its peer. It has no certificates or CAs yet. */
 SSL_CTX *tls_new_mutual_context(bool client);
-void tls_resume_open(SSL_CTX *ctx); /* a server's: which sessions may be taken up again */
+/* a server's: which sessions may be taken up again */
+void tls_enable_session_tickets(SSL_CTX *ctx);
 /* Appends, as DER, the CAs between the peer's certificate and the trust anchor. */
 void tls_append_intermediates(const SSL *ssl, struct buf *out);
 

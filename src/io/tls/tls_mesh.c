@@ -15,7 +15,7 @@ static bool claims_mesh(X509 *cert)
     return strcmp(organization, TLS_MESH_ORGANIZATION) == 0;
 }
 
-bool tls_mesh_pem(X509 *cert, struct buf *out)
+bool tls_mesh_cert_to_pem(X509 *cert, struct buf *out)
 {
     char *text;
     if (!claims_mesh(cert))
@@ -42,7 +42,7 @@ static int verify(X509_STORE_CTX *store, void *context)
 
 /* Requests a client certificate. Listing the acceptable roots keeps browsers from offering their
  * users' certificates. */
-void tls_mesh_ask(struct tls_context *c, SSL *ssl)
+void tls_request_mesh_client_cert(struct tls_context *c, SSL *ssl)
 {
     SSL_CTX_set_cert_verify_callback(c->ctx, verify, c);
     if (c->o.ask && !c->o.ca_file)
@@ -56,7 +56,7 @@ void tls_mesh_ask(struct tls_context *c, SSL *ssl)
         SSL_set_verify(ssl, SSL_VERIFY_PEER, NULL);
 }
 
-void tls_context_mesh(struct tls_context *c, struct span roots)
+void tls_context_set_mesh_roots(struct tls_context *c, struct span roots)
 {
     sk_X509_NAME_pop_free(c->mesh_roots, X509_NAME_free);
     c->mesh_roots = NULL;

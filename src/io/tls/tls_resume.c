@@ -94,7 +94,7 @@ static SSL_TICKET_RETURN read_ticket(SSL *ssl, SSL_SESSION *session, const unsig
     return status == SSL_TICKET_SUCCESS ? SSL_TICKET_RETURN_USE : SSL_TICKET_RETURN_USE_RENEW;
 }
 
-void tls_resume_open(SSL_CTX *ctx)
+void tls_enable_session_tickets(SSL_CTX *ctx)
 {
     /* Disables the session cache, so that sessions resume only by tickets, whose certificate expiry
      * is checked. */

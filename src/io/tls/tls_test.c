@@ -135,12 +135,12 @@ TEST(tls_trial_needs_no_files)
     remove_files();
     CHECK(getrlimit(RLIMIT_NOFILE, &usual) == 0);
     CHECK(setrlimit(RLIMIT_NOFILE, &(struct rlimit){ 0, usual.rlim_max }) == 0);
-    bool works = tls_try_certificate(member, trusted, why);
+    bool works = tls_test_handshake_with_cert(member, trusted, why);
     CHECK(setrlimit(RLIMIT_NOFILE, &usual) == 0);
     EXPECT(works);
-    EXPECT(!tls_try_certificate(member, stranger, why));
-    EXPECT(!tls_try_certificate(member, SPAN_NONE, why));
-    EXPECT(!tls_try_certificate(trusted, trusted, why)); /* there is no key */
+    EXPECT(!tls_test_handshake_with_cert(member, stranger, why));
+    EXPECT(!tls_test_handshake_with_cert(member, SPAN_NONE, why));
+    EXPECT(!tls_test_handshake_with_cert(trusted, trusted, why)); /* there is no key */
 }
 
 /* A server that asks for the client's certificate, which is `cert`, with more rules. */

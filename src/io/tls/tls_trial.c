@@ -79,7 +79,7 @@ static enum err shake_hands(struct tls_context contexts[2], char *why)
     return e;
 }
 
-bool tls_try_certificate(struct span member, struct span trusted, char *why)
+bool tls_test_handshake_with_cert(struct span member, struct span trusted, char *why)
 {
     struct tls_context contexts[2] = { { .o.client = true }, { .o.ask = true } };
     bool good = true;
@@ -100,7 +100,7 @@ bool tls_try_certificate(struct span member, struct span trusted, char *why)
     return good;
 }
 
-bool tls_clients_support(struct span certificates)
+bool tls_key_types_are_widely_supported(struct span certificates)
 {
     BIO *pem = open_text(certificates);
     bool good = true;

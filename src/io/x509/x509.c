@@ -403,7 +403,7 @@ struct span x509_cross_sign(struct span ca, struct span signer, struct span sign
     return finish(out, good, arena);
 }
 
-bool x509_needs_root(struct span chain)
+bool x509_is_pathlen0_without_root(struct span chain)
 {
     STACK_OF(X509) *all = read_certificates(chain);
     bool needs = sk_X509_num(all) > 0 && X509_get_pathlen(sk_X509_value(all, 0)) == 0;
@@ -438,7 +438,7 @@ static int verify_member(struct span certificate, struct span chain, struct span
     return error;
 }
 
-const char *x509_verify_member(struct span certificate, struct span chain, struct span trusted)
+const char *x509_verify_member_cert(struct span certificate, struct span chain, struct span trusted)
 {
     int error = verify_member(certificate, chain, trusted, X509_V_FLAG_PARTIAL_CHAIN);
     return error ? X509_verify_cert_error_string(error) : NULL;
@@ -448,7 +448,7 @@ const char *x509_verify_member_to_root(struct span certificate, struct span ca)
 {
     int error = verify_member(certificate, ca, ca, 0);
     if (error == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT)
-        return x509_verify_member(certificate, ca, ca);
+        return x509_verify_member_cert(certificate, ca, ca);
     return error ? X509_verify_cert_error_string(error) : NULL;
 }
 
@@ -520,7 +520,7 @@ static bool is_narrower(const NAME_CONSTRAINTS *before, const NAME_CONSTRAINTS *
     return false;
 }
 
-bool x509_narrows_constraints(struct span ca, struct span reissued)
+bool x509_narrows_name_constraints(struct span ca, struct span reissued)
 {
     static const NAME_CONSTRAINTS none;
     X509 *a = read_certificate(ca), *b = read_certificate(reissued);

@@ -60,18 +60,19 @@ struct span x509_cross_sign(struct span ca, struct span signer, struct span sign
                             struct arena *arena);
 /* True if the chain's first certificate cannot sign another CA (pathlen:0), and the chain contains
  * no self-signed root. */
-bool x509_needs_root(struct span chain);
+bool x509_is_pathlen0_without_root(struct span chain);
 /* Verifies a certificate for both TLS server and client use. `chain` holds the intermediate
  * certificates and `trusted` the trusted CAs. Returns NULL, or the reason why the certificate is
  * rejected. */
-const char *x509_verify_member(struct span certificate, struct span chain, struct span trusted);
-/* Like x509_verify_member, with `ca` as the trusted CA. If `ca` also contains its root certificate,
- * the constraints and validity of all issuers are checked too, as clients that require a complete
- * chain would do. */
+const char *x509_verify_member_cert(struct span certificate, struct span chain,
+                                    struct span trusted);
+/* Like x509_verify_member_cert, with `ca` as the trusted CA. If `ca` also contains its root
+ * certificate, the constraints and validity of all issuers are checked too, as clients that require
+ * a complete chain would do. */
 const char *x509_verify_member_to_root(struct span certificate, struct span ca);
 /* True if `reissued` is the same CA as `ca` (same subject and key), but has name constraints that
  * may reject a name which `ca` allows. Only the first certificate of each PEM text is used. */
-bool x509_narrows_constraints(struct span ca, struct span reissued);
+bool x509_narrows_name_constraints(struct span ca, struct span reissued);
 
 /* Creates a CRL that is valid as long as the issuer. Each serial has X509_SERIAL_DIGITS digits. */
 struct span x509_create_crl(struct span issuer, struct span key, const struct span *serials,

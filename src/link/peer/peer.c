@@ -15,7 +15,7 @@ _Static_assert(PEER_URL_MAX + 64 <= PEER_GREETING_MAX && PEER_TEXT_MAX + 64 <= P
 
 static void put_code(struct buf *out, enum err e)
 {
-    put_bytes(out, e == ERR_OK ? SPAN_NONE : span_text(err_code(e)), CODE_MAX);
+    buf_put_length_prefixed(out, e == ERR_OK ? SPAN_NONE : span_text(err_code(e)), CODE_MAX);
 }
 
 static void put_entry(struct buf *out, const struct raft_entry *e, uint64_t index)
@@ -23,7 +23,7 @@ static void put_entry(struct buf *out, const struct raft_entry *e, uint64_t inde
     CHECK(e->index == index);
     buf_varint(out, e->term);
     buf_u8(out, (uint8_t)e->type);
-    put_bytes(out, e->data, PEER_FRAME_MAX);
+    buf_put_length_prefixed(out, e->data, PEER_FRAME_MAX);
 }
 
 static void put_message(struct buf *out, const struct raft_message *m)
@@ -50,8 +50,8 @@ static void put_message(struct buf *out, const struct raft_message *m)
 #define ID(x) buf_u64(out, in->x);
 #define NUMBER(x) buf_varint(out, in->x);
 #define SIGNED(x) buf_u64(out, (uint64_t)in->x);
-#define BYTES(x, max) put_bytes(out, in->x, max);
-#define TEXT(x, max) put_bytes(out, in->x, max);
+#define BYTES(x, max) buf_put_length_prefixed(out, in->x, max);
+#define TEXT(x, max) buf_put_length_prefixed(out, in->x, max);
 #define CODE(x) put_code(out, in->x);
 #define MESSAGE(x) put_message(out, &in->x);
 #define REFUSAL(number, NAME, name, text)
@@ -78,7 +78,7 @@ static void put_message(struct buf *out, const struct raft_message *m)
 /* A later version may know errors that we do not. */
 static enum err take_code(struct take *r)
 {
-    struct span name = take_bytes(r, CODE_MAX);
+    struct span name = decoder_read_bytes(r, CODE_MAX);
     if (!name.len)
         return ERR_OK;
     for (enum err e = ERR_OK + 1; e < ERR_COUNT; e++)
@@ -89,7 +89,7 @@ static enum err take_code(struct take *r)
 
 static void take_entries(struct take *r, struct raft_message *m)
 {
-    m->n_entries = (size_t)take_number(r);
+    m->n_entries = (size_t)decoder_read_varint(r);
     size_t most =
         r->rest.len / ENTRY_MIN < PEER_ENTRIES_MAX ? r->rest.len / ENTRY_MIN : PEER_ENTRIES_MAX;
     r->bad = r->bad || m->n_entries > (m->type == RAFT_APPEND ? most : 0) ||
@@ -100,9 +100,9 @@ static void take_entries(struct take *r, struct raft_message *m)
     for (size_t i = 0; i < m->n_entries && !r->bad; i++) {
         struct raft_entry *e = &entries[i];
         e->index = m->index + 1 + i;
-        e->term = take_number(r);
-        e->type = (enum raft_entry_type)take_byte(r, RAFT_MEMBERS);
-        e->data = take_bytes(r, PEER_FRAME_MAX);
+        e->term = decoder_read_varint(r);
+        e->type = (enum raft_entry_type)decoder_read_byte(r, RAFT_MEMBERS);
+        e->data = decoder_read_bytes(r, PEER_FRAME_MAX);
         r->bad = r->bad || e->type < RAFT_EMPTY;
     }
     m->entries = entries;
@@ -110,30 +110,30 @@ static void take_entries(struct take *r, struct raft_message *m)
 
 static void take_message(struct take *r, struct raft_message *m)
 {
-    *m = (struct raft_message){ .type =
-                                    (enum raft_message_type)take_byte(r, RAFT_MESSAGE_TYPES - 1) };
-    uint8_t flags = take_byte(r, MESSAGE_FLAGS);
+    *m = (struct raft_message){ .type = (enum raft_message_type)decoder_read_byte(
+                                    r, RAFT_MESSAGE_TYPES - 1) };
+    uint8_t flags = decoder_read_byte(r, MESSAGE_FLAGS);
     m->granted = flags & MESSAGE_GRANTED;
     m->transfer = flags & MESSAGE_TRANSFER;
-    m->to = take_id(r);
-    m->from = take_id(r);
-    m->term = take_number(r);
-    m->index = take_number(r);
-    m->index_term = take_number(r);
-    m->rejected = take_number(r);
-    m->commit = take_number(r);
-    m->round = take_number(r);
+    m->to = decoder_read_u64(r);
+    m->from = decoder_read_u64(r);
+    m->term = decoder_read_varint(r);
+    m->index = decoder_read_varint(r);
+    m->index_term = decoder_read_varint(r);
+    m->rejected = decoder_read_varint(r);
+    m->commit = decoder_read_varint(r);
+    m->round = decoder_read_varint(r);
     r->bad = r->bad || m->type < RAFT_PREVOTE;
     take_entries(r, m);
 }
 
-#define U8(x) out->x = take_byte(r, UINT8_MAX);
-#define FLAG(x) out->x = take_byte(r, 1);
-#define ID(x) out->x = take_id(r);
-#define NUMBER(x) out->x = take_number(r);
-#define SIGNED(x) out->x = (int64_t)take_id(r);
-#define BYTES(x, max) out->x = take_bytes(r, max);
-#define TEXT(x, max) out->x = take_bytes(r, max);
+#define U8(x) out->x = decoder_read_byte(r, UINT8_MAX);
+#define FLAG(x) out->x = decoder_read_byte(r, 1);
+#define ID(x) out->x = decoder_read_u64(r);
+#define NUMBER(x) out->x = decoder_read_varint(r);
+#define SIGNED(x) out->x = (int64_t)decoder_read_u64(r);
+#define BYTES(x, max) out->x = decoder_read_bytes(r, max);
+#define TEXT(x, max) out->x = decoder_read_bytes(r, max);
 #define CODE(x) out->x = take_code(r);
 #define MESSAGE(x) take_message(r, &out->x);
 #define FRAME(number, NAME, name, text, fields)                                                    \
@@ -250,7 +250,7 @@ enum err peer_decode(struct span frame, uint8_t version, struct arena *arena,
     struct take r = { span_from(frame, PEER_HEAD), arena, false };
     out->type = (enum peer_type)h.type;
     codecs[h.type].decode(&r, out);
-    return take_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
+    return decoder_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
 }
 
 /* ---- a stream of them ---- */
@@ -320,23 +320,23 @@ enum err peer_reader_next(struct peer_reader *r, struct span *in, size_t max, st
 void peer_info_encode(const struct peer_info *info, struct buf *out)
 {
     buf_u8(out, INFO_FORMAT);
-    put_bytes(out, info->name, PEER_NAME_MAX);
-    put_bytes(out, info->peer_url, PEER_URL_MAX);
-    put_bytes(out, info->client_url, PEER_URL_MAX);
+    buf_put_length_prefixed(out, info->name, PEER_NAME_MAX);
+    buf_put_length_prefixed(out, info->peer_url, PEER_URL_MAX);
+    buf_put_length_prefixed(out, info->client_url, PEER_URL_MAX);
     buf_u64(out, info->incarnation);
 }
 
 enum err peer_info_decode(struct span data, struct peer_info *out)
 {
     struct take r = { data, NULL, false };
-    uint8_t format = take_byte(&r, UINT8_MAX);
+    uint8_t format = decoder_read_byte(&r, UINT8_MAX);
     if (!r.bad && format != INFO_FORMAT)
         return format > INFO_FORMAT ? ERR_FORMAT : ERR_CORRUPT;
-    out->name = take_bytes(&r, PEER_NAME_MAX);
-    out->peer_url = take_bytes(&r, PEER_URL_MAX);
-    out->client_url = take_bytes(&r, PEER_URL_MAX);
-    out->incarnation = take_id(&r);
-    return take_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
+    out->name = decoder_read_bytes(&r, PEER_NAME_MAX);
+    out->peer_url = decoder_read_bytes(&r, PEER_URL_MAX);
+    out->client_url = decoder_read_bytes(&r, PEER_URL_MAX);
+    out->incarnation = decoder_read_u64(&r);
+    return decoder_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
 }
 
 /* ---- refusals ---- */

@@ -21,7 +21,7 @@ static bool is_token(struct span s)
     return s.len > 0;
 }
 
-const char *probe_options_error(const struct probe_options *w)
+const char *probe_validate_options(const struct probe_options *w)
 {
     if (w->n_headers > PROBE_HEADERS_MAX)
         return "a check has at most 32 headers";
@@ -38,7 +38,7 @@ const char *probe_options_error(const struct probe_options *w)
     return NULL;
 }
 
-bool probe_header_is(struct span header, const char *name)
+bool probe_header_has_name(struct span header, const char *name)
 {
     size_t len = strlen(name);
     if (name_length(header) != len)
@@ -52,7 +52,7 @@ bool probe_header_is(struct span header, const char *name)
 static bool has_header(const struct probe_options *w, const char *name)
 {
     for (size_t i = 0; i < w->n_headers; i++)
-        if (probe_header_is(w->headers[i], name))
+        if (probe_header_has_name(w->headers[i], name))
             return true;
     return false;
 }
@@ -108,9 +108,9 @@ void probe_http_write_request(const struct probe_target *t, const struct probe_o
     if (!has_header(w, "accept"))
         buf_text(out, "Accept: text/plain, text/*, */*\r\n");
     for (size_t i = 0; i < w->n_headers; i++) {
-        if (probe_header_is(w->headers[i], "connection") ||
-            probe_header_is(w->headers[i], "content-length") ||
-            probe_header_is(w->headers[i], "transfer-encoding"))
+        if (probe_header_has_name(w->headers[i], "connection") ||
+            probe_header_has_name(w->headers[i], "content-length") ||
+            probe_header_has_name(w->headers[i], "transfer-encoding"))
             continue;
         buf_span(out, w->headers[i]);
         buf_text(out, "\r\n");
@@ -181,11 +181,11 @@ static struct head read_head(struct span answer)
             h.whole = !last;
             break;
         }
-        if (probe_header_is(line, "content-length"))
+        if (probe_header_has_name(line, "content-length"))
             h.length = parse_length(value_of(line));
-        else if (probe_header_is(line, "location"))
+        else if (probe_header_has_name(line, "location"))
             h.location = value_of(line);
-        else if (probe_header_is(line, "transfer-encoding"))
+        else if (probe_header_has_name(line, "transfer-encoding"))
             h.chunked = memmem(line.data, line.len, "chunked", 7) != NULL;
     }
     h.body = answer;

@@ -56,7 +56,7 @@ struct probe_exchange *probe_exchange_open(struct alloc *alloc, const struct pro
     else if (target->kind == PROBE_UDP)
         buf_span(out, words->body);
     else if (target->kind == PROBE_GRPC)
-        t->rpc = probe_rpc_open(alloc, target, out);
+        t->rpc = probe_grpc_open(alloc, target, out);
     else if (target->kind == PROBE_H2PING)
         write_ping(out);
     else
@@ -67,7 +67,7 @@ struct probe_exchange *probe_exchange_open(struct alloc *alloc, const struct pro
 void probe_exchange_close(struct probe_exchange *t)
 {
     if (t->rpc)
-        probe_rpc_close(t->rpc);
+        probe_grpc_close(t->rpc);
     buf_close(&t->in);
     mem_free(t->alloc, t, sizeof(*t));
 }
@@ -77,7 +77,7 @@ bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool ended
     if (t->judged)
         return true;
     if (t->rpc) {
-        t->judged = probe_rpc_receive(t->rpc, in, out) || ended;
+        t->judged = probe_grpc_receive(t->rpc, in, out) || ended;
         return t->judged;
     }
     size_t room = PROBE_ANSWER_MAX - t->in.len;
@@ -92,7 +92,7 @@ bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool ended
     return t->judged;
 }
 
-bool probe_exchange_interrupt(struct probe_exchange *t)
+bool probe_exchange_on_interrupted(struct probe_exchange *t)
 {
     t->judged = t->target->kind == PROBE_HTTP && probe_http_has_result(buf_all(&t->in));
     return t->judged;
@@ -131,7 +131,7 @@ enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct bu
     if (t->target->kind == PROBE_HTTP)
         return evaluate_http(t, says, redirect);
     if (t->rpc)
-        return probe_rpc_get_result(t->rpc, t->words->status_only, says);
+        return probe_grpc_get_result(t->rpc, t->words->status_only, says);
     buf_text(says, t->passes ? "Success" : "the answer is not HTTP/2");
     return t->passes ? PROBE_PASSES : PROBE_FAILS;
 }

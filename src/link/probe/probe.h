@@ -30,7 +30,7 @@ enum probe_kind {
     PROBE_ALIAS,
     PROBE_KINDS
 };
-bool probe_kind_read(struct span text, enum probe_kind *out);
+bool probe_parse_kind(struct span text, enum probe_kind *out);
 
 enum probe_verdict { PROBE_PASSES, PROBE_WARNS, PROBE_FAILS };
 
@@ -48,7 +48,7 @@ struct probe_target {
  * "http://[user@]host[:port][/path]" or https. GRPC: "host:port[/service]". SCRIPT: a file name,
  * and ALIAS: an ID; both are stored in `path`. Others: "host:port". `tls` applies to the kinds
  * whose target has no scheme. */
-bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct probe_target *out);
+bool probe_parse_target(enum probe_kind kind, struct span text, bool tls, struct probe_target *out);
 
 #define PROBE_WITHHELD "(response not shown: probe-allow does not name this address)"
 
@@ -60,7 +60,7 @@ struct probe_options {
     bool status_only; /* the output leaves out the HTTP body and the gRPC message */
 };
 /* Returns an error message if the request cannot be sent, or NULL if it is valid. */
-const char *probe_options_error(const struct probe_options *w);
+const char *probe_validate_options(const struct probe_options *w);
 
 struct probe_redirect {
     struct span location; /* empty if the response is not a redirect */
@@ -88,7 +88,7 @@ bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool end_o
 /* Call after a timeout or a broken connection. Returns true if the result is known nevertheless. As
  * in Consul, an HTTP status counts even if the body is incomplete. An incomplete redirect does not
  * count. */
-bool probe_exchange_interrupt(struct probe_exchange *t);
+bool probe_exchange_on_interrupted(struct probe_exchange *t);
 /* Returns the health check's result, and appends its text to `check_output`. *redirect is valid
  * until the check is closed. */
 enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct buf *check_output,

@@ -33,7 +33,7 @@ static void follow(struct alloc *heap, struct span location)
     struct buf out;
     arena_open(&arena, heap);
     buf_open(&out, heap);
-    CHECK(probe_target_read(PROBE_HTTP, SPAN("http://a/b/c?d"), false, &t));
+    CHECK(probe_parse_target(PROBE_HTTP, SPAN("http://a/b/c?d"), false, &t));
     for (int i = 0; i < 2; i++)
         if (probe_follow_redirect(&(struct probe_redirect){ location, false }, &arena, &t,
                                   &options))
@@ -50,7 +50,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct alloc heap;
     alloc_heap(&heap);
     for (int kind = 0; kind < PROBE_KINDS; kind++) {
-        if (probe_target_read((enum probe_kind)kind, in, false, &t) && kind < PROBE_SCRIPT)
+        if (probe_parse_target((enum probe_kind)kind, in, false, &t) && kind < PROBE_SCRIPT)
             CHECK(t.port && t.host.len <= size);
         if (kind < PROBE_SCRIPT)
             run_check(&heap, (enum probe_kind)kind, in, size ? data[0] % size : 0);

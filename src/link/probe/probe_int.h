@@ -7,7 +7,7 @@
 void probe_http_write_request(const struct probe_target *t, const struct probe_options *options,
                               struct buf *out);
 /* True if the line "Name: value" has this name, in any letter case. */
-bool probe_header_is(struct span header, const char *name);
+bool probe_header_has_name(struct span header, const char *name);
 /* True if the response is complete according to its headers. The response to a HEAD request has no
  * body. */
 bool probe_http_is_complete(struct span response, bool is_head_request);
@@ -22,9 +22,9 @@ enum probe_verdict probe_http_evaluate(struct span response, struct span *status
 /* ---- rpc.c: gRPC's health service ---- */
 
 struct probe_rpc;
-struct probe_rpc *probe_rpc_open(struct alloc *alloc, const struct probe_target *t,
-                                 struct buf *out);
-void probe_rpc_close(struct probe_rpc *r);
-bool probe_rpc_receive(struct probe_rpc *r, struct span in, struct buf *out);
-enum probe_verdict probe_rpc_get_result(const struct probe_rpc *r, bool status_only,
-                                        struct buf *check_output);
+struct probe_rpc *probe_grpc_open(struct alloc *alloc, const struct probe_target *t,
+                                  struct buf *out);
+void probe_grpc_close(struct probe_rpc *r);
+bool probe_grpc_receive(struct probe_rpc *r, struct span in, struct buf *out);
+enum probe_verdict probe_grpc_get_result(const struct probe_rpc *r, bool status_only,
+                                         struct buf *check_output);

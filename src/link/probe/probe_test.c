@@ -5,17 +5,17 @@
 TEST(probe_targets)
 {
     struct probe_target t;
-    EXPECT(probe_target_read(PROBE_HTTP, SPAN("http://10.0.0.5:8080/health?a=b#c"), true, &t));
+    EXPECT(probe_parse_target(PROBE_HTTP, SPAN("http://10.0.0.5:8080/health?a=b#c"), true, &t));
     EXPECT(span_is(t.host, "10.0.0.5") && t.port == 8080 && span_is(t.path, "/health?a=b"));
     EXPECT(!t.tls && span_is(t.authority, "10.0.0.5:8080"));
-    EXPECT(probe_target_read(PROBE_HTTP, SPAN("https://[::1]"), false, &t));
+    EXPECT(probe_parse_target(PROBE_HTTP, SPAN("https://[::1]"), false, &t));
     EXPECT(t.tls && span_is(t.host, "::1") && t.port == 443 && span_is(t.path, "/"));
-    EXPECT(probe_target_read(PROBE_TCP, SPAN("[::1]:22"), false, &t) && span_is(t.host, "::1") &&
+    EXPECT(probe_parse_target(PROBE_TCP, SPAN("[::1]:22"), false, &t) && span_is(t.host, "::1") &&
            t.port == 22);
-    EXPECT(probe_target_read(PROBE_GRPC, SPAN("a:9000/my.Service"), true, &t) && t.tls &&
+    EXPECT(probe_parse_target(PROBE_GRPC, SPAN("a:9000/my.Service"), true, &t) && t.tls &&
            span_is(t.authority, "a:9000") && span_is(t.path, "my.Service"));
-    EXPECT(probe_target_read(PROBE_GRPC, SPAN("a:9000"), false, &t) && !t.path.len);
-    EXPECT(probe_target_read(PROBE_SCRIPT, SPAN("disk.sh"), false, &t) &&
+    EXPECT(probe_parse_target(PROBE_GRPC, SPAN("a:9000"), false, &t) && !t.path.len);
+    EXPECT(probe_parse_target(PROBE_SCRIPT, SPAN("disk.sh"), false, &t) &&
            span_is(t.path, "disk.sh"));
     static const struct {
         enum probe_kind kind;
@@ -41,7 +41,7 @@ TEST(probe_targets)
         { PROBE_ALIAS, "" },
     };
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++)
-        EXPECT(!probe_target_read(bad[i].kind, span_text(bad[i].text), false, &t));
+        EXPECT(!probe_parse_target(bad[i].kind, span_text(bad[i].text), false, &t));
 }
 
 /* The state of one check, whose response is fed either in one piece or byte by byte. */
@@ -61,7 +61,7 @@ static bool run_check(struct fixture *w, enum probe_kind kind, const char *targe
     alloc_heap(&w->heap);
     buf_open(&w->out, &w->heap);
     buf_open(&w->says, &w->heap);
-    if (!probe_target_read(kind, span_text(target), false, &w->target))
+    if (!probe_parse_target(kind, span_text(target), false, &w->target))
         return false;
     struct probe_exchange *t = probe_exchange_open(&w->heap, &w->target, &w->words, &w->out);
     w->judged = false;
@@ -156,7 +156,7 @@ TEST(probe_http_requests)
     struct fixture w = {
         .words = { .method = SPAN("POST"), .body = SPAN("{}"), .headers = headers, .n_headers = 3 }
     };
-    EXPECT(!probe_options_error(&w.words));
+    EXPECT(!probe_validate_options(&w.words));
     EXPECT(run_check(&w, PROBE_HTTP, "http://a/x", SPAN_NONE, false, 1));
     EXPECT(span_is(buf_all(&w.out),
                    "POST /x HTTP/1.1\r\nUser-Agent: Consul Health Check\r\n"
@@ -171,9 +171,9 @@ TEST(probe_http_requests)
     static const char *const bad[] = { "a", ": b", "a b: c", "a: b\r\nc: d", "a: \x01" };
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++) {
         struct span one = span_text(bad[i]);
-        EXPECT(probe_options_error(&(struct probe_options){ .headers = &one, .n_headers = 1 }));
+        EXPECT(probe_validate_options(&(struct probe_options){ .headers = &one, .n_headers = 1 }));
     }
-    EXPECT(probe_options_error(&(struct probe_options){ .method = SPAN("GET /") }));
+    EXPECT(probe_validate_options(&(struct probe_options){ .method = SPAN("GET /") }));
 }
 
 /* Most locations are the examples of RFC 3986 5.4. */
@@ -204,7 +204,7 @@ TEST(probe_redirect_locations)
         struct probe_redirect r = { .location = span_text(table[i].location) };
         struct probe_options options = { .n_headers = 0 };
         struct probe_target t;
-        EXPECT(probe_target_read(PROBE_HTTP, SPAN("http://a/b/c/d?q"), false, &t));
+        EXPECT(probe_parse_target(PROBE_HTTP, SPAN("http://a/b/c/d?q"), false, &t));
         EXPECT(probe_follow_redirect(&r, &arena, &t, &options) == (table[i].authority != NULL));
         EXPECT(!table[i].authority ||
                (span_is(t.authority, table[i].authority) && span_is(t.path, table[i].path)));
@@ -223,7 +223,7 @@ TEST(probe_redirect_keeps_credentials_from_other_hosts)
     struct arena arena;
     alloc_heap(&heap);
     arena_open(&arena, &heap);
-    EXPECT(probe_target_read(PROBE_HTTP, SPAN("http://u:p@a/"), false, &t));
+    EXPECT(probe_parse_target(PROBE_HTTP, SPAN("http://u:p@a/"), false, &t));
     EXPECT(probe_follow_redirect(&(struct probe_redirect){ SPAN("/x"), true }, &arena, &t, &o));
     EXPECT(t.user.len && o.n_headers == 3 && span_is(o.method, "POST") && o.body.len);
     EXPECT(probe_follow_redirect(&(struct probe_redirect){ SPAN("//b"), false }, &arena, &t, &o));

@@ -75,7 +75,8 @@ static const struct h2_events events = { .on_response = on_response,
                                          .on_end = on_end,
                                          .on_close = on_close };
 
-struct probe_rpc *probe_rpc_open(struct alloc *alloc, const struct probe_target *t, struct buf *out)
+struct probe_rpc *probe_grpc_open(struct alloc *alloc, const struct probe_target *t,
+                                  struct buf *out)
 {
     struct probe_rpc *r = mem_zero(alloc, sizeof(*r));
     struct h2_limits limits;
@@ -101,7 +102,7 @@ struct probe_rpc *probe_rpc_open(struct alloc *alloc, const struct probe_target 
     return r;
 }
 
-void probe_rpc_close(struct probe_rpc *r)
+void probe_grpc_close(struct probe_rpc *r)
 {
     h2_close(r->h2);
     grpc_reader_close(&r->reader);
@@ -109,15 +110,15 @@ void probe_rpc_close(struct probe_rpc *r)
     mem_free(r->alloc, r, sizeof(*r));
 }
 
-bool probe_rpc_receive(struct probe_rpc *r, struct span in, struct buf *out)
+bool probe_grpc_receive(struct probe_rpc *r, struct span in, struct buf *out)
 {
     bool sound = h2_feed(r->h2, in) == ERR_OK;
     h2_output(r->h2, out, RPC_OUT_MAX);
     return r->over || !sound;
 }
 
-enum probe_verdict probe_rpc_get_result(const struct probe_rpc *r, bool status_only,
-                                        struct buf *says)
+enum probe_verdict probe_grpc_get_result(const struct probe_rpc *r, bool status_only,
+                                         struct buf *says)
 {
     static const char *const states[] = { "UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN" };
     if (r->code == 0 && r->serving == 1) {

@@ -8,7 +8,7 @@
 static const char *const kinds[PROBE_KINDS] = { "http",   "tcp",    "udp",  "grpc",
                                                 "h2ping", "script", "alias" };
 
-bool probe_kind_read(struct span text, enum probe_kind *out)
+bool probe_parse_kind(struct span text, enum probe_kind *out)
 {
     for (int k = 0; k < PROBE_KINDS; k++)
         if (span_is(text, kinds[k])) {
@@ -104,7 +104,7 @@ static bool url_read(struct span text, struct probe_target *out)
     return authority_read(span_of(rest.data + host, end - host), false, out);
 }
 
-bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct probe_target *out)
+bool probe_parse_target(enum probe_kind kind, struct span text, bool tls, struct probe_target *out)
 {
     *out = (struct probe_target){ .kind = kind, .tls = tls, .path = text };
     if (!text.len || text.len > PROBE_TARGET_MAX)
@@ -162,7 +162,7 @@ static void remove_header(struct probe_options *options, const char *name, struc
     struct span *kept = ARENA_ARRAY(arena, struct span, options->n_headers + 1);
     size_t n = 0;
     for (size_t i = 0; i < options->n_headers; i++)
-        if (!probe_header_is(options->headers[i], name))
+        if (!probe_header_has_name(options->headers[i], name))
             kept[n++] = options->headers[i];
     options->headers = kept;
     options->n_headers = n;
@@ -179,7 +179,7 @@ bool probe_follow_redirect(const struct probe_redirect *r, struct arena *arena,
         url = ARENA_JOIN(arena, target->tls ? SPAN("https:") : SPAN("http:"), url);
     if (length_until(url, ":") >= length_until(url, "/?#"))
         to.path = merge_paths(target->path, url, arena);
-    else if (probe_target_read(PROBE_HTTP, arena_copy(arena, url), false, &to))
+    else if (probe_parse_target(PROBE_HTTP, arena_copy(arena, url), false, &to))
         remove_header(options, "host", arena);
     else
         return false;

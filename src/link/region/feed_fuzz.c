@@ -17,7 +17,7 @@ static void check_batch(struct alloc *heap, const struct feed_batch *b)
     if (b->size < UNPACKED_MAX && feed_batch_decompress(b, &room, &records) == ERR_OK) {
         struct feed_batch new = *b;
         rest = records;
-        while (feed_record_read(&rest, &record))
+        while (feed_next_record(&rest, &record))
             CHECK(record.len < records.len);
         feed_batch_compress(records, &new, &packed);
         enum err e = feed_batch_decompress(&new, &again, &back);
@@ -35,8 +35,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct feed_frame f;
     alloc_heap(&heap);
     buf_open(&out, &heap);
-    if (feed_decode(span_of(data, size), &f) == ERR_OK) {
-        feed_encode(&f, &out);
+    if (feed_decode_frame(span_of(data, size), &f) == ERR_OK) {
+        feed_encode_frame(&f, &out);
         CHECK(span_equal(buf_all(&out), span_of(data, size)));
         if (f.type == FEED_BATCH)
             check_batch(&heap, &f.batch);

@@ -6,12 +6,12 @@
 
 enum { LEVEL = 1, PACK_BYTES_MIN = 64 };
 
-void feed_record_write(struct span record, struct buf *records)
+void feed_append_record(struct span record, struct buf *records)
 {
     buf_sized(records, record);
 }
 
-bool feed_record_read(struct span *records, struct span *out)
+bool feed_next_record(struct span *records, struct span *out)
 {
     return records->len && span_sized(records, FEED_RECORDS_MAX, out);
 }

@@ -11,8 +11,8 @@
 #define ID(x) buf_u64(out, in->x);
 #define NUMBER(x) buf_varint(out, in->x);
 #define SIGNED(x) buf_u64(out, (uint64_t)in->x);
-#define BYTES(x, max) put_bytes(out, in->x, max);
-#define TEXT(x, max) put_bytes(out, in->x, max);
+#define BYTES(x, max) buf_put_length_prefixed(out, in->x, max);
+#define TEXT(x, max) buf_put_length_prefixed(out, in->x, max);
 #define REFUSAL(number, NAME, name, text)
 #define FRAME(number, NAME, name, text, fields)                                                    \
     static void encode_##name(struct buf *out, const struct feed_frame *f)                         \
@@ -32,13 +32,13 @@
 
 /* ---- reading ---- */
 
-#define U8(x) out->x = take_byte(r, UINT8_MAX);
-#define FLAG(x) out->x = take_byte(r, 1);
-#define ID(x) out->x = take_id(r);
-#define NUMBER(x) out->x = take_number(r);
-#define SIGNED(x) out->x = (int64_t)take_id(r);
-#define BYTES(x, max) out->x = take_bytes(r, max);
-#define TEXT(x, max) out->x = take_bytes(r, max);
+#define U8(x) out->x = decoder_read_byte(r, UINT8_MAX);
+#define FLAG(x) out->x = decoder_read_byte(r, 1);
+#define ID(x) out->x = decoder_read_u64(r);
+#define NUMBER(x) out->x = decoder_read_varint(r);
+#define SIGNED(x) out->x = (int64_t)decoder_read_u64(r);
+#define BYTES(x, max) out->x = decoder_read_bytes(r, max);
+#define TEXT(x, max) out->x = decoder_read_bytes(r, max);
 #define FRAME(number, NAME, name, text, fields)                                                    \
     static void decode_##name(struct take *r, struct feed_frame *f)                                \
     {                                                                                              \
@@ -60,24 +60,24 @@ static const struct codec {
 #undef REFUSAL
 };
 
-void feed_encode(const struct feed_frame *f, struct buf *out)
+void feed_encode_frame(const struct feed_frame *f, struct buf *out)
 {
     CHECK(f->type > 0 && f->type < FEED_TYPES);
     buf_u8(out, (uint8_t)f->type);
     codecs[f->type].encode(out, f);
 }
 
-enum err feed_decode(struct span bytes, struct feed_frame *out)
+enum err feed_decode_frame(struct span bytes, struct feed_frame *out)
 {
     struct take r = { .rest = bytes };
-    uint8_t type = take_byte(&r, UINT8_MAX);
+    uint8_t type = decoder_read_byte(&r, UINT8_MAX);
     if (r.bad || !type)
         return ERR_CORRUPT;
     if (type >= FEED_TYPES)
         return ERR_FORMAT;
     out->type = (enum feed_type)type;
     codecs[type].decode(&r, out);
-    return take_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
+    return decoder_is_complete(&r) ? ERR_OK : ERR_CORRUPT;
 }
 
 /* ---- refusals ---- */

@@ -98,10 +98,10 @@ struct feed_frame {
 };
 
 /* Encodes a frame. The caller must ensure that no field exceeds its limit. */
-void feed_encode(const struct feed_frame *f, struct buf *out);
+void feed_encode_frame(const struct feed_frame *f, struct buf *out);
 /* Spans point into `bytes`. Returns ERR_FORMAT for a frame type that this build does not know, and
- * ERR_CORRUPT for any other input that feed_encode would not produce. */
-enum err feed_decode(struct span bytes, struct feed_frame *out) MUST_CHECK;
+ * ERR_CORRUPT for any other input that feed_encode_frame would not produce. */
+enum err feed_decode_frame(struct span bytes, struct feed_frame *out) MUST_CHECK;
 
 const char *feed_refusal_text(unsigned reason); /* also accepts unknown reasons */
 
@@ -110,9 +110,9 @@ const char *feed_refusal_text(unsigned reason); /* also accepts unknown reasons 
 /* ---- the records of a BATCH ---- */
 
 /* Appends a record, preceded by its length. */
-void feed_record_write(struct span record, struct buf *records);
+void feed_append_record(struct span record, struct buf *records);
 /* Consumes the next record. Returns false at the end, or if the rest is corrupt. */
-bool feed_record_read(struct span *records, struct span *out);
+bool feed_next_record(struct span *records, struct span *out);
 
 /* Sets b->size and b->records. If compression makes the records smaller, they are compressed into
  * `scratch`. */

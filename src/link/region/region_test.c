@@ -107,15 +107,15 @@ TEST(feed_frames_come_back)
             kinds[type].make(&b, &f);
             buf_reset(&b.bytes);
             buf_reset(&b.again);
-            feed_encode(&f, &b.bytes);
-            EXPECT(feed_decode(buf_all(&b.bytes), &g) == ERR_OK);
+            feed_encode_frame(&f, &b.bytes);
+            EXPECT(feed_decode_frame(buf_all(&b.bytes), &g) == ERR_OK);
             EXPECT(kinds[type].same(&f, &g));
-            feed_encode(&g, &b.again);
+            feed_encode_frame(&g, &b.again);
             EXPECT(span_equal(buf_all(&b.bytes), buf_all(&b.again)));
             for (size_t len = 0; len < b.bytes.len; len++)
-                EXPECT(feed_decode(span_of(b.bytes.data, len), &g) == ERR_CORRUPT);
+                EXPECT(feed_decode_frame(span_of(b.bytes.data, len), &g) == ERR_CORRUPT);
             buf_u8(&b.bytes, 0);
-            EXPECT(feed_decode(buf_all(&b.bytes), &g) == ERR_CORRUPT);
+            EXPECT(feed_decode_frame(buf_all(&b.bytes), &g) == ERR_CORRUPT);
         }
     EXPECT(bench_close(&b));
 }
@@ -126,8 +126,8 @@ TEST(feed_frames_of_a_newer_release)
     struct feed_frame f;
     uint8_t type = FEED_TYPES;
     bench_open(&b);
-    EXPECT(feed_decode(span_of(&type, 1), &f) == ERR_FORMAT);
-    EXPECT(feed_decode(SPAN("\0"), &f) == ERR_CORRUPT);
+    EXPECT(feed_decode_frame(span_of(&type, 1), &f) == ERR_FORMAT);
+    EXPECT(feed_decode_frame(SPAN("\0"), &f) == ERR_CORRUPT);
     EXPECT(feed_refusal_text(0)[0] && feed_refusal_text(255)[0]);
     EXPECT(strcmp(feed_refusal_text(FEED_REFUSED_VERSION), feed_refusal_text(255)) != 0);
     EXPECT(bench_close(&b));
@@ -141,7 +141,7 @@ TEST(feed_bytes_are_for_ever)
     static const uint8_t expected[] = { 7, 1, 2, 0, 0, 0, 0, 0, 0, 0, 0xac,
                                         2, 5, 0, 0, 0, 0, 0, 0, 0, 9 };
     bench_open(&b);
-    feed_encode(&f, &b.bytes);
+    feed_encode_frame(&f, &b.bytes);
     EXPECT(span_equal(buf_all(&b.bytes), span_of(expected, sizeof(expected))));
     EXPECT(bench_close(&b));
 }
@@ -155,11 +155,11 @@ static void expect_records(struct bench *b, struct span one, size_t count, bool 
     size_t seen = 0;
     buf_reset(&b->bytes);
     for (size_t i = 0; i < count; i++)
-        feed_record_write(one, &b->bytes);
+        feed_append_record(one, &b->bytes);
     feed_batch_compress(buf_all(&b->bytes), &batch, &b->again);
     EXPECT(!!batch.size == packed && (!packed || batch.records.len < b->bytes.len));
     EXPECT(feed_batch_decompress(&batch, &b->room, &rest) == ERR_OK);
-    while (feed_record_read(&rest, &record)) {
+    while (feed_next_record(&rest, &record)) {
         EXPECT(span_equal(record, one));
         seen++;
     }
@@ -184,7 +184,7 @@ TEST(feed_records_that_were_changed)
     struct span records, record;
     bench_open(&b);
     for (int i = 0; i < 100; i++)
-        feed_record_write(SPAN("a record that comes a hundred times"), &b.bytes);
+        feed_append_record(SPAN("a record that comes a hundred times"), &b.bytes);
     feed_batch_compress(buf_all(&b.bytes), &batch, &b.again);
     EXPECT(batch.size == b.bytes.len);
     batch.size++; /* claims more bytes than there are */
@@ -195,6 +195,6 @@ TEST(feed_records_that_were_changed)
     batch.records.len--;
     EXPECT(feed_batch_decompress(&batch, &b.room, &records) == ERR_CORRUPT);
     records = SPAN("\5abc"); /* shorter than its length prefix */
-    EXPECT(!feed_record_read(&records, &record) && records.len);
+    EXPECT(!feed_next_record(&records, &record) && records.len);
     EXPECT(bench_close(&b));
 }

@@ -5,7 +5,7 @@
 #include "wire/json/json.h"
 #include "wire/protobuf/protobuf.h"
 
-void sink_infer_type(struct feed_change *c, struct arena *arena)
+void sink_infer_value_type(struct feed_change *c, struct arena *arena)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
@@ -49,7 +49,7 @@ static void add_value(const struct feed_change *c, struct buf *out)
     add_text(out, SPAN(",\"type\":"), span_text(sink_value_type_name(c->type)));
 }
 
-void sink_message_write(const struct feed_change *c, struct buf *out)
+void sink_encode_message(const struct feed_change *c, struct buf *out)
 {
     buf_span(out, c->flag ? SPAN("{\"kind\":\"flag\"") : SPAN("{\"kind\":\"config\""));
     add_text(out, SPAN(",\"key\":"), c->key);
@@ -95,13 +95,13 @@ uint64_t sink_message_digest(struct span text)
                       (uint64_t)last_number(text, SPAN(",\"timestamp\":")));
 }
 
-void sink_message_read(struct span text, struct feed_change *out)
+void sink_parse_message_version(struct span text, struct feed_change *out)
 {
     out->version = last_number(text, SPAN(",\"version\":"));
     out->updated_ms = last_number(text, SPAN(",\"timestamp\":"));
 }
 
-void sink_id_write(const struct feed_change *c, struct buf *out)
+void sink_format_item_id(const struct feed_change *c, struct buf *out)
 {
     buf_span(out, c->flag ? SPAN("flag/") : SPAN("config/"));
     buf_span(out, c->environment);
@@ -109,7 +109,7 @@ void sink_id_write(const struct feed_change *c, struct buf *out)
     buf_span(out, c->key);
 }
 
-bool sink_id_read(struct span id, struct feed_change *out)
+bool sink_parse_item_id(struct span id, struct feed_change *out)
 {
     *out = (struct feed_change){ .flag = span_starts(id, SPAN("flag/")) };
     if (!out->flag && !span_starts(id, SPAN("config/")))

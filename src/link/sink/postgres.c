@@ -207,7 +207,8 @@ uint64_t sink_postgres_row_digest(const struct span *columns, size_t n)
     return digest;
 }
 
-uint64_t sink_postgres_digest(const struct feed_change *c, bool definition, struct arena *arena)
+uint64_t sink_postgres_change_digest(const struct feed_change *c, bool definition,
+                                     struct arena *arena)
 {
     struct buf columns[SINK_COLUMNS_MAX];
     struct span texts[SINK_COLUMNS_MAX];
@@ -250,15 +251,15 @@ static void mark_duplicates(const struct feed_change *changes, size_t n, bool *n
                             struct alloc *alloc)
 {
     struct sink_set later;
-    sink_set_open(&later, alloc);
+    sink_entries_open(&later, alloc);
     for (size_t i = n; i-- > 0;) {
-        const struct sink_entry *e = sink_set_find(&later, &changes[i]);
+        const struct sink_entry *e = sink_entries_find(&later, &changes[i]);
         newest[i] = !e;
         reused[i] = e && e->present && e->version <= changes[i].version;
         if (!e || (!reused[i] && !changes[i].deleted))
-            (void)sink_set_put_change(&later, &changes[i]);
+            (void)sink_entries_put_change(&later, &changes[i]);
     }
-    sink_set_close(&later);
+    sink_entries_close(&later);
 }
 
 size_t sink_postgres_build_statements(const struct feed_change *changes, size_t n, bool definitions,

@@ -66,7 +66,7 @@ size_t sink_redis_write_commands(const struct sink_settings *s, const struct fee
         const struct feed_change *c = &changes[i];
         buf_reset(&w.message);
         buf_reset(&w.number);
-        sink_message_write(c, &w.message);
+        sink_encode_message(c, &w.message);
         jsonw_number(&(struct jsonw){ .out = &w.number }, c->version);
         store(&w, c, SPAN_NONE, buf_all(&w.message));
         store(&w, c, SPAN("version:"), buf_all(&w.number));
@@ -83,7 +83,7 @@ size_t sink_redis_write_commands(const struct sink_settings *s, const struct fee
     return w.commands;
 }
 
-bool sink_redis_key_read(struct span key, struct arena *arena, struct feed_change *out)
+bool sink_redis_parse_key(struct span key, struct arena *arena, struct feed_change *out)
 {
     *out = (struct feed_change){ .flag = span_starts(key, SPAN("flag:")) };
     if (!out->flag && !span_starts(key, SPAN("config:")))

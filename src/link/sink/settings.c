@@ -80,7 +80,7 @@ static bool splits_password(const struct sink_url *u)
     return (postgres && strchr(u->hosts, '@') != at) || (has_password && strchr(u->path, '@'));
 }
 
-bool sink_url_read(const char *text, struct arena *arena, struct sink_url *out)
+bool sink_url_parse(const char *text, struct arena *arena, struct sink_url *out)
 {
     char *scheme = arena_text(arena, span_text(text)), *mark = strstr(scheme, "://");
     if (!mark)
@@ -211,7 +211,7 @@ static const char *read_field(struct sink_settings *s, const char *name, const s
     return fault;
 }
 
-const char *sink_settings_read(struct sink_settings *s, struct span json, struct arena *arena)
+const char *sink_settings_parse_json(struct sink_settings *s, struct span json, struct arena *arena)
 {
     struct jdoc *doc;
     struct jdoc_fault wrong = { .why = "the file is too large" };
@@ -255,11 +255,11 @@ static bool is_kafka_url(const struct sink_url *u)
     return u->hosts[0] && n && n <= TOPIC_MAX && !u->path[n] && !u->query[0] && !u->user[0];
 }
 
-const char *sink_settings_finish(struct sink_settings *s, struct arena *arena)
+const char *sink_settings_finalize(struct sink_settings *s, struct arena *arena)
 {
     if (!s->to)
         return "the setting \"to\" is missing: the address of the target";
-    if (!sink_url_read(s->to, arena, &s->url) || !read_type(s))
+    if (!sink_url_parse(s->to, arena, &s->url) || !read_type(s))
         return "to must be a URL that begins with postgres://, redis://, rediss://, "
                "redis+sentinel://, kafka:// or https://; percent-encode / ? @ % in a password";
     for (size_t i = 0; i < SETTINGS; i++)
@@ -275,7 +275,7 @@ const char *sink_settings_finish(struct sink_settings *s, struct arena *arena)
     return NULL;
 }
 
-bool sink_exports_change(const struct sink_settings *s, const struct feed_change *c)
+bool sink_should_export_change(const struct sink_settings *s, const struct feed_change *c)
 {
     bool named = !s->n_environments;
     for (size_t i = 0; i < s->n_environments; i++)

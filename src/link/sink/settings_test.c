@@ -10,7 +10,7 @@ static bool is_shown_as(const char *text, const char *expected)
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     const char *shown =
-        sink_url_read(text, &arena, &url) ? sink_url_format_redacted(&url, &arena) : "refused";
+        sink_url_parse(text, &arena, &url) ? sink_url_format_redacted(&url, &arena) : "refused";
     bool same = strcmp(shown, expected) == 0;
     arena_close(&arena);
     return same;

@@ -15,7 +15,7 @@ enum { SINK_PROPERTIES_MAX = 64 };
 struct sink_url {
     const char *scheme, *user, *password, *hosts, *path, *query;
 };
-bool sink_url_read(const char *text, struct arena *arena, struct sink_url *out);
+bool sink_url_parse(const char *text, struct arena *arena, struct sink_url *out);
 /* Formats the URL without possible credentials: user, password, query, and an HTTP path. */
 const char *sink_url_format_redacted(const struct sink_url *url, struct arena *arena);
 
@@ -29,7 +29,7 @@ struct sink_settings {
     int64_t check_s; /* -1 if it was not given */
     bool flags, overwrite;
     uint32_t given; /* one bit for each setting that was given */
-    /* Filled in by sink_settings_finish. */
+    /* Filled in by sink_settings_finalize. */
     enum sink_type type;
     struct sink_url url;
 };
@@ -37,11 +37,12 @@ struct sink_settings {
 void sink_settings_init(struct sink_settings *s);
 const char *sink_settings_set(struct sink_settings *s, struct span name, struct span value,
                               struct arena *arena);
-const char *sink_settings_read(struct sink_settings *s, struct span json, struct arena *arena);
-const char *sink_settings_finish(struct sink_settings *s, struct arena *arena);
+const char *sink_settings_parse_json(struct sink_settings *s, struct span json,
+                                     struct arena *arena);
+const char *sink_settings_finalize(struct sink_settings *s, struct arena *arena);
 const char *sink_type_name(enum sink_type type);
 /* True if the change is within the environments and prefix that the sink exports. */
-bool sink_exports_change(const struct sink_settings *s, const struct feed_change *c);
+bool sink_should_export_change(const struct sink_settings *s, const struct feed_change *c);
 
 /* ---- periodic tasks ---- */
 
@@ -56,16 +57,16 @@ void sink_schedule_next(struct sink_schedule *s, int64_t start_ms, int64_t now_m
 /* ---- messages ---- */
 
 /* Infers the type of an untyped value from an etcd client: text is a string, and a flag is JSON. */
-void sink_infer_type(struct feed_change *c, struct arena *arena);
+void sink_infer_value_type(struct feed_change *c, struct arena *arena);
 const char *sink_value_type_name(uint8_t type);
-void sink_message_write(const struct feed_change *c, struct buf *out); /* appends a JSON object */
+void sink_encode_message(const struct feed_change *c, struct buf *out); /* appends a JSON object */
 /* Extracts the version and timestamp from a message. They are 0 if the text is not a message. */
-void sink_message_read(struct span text, struct feed_change *out);
+void sink_parse_message_version(struct span text, struct feed_change *out);
 /* Hashes a message's name, value, type and timestamp, to compare it with another one. */
 uint64_t sink_message_digest(struct span text);
 /* Appends an id such as "config/prod/app/timeout". */
-void sink_id_write(const struct feed_change *c, struct buf *out);
-bool sink_id_read(struct span id, struct feed_change *out);
+void sink_format_item_id(const struct feed_change *c, struct buf *out);
+bool sink_parse_item_id(struct span id, struct feed_change *out);
 
 /* ---- a hash set of configs and feature flags, keyed by environment and name ---- */
 
@@ -85,11 +86,11 @@ struct sink_set {
     struct map by_hash;
     struct sink_entry *first;
 };
-void sink_set_open(struct sink_set *s, struct alloc *alloc);
-void sink_set_close(struct sink_set *s);
-struct sink_entry *sink_set_find(const struct sink_set *s, const struct feed_change *c);
+void sink_entries_open(struct sink_set *s, struct alloc *alloc);
+void sink_entries_close(struct sink_set *s);
+struct sink_entry *sink_entries_find(const struct sink_set *s, const struct feed_change *c);
 /* Stores the change as the newest version of its config or flag. Returns its entry. */
-struct sink_entry *sink_set_put_change(struct sink_set *s, const struct feed_change *c);
+struct sink_entry *sink_entries_put_change(struct sink_set *s, const struct feed_change *c);
 
 /* ---- PostgreSQL ---- */
 
@@ -109,7 +110,8 @@ size_t sink_postgres_build_statements(const struct feed_change *changes, size_t 
 uint64_t sink_postgres_row_digest(const struct span *columns, size_t n);
 /* Returns the sink_postgres_row_digest of the row that the change writes. A flag's definition
  * column is included only if `definition` is true. */
-uint64_t sink_postgres_digest(const struct feed_change *c, bool definition, struct arena *arena);
+uint64_t sink_postgres_change_digest(const struct feed_change *c, bool definition,
+                                     struct arena *arena);
 
 /* ---- Redis ---- */
 
@@ -118,4 +120,4 @@ uint64_t sink_postgres_digest(const struct feed_change *c, bool definition, stru
 size_t sink_redis_write_commands(const struct sink_settings *s, const struct feed_change *changes,
                                  size_t n, bool publish, struct buf *out);
 /* Parses a Redis key without its key prefix. Returns false if the key does not hold a value. */
-bool sink_redis_key_read(struct span key, struct arena *arena, struct feed_change *out);
+bool sink_redis_parse_key(struct span key, struct arena *arena, struct feed_change *out);

@@ -20,22 +20,22 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     sink_settings_init(&settings);
     if (feed_decode_page(in, &arena, &page)) {
         for (size_t i = 0; i < page.n; i++) {
-            sink_infer_type(&page.changes[i], &arena);
-            sink_message_write(&page.changes[i], &out);
-            sink_message_read(buf_all(&out), &c);
-            (void)sink_postgres_digest(&page.changes[i], true, &arena);
+            sink_infer_value_type(&page.changes[i], &arena);
+            sink_encode_message(&page.changes[i], &out);
+            sink_parse_message_version(buf_all(&out), &c);
+            (void)sink_postgres_change_digest(&page.changes[i], true, &arena);
             CHECK(c.version == page.changes[i].version);
         }
         (void)sink_postgres_build_statements(page.changes, page.n, true, &arena, statements);
         (void)sink_redis_write_commands(&settings, page.changes, page.n, true, &out);
     }
-    if (!sink_settings_read(&settings, in, &arena))
-        (void)sink_settings_finish(&settings, &arena);
-    (void)sink_url_read(arena_text(&arena, in), &arena, &settings.url);
-    (void)feed_cursor_read(in, &page.cursor);
-    (void)sink_id_read(in, &c);
-    (void)sink_redis_key_read(in, &arena, &c);
-    sink_message_read(in, &c);
+    if (!sink_settings_parse_json(&settings, in, &arena))
+        (void)sink_settings_finalize(&settings, &arena);
+    (void)sink_url_parse(arena_text(&arena, in), &arena, &settings.url);
+    (void)feed_cursor_parse(in, &page.cursor);
+    (void)sink_parse_item_id(in, &c);
+    (void)sink_redis_parse_key(in, &arena, &c);
+    sink_parse_message_version(in, &c);
     (void)sink_message_digest(in);
     buf_close(&out);
     arena_close(&arena);

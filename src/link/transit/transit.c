@@ -215,7 +215,7 @@ static enum err take_key(struct span text, struct arena *arena, struct transit_a
 static enum err take_token(enum transit_op op, const struct jdoc *object, const char *ttl,
                            struct transit_answer *out, char *why)
 {
-    out->ttl_s = jdoc_get_count(object, ttl, -1);
+    out->ttl_s = jdoc_get_uint(object, ttl, -1);
     out->renewable = jdoc_get_bool(object, "renewable");
     return out->ttl_s >= 0 ? ERR_OK : wrong(op, "it does not say how long the token lasts", why);
 }

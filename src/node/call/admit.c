@@ -121,7 +121,7 @@ static bool visits_too_many(const struct call *call, const struct request *r,
         return false;
     /* Large read-only transactions are allowed if long_range.c runs and answers them in steps. */
     return v->compared > max || request_writes(r) || v->value_sorts > 2 || call_gateway(call) ||
-           !long_range_is_large(call, r);
+           !chunked_range_is_large_request(call, r);
 }
 
 static enum err check_txn_cost(const struct call *call, const struct request *r)
@@ -135,8 +135,8 @@ static enum err check_txn_cost(const struct call *call, const struct request *r)
      * reveals the result of the compares, so it needs the caller's permission. */
     bool predict = r->plain && v.reads > 2 && (v.value_sorts > 2 || request_writes(r)) &&
                    machine_permits(&n->machine, r) == ERR_OK;
-    return predict && txn_size_would_exceed(v.kv, &r->txn, &n->alloc) ? ERR_ANSWER_TOO_LARGE
-                                                                      : ERR_OK;
+    return predict && txn_result_would_be_too_large(v.kv, &r->txn, &n->alloc) ? ERR_ANSWER_TOO_LARGE
+                                                                              : ERR_OK;
 }
 
 static enum err refuse_if_waiting(struct call *call, int64_t wait_ms)
@@ -270,7 +270,7 @@ enum err admit_response(struct call *call, const struct reply *reply)
 {
     size_t size = reply->err == ERR_OK ? admit_estimate_reply_size(reply) : 0;
     if (size > TXN_REPEATED_BYTES_MAX && reply->type == REQUEST_TXN &&
-        txn_size_exceeded(call->node->machine.kv, &reply->txn, &call->node->alloc)) {
+        txn_result_is_too_large(call->node->machine.kv, &reply->txn, &call->node->alloc)) {
         admit_count_refusal(call);
         return ERR_ANSWER_TOO_LARGE;
     }

@@ -23,7 +23,7 @@ static enum err status_to_err(int status)
     return status < 300 ? ERR_OK : status == 403 ? ERR_PERMISSION_DENIED : ERR_BAD_REQUEST;
 }
 
-const struct http_answer *assistant_wrap_response(struct call *call, const struct http_answer *said)
+const struct http_answer *call_wrap_as_mcp_result(struct call *call, const struct http_answer *said)
 {
     static const char *const names[] = { "tool" };
     struct span tool = span_text(call_mcp(call)->tool);

@@ -2,12 +2,13 @@
 #include "base/check.h"
 #include "node/call/call_int.h"
 
-struct call_resource call_key(enum call_verb verb, struct span key)
+struct call_resource call_key_resource(enum call_verb verb, struct span key)
 {
     return (struct call_resource){ .verb = verb, .key = key };
 }
 
-struct call_resource call_prefix(enum call_verb verb, struct span prefix, struct arena *arena)
+struct call_resource call_prefix_resource(enum call_verb verb, struct span prefix,
+                                          struct arena *arena)
 {
     return (struct call_resource){ verb, prefix, kv_prefix_end(prefix, arena) };
 }
@@ -47,18 +48,18 @@ enum err call_authorize_item(const struct call_request *request, struct call_res
     return e == ERR_USER_NOT_FOUND ? ERR_PERMISSION_DENIED : e;
 }
 
-bool call_allows(const struct call_request *request, struct call_resource item)
+bool call_is_item_allowed(const struct call_request *request, struct call_resource item)
 {
     return call_authorize_item(request, item) == ERR_OK;
 }
 
-enum err call_authorize_store(struct call *call, struct request *r)
+enum err call_authorize_kv_request(struct call *call, struct request *r)
 {
     enum err e = login_set_request_author(call, r);
     return e == ERR_OK ? machine_permits(&call->node->machine, r) : e;
 }
 
-enum err call_reauthorize_store(const struct call *call, const struct request *r)
+enum err call_reauthorize_kv_request(const struct call *call, const struct request *r)
 {
     return machine_permits(&call->node->machine, r);
 }
@@ -66,23 +67,26 @@ enum err call_reauthorize_store(const struct call *call, const struct request *r
 enum err call_authorize(struct call *call, struct call_resource resource)
 {
     struct request r = call_resource_to_request(resource);
-    return cluster_can_serve_reads(call->node) ? call_authorize_store(call, &r) : ERR_UNHEALTHY;
+    return cluster_can_serve_reads(call->node) ? call_authorize_kv_request(call, &r)
+                                               : ERR_UNHEALTHY;
 }
 
-enum err call_authorize_store_on(const struct machine *m, struct span user, struct request *r)
+enum err authorize_user_against_machine(const struct machine *m, struct span user,
+                                        struct request *r)
 {
     r->author = user;
     r->auth_revision = auth_revision(m->auth);
     return machine_permits(m, r);
 }
 
-enum err call_authorize_store_user(const struct node *n, struct span user, struct request *r)
+enum err authorize_user_kv_request(const struct node *n, struct span user, struct request *r)
 {
-    return call_authorize_store_on(&n->machine, user, r);
+    return authorize_user_against_machine(&n->machine, user, r);
 }
 
-enum err call_authorize_user(const struct node *n, struct span user, struct call_resource resource)
+enum err authorize_user_for_resource(const struct node *n, struct span user,
+                                     struct call_resource resource)
 {
     struct request r = call_resource_to_request(resource);
-    return call_authorize_store_user(n, user, &r);
+    return authorize_user_kv_request(n, user, &r);
 }

@@ -105,8 +105,8 @@ static void scan_run(struct job *job)
     struct backups *b = (struct backups *)job;
     b->err = backup_folder_find_newest(&b->folder, b->now_s, &b->found_s);
     if (b->err == ERR_OK && b->now_s - b->found_s >= b->interval_s)
-        b->err = backup_folder_make_room(&b->folder, b->now_s, b->wanted_bytes,
-                                         b->folder.keep != SIZE_MAX, &b->deleted);
+        b->err = backup_folder_free_up_space(&b->folder, b->now_s, b->wanted_bytes,
+                                             b->folder.keep != SIZE_MAX, &b->deleted);
 }
 
 static void scan_done(struct job *job)
@@ -116,7 +116,7 @@ static void scan_done(struct job *job)
     b->newest_s = b->found_s;
     if (b->err == ERR_OK && b->now_s - b->newest_s >= b->interval_s) {
         b->barrier = read_barrier_request(b->node);
-        node_request_iteration(b->node);
+        node_request_loop_iteration(b->node);
     } else {
         finish_attempt(b);
     }
@@ -143,7 +143,7 @@ static void trim_run(struct job *job)
 {
     struct backups *b = (struct backups *)job;
     /* Ignore failure: if too little space is freed, the member reports its full disk anyway. */
-    (void)!backup_folder_make_room(&b->folder, b->now_s, b->wanted_bytes, true, &b->deleted);
+    (void)!backup_folder_free_up_space(&b->folder, b->now_s, b->wanted_bytes, true, &b->deleted);
 }
 
 static void trim_done(struct job *job)

@@ -114,8 +114,8 @@ static uint64_t size_of(const char *path)
 
 /* Computes the freed space from the sizes of the deleted files, because some file systems report it
  * late. */
-enum err backup_folder_make_room(struct backup_folder *f, int64_t now_s, uint64_t wanted_bytes,
-                                 bool may_delete, size_t *deleted)
+enum err backup_folder_free_up_space(struct backup_folder *f, int64_t now_s, uint64_t wanted_bytes,
+                                     bool may_delete, size_t *deleted)
 {
     struct listing l = { .folder = f, .suffix = COMPLETE_SUFFIX, .until_s = now_s };
     char path[STORAGE_PATH_MAX];

@@ -22,8 +22,8 @@ enum err backup_folder_find_newest(struct backup_folder *f, int64_t now_s, int64
  * wanted_bytes are free. The newest backup is always kept, and nothing is deleted unless may_delete
  * is set. Returns ERR_DISK_FULL if there is still too little space. Adds the number of deleted
  * backups to *deleted. */
-enum err backup_folder_make_room(struct backup_folder *f, int64_t now_s, uint64_t wanted_bytes,
-                                 bool may_delete, size_t *deleted) MUST_CHECK;
+enum err backup_folder_free_up_space(struct backup_folder *f, int64_t now_s, uint64_t wanted_bytes,
+                                     bool may_delete, size_t *deleted) MUST_CHECK;
 /* Copies the checkpoint and verifies the copy. Only then does it give the file its final name and
  * delete old backups. */
 enum err backup_folder_add(struct backup_folder *f, const struct storage_source *source,

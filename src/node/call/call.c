@@ -41,7 +41,7 @@ struct call *call_new(struct conn *c)
 
 void call_take_request_id(struct call *call, const struct http_request *r)
 {
-    struct span id = request_id_of_caller(r);
+    struct span id = request_id_from_headers(r);
     if (id.len)
         call->request_id = arena_copy(&call->arena, id);
 }
@@ -201,7 +201,7 @@ void call_finish(struct call *call, int code, const char *text)
     n->metrics.requests_refused += code != 0;
     call_record_end_metrics(call, code);
     slow_log_end(call, code);
-    if (code && long_range_response_started(call)) {
+    if (code && chunked_range_response_started(call)) {
         /* A status cannot follow half a message. Clients report CANCEL after their deadline as
          * DeadlineExceeded (gRPC over HTTP2, "Errors"). */
         abort_response(call, code == err_grpc(ERR_DEADLINE));
@@ -217,7 +217,7 @@ void call_finish(struct call *call, int code, const char *text)
         return;
     }
     struct http_header more[REGIONAL_HEADERS_MAX + 1];
-    size_t n_more = call_build_state_headers(call, more);
+    size_t n_more = call_build_consistency_headers(call, more);
     n_more += add_detail_header(call, more + n_more);
     call->ended = true;
     const struct net_status status = { .begun = call->begun,
@@ -279,7 +279,7 @@ size_t call_build_headers(struct call *call, const struct http_header *own, size
     if (call->retry_ms)
         out[n++] = call_retry_header(call);
     n += add_detail_header(call, out + n);
-    return n + call_build_state_headers(call, out + n);
+    return n + call_build_consistency_headers(call, out + n);
 }
 
 static void encode_problem(struct call *call, enum err e, const char *detail,
@@ -351,16 +351,16 @@ void call_answer_http(struct call *call, const struct http_answer *a)
         a = &unknown;
     }
     if (call->rest)
-        a = rest_translate_list(call->rest, a, &call->arena);
+        a = rest_convert_to_paged_response(call->rest, a, &call->arena);
     bool succeeded = a->status < 400;
     if (!succeeded)
         call_audit_refusal(call, error_of(a));
     if (call_mcp(call))
-        a = assistant_wrap_response(call, a);
+        a = call_wrap_as_mcp_result(call, a);
     a = reserve_or_refuse(call, a, succeeded, &refusal) ? &refusal : a;
     release_if_small(call, a);
     if (call_is_native_grpc(call)) {
-        call_native_respond(call, a);
+        call_native_grpc_respond(call, a);
         return;
     }
     slow_log_end(call, a->status);
@@ -416,11 +416,11 @@ void call_send_text(struct call *call, struct span text)
 {
     struct conn *c = call->conn;
     if (call_is_native_grpc(call)) {
-        call_native_send_json(call, text);
+        call_native_grpc_send_json(call, text);
         return;
     }
     if (call->node->machine.regions && !c->net.websocket)
-        text = call_send_event_prefix(call, text);
+        text = call_send_sse_region_prefix(call, text);
     call_write_text(call, text);
 }
 
@@ -467,7 +467,7 @@ void call_end(struct call *call, enum err e)
         if (e != ERR_OK)
             call_audit_refusal(call, e);
         call_finish(call, code, e == ERR_OK ? "" : text);
-    } else if (call->begun && rest_streams_events(call->rest)) {
+    } else if (call->begun && rest_is_event_stream(call->rest)) {
         call_end_text_stream(call);
     } else {
         call_refuse_http(call, e, NULL);
@@ -631,7 +631,7 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
     if (call->method && call->method->kind == GRPC_RANGE_STREAM) {
         range_stream_begin(call, r);
         arena_reset(&n->apply);
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
         return;
     }
     if (r->type == REQUEST_HASH || r->type == REQUEST_HASH_ALL) {
@@ -639,15 +639,15 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
         arena_reset(&n->apply);
         return;
     }
-    if (long_range_is_large(call, r)) {
-        long_range_begin(call, message);
+    if (chunked_range_is_large_request(call, r)) {
+        chunked_range_begin(call, message);
         arena_reset(&n->apply);
         return;
     }
     replica_read_local(n, r, &n->apply, &reply);
-    call_filter_denied_list(call, r, &n->apply, &reply);
-    if (long_range_is_large_reply(call, &reply)) {
-        long_range_begin(call, message);
+    call_filter_list_by_permission(call, r, &n->apply, &reply);
+    if (chunked_range_is_large_reply(call, &reply)) {
+        chunked_range_begin(call, message);
         arena_reset(&n->apply);
         return;
     }
@@ -738,7 +738,7 @@ static void on_lease_ttl(struct waiter *t, enum err e, int64_t ttl_ms)
         return;
     }
     call->looked_ms = e == ERR_OK ? ttl_ms : -1;
-    e = call_reload_request(call, &r);
+    e = call_rebuild_request(call, &r);
     if (e == ERR_OK)
         call_read_now(call, &r, buf_all(&call->body));
     else
@@ -797,7 +797,7 @@ static void dispatch_decoded(struct call *call, struct request *r, struct span m
     if (message.len > (size_t)n->params.request_bytes_max && r->type != REQUEST_NONE &&
         request_writes(r))
         call_end(call, ERR_REQUEST_TOO_LARGE);
-    else if (!call_stop_unsupported_dry_run(call, r) &&
+    else if (!call_end_if_dry_run_unsupported(call, r) &&
              !n->subsystems.hooks->regions->message(call, r, message))
         call_dispatch(call, r, message);
 }
@@ -826,7 +826,7 @@ void call_handle_grpc_message(struct call *call, struct span message, struct req
         return;
     }
     if (call_is_native_grpc(call)) {
-        call_native_on_message(call, message);
+        call_native_grpc_on_message(call, message);
         return;
     }
     if (decoded)
@@ -871,10 +871,10 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
         flagd_head(head, &call->arena, call_flagd(call));
     }
     if (call->method->api == GRPC_CONFMAN)
-        call_native_on_head(call, head);
+        call_native_grpc_on_headers(call, head);
     if (call_lacks_leader(call))
         e = ERR_NO_LEADER;
-    if (transfer_is_loading_snapshot(n) && call_needs_state(call->method))
+    if (transfer_is_loading_snapshot(n) && call_method_needs_loaded_state(call->method))
         e = ERR_UNHEALTHY;
     if (e != ERR_OK)
         return e;

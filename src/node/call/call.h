@@ -199,7 +199,7 @@ void call_hold(struct call *call);
 bool call_release_hold(struct call *call);
 
 /* True if this member's state is within the call's staleness limit. */
-bool call_state_is_fresh(struct call *call);
+bool call_is_within_max_staleness(struct call *call);
 
 /* ---- responses ---- */
 
@@ -265,9 +265,10 @@ void conn_adopt_child_socket(struct node *n, int fd);
 void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
                       void *context);
 int64_t conn_count(const struct node *n);
-bool conn_any_sent(const struct node *n); /* true if any bytes were sent in this loop iteration */
-void conn_close_all(struct node *n);      /* discards unsent output */
-void listen_close(struct node *n);        /* stops accepting connections */
+/* true if any bytes were sent in this loop iteration */
+bool conn_last_flush_sent_output(const struct node *n);
+void conn_close_all(struct node *n); /* discards unsent output */
+void listen_close(struct node *n);   /* stops accepting connections */
 /* Returns the expiry time of a client certificate, or 0 if --client-crl-file revokes it. */
 int64_t listen_certificate_expiry_ms(struct node *n, struct span der);
 /* Called when the mesh CA changes. TLS listeners then request certificates issued by these roots

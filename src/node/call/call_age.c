@@ -4,7 +4,7 @@
 #include "api/rest/admin/region.h"
 #include "node/call/call_int.h"
 
-struct span call_format_state_age(struct node *n)
+struct span call_format_staleness_ms(struct node *n)
 {
     struct serve *s = n->state.serve;
     int64_t age = replica_staleness_ms(n);
@@ -15,12 +15,13 @@ struct span call_format_state_age(struct node *n)
     return span_of(s->age, s->age_len);
 }
 
-size_t call_build_state_headers(struct call *call, struct http_header *out)
+size_t call_build_consistency_headers(struct call *call, struct http_header *out)
 {
     if (call->regional)
         return call->node->subsystems.hooks->regions->headers(call, out);
     if (call->tells_age)
-        *out = (struct http_header){ SPAN("x-confman-age-ms"), call_format_state_age(call->node) };
+        *out =
+            (struct http_header){ SPAN("x-confman-age-ms"), call_format_staleness_ms(call->node) };
     return call->tells_age;
 }
 
@@ -35,21 +36,21 @@ enum err call_parse_consistency(struct call *call, const struct http_request *he
 
 bool call_is_other_region(const struct call *call, struct span region)
 {
-    return region.len && !span_equal(region, regions_own_name(call->node->machine.regions));
+    return region.len && !span_equal(region, regions_local_name(call->node->machine.regions));
 }
 
-struct span call_send_event_prefix(struct call *call, struct span event)
+struct span call_send_sse_region_prefix(struct call *call, struct span event)
 {
-    struct span id = SPAN("id: "), self = regions_own_name(call->node->machine.regions);
+    struct span id = SPAN("id: "), self = regions_local_name(call->node->machine.regions);
     char head[sizeof("id: :") + REGION_NAME_MAX];
-    if (!rest_streams_events(call->rest) || !self.len || !span_starts(event, id))
+    if (!rest_is_event_stream(call->rest) || !self.len || !span_starts(event, id))
         return event;
     snprintf(head, sizeof(head), "id: %.*s:", (int)self.len, (const char *)self.data);
     call_write_text(call, span_text(head));
     return span_from(event, id.len);
 }
 
-bool call_state_is_fresh(struct call *call)
+bool call_is_within_max_staleness(struct call *call)
 {
     return replica_staleness_ms(call->node) <= call->staleness_ms;
 }
@@ -61,7 +62,7 @@ enum err call_apply_consistency(struct call *call, struct request *r)
     if (call->consistency && reads)
         r->serializable = call->consistency == CONSISTENCY_SERIALIZABLE;
     if (call->bounded && reads) {
-        r->serializable = call_state_is_fresh(call);
+        r->serializable = call_is_within_max_staleness(call);
         call->waiter.needs_leader = true;
     }
     call->tells_age = reads && (r->serializable || call->bounded);

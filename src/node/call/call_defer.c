@@ -2,7 +2,7 @@
  *
  * The main thread must not free a version while a network thread may read it. Before a compaction
  * step, and before a checkpoint replaces the state, it therefore waits for the threads to release
- * their versions (net_poll_deferred_encoded). Until that work is done the main thread encodes
+ * their versions (net_is_deferred_encoding_done). Until that work is done the main thread encodes
  * responses itself, so a compaction waits for at most one exchange with the threads. */
 #include "node/call/call_int.h"
 
@@ -29,7 +29,7 @@ bool call_try_deferred_reply(struct call *call, const struct reply *reply)
         return false;
     size_t bytes = call->answer_bytes ? call->answer_bytes : admit_estimate_reply_size(reply);
     const struct deferred *d =
-        etcd_defer(call->method, &call->node->header, reply, bytes, outbound);
+        etcd_defer_reply_encoding(call->method, &call->node->header, reply, bytes, outbound);
     if (d)
         call_send_deferred(call, d);
     return d != NULL;

@@ -14,7 +14,7 @@ static void open_stream(struct call *call)
 {
     struct flagd_call *f = call_flagd(call);
     struct span document;
-    enum err e = cluster_can_serve_reads(call->node) ? call_authorize_store(call, &f->request)
+    enum err e = cluster_can_serve_reads(call->node) ? call_authorize_kv_request(call, &f->request)
                                                      : ERR_UNHEALTHY;
     if (e == ERR_OK && replica_is_stalled(call->node))
         e = ERR_UNHEALTHY;
@@ -31,7 +31,7 @@ static void open_stream(struct call *call)
     call->watch = hooks->watch_open(call);
     hooks->watch_request(call->watch, &f->request, ERR_OK);
     for (size_t i = 0; i < f->n_also; i++)
-        if (call_authorize_store(call, &f->also[i]) == ERR_OK)
+        if (call_authorize_kv_request(call, &f->also[i]) == ERR_OK)
             hooks->watch_request(call->watch, &f->also[i], ERR_OK);
 }
 
@@ -62,7 +62,7 @@ void call_flagd_respond(struct call *call)
     struct node *n = call->node;
     struct buf out;
     const char *text;
-    if (evaluation_try_begin_bulk(call))
+    if (bulk_flag_eval_try_begin(call))
         return;
     buf_open(&out, &n->mem.pool.alloc);
     int code = flagd_answer(call_flagd(call), flagset_of_call(call), loop_wall_ms(n->loop),

@@ -235,7 +235,7 @@ void call_route_http_request(struct call *call, const struct http_request *r)
         call_refuse_http(call, ERR_NOT_FOUND, "this address serves only gRPC");
         return;
     }
-    if (!check_http_access(call, r) || (!rest_takes(r->path) && serve_non_api_path(call, r)))
+    if (!check_http_access(call, r) || (!rest_handles_path(r->path) && serve_non_api_path(call, r)))
         return;
     if (!(serves & SERVES_HTTP)) {
         call_refuse_http(call, ERR_NOT_FOUND, "this address serves only /metrics and /health");
@@ -269,10 +269,10 @@ bool call_authorize_rest(struct call *call)
 {
     struct node *n = call->node;
     struct request *r = &call->rest->request;
-    enum err e = cluster_can_serve_reads(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
-    if (e == ERR_OK && rest_streams_events(call->rest))
+    enum err e = cluster_can_serve_reads(n) ? call_authorize_kv_request(call, r) : ERR_UNHEALTHY;
+    if (e == ERR_OK && rest_is_event_stream(call->rest))
         e = call_admit_stream(call, r);
-    if (e == ERR_OK && rest_streams_events(call->rest))
+    if (e == ERR_OK && rest_is_event_stream(call->rest))
         e = replica_is_stalled(n) ? ERR_UNHEALTHY : n->subsystems.hooks->stream_admit(call);
     if (e != ERR_OK)
         refuse_rest(call, e, NULL);
@@ -304,7 +304,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     /* A sink would delete what is missing here from its target. This is checked last, because the
      * region may have been removed during the wait for the read index. */
     enum err no_copy = call->rest->route == ROUTE_SINK_FEED && reply->err == ERR_OK
-                           ? region_check_config_copy(n->machine.region)
+                           ? region_check_configs_complete(n->machine.region)
                            : ERR_OK;
     if (no_copy != ERR_OK) {
         call_end(call, no_copy);
@@ -312,7 +312,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     }
     if (call_retry_if_stale(call, reply) ||
         (reply->err == ERR_OK &&
-         (evaluation_try_begin_bulk(call) || export_stream_begin(call, reply))))
+         (bulk_flag_eval_try_begin(call) || export_stream_begin(call, reply))))
         return;
     n->metrics.requests_refused += reply->err != ERR_OK;
     call_count_refusal(n, reply->err);
@@ -322,7 +322,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     call->rest->outbound_bytes_max = admit_safe_response_size(call);
     n->state.serve->answering = call;
     n->state.serve->secret_withheld = false;
-    rest_answer(call->rest, n->machine.kv, reply, &call->arena, &a);
+    rest_encode_response(call->rest, n->machine.kv, reply, &call->arena, &a);
     n->state.serve->answering = NULL;
     call->rest->outbound = NULL;
     if (n->state.serve->secret_withheld) {
@@ -357,7 +357,7 @@ static enum err parse_rest(struct call *call, const char **detail)
         return call->preparsed->err;
     }
     call->rest = arena_alloc(&call->arena, sizeof(*call->rest));
-    return rest_call(&call->http, &call->arena, call->rest, detail);
+    return rest_parse_request(&call->http, &call->arena, call->rest, detail);
 }
 
 static void rest_parsed(struct call *call);
@@ -385,11 +385,11 @@ void call_dispatch_rest(struct call *call)
     struct span environment;
     const struct fval *unused;
     if (e == ERR_OK && rest_is_bulk_flag_request(call->rest, &environment, &unused))
-        call->rest->ticket = ticket_create_for_flag_events(call, environment);
+        call->rest->ticket = url_ticket_create_for_flag_stream(call, environment);
     call_prepare_rest(call);
     if (e != ERR_OK)
         refuse_rest(call, e, detail);
-    else if (!call_stop_unsupported_dry_run(call, NULL) &&
+    else if (!call_end_if_dry_run_unsupported(call, NULL) &&
              !call->node->subsystems.hooks->regions->rest(call, rest_parsed))
         rest_parsed(call);
 }
@@ -397,7 +397,7 @@ void call_dispatch_rest(struct call *call)
 static void plan_rest(struct call *call)
 {
     const char *detail;
-    enum err e = rest_plan(call->rest, call->node->machine.kv, &call->arena, &detail);
+    enum err e = rest_plan_store_request(call->rest, call->node->machine.kv, &call->arena, &detail);
     if (e == ERR_OK)
         handler_of(call)->start(call);
     else
@@ -418,7 +418,7 @@ static bool validates_on_old_state(const struct call *call)
     return !replica_cluster(n)->alone && !call->current && handler_of(call)->catches_up &&
            (dry_run || !read_barrier_is_unnecessary(n)) && cluster_can_serve_reads(n) &&
            rest_request_modifies_state(rest, &call->http) &&
-           (dry_run || !rest_accesses_plain_keys(rest) || rest_key_plan_reads_value(rest)) &&
+           (dry_run || !rest_accesses_plain_keys(rest) || rest_key_condition_needs_value(rest)) &&
            rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 

@@ -45,7 +45,7 @@ struct serve {
     int64_t conn_count;
     VEC(struct call *) calls; /* all calls that are not freed yet */
     struct call *calls_gone;  /* calls to free at the end of this iteration */
-    /* Requests suspended in call_wait, such as blocking queries. */
+    /* Requests suspended in call_suspend, such as blocking queries. */
     VEC(struct call_request *) waiting;
     struct map retry_queues;
     VEC(struct hashing *) hashings;
@@ -199,8 +199,8 @@ enum err admit_more_keys(struct call *call, const struct request *counted,
 
 /* Handles a REST list that was denied. If the list supports filtering and the caller may read some
  * of its keys, replaces the reply with those keys and sets call->rest->filter. */
-void call_filter_denied_list(struct call *call, const struct request *r, struct arena *arena,
-                             struct reply *reply);
+void call_filter_list_by_permission(struct call *call, const struct request *r, struct arena *arena,
+                                    struct reply *reply);
 
 /* ---- pipeline.c ---- */
 
@@ -208,8 +208,8 @@ void call_filter_denied_list(struct call *call, const struct request *r, struct 
  * use a struct call_request. */
 void call_await_read_index(struct call *call, enum call_consistency consistency,
                            void (*resume)(struct call *call));
-/* Authorizes the requests that are suspended in call_wait again, and refuses those that have lost
- * their credential or permissions. */
+/* Authorizes the requests that are suspended in call_suspend again, and refuses those that have
+ * lost their credential or permissions. */
 void call_reauthorize_waiting(struct node *n);
 /* Called when a call is answered with an error. Writes an audit record if the call is a write. */
 void call_audit_refusal(struct call *call, enum err e);
@@ -245,7 +245,7 @@ bool call_try_deferred_reply(struct call *call, const struct reply *reply);
 void call_on_read_index(struct call *call, enum err e);
 /* Rebuilds the request of a call that has waited, using the current state and the caller's current
  * identity. */
-enum err call_reload_request(struct call *call, struct request *r) MUST_CHECK;
+enum err call_rebuild_request(struct call *call, struct request *r) MUST_CHECK;
 /* Aborts an incomplete response by resetting the stream or closing the connection. */
 void call_abort_response(struct call *call);
 void call_cleanup(struct call *call); /* releases everything except the call's memory */
@@ -276,7 +276,7 @@ void call_refuse_http10_stream(struct call *call); /* responds with 426: streams
 
 /* ---- call_loading.c: calls while a checkpoint replaces the state ---- */
 
-bool call_needs_state(const struct grpc_method *method);
+bool call_method_needs_loaded_state(const struct grpc_method *method);
 /* Answers an HTTP request with "unavailable" if a checkpoint is being loaded. True if it did. */
 bool call_refuse_if_loading(struct call *call, const struct http_request *r);
 /* Ends every open call that could still read the state. */
@@ -291,14 +291,14 @@ void relay_send_grpc_status(struct call *call, int code, const char *text);
 
 /* Writes the age, region and session headers (at most REGIONAL_HEADERS_MAX) and returns their
  * number. */
-size_t call_build_state_headers(struct call *call, struct http_header *out);
+size_t call_build_consistency_headers(struct call *call, struct http_header *out);
 /* If this cluster is a region, the ID of a server-sent event starts with the region's name. Sends
  * that prefix and returns the rest of the event. */
-struct span call_send_event_prefix(struct call *call, struct span event);
+struct span call_send_sse_region_prefix(struct call *call, struct span event);
 /* Reads the consistency level and the session from a gRPC call's metadata. */
 enum err call_parse_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
 /* Returns the age of this member's state in ms, as text that is valid for this iteration. */
-struct span call_format_state_age(struct node *n);
+struct span call_format_staleness_ms(struct node *n);
 /* Decides from the call's consistency level and staleness limit whether a read is served locally,
  * and whether the response reports its age. Returns ERR_NO_LEADER if the local state is too old and
  * there is no leader. */
@@ -331,11 +331,12 @@ void call_gateway_free(struct call *call);
 
 /* True if the call belongs to confman's native gRPC services. */
 bool call_is_native_grpc(const struct call *call);
-void call_native_on_head(struct call *call, const struct http_request *head);
+void call_native_grpc_on_headers(struct call *call, const struct http_request *head);
 /* Handles the call's single request message. */
-void call_native_on_message(struct call *call, struct span message);
-void call_native_respond(struct call *call, const struct http_answer *a);
-void call_native_send_json(struct call *call, struct span json); /* sends one message of a stream */
+void call_native_grpc_on_message(struct call *call, struct span message);
+void call_native_grpc_respond(struct call *call, const struct http_answer *a);
+/* sends one message of a stream */
+void call_native_grpc_send_json(struct call *call, struct span json);
 
 /* ---- call_flagd.c ---- */
 
@@ -355,7 +356,7 @@ void call_change_members(struct call *call, const struct request *r);
 /* ---- assistant.c: the MCP endpoint ---- */
 
 /* Wraps a REST response as the tool's result, allocated in the call's arena. */
-const struct http_answer *assistant_wrap_response(struct call *call,
+const struct http_answer *call_wrap_as_mcp_result(struct call *call,
                                                   const struct http_answer *rest_response);
 
 /* ---- slow_log.c ---- */
@@ -363,7 +364,7 @@ const struct http_answer *assistant_wrap_response(struct call *call,
 /* These two start timing a call once its request line or its method is known. */
 void slow_log_begin_http(struct call *call, const struct http_request *r);
 void slow_log_begin_grpc(struct call *call);
-void slow_log_note_key(struct call *call, const struct request *r);
+void slow_log_set_key(struct call *call, const struct request *r);
 /* Logs the call if it was slow. `status` is a gRPC code or an HTTP status. Calling it again for the
  * same call has no effect. */
 void slow_log_end(struct call *call, int status);
@@ -374,7 +375,7 @@ void slow_log_tick(struct node *n);
 /* If the call is a dry run that its handler does not support, answers it without running the
  * handler, which could change state. Returns true if it answered. r is the gRPC request, or NULL to
  * use call->rest. */
-bool call_stop_unsupported_dry_run(struct call *call, const struct request *r);
+bool call_end_if_dry_run_unsupported(struct call *call, const struct request *r);
 /* For a dry run, checks a write instead of proposing it. Either answers the call or returns an
  * error. */
 enum err call_dry_run_proposal(struct call *call, const struct request *r) MUST_CHECK;

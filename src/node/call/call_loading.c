@@ -3,7 +3,7 @@
 #include "api/vault/vault.h"
 #include "node/call/call_int.h"
 
-bool call_needs_state(const struct grpc_method *method)
+bool call_method_needs_loaded_state(const struct grpc_method *method)
 {
     return method->kind != GRPC_REFLECTION && strcmp(method->service, "grpc.health.v1.Health") != 0;
 }
@@ -33,7 +33,7 @@ static bool depends_on_state(const struct call *call)
     if (!call->conn || call->ended || call->work->ops->stateless)
         return false;
     if (call->method)
-        return call_needs_state(call->method);
+        return call_method_needs_loaded_state(call->method);
     /* An HTTP/2 request that is still arriving is checked when it is complete. */
     return !call->stream || call->input_over;
 }
@@ -49,7 +49,7 @@ static bool may_have_written(const struct call *call)
  * streams do not count: they may end at any point, because their clients reconnect. */
 static bool is_sending_body(const struct call *call)
 {
-    return call->begun && !call->method && !rest_streams_events(call->rest);
+    return call->begun && !call->method && !rest_is_event_stream(call->rest);
 }
 
 /* Calls are freed only at the end of an iteration, so ending one does not reorder the list. */

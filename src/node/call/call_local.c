@@ -206,7 +206,7 @@ static void on_members_changed(void *context, const struct reconfigured *r)
 
 static void check_member_change(struct call *call, const struct request *r)
 {
-    enum err e = reconfigure_check(call->node, r);
+    enum err e = reconfigure_validate_request(call->node, r);
     if (e == ERR_OK)
         call_answer_dry_run(call, "whether the other members are up to date and agree", NULL);
     else

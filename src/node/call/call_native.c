@@ -4,7 +4,7 @@
 #include "node/call/call_int.h"
 
 /* Saves the client ID header until the message arrives, because rollouts depend on it. */
-void call_native_on_head(struct call *call, const struct http_request *head)
+void call_native_grpc_on_headers(struct call *call, const struct http_request *head)
 {
     struct span client;
     if (http_wants_dry_run(head, &call->arena))
@@ -18,7 +18,7 @@ void call_native_on_head(struct call *call, const struct http_request *head)
     call->http.header_count = 2;
 }
 
-void call_native_on_message(struct call *call, struct span message)
+void call_native_grpc_on_message(struct call *call, struct span message)
 {
     const char *detail;
     struct http_request head = call->http;
@@ -26,7 +26,8 @@ void call_native_on_message(struct call *call, struct span message)
         call_finish(call, err_grpc(ERR_BAD_REQUEST), "this API has no dry_run; REST has one");
         return;
     }
-    enum err e = own_request_to_rest(call->method, message, &call->arena, &call->http, &detail);
+    enum err e =
+        native_grpc_request_to_rest(call->method, message, &call->arena, &call->http, &detail);
     if (head.header_count) {
         call->http.headers = head.headers;
         call->http.header_count = head.header_count;
@@ -43,11 +44,11 @@ bool call_is_native_grpc(const struct call *call)
 }
 
 /* Uses the per-iteration arena, because the call's arena would keep growing during a long watch. */
-void call_native_send_json(struct call *call, struct span json)
+void call_native_grpc_send_json(struct call *call, struct span json)
 {
     struct buf b;
     buf_open(&b, &call->node->alloc);
-    if (own_response_from_rest(call->method, json, &call->node->turn, &b)) {
+    if (native_grpc_response_from_rest(call->method, json, &call->node->turn, &b)) {
         buf_span(call_message_begin(call), buf_all(&b));
         call_message_end(call);
     } else {
@@ -58,15 +59,15 @@ void call_native_send_json(struct call *call, struct span json)
     buf_close(&b);
 }
 
-void call_native_respond(struct call *call, const struct http_answer *a)
+void call_native_grpc_respond(struct call *call, const struct http_answer *a)
 {
     const char *text;
     if (a->status >= 300) {
-        int code = own_error_to_grpc(a->status, a->body, &call->arena, &text);
+        int code = native_grpc_status_from_rest(a->status, a->body, &call->arena, &text);
         call_finish(call, code, text);
         return;
     }
-    call_native_send_json(call, a->body.len ? a->body : SPAN("{}"));
+    call_native_grpc_send_json(call, a->body.len ? a->body : SPAN("{}"));
     if (!call->ended)
         call_finish(call, 0, "");
 }

@@ -8,7 +8,7 @@
 
 static enum err permits(void *context, struct request *r)
 {
-    return call_authorize_store(context, r);
+    return call_authorize_kv_request(context, r);
 }
 
 static enum err permits_user(void *context, struct span user, struct request *r)
@@ -16,7 +16,7 @@ static enum err permits_user(void *context, struct span user, struct request *r)
     struct call *call = context;
     if (account_user_is_disabled(call->node, user))
         return ERR_PERMISSION_DENIED;
-    return call_authorize_store_user(call->node, user, r);
+    return authorize_user_kv_request(call->node, user, r);
 }
 
 static enum err dry_run(void *context, const struct request *r)
@@ -82,13 +82,13 @@ static bool is_registered(void *context, const struct mesh_name *name, struct sp
 static bool has_many_writers(void *context, struct span key)
 {
     const struct call *call = context;
-    return machine_key_has_many_writers(&call->node->machine, key);
+    return machine_key_is_multi_writer(&call->node->machine, key);
 }
 
 static int64_t config_era(void *context)
 {
     const struct call *call = context;
-    return regions_version_era(call->node->machine.regions, keys_prefix(KEYS_CONFIG));
+    return regions_get_key_failover_epoch(call->node->machine.regions, keys_prefix(KEYS_CONFIG));
 }
 
 /* Names the caller as `permits` does, so that the two cannot disagree. */
@@ -97,7 +97,7 @@ static uint64_t list_state(void *context)
     struct call *call = context;
     struct request r = { .type = REQUEST_RANGE };
     bool known = login_set_request_author(call, &r) == ERR_OK && r.auth_revision != REQUEST_BY_NODE;
-    return known ? config_list_state(call->node, r.author) : 0;
+    return known ? config_list_state_hash(call->node, r.author) : 0;
 }
 
 void call_prepare_rest(struct call *call)
@@ -193,7 +193,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     struct node *n = call->node;
     struct arena scratch;
     struct request_fence fence = { 0 };
-    if (!guard_raw_write_is_guardable(n->machine.kv, r))
+    if (!guard_can_apply_to_raw_write(n->machine.kv, r))
         return ERR_OK;
     struct config_callbacks world = { .permits = auth_enabled(n->machine.auth) ? permits : NULL,
                                       .provides = has_provider,
@@ -203,7 +203,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
     if (guard_raw_write_needs_check(world.links, n->machine.kv, r))
         verdict = guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
-    prerequisites_fence_raw(&world, n->machine.kv, r, &fence, &scratch);
+    prerequisite_add_raw_write_compares(&world, n->machine.kv, r, &fence, &scratch);
     if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)
         *out = copy_fence(fence, &n->turn);
     arena_close(&scratch);
@@ -212,7 +212,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     if (verdict != GUARD_RAW_REFUSED)
         return *out ? keep_for_retry(call, r) : ERR_OK;
     /* A caller who cannot write the key anyway learns nothing about guards. */
-    enum err e = call_reauthorize_store(call, r);
+    enum err e = call_reauthorize_kv_request(call, r);
     n->metrics.guard_raw_refused += e == ERR_OK;
     return e == ERR_OK ? ERR_GUARD_RAW : e;
 }
@@ -223,8 +223,8 @@ static enum err authorize_raw_write(struct call *call, const struct request *r)
     if (!auth_enabled(n->machine.auth))
         return ERR_OK;
     struct config_callbacks world = { .permits = permits, .context = call };
-    enum err e = machine_permits_raw(&n->machine, r);
-    return e == ERR_OK ? prerequisites_authorize_raw(&world, n->machine.kv, r, &n->alloc) : e;
+    enum err e = machine_authorize_raw_request(&n->machine, r);
+    return e == ERR_OK ? prerequisite_authorize_raw_write(&world, n->machine.kv, r, &n->alloc) : e;
 }
 
 enum err call_check_raw_write(struct call *call, const struct request *r,
@@ -248,7 +248,7 @@ bool call_retry_if_stale(struct call *call, const struct reply *reply)
     n->metrics.checks_again++;
     enum err e = call_may_retry(call, ++rest->tries) ? ERR_OK : ERR_TOO_MANY_REQUESTS;
     if (e == ERR_OK)
-        e = rest_plan(rest, n->machine.kv, &call->arena, &detail);
+        e = rest_plan_store_request(rest, n->machine.kv, &call->arena, &detail);
     if (e == ERR_OK)
         e = login_set_request_author(call, &rest->request);
     if (e == ERR_OK)

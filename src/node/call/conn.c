@@ -39,7 +39,7 @@ void conn_adopt_child_socket(struct node *n, int fd)
                                 .local = true,
                                 .serves = SERVES_GRPC | SERVES_HTTP | SERVES_STATUS };
     conn_open(&l, fd)->from.child = true;
-    node_request_iteration(
+    node_request_loop_iteration(
         n); /* the socket is handed to a network thread at the end of an iteration */
 }
 

@@ -6,7 +6,7 @@
 void listen_set_mesh_ca_roots(struct node *n, struct span roots)
 {
     if (n->state.serve->tls)
-        tls_context_mesh(n->state.serve->tls, roots);
+        tls_context_set_mesh_roots(n->state.serve->tls, roots);
     /* Spreads the checks over several seconds, because each one verifies a signature. */
     int64_t at_ms = loop_wall_ms(n->loop);
     for (struct conn *c = n->state.serve->conns; c; c = c->next) {

@@ -74,7 +74,7 @@ enum err call_dry_run_proposal(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     const char *branch = NULL;
-    enum err e = call_reauthorize_store(call, r);
+    enum err e = call_reauthorize_kv_request(call, r);
     if (e == ERR_OK && replica_is_over_quota(n, r))
         e = ERR_NOSPACE;
     if (e == ERR_OK)
@@ -141,7 +141,7 @@ static bool supports_request(const struct request *r)
            (r->type >= REQUEST_MEMBER_ADD && r->type <= REQUEST_MOVE_LEADER);
 }
 
-bool call_stop_unsupported_dry_run(struct call *call, const struct request *r)
+bool call_end_if_dry_run_unsupported(struct call *call, const struct request *r)
 {
     if (!call->waiter.dry_run)
         return false;

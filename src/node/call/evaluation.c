@@ -114,7 +114,7 @@ static void on_call_ended(struct call *call)
 
 static const struct work_ops evaluation_work = { .gone = on_call_ended };
 
-bool evaluation_try_begin_bulk(struct call *call)
+bool bulk_flag_eval_try_begin(struct call *call)
 {
     struct node *n = call->node;
     struct span environment;
@@ -143,7 +143,7 @@ bool evaluation_try_begin_bulk(struct call *call)
     w->by = e;
     work_push(call, &w->work, &evaluation_work);
     n->metrics.evaluation_callers++;
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
     return true;
 }
 
@@ -227,7 +227,7 @@ static void answer_next(struct evaluation *e)
         free_evaluation(e);
 }
 
-bool evaluation_run(struct node *n)
+bool bulk_flag_eval_run_pending(struct node *n)
 {
     if (!n->state.serve->evaluations.n ||
         transfer_is_loading_snapshot(n)) /* there is no state to evaluate */

@@ -47,7 +47,7 @@ bool export_stream_begin(struct call *call, const struct reply *reply)
         audit_log_if_export(call, ERR_OK);
         work_push(call, &x->work, &export_work);
         VEC_PUSH(&n->state.serve->exports, &n->alloc, x);
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
     }
     return true;
 }
@@ -85,7 +85,7 @@ static void send_next_page(struct export_stream *x)
         call_end_text_stream(call);
 }
 
-bool export_stream_run(struct node *n)
+bool export_stream_send_pending(struct node *n)
 {
     struct serve *s = n->state.serve;
     size_t idle = 0;

@@ -19,4 +19,4 @@ enum {
  * export or fits in that page. */
 bool export_stream_begin(struct call *call, const struct reply *reply);
 /* Encodes pages for the streams with free queue space. Returns true if more work is ready. */
-bool export_stream_run(struct node *n);
+bool export_stream_send_pending(struct node *n);

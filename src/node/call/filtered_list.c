@@ -36,8 +36,8 @@ static enum err read_parts(const struct machine *m, struct span user, const stru
     return ERR_OK;
 }
 
-void call_filter_denied_list(struct call *call, const struct request *r, struct arena *arena,
-                             struct reply *reply)
+void call_filter_list_by_permission(struct call *call, const struct request *r, struct arena *arena,
+                                    struct reply *reply)
 {
     const struct machine *m = &call->node->machine;
     struct reply filtered = { .type = r->type, .revision = kv_revision(m->kv) };

@@ -81,8 +81,8 @@ static void log_suppressed_refusals(struct node *n)
 
 void listen_measure_certificates(const struct node *n, struct gauges *g)
 {
-    g->certificate_end_seconds = (double)tls_context_ends_s(n->state.serve->tls);
-    g->client_ca_end_seconds = (double)tls_context_ca_ends_s(n->state.serve->tls);
+    g->certificate_end_seconds = (double)tls_context_cert_expiry_s(n->state.serve->tls);
+    g->client_ca_end_seconds = (double)tls_context_ca_expiry_s(n->state.serve->tls);
     g->tls_reload_failing = tls_context_is_outdated(n->state.serve->tls);
     peers_measure_certificates(n, g);
 }

@@ -28,7 +28,7 @@ static void close_parts(struct long_range *x)
     struct node *n = x->call->node;
     for (size_t i = 0; i < x->n_parts; i++)
         if (x->parts[i].work)
-            kv_ranging_close(x->parts[i].work);
+            kv_range_cursor_close(x->parts[i].work);
     mem_free(&n->alloc, x->parts, x->n_parts * sizeof(*x->parts));
     n->state.serve->readings_open -= x->parts != NULL;
     x->parts = NULL;
@@ -51,7 +51,7 @@ static void on_call_ended(struct call *call)
 
 static const struct work_ops long_range_work = { .gone = on_call_ended };
 
-bool long_range_response_started(const struct call *call)
+bool chunked_range_response_started(const struct call *call)
 {
     const struct long_range *x = (const struct long_range *)call->work;
     return call->work->ops == &long_range_work && x->told;
@@ -78,7 +78,7 @@ static const struct kv_op *ranges_of(const struct node *n, const struct kv_txn *
     return ops;
 }
 
-bool long_range_is_large(const struct call *call, const struct request *r)
+bool chunked_range_is_large_request(const struct call *call, const struct request *r)
 {
     const struct node *n = call->node;
     const struct kv *kv = n->machine.kv;
@@ -98,7 +98,7 @@ bool long_range_is_large(const struct call *call, const struct request *r)
     return is_large(n, keys);
 }
 
-bool long_range_is_large_reply(const struct call *call, const struct reply *reply)
+bool chunked_range_is_large_reply(const struct call *call, const struct reply *reply)
 {
     return call->method && !call_flagd(call) && !call->rest && !call->conn->relay &&
            reply->err == ERR_OK && reply->type == REQUEST_RANGE && reply->range.n > 1 &&
@@ -114,7 +114,7 @@ static enum err open_parts(struct long_range *x, const struct request *r)
     struct node *n = x->call->node;
     const struct kv_op one = { .type = KV_OP_RANGE, .range = r->range }, *ops = &one;
     size_t count = 1;
-    enum err e = call_reauthorize_store(x->call, r);
+    enum err e = call_reauthorize_kv_request(x->call, r);
     if (e == ERR_OK)
         e = request_barred(&n->machine.alarms, r);
     x->txn = r->type == REQUEST_TXN;
@@ -130,7 +130,7 @@ static enum err open_parts(struct long_range *x, const struct request *r)
     x->since_ms = loop_now_ms(n->loop);
     n->state.serve->readings_open++;
     for (size_t i = 0; e == ERR_OK && i < count; i++) {
-        e = kv_ranging_open(n->machine.kv, &ops[i].range, &n->alloc, &x->parts[i].work);
+        e = kv_range_cursor_open(n->machine.kv, &ops[i].range, &n->alloc, &x->parts[i].work);
         n->metrics.ranges++;
     }
     n->metrics.txns += x->txn && count > 1;
@@ -156,12 +156,12 @@ static bool has_to_wait(const struct node *n)
 /* Measures the next batch of results. Returns true if more remain. */
 static bool measure(struct long_range *x, struct range_part *p, enum err *e)
 {
-    const struct kv_range_result *r = kv_ranging_result(p->work);
+    const struct kv_range_result *r = kv_range_cursor_result(p->work);
     if (p->measured > r->n) /* a limit truncated the result */
         p->measured = p->size = 0;
     size_t left = r->n - p->measured;
     size_t n = left < READING_STEP_KEYS ? left : READING_STEP_KEYS;
-    p->size += etcd_pairs_size(r->items + p->measured, n, r->keys_only);
+    p->size += etcd_kvs_encoded_size(r->items + p->measured, n, r->keys_only);
     p->measured += n;
     *e = n ? admit_reserve_memory(x->call, n * sizeof(*r->items)) : ERR_OK;
     return n < left;
@@ -171,7 +171,7 @@ static bool measure(struct long_range *x, struct range_part *p, enum err *e)
 static bool scan_step(struct long_range *x, enum err *e)
 {
     struct range_part *p = &x->parts[x->at];
-    bool more = kv_ranging_step(p->work, READING_STEP_KEYS);
+    bool more = kv_range_cursor_step(p->work, READING_STEP_KEYS);
     more = measure(x, p, e) || more;
     x->at += !more;
     return x->at < x->n_parts;
@@ -196,7 +196,7 @@ static void answer_whole(struct long_range *x)
     for (size_t i = 0; i < x->n_parts; i++)
         ops[i] = (struct kv_op_result){ .type = KV_OP_RANGE,
                                         .revision = x->revision,
-                                        .range = *kv_ranging_result(x->parts[i].work) };
+                                        .range = *kv_range_cursor_result(x->parts[i].work) };
     if (x->txn)
         reply.type = REQUEST_TXN;
     if (x->txn)
@@ -223,15 +223,15 @@ static void begin_message(struct long_range *x)
     buf_open(&b, &n->alloc);
     for (size_t i = 0; i < x->n_parts; i++) {
         struct range_part *p = &x->parts[i];
-        const struct kv_range_result *r = kv_ranging_result(p->work);
+        const struct kv_range_result *r = kv_range_cursor_result(p->work);
         if (x->txn && i == 0)
-            etcd_txn_head(&n->header, x->revision, x->succeeded, &b);
+            etcd_encode_txn_header(&n->header, x->revision, x->succeeded, &b);
         if (x->txn)
-            etcd_txn_range_head(x->revision, r, p->size, &b);
+            etcd_encode_txn_range_header(x->revision, r, p->size, &b);
         else
-            etcd_range_head(&n->header, x->revision, &b);
+            etcd_encode_range_header(&n->header, x->revision, &b);
         p->head = move_to_arena(x, &b);
-        etcd_range_tail(r, &b);
+        etcd_encode_range_trailer(r, &b);
         p->tail = move_to_arena(x, &b);
         size += p->head.len + p->size + p->tail.len;
     }
@@ -270,13 +270,13 @@ static void put_pairs(struct long_range *x, struct range_part *p, const struct k
     struct arena *outbound = call_deferred_arena(x->call);
     if (outbound) {
         bytes = admit_estimate_pairs_size(piece.items, piece.n, piece.keys_only);
-        net_stream_write_deferred(x->call->stream, etcd_defer_pairs(&piece, bytes, outbound),
+        net_stream_write_deferred(x->call->stream, etcd_defer_kvs_encoding(&piece, bytes, outbound),
                                   false);
         return;
     }
     struct buf b;
     buf_open(&b, &x->call->node->alloc);
-    etcd_pairs(piece.items, piece.n, piece.keys_only, &b);
+    etcd_encode_kvs(piece.items, piece.n, piece.keys_only, &b);
     put(x, first ? GATEWAY_MORE_PAIRS : GATEWAY_PAIRS, buf_all(&b));
     buf_close(&b);
 }
@@ -285,7 +285,7 @@ static void put_pairs(struct long_range *x, struct range_part *p, const struct k
 static void send_next_piece(struct long_range *x)
 {
     struct range_part *p = &x->parts[x->at];
-    const struct kv_range_result *r = kv_ranging_result(p->work);
+    const struct kv_range_result *r = kv_range_cursor_result(p->work);
     if (!p->made)
         put(x, GATEWAY_HEAD, p->head);
     if (r->n)
@@ -311,7 +311,7 @@ static void start_read(struct long_range *x)
     struct node *n = call->node;
     struct request r;
     struct reply reply;
-    enum err e = call_reload_request(call, &r);
+    enum err e = call_rebuild_request(call, &r);
     if (e == ERR_OK)
         e = open_parts(x, &r);
     if (e != ERR_OK) {
@@ -361,7 +361,7 @@ static bool step(struct long_range *x)
     return true;
 }
 
-void long_range_begin(struct call *call, struct span message)
+void chunked_range_begin(struct call *call, struct span message)
 {
     struct node *n = call->node;
     struct long_range *x = mem_zero(&n->alloc, sizeof(*x));
@@ -373,10 +373,10 @@ void long_range_begin(struct call *call, struct span message)
     work_push(call, &x->work, &long_range_work);
     VEC_PUSH(&n->state.serve->readings, &n->alloc, x);
     n->metrics.readings++;
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
 }
 
-bool long_range_run(struct node *n)
+bool chunked_range_run_pending(struct node *n)
 {
     bool any = false;
     size_t idle = 0;
@@ -393,7 +393,7 @@ bool long_range_run(struct node *n)
     return any;
 }
 
-void long_range_stop_all(struct node *n)
+void chunked_range_stop_all(struct node *n)
 {
     while (n->state.serve->readings.n)
         call_fail(n->state.serve->readings.items[0]->call, ERR_LEADER_FAILED);

@@ -26,14 +26,14 @@ enum {
 };
 
 /* True if the request is large enough to be read in steps. */
-bool long_range_is_large(const struct call *call, const struct request *r);
+bool chunked_range_is_large_request(const struct call *call, const struct request *r);
 /* True if a request that was read inline produced a reply large enough to be redone in steps. */
-bool long_range_is_large_reply(const struct call *call, const struct reply *reply);
+bool chunked_range_is_large_reply(const struct call *call, const struct reply *reply);
 /* Starts the read; the call is answered at the end of this iteration at the earliest. `message` is
  * the encoded request and may be call->body. */
-void long_range_begin(struct call *call, struct span message);
+void chunked_range_begin(struct call *call, struct span message);
 /* True if a piece of the response has been sent, so an error must abort the stream. */
-bool long_range_response_started(const struct call *call);
+bool chunked_range_response_started(const struct call *call);
 /* Continues the reads. Returns true if more work is ready. */
-bool long_range_run(struct node *n);
-void long_range_stop_all(struct node *n);
+bool chunked_range_run_pending(struct node *n);
+void chunked_range_stop_all(struct node *n);

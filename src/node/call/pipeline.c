@@ -102,7 +102,7 @@ static enum err authenticate(struct call_request *request)
     return ERR_OK;
 }
 
-void call_identify(struct call_request *request)
+void call_adopt_login_identity(struct call_request *request)
 {
     CHECK(request->credential_optional && request->stage == CALL_RUNNING);
     request->authenticated = false;
@@ -117,7 +117,7 @@ void call_identify(struct call_request *request)
 static void route(struct call_request *request)
 {
     struct call *call = request->call;
-    if (call->bounded && !request->writes && !call_state_is_fresh(call))
+    if (call->bounded && !request->writes && !call_is_within_max_staleness(call))
         request->consistency = CALL_STRICT;
 }
 
@@ -168,7 +168,7 @@ static enum err authorize(struct call_request *request)
     return e;
 }
 
-enum err call_admit(struct call_request *request)
+enum err call_apply_rate_limits(struct call_request *request)
 {
     struct call *call = request->call;
     if (call->admitted)
@@ -181,14 +181,14 @@ enum err call_admit(struct call_request *request)
     return e;
 }
 
-enum err call_admit_write(struct call_request *request, const struct request *counted,
-                          const struct request *r)
+enum err call_rate_limit_write(struct call_request *request, const struct request *counted,
+                               const struct request *r)
 {
     return request->conflicts ? ERR_OK : admit_more_keys(request->call, counted, r);
 }
 
 /* Overload is not checked, since forwarding must work while this region has no leader. */
-enum err call_admit_forwarded(struct call *call)
+enum err call_rate_limit_forwarded(struct call *call)
 {
     struct request who = { .type = REQUEST_TXN };
     enum err e = login_set_request_author(call, &who);
@@ -198,7 +198,7 @@ enum err call_admit_forwarded(struct call *call)
     return e;
 }
 
-enum err call_charge(struct call *call, size_t bytes)
+enum err call_reserve_response_memory(struct call *call, size_t bytes)
 {
     if (bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
         return ERR_OK;
@@ -228,7 +228,7 @@ static void advance(struct call_request *request)
         e = authorize(request);
     }
     if (e == ERR_OK && !request->unmetered)
-        e = call_admit(request);
+        e = call_apply_rate_limits(request);
     if (e == ERR_OK)
         request->ops->run(request);
     else
@@ -356,7 +356,7 @@ void call_commit(struct call_request *request, const struct request *r)
         call_refuse(request, e);
 }
 
-enum err call_commit_step(struct call_request *request, const struct kv_txn *txn)
+enum err call_commit_pipelined_txn(struct call_request *request, const struct kv_txn *txn)
 {
     struct call *call = request->call;
     CHECK(call->work != &request->work);
@@ -482,7 +482,7 @@ static void on_timer(void *context)
     advance(request);
 }
 
-void call_wait(struct call_request *request, int64_t timeout_ms)
+void call_suspend(struct call_request *request, int64_t timeout_ms)
 {
     struct serve *s = serve_of(request);
     CHECK(request->stage == CALL_RUNNING);
@@ -541,8 +541,8 @@ static const struct work_ops waiting_ops = { .replied = on_reply,
                                              .gone = on_gone,
                                              .endless = true };
 
-void call_accept(struct call *call, const struct http_request *http,
-                 const struct work_ops *protocol)
+void call_accept_http(struct call *call, const struct http_request *http,
+                      const struct work_ops *protocol)
 {
     call->handler.ops = protocol;
     if (http->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES) {
@@ -592,7 +592,7 @@ void call_submit(struct call *call, struct call_request *request)
     advance(request);
 }
 
-void call_leave(struct call_request *request)
+void call_detach_request(struct call_request *request)
 {
     release(request);
     work_pop(request->call, &request->work);
@@ -605,7 +605,7 @@ struct catch_up {
 
 static void caught_up(struct call_request *request)
 {
-    call_leave(request);
+    call_detach_request(request);
     ((struct catch_up *)request)->resume(request->call);
 }
 
@@ -701,7 +701,7 @@ static enum err store_authorize(struct call *call, const struct request *r)
                 r->type == REQUEST_TXN;
     enum err e = keys ? request_check(r, &n->turn) : ERR_OK;
     if (e == ERR_OK && call->rest)
-        e = rest_author(call->rest, r->author);
+        e = rest_validate_author(call->rest, r->author);
     if (e == ERR_OK && !(later && r->auth_revision))
         e = machine_permits(&n->machine, r);
     if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE)
@@ -741,7 +741,7 @@ static void store_write(struct call *call, const struct request *r, struct span 
     struct node *n = call->node;
     bool needs_current_state =
         r->plain && (call->waiter.dry_run || (n->machine.level >= MACHINE_LEVEL_GUARDS &&
-                                              guard_raw_write_is_guardable(n->machine.kv, r)));
+                                              guard_can_apply_to_raw_write(n->machine.kv, r)));
     if (needs_current_state && !replica_can_skip_read_index(n))
         store_barrier(call, message);
     else if (call_validate_write(call))
@@ -762,12 +762,12 @@ static void change_members(struct call *call, const struct request *r, struct sp
     call_change_members(call, r);
 }
 
-enum err call_reload_request(struct call *call, struct request *r)
+enum err call_rebuild_request(struct call *call, struct request *r)
 {
     struct node *n = call->node;
     if (call->rest) {
         const char *detail;
-        enum err e = rest_plan(call->rest, n->machine.kv, &call->arena, &detail);
+        enum err e = rest_plan_store_request(call->rest, n->machine.kv, &call->arena, &detail);
         if (e != ERR_OK)
             return e;
         *r = call->rest->request;
@@ -786,7 +786,7 @@ void call_on_read_index(struct call *call, enum err e)
     struct node *n = call->node;
     struct request r;
     if (e == ERR_OK)
-        e = call_reload_request(call, &r);
+        e = call_rebuild_request(call, &r);
     if (e == ERR_OK && changes_members(&r)) { /* The caller may have lost its role meanwhile. */
         e = machine_permits(&n->machine, &r);
         if (e != ERR_OK)
@@ -817,7 +817,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     struct node *n = call->node;
     if (r->type == REQUEST_NONE)
         return;
-    slow_log_note_key(call, r);
+    slow_log_set_key(call, r);
     call->writes |= is_etcd_write(call, r);
     enum err e = call_apply_consistency(call, r);
     if (e == ERR_OK)

@@ -20,14 +20,15 @@
  * Rules for ops->run:
  * - It may be called many times. It reads the state anew each time, and keeps no pointer into the
  *   store when it returns.
- * - It ends in exactly one of these ways: it answers the call; call_refuse; call_commit; call_wait;
- *   call_read_barrier returns false; or it starts work of its own, which later answers or calls
- *   call_resume.
+ * - It ends in exactly one of these ways: it answers the call; call_refuse; call_commit;
+ *   call_suspend; call_read_barrier returns false; or it starts work of its own, which later
+ *   answers or calls call_resume.
  * - A write compares everything that it was planned from and nothing else, because each compare is
  *   a reason to run again. A precondition of the client is checked by run, which reports the
  *   failure itself. The pipeline never reports a conflict.
- * - A list omits the items for which call_allows is false. An error is never an empty list.
- * - A large answer is charged with call_charge while it is built.
+ * - A list omits the items for which call_is_item_allowed is false. An error is never an empty
+ *   list.
+ * - A large answer is charged with call_reserve_response_memory while it is built.
  * - Work that can exceed the size of its input (schemas, rules, filters, diffs) counts its steps in
  *   one budget for the whole run, never in one for each item. docs/reference/limits.md lists the
  *   budgets. */
@@ -76,8 +77,9 @@ struct call_resource {
     struct span key, range_end;
 };
 
-struct call_resource call_key(enum call_verb verb, struct span key);
-struct call_resource call_prefix(enum call_verb verb, struct span prefix, struct arena *arena);
+struct call_resource call_key_resource(enum call_verb verb, struct span key);
+struct call_resource call_prefix_resource(enum call_verb verb, struct span prefix,
+                                          struct arena *arena);
 
 struct call_request;
 
@@ -94,7 +96,8 @@ struct call_ops {
     /* Encodes the error response when any pipeline step refuses the request. If NULL, call_end
      * sends the protocol's default error response. */
     void (*refused)(struct call_request *request, enum err e);
-    /* The call has ended, or call_leave was called: release what is outside the call's arena. */
+    /* The call has ended, or call_detach_request was called: release what is outside the call's
+     * arena. */
     void (*gone)(struct call_request *request);
 };
 
@@ -115,7 +118,7 @@ struct call_request {
     enum call_consistency consistency;
     bool writes; /* True for a write, whose refusal goes to the audit log. */
     /* True if exempt from rate limits, as heartbeats, renewals and status requests are; see
-     * call_admit. */
+     * call_apply_rate_limits. */
     bool unmetered;
     bool credential_optional; /* An invalid credential makes the caller anonymous. */
     /* True for an unseal request. It needs no permissions, so it may run before they are loaded. */
@@ -127,7 +130,7 @@ struct call_request {
     struct span user;          /* The caller's name; empty if it is anonymous. */
     bool auth_enabled;         /* If false, authentication is off and every access is allowed. */
     enum err credential_error; /* With credential_optional: why the caller is anonymous. */
-    bool timed_out;            /* The time limit of the last call_wait has passed. */
+    bool timed_out;            /* The time limit of the last call_suspend has passed. */
     bool barrier_skipped; /* True if a CALL_AVAILABLE request gave up waiting for a read index. */
     unsigned conflicts;   /* Number of commit attempts whose compares have failed. */
 
@@ -148,15 +151,15 @@ struct call_request {
 
 /* The entry point for HTTP-based protocols. Checks the body size, authenticates the headers, which
  * may be asynchronous, and then calls protocol->decode with call->http set. */
-void call_accept(struct call *call, const struct http_request *http,
-                 const struct work_ops *protocol);
+void call_accept_http(struct call *call, const struct http_request *http,
+                      const struct work_ops *protocol);
 
 /* Starts the pipeline for a request. A running request may submit a nested request on the same
  * call. */
 void call_submit(struct call *call, struct call_request *request);
 /* Removes a request from its call without responding, so that the enclosing request or the protocol
  * handler can continue. A request that responds need not call this. */
-void call_leave(struct call_request *request);
+void call_detach_request(struct call_request *request);
 /* Audits the refusal of a write, and calls ops->refused. */
 void call_refuse(struct call_request *request, enum err e);
 
@@ -168,7 +171,8 @@ void call_commit(struct call_request *request, const struct request *r);
 /* Proposes one of many transactions that the node writes on behalf of an authorized request.
  * Several may be in flight. The replies go to the work item that is stacked on the request. That
  * item must answer the call if this function fails. */
-enum err call_commit_step(struct call_request *request, const struct kv_txn *txn) MUST_CHECK;
+enum err call_commit_pipelined_txn(struct call_request *request,
+                                   const struct kv_txn *txn) MUST_CHECK;
 
 /* Waits for a read index in a request that started without one, for example before it reports that
  * something does not exist. Returns true if the state is recent enough to continue. On false the
@@ -179,25 +183,25 @@ bool call_read_barrier(struct call_request *request, enum call_consistency consi
  * timeout). The request is refused as soon as it loses its credential or a needed permission. After
  * a timeout, a strict request waits for a new read index, so that a partitioned member cannot
  * wrongly report that nothing has changed. */
-void call_wait(struct call_request *request, int64_t timeout_ms);
+void call_suspend(struct call_request *request, int64_t timeout_ms);
 /* Runs the request again from the first pipeline step. Does nothing while the request waits for a
  * read index or for its commit. */
 void call_resume(struct call_request *request);
 
 /* Applies the rate limits to a request that was exempt from them, as when a heartbeat turns out to
  * change something. Fails with ERR_RATE_LIMITED or ERR_TOO_MANY_REQUESTS. */
-enum err call_admit(struct call_request *request) MUST_CHECK;
+enum err call_apply_rate_limits(struct call_request *request) MUST_CHECK;
 /* Applies the per-prefix rate limits, once, to a write whose keys were not known when the call was
  * admitted. `counted` is the request that was charged at admission, or NULL; its limits are not
  * charged again. Fails with ERR_RATE_LIMITED. */
-enum err call_admit_write(struct call_request *request, const struct request *counted,
-                          const struct request *r) MUST_CHECK;
+enum err call_rate_limit_write(struct call_request *request, const struct request *counted,
+                               const struct request *r) MUST_CHECK;
 /* Makes the request adopt the identity that login_set_identity has set. Used by protocols that
  * check their own credentials and therefore set credential_optional. */
-void call_identify(struct call_request *request);
+void call_adopt_login_identity(struct call_request *request);
 /* Counts a call that is forwarded to another region against its user's rate limit. Fails with
  * ERR_RATE_LIMITED. */
-enum err call_admit_forwarded(struct call *call) MUST_CHECK;
+enum err call_rate_limit_forwarded(struct call *call) MUST_CHECK;
 /* With --rate-limit-streams, counts the request that opens a stream against the rate limits of its
  * author and its key. Fails with ERR_RATE_LIMITED. */
 enum err call_admit_stream(struct call *call, const struct request *r) MUST_CHECK;
@@ -206,32 +210,32 @@ enum err call_admit_stream(struct call *call, const struct request *r) MUST_CHEC
 bool call_admit_user(struct node *n, struct span user) MUST_CHECK;
 /* Reserves memory from the --answer-bytes-max budget for a response that has grown to `bytes` in
  * total. Fails with ERR_ANSWER_TOO_LARGE or ERR_ANSWERS_FULL. */
-enum err call_charge(struct call *call, size_t bytes) MUST_CHECK;
+enum err call_reserve_response_memory(struct call *call, size_t bytes) MUST_CHECK;
 
 /* ---- authorizing single items (authorize.c) ---- */
 
 /* True if the caller may access one item of a list. This is cheap, since it does not authenticate
  * again. */
-bool call_allows(const struct call_request *request, struct call_resource item);
-/* Like call_allows, but returns the reason for a denial: ERR_PERMISSION_DENIED, or ERR_USER_EMPTY
- * for an anonymous caller. */
+bool call_is_item_allowed(const struct call_request *request, struct call_resource item);
+/* Like call_is_item_allowed, but returns the reason for a denial: ERR_PERMISSION_DENIED, or
+ * ERR_USER_EMPTY for an anonymous caller. */
 enum err call_authorize_item(const struct call_request *request,
                              struct call_resource item) MUST_CHECK;
 /* Authenticates the call and authorizes one resource, for code that has no call_request at hand. */
 enum err call_authorize(struct call *call, struct call_resource resource) MUST_CHECK;
 /* Authenticates the call and authorizes a request to the key-value store. Sets r->author to the
  * caller. */
-enum err call_authorize_store(struct call *call, struct request *r) MUST_CHECK;
+enum err call_authorize_kv_request(struct call *call, struct request *r) MUST_CHECK;
 /* Authorizes a store request against the current permissions. r->author must already be set. */
-enum err call_reauthorize_store(const struct call *call, const struct request *r) MUST_CHECK;
+enum err call_reauthorize_kv_request(const struct call *call, const struct request *r) MUST_CHECK;
 /* The next two functions authorize a named user outside of any call, such as --dns-user or the
  * author of a scheduled draft. They use the current permissions. */
-enum err call_authorize_user(const struct node *n, struct span user,
-                             struct call_resource resource) MUST_CHECK;
-enum err call_authorize_store_user(const struct node *n, struct span user,
+enum err authorize_user_for_resource(const struct node *n, struct span user,
+                                     struct call_resource resource) MUST_CHECK;
+enum err authorize_user_kv_request(const struct node *n, struct span user,
                                    struct request *r) MUST_CHECK;
-/* Like call_authorize_store_user, but against the users and roles of any state machine. */
-enum err call_authorize_store_on(const struct machine *m, struct span user,
-                                 struct request *r) MUST_CHECK;
+/* Like authorize_user_kv_request, but against the users and roles of any state machine. */
+enum err authorize_user_against_machine(const struct machine *m, struct span user,
+                                        struct request *r) MUST_CHECK;
 /* Returns a request to the store that needs exactly the permission that the resource names. */
 struct request call_resource_to_request(struct call_resource resource);

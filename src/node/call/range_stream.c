@@ -44,7 +44,8 @@ static void send_piece(struct range_stream *s, struct kv_page *page, bool last)
     struct arena *outbound = call_deferred_arena(s->call);
     if (outbound) {
         size_t bytes = admit_estimate_pairs_size(piece.items, piece.n, piece.keys_only);
-        call_send_deferred(s->call, etcd_defer_piece(&n->header, &piece, bytes, outbound));
+        call_send_deferred(s->call,
+                           etcd_defer_range_chunk_encoding(&n->header, &piece, bytes, outbound));
     } else {
         etcd_range_piece(&n->header, &piece, &n->apply, call_message_begin(s->call));
         call_message_end(s->call);
@@ -136,7 +137,7 @@ void range_stream_begin(struct call *call, const struct request *r)
     struct request count = *r;
     struct reply reply;
     count.range.count_only = true;
-    enum err e = call_reauthorize_store(call, r);
+    enum err e = call_reauthorize_kv_request(call, r);
     if (e != ERR_OK) {
         call_end(call, e);
         return;

@@ -78,10 +78,10 @@ struct relay {
     void (*answered)(struct relay *r, const struct http_answer *a);
 };
 /* Creates a call for a user whom another region has authenticated. */
-struct call *relay_create_call(struct node *n, struct relay *r, struct span user);
+struct call *relay_create_forwarded_call(struct node *n, struct relay *r, struct span user);
 /* Runs call->http, which must be allocated in the call's arena. Fails the call instead if `refusal`
  * is not ERR_OK. */
-void relay_run_call(struct call *call, enum err refusal);
+void relay_run_forwarded_call(struct call *call, enum err refusal);
 
 /* For use by the hooks: call_decode_and_dispatch resumes a suspended gRPC message, and call_finish
  * ends a gRPC call. */

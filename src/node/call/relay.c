@@ -2,7 +2,7 @@
  * API handlers treat it like any other call. */
 #include "node/call/call_int.h"
 
-struct call *relay_create_call(struct node *n, struct relay *r, struct span user)
+struct call *relay_create_forwarded_call(struct node *n, struct relay *r, struct span user)
 {
     struct call *call = call_new(&(struct conn){ .node = n });
     struct conn *c = call->conn = ARENA_NEW(&call->arena, struct conn);
@@ -32,7 +32,7 @@ static void run_method(struct call *call)
         call_end(call, e);
 }
 
-void relay_run_call(struct call *call, enum err refusal)
+void relay_run_forwarded_call(struct call *call, enum err refusal)
 {
     bool grpc = span_is(call->http.method, RELAY_GRPC);
     call_take_request_id(call, &call->http);

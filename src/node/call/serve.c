@@ -4,7 +4,7 @@
 #include <unistd.h>
 #include "node/replica/replica.h"
 
-bool conn_any_sent(const struct node *n)
+bool conn_last_flush_sent_output(const struct node *n)
 {
     return net_last_flush_sent_output(n->state.serve->net);
 }
@@ -32,7 +32,7 @@ static bool calls_step(struct node *n)
             call_finish_compactions(n);
     }
     bool more = range_stream_run(n);
-    more = export_stream_run(n) || more;
+    more = export_stream_send_pending(n) || more;
     return hashing_run(n) || more;
 }
 
@@ -40,14 +40,14 @@ static bool calls_run(struct node *n)
 {
     if (n->state.serve->standing.n) /* Health watchers are among these calls. */
         call_notify_health_watchers(n);
-    bool more = long_range_run(n);
-    return evaluation_run(n) || more;
+    bool more = chunked_range_run_pending(n);
+    return bulk_flag_eval_run_pending(n) || more;
 }
 
 static void calls_dropped(struct node *n)
 {
     hashing_stop_all(n);
-    long_range_stop_all(n);
+    chunked_range_stop_all(n);
     call_abort_all(n);
 }
 
@@ -173,14 +173,14 @@ static void connections_end(struct node *n)
 static bool connections_run(struct node *n)
 {
     bool more = net_flush(n->state.serve->net);
-    n->state.room = n->state.room || conn_any_sent(n);
+    n->state.room = n->state.room || conn_last_flush_sent_output(n);
     call_free_ended(n);
     return more;
 }
 
 static bool connections_recall(struct node *n)
 {
-    return net_poll_deferred_encoded(n->state.serve->net);
+    return net_is_deferred_encoding_done(n->state.serve->net);
 }
 
 static void connections_tick(struct node *n)

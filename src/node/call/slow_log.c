@@ -54,7 +54,7 @@ static struct span first_key_of_txn(const struct kv_txn *t)
     return op && op->type == KV_OP_RANGE ? op->range.key : SPAN_NONE;
 }
 
-void slow_log_note_key(struct call *call, const struct request *r)
+void slow_log_set_key(struct call *call, const struct request *r)
 {
     if (!call->method || call->slow.len)
         return;

@@ -44,7 +44,8 @@ static bool result_exceeds(struct tally *t, const struct kv_txn_result *result)
     return false;
 }
 
-bool txn_size_exceeded(const struct kv *kv, const struct kv_txn_result *result, struct alloc *alloc)
+bool txn_result_is_too_large(const struct kv *kv, const struct kv_txn_result *result,
+                             struct alloc *alloc)
 {
     const struct reply reply = { .type = REQUEST_TXN, .txn = *result };
     if (admit_estimate_reply_size(&reply) <= TXN_REPEATED_BYTES_MAX)
@@ -88,11 +89,12 @@ static struct kv_txn_result *read_ranges(const struct kv *kv, const struct kv_tx
     return out;
 }
 
-bool txn_size_would_exceed(const struct kv *kv, const struct kv_txn *txn, struct alloc *alloc)
+bool txn_result_would_be_too_large(const struct kv *kv, const struct kv_txn *txn,
+                                   struct alloc *alloc)
 {
     struct arena arena;
     arena_open(&arena, alloc);
-    bool exceeded = txn_size_exceeded(kv, read_ranges(kv, txn, &arena), alloc);
+    bool exceeded = txn_result_is_too_large(kv, read_ranges(kv, txn, &arena), alloc);
     arena_close(&arena);
     return exceeded;
 }

@@ -8,8 +8,10 @@
 enum { TXN_REPEATED_BYTES_MAX = 64 << 20 };
 
 /* True if a transaction's results repeat more data than TXN_REPEATED_BYTES_MAX allows. */
-bool txn_size_exceeded(const struct kv *kv, const struct kv_txn_result *result,
-                       struct alloc *alloc);
-/* Predicts the result of txn_size_exceeded from the current state, ignoring the transaction's own
- * writes. A range that is sorted by value counts all its values, because the sort reads them. */
-bool txn_size_would_exceed(const struct kv *kv, const struct kv_txn *txn, struct alloc *alloc);
+bool txn_result_is_too_large(const struct kv *kv, const struct kv_txn_result *result,
+                             struct alloc *alloc);
+/* Predicts the result of txn_result_is_too_large from the current state, ignoring the transaction's
+ * own writes. A range that is sorted by value counts all its values, because the sort reads
+ * them. */
+bool txn_result_would_be_too_large(const struct kv *kv, const struct kv_txn *txn,
+                                   struct alloc *alloc);

@@ -18,7 +18,7 @@ struct reply;
  * stacked on it. */
 struct work_ops {
     const char *protocol; /* Protocol handlers only: the protocol's name in the audit log. */
-    /* Protocol handlers that use call_accept: decodes call->http, and submits or answers the
+    /* Protocol handlers that use call_accept_http: decodes call->http, and submits or answers the
      * request. */
     void (*decode)(struct call *call);
     /* Protocol handlers only: authentication has finished, successfully or not, so input can be

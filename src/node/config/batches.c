@@ -158,7 +158,7 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
                          .auth_revision = REQUEST_BY_NODE };
     next.state = state;
     next.why = why ? span_text(why) : SPAN_NONE;
-    batch_build_put_head_txn(&next, &n->turn, &r.txn);
+    batch_build_put_header_txn(&next, &n->turn, &r.txn);
     if (replica_propose(n, &r, NULL, 0) != ERR_OK)
         return;
     audit_log_internal_write(n, &r, "batch");
@@ -198,7 +198,7 @@ static void on_step_reply(struct waiter *t, const struct reply *reply)
         b->again_ms = loop_now_ms(n->loop) + RETRY_MS;
     else if (reply->err != ERR_OK)
         stop_batch(n, id, err_native_text(reply->err));
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
 }
 
 static const struct waiter_ops flight_ops = { .replied = on_step_reply };
@@ -212,7 +212,7 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
     if ((r->fenced && r->flying) || loop_now_ms(n->loop) < r->again_ms ||
         !batch_find(n->machine.kv, r->id, &n->turn, &b) || b.state != BATCH_RUNNING)
         return false;
-    if (!batch_steps(n->machine.kv, r->id, buf_all(&r->from), 1, &n->turn, &next)) {
+    if (!batch_list_pending_steps(n->machine.kv, r->id, buf_all(&r->from), 1, &n->turn, &next)) {
         if (r->flying)
             return false;
         bool from_begin = !r->from.len;
@@ -301,7 +301,7 @@ static bool step(struct node *n)
         break; /* one step per loop iteration, since a step is expensive */
     }
     if (any)
-        pace_pause_if_busy(n, &b->rest, PAUSE_MS);
+        throttle_pause_if_busy(n, &b->rest, PAUSE_MS);
     return any;
 }
 

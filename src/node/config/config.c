@@ -21,7 +21,7 @@ static bool open(struct node *n)
         buf_open(&c->list_tags.bodies[i].text, &n->alloc);
     alloc_heap(&c->flag_alloc);
     c->flags = flagsets_open(&c->flag_alloc, (size_t)n->params.flag_cache_bytes, counts,
-                             environment_load_current_chain);
+                             environment_load_current_ancestry);
     c->schemas = schema_cache_open(&n->alloc);
     c->links = links_open(&n->alloc);
     c->rollouts = rollout_index_open(&n->alloc);
@@ -33,7 +33,7 @@ static bool begin(struct node *n)
 {
     links_rebuild(n->state.config->links, n->machine.kv);
     rollout_index_reset(n->state.config->rollouts, n->machine.kv,
-                        regions_own_name(n->machine.regions));
+                        regions_local_name(n->machine.regions));
     return audit_open(n);
 }
 
@@ -64,13 +64,13 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
     struct rollout_index *rollouts = n->state.config->rollouts;
     struct kv_change *served;
     struct keys_buffer buffer;
-    rollout_index_apply_changes(rollouts, n->machine.kv, regions_own_name(n->machine.regions),
+    rollout_index_apply_changes(rollouts, n->machine.kv, regions_local_name(n->machine.regions),
                                 d->own, d->n_own);
     size_t count = rollout_build_flag_events(rollouts, n->machine.kv, &n->apply, &served);
     flagsets_changed(n->state.config->flags, served, count);
     flagsets_changed(n->state.config->flags, d->own, d->n_own);
     for (size_t i = 0; i < d->n_own; i++)
-        if (rollout_overridden_key(kv_key(d->own[i].now), &buffer).len)
+        if (rollout_flag_key_for_override(kv_key(d->own[i].now), &buffer).len)
             flagsets_flag_changed(n->state.config->flags, buffer.key);
     for (size_t i = 0; i < d->n_own; i++)
         n->state.config->changes += !is_registry_key(kv_key(d->own[i].now));
@@ -88,7 +88,7 @@ static void on_state_installed(struct node *n)
     flagsets_forget(n->state.config->flags);
     links_rebuild(n->state.config->links, n->machine.kv);
     rollout_index_reset(n->state.config->rollouts, n->machine.kv,
-                        regions_own_name(n->machine.regions));
+                        regions_local_name(n->machine.regions));
 }
 
 static bool on_iteration(struct node *n)
@@ -143,7 +143,7 @@ struct rollout_index *config_get_rollout_index(const struct node *n)
     return n->state.config->rollouts;
 }
 
-uint64_t config_list_state(const struct node *n, struct span user)
+uint64_t config_list_state_hash(const struct node *n, struct span user)
 {
     const uint64_t state[] = { n->state.config->changes, auth_revision(n->machine.auth),
                                auth_enabled(n->machine.auth), n->machine.level,

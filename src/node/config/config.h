@@ -25,7 +25,7 @@ struct rollout_index *config_get_rollout_index(const struct node *n);
 struct config_callbacks;
 void config_fill_callbacks(const struct node *n, struct config_callbacks *callbacks);
 /* For config_callbacks.list_state. */
-uint64_t config_list_state(const struct node *n, struct span user);
+uint64_t config_list_state_hash(const struct node *n, struct span user);
 /* Returns the context for validating a config write that the leader makes on a user's behalf. It
  * has the node's schemas, references and rollouts, and checks the user's current permissions. */
 const struct config_callbacks *config_make_user_callbacks(struct node *n, struct span user,
@@ -34,12 +34,12 @@ const struct config_callbacks *config_make_user_callbacks(struct node *n, struct
 /* ---- throttling of imports and rollbacks ---- */
 
 /* True if a bulk write should pause, because other clients may be active on any member. */
-bool pace_should_pause_bulk_write(struct node *n);
+bool throttle_should_pause_bulk_write(struct node *n);
 /* Keeps the current request from counting as load from other clients. */
-void pace_exclude_call_from_load(struct node *n);
+void throttle_exclude_call_from_load(struct node *n);
 /* Call this after each step of a bulk write. If other clients are active, it sets the timer to ms,
  * and the next step must wait until the timer fires. */
-void pace_pause_if_busy(struct node *n, struct loop_timer *timer, int64_t ms);
+void throttle_pause_if_busy(struct node *n, struct loop_timer *timer, int64_t ms);
 
 /* ---- the audit log ---- */
 

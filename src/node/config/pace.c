@@ -10,7 +10,7 @@ enum { BUSY_MS = 250 };
 
 /* In a cluster of several members this is always true, because the leader cannot see the clients of
  * the other members, and those members also have to apply each step of the bulk write. */
-bool pace_should_pause_bulk_write(struct node *n)
+bool throttle_should_pause_bulk_write(struct node *n)
 {
     struct pace *p = &n->state.config->pace;
     uint64_t others = n->metrics.calls_begun + n->metrics.dns_questions - p->own;
@@ -20,19 +20,19 @@ bool pace_should_pause_bulk_write(struct node *n)
     return !replica_cluster(n)->alone || loop_now_ms(n->loop) < p->busy_ms;
 }
 
-void pace_exclude_call_from_load(struct node *n)
+void throttle_exclude_call_from_load(struct node *n)
 {
     n->state.config->pace.own++;
 }
 
 static void wake(void *context)
 {
-    node_request_iteration(context);
+    node_request_loop_iteration(context);
 }
 
-void pace_pause_if_busy(struct node *n, struct loop_timer *rest, int64_t ms)
+void throttle_pause_if_busy(struct node *n, struct loop_timer *rest, int64_t ms)
 {
-    if (!pace_should_pause_bulk_write(n))
+    if (!throttle_should_pause_bulk_write(n))
         return;
     rest->callback = wake;
     rest->context = n;

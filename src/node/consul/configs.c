@@ -22,7 +22,7 @@ static struct span prefix_of(const struct node *n)
     return prefix;
 }
 
-bool consul_configs_check_prefix(const struct node *n)
+bool consul_validate_config_prefix(const struct node *n)
 {
     struct span prefix = prefix_of(n);
     if (!n->params.consul_config_prefix[0] ||
@@ -41,7 +41,7 @@ static bool is_below_prefix(const struct node *n, struct span key, bool tree)
            (key.len > prefix.len ? key.data[prefix.len] == '/' : tree);
 }
 
-bool consul_configs_in_ops(const struct consul_query *q)
+bool consul_ops_touch_config_prefix(const struct consul_query *q)
 {
     for (size_t i = 0; i < q->call.n_ops; i++) {
         const struct coordinate_op *op = &q->call.ops[i];
@@ -102,9 +102,9 @@ static void respond_with_entries(const struct config_query *c, const struct conf
         entries[i] = (struct coordinate_entry){ .created = 1, .modified = index };
     enum err e = build_entries(c, r, &scratch, &text, entries, &detail);
     for (size_t i = 0; i < n; i++)
-        bytes += coordinate_estimate_entry_bytes(entries[i].key, entries[i].value.len);
+        bytes += consul_kv_estimate_entry_bytes(entries[i].key, entries[i].value.len);
     if (e == ERR_OK)
-        e = call_charge(call, bytes);
+        e = call_reserve_response_memory(call, bytes);
     if (e == ERR_OK) {
         call->node->metrics.consul_config_reads++;
         consul_build_kv_response(&q->call, entries, n, &call->arena, &a);
@@ -134,7 +134,8 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
         respond_with_error(call, r->err, r->detail);
         return true;
     }
-    int64_t index = config_poll_unchanged_since(p, r), known = ahead ? 0 : (int64_t)asked->index;
+    int64_t index = config_poll_last_change_revision(p, r),
+            known = ahead ? 0 : (int64_t)asked->index;
     /* Report a change if the client's index is older than the loaded checkpoint. A restore that
      * raised the revision may have undone the write that the client saw. */
     int64_t loaded = call->node->state.consul->waits.loaded;
@@ -172,8 +173,8 @@ static struct span split_key(const struct node *n, struct span key, struct span 
     return rest;
 }
 
-bool consul_configs_map_key(const struct node *n, struct span consul_key, struct span *environment,
-                            struct span *key)
+bool consul_map_key_to_config(const struct node *n, struct span consul_key,
+                              struct span *environment, struct span *key)
 {
     struct span format;
     if (!is_below_prefix(n, consul_key, false))
@@ -190,7 +191,7 @@ static bool parse_key(struct consul_query *q, struct config_query *c)
     struct span prefix = prefix_of(q->owner->node), format;
     struct span rest = split_key(q->owner->node, q->call.name, &c->poll.environment, &format);
     c->is_document = format.data != NULL;
-    c->poll.text = c->is_document ? document_complete_prefix(rest, arena) : rest;
+    c->poll.text = c->is_document ? document_add_trailing_slash(rest, arena) : rest;
     c->poll.exact = !c->is_document && !q->call.recurse && !q->call.keys;
     c->folder = ARENA_JOIN(arena, prefix, SPAN("/"), c->poll.environment, SPAN("/"));
     return environment_name_is_valid(c->poll.environment) &&
@@ -206,7 +207,7 @@ static bool may_read_locally(const struct consul_query *q)
     return c->consistency == CONSUL_STALE && (!c->max_stale_ms || age_ms <= c->max_stale_ms);
 }
 
-bool consul_configs_take_read(struct consul_query *q)
+bool consul_try_handle_config_read(struct consul_query *q)
 {
     const struct consul_call *asked = &q->call;
     if (asked->op != CONSUL_KV || !span_is(q->owner->http.method, "GET") ||

@@ -14,8 +14,8 @@ static void add_agent_headers(struct call *call, struct http_answer *a)
 {
     struct node *n = call->node;
     http_answer_add_header(a, CONSUL_QUORUM_HEADER,
-                           replica_leader_id(n) && !registry_is_cut_off(n) ? SPAN("true")
-                                                                           : SPAN("false"));
+                           replica_leader_id(n) && !registry_is_partitioned(n) ? SPAN("true")
+                                                                               : SPAN("false"));
     http_answer_add_header(
         a, CONSUL_HISTORY_HEADER,
         arena_format_span(&call->arena, "%llu/%lld", (unsigned long long)n->header.cluster_id,
@@ -39,7 +39,7 @@ void consul_respond(struct call *call, const struct http_answer *a)
     buf_close(&b);
 }
 
-void consul_refuse(struct call *call, enum err e)
+void consul_respond_error(struct call *call, enum err e)
 {
     call_refuse(&consul_of(call)->request, e);
 }
@@ -56,13 +56,13 @@ static bool may_read(void *context, struct span ns, struct span service)
 static bool may_read_record(void *context, struct span key)
 {
     const struct consul_query *q = context;
-    return call_allows(&q->request, call_key(CALL_READ, key));
+    return call_is_item_allowed(&q->request, call_key_resource(CALL_READ, key));
 }
 
 enum err consul_reserve_memory(void *query, size_t bytes)
 {
     const struct consul_query *q = query;
-    return call_charge(q->owner, q->earlier_bytes + bytes);
+    return call_reserve_response_memory(q->owner, q->earlier_bytes + bytes);
 }
 
 /* ---- datacenters: a region's name is its datacenter ---- */
@@ -107,7 +107,7 @@ static const struct catalog_region *region_of(const struct consul_query *q)
     return catalog_find_region(registry_remote_catalogs(q->owner->node), q->call.datacenter);
 }
 
-const struct catalog *consul_query_catalog(const struct consul_query *q)
+const struct catalog *consul_get_catalog_for_query(const struct consul_query *q)
 {
     if (!is_remote(q))
         return registry_catalog(q->owner->node);
@@ -179,7 +179,7 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
 
 static uint64_t index_for_client(const struct consul_query *q, const struct catalog *c)
 {
-    return consul_index_for_client(consul_compute_response_index(&q->call, c), q->call.index);
+    return consul_keep_index_monotonic(consul_compute_response_index(&q->call, c), q->call.index);
 }
 
 static void respond_from_catalog(struct consul_query *q, const struct catalog *c)
@@ -217,12 +217,13 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
 {
     bool service = names_service(q->call.op);
     struct arena *turn = &q->owner->node->turn;
-    consul_wait(q,
-                service                               ? CONSUL_OF_SERVICE
-                : consul_lists_all_services(&q->call) ? CONSUL_OF_LIST
-                                                      : CONSUL_OF_NODES,
-                catalog_escape_name(q->call.name_space, turn),
-                service ? catalog_escape_name(q->call.name, turn) : SPAN_NONE, wait_ms);
+    consul_suspend_blocking_query(q,
+                                  service                                       ? CONSUL_OF_SERVICE
+                                  : consul_is_unfiltered_service_list(&q->call) ? CONSUL_OF_LIST
+                                                                                : CONSUL_OF_NODES,
+                                  catalog_escape_name(q->call.name_space, turn),
+                                  service ? catalog_escape_name(q->call.name, turn) : SPAN_NONE,
+                                  wait_ms);
 }
 
 /* If the client has seen a later result than this member has, the member gets a moment to catch
@@ -230,7 +231,7 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
 static void read_catalog(struct consul_query *q, const struct catalog *c)
 {
     uint64_t index = index_for_client(q, c);
-    bool behind = consul_index_is_behind(index, q->call.index);
+    bool behind = consul_index_is_behind_client(index, q->call.index);
     int64_t wait_ms =
         q->call.wait_ms + q->call.wait_ms / 16 *
                               (int64_t)(prng_below(&q->owner->node->state.consul->prng, 256)) / 256;
@@ -265,7 +266,8 @@ static bool may_read_item(struct consul_query *q, struct span item)
     return http_decode(span_of(item.data, len), false, turn, &service) == ERR_OK &&
            http_decode(span_from(item, len + 1), false, turn, &id) == ERR_OK &&
            may_read_record(
-               q, registry_instance_resource(SPAN(CATALOG_NS), service, q->agent, id, turn).key);
+               q,
+               registry_instance_acl_resource(SPAN(CATALOG_NS), service, q->agent, id, turn).key);
 }
 
 /* Returns the response's CONSUL_READABLE_HEADER. */
@@ -274,8 +276,9 @@ static struct span select_readable(struct consul_query *q, struct span list)
     struct arena *arena = &q->owner->arena;
     struct buf b;
     if (!q->request.auth_enabled ||
-        call_allows(&q->request,
-                    call_prefix(CALL_READ, SPAN(CATALOG_SERVICES CATALOG_NS "/"), arena)))
+        call_is_item_allowed(
+            &q->request,
+            call_prefix_resource(CALL_READ, SPAN(CATALOG_SERVICES CATALOG_NS "/"), arena)))
         return SPAN("*");
     buf_open(&b, arena->alloc);
     for (size_t i = 0, start = 0; i < list.len && i < CONSUL_READABLE_BYTES_MAX; i++) {
@@ -312,16 +315,16 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
 static void wait_for_catalog(struct consul_query *q)
 {
     if (q->unready_ms >= CONSUL_UNREADY_MS || q->owner->node->state.stopping) {
-        consul_refuse(q->owner, ERR_UNHEALTHY);
+        consul_respond_error(q->owner, ERR_UNHEALTHY);
         return;
     }
     q->unready_ms += CONSUL_UNREADY_STEP_MS;
-    consul_wait(q, CONSUL_OF_NODES, SPAN_NONE, SPAN_NONE, CONSUL_UNREADY_STEP_MS);
+    consul_suspend_blocking_query(q, CONSUL_OF_NODES, SPAN_NONE, SPAN_NONE, CONSUL_UNREADY_STEP_MS);
 }
 
 static void look_at_catalog(struct consul_query *q)
 {
-    const struct catalog *c = consul_query_catalog(q);
+    const struct catalog *c = consul_get_catalog_for_query(q);
     if (q->call.kind == CONSUL_PREPARED && registry_is_loading_remote_catalogs(q->owner->node))
         c = NULL; /* A prepared query may have to fail over to another region. */
     /* Time spent waiting for the catalog to be built does not count as the client's wait time. */
@@ -334,7 +337,7 @@ static void look_at_catalog(struct consul_query *q)
     else if (q->call.kind == CONSUL_STATE)
         read_catalog(q, c);
     else if (q->call.kind == CONSUL_PREPARED)
-        consul_queries_execute(q, c);
+        consul_execute_prepared_query(q, c);
     else
         read_agent(q, c);
 }
@@ -368,11 +371,11 @@ static void run(struct call_request *request)
     if (q->call.entry)
         consul_handle_catalog_write(q->owner);
     else if (q->call.kind == CONSUL_WRITE)
-        consul_write(q->owner);
+        consul_handle_agent_write(q->owner);
     else if (q->call.kind == CONSUL_KEYS)
         consul_keys_handle_request(q);
     else if (q->call.kind == CONSUL_PREPARED && q->call.op != CONSUL_QUERY_EXECUTE)
-        consul_queries_handle_request(q);
+        consul_handle_prepared_query(q);
     else
         look_at_catalog(q);
 }
@@ -424,8 +427,9 @@ static enum call_consistency consistency_of(const struct consul_call *c)
 static struct call_resource service_key(struct consul_query *q, struct span name)
 {
     struct arena *arena = &q->owner->arena;
-    return registry_service_resource(CALL_ANYONE, catalog_escape_name(q->call.name_space, arena),
-                                     catalog_escape_name(name, arena), arena);
+    return registry_service_acl_resource(CALL_ANYONE,
+                                         catalog_escape_name(q->call.name_space, arena),
+                                         catalog_escape_name(name, arena), arena);
 }
 
 /* A lookup needs no permission, because its result is filtered to the services that the caller may
@@ -438,7 +442,7 @@ static void describe_lookup(struct consul_query *q)
     if (names_service(op))
         q->resource = service_key(q, q->call.name);
     else
-        q->resource = call_key(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
+        q->resource = call_key_resource(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
     q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
 }
 
@@ -458,7 +462,7 @@ static void describe_registration(struct consul_query *q)
 
 static void submit(struct consul_query *q)
 {
-    if (consul_configs_take_read(q))
+    if (consul_try_handle_config_read(q))
         return;
     q->request = (struct call_request){ .ops = &query_ops,
                                         .context = q,
@@ -466,11 +470,11 @@ static void submit(struct consul_query *q)
                                         .n_resources = 1,
                                         .consistency = consistency_of(&q->call) };
     if (q->call.kind == CONSUL_KEYS)
-        consul_keys_set_resources(q);
+        consul_keys_set_acl_resources(q);
     else if (q->call.kind == CONSUL_WRITE)
         describe_registration(q);
     else if (q->call.kind == CONSUL_PREPARED)
-        consul_queries_set_resources(q);
+        consul_queries_set_acl_resources(q);
     else
         describe_lookup(q);
     call_submit(q->owner, &q->request);
@@ -516,7 +520,7 @@ static void forward_to_datacenter(struct consul_query *q)
     if (!forwards || call->from->relayed)
         refuse_datacenter(call, "No path to datacenter: only kv, txn and reads of the catalog "
                                 "reach another region; send this request to a member there");
-    else if (!regions_upgraded(call->node->machine.regions))
+    else if (!regions_are_all_upgraded(call->node->machine.regions))
         refuse_datacenter(call, "No path to datacenter: this request reaches another region once "
                                 "all regions run cluster version 12");
     else
@@ -565,7 +569,7 @@ static bool adopt_agent_node(struct consul_query *q)
     } else {
         struct span key =
             catalog_agent_key_for_node(c, SPAN(CATALOG_NS), q->agent_node, &call->arena);
-        if (!catalog_address_read(key, &ip) || span_equal(key, q->agent)) {
+        if (!catalog_parse_address(key, &ip) || span_equal(key, q->agent)) {
             q->agent = key;
             return true;
         }
@@ -582,7 +586,7 @@ static void decode(struct call *call)
 {
     struct consul_query *q = consul_of(call);
     struct http_answer a;
-    if (!consul_call(&call->http, &call->arena, &q->call, &a)) {
+    if (!consul_parse_request(&call->http, &call->arena, &q->call, &a)) {
         consul_respond(call, &a);
         return;
     }
@@ -658,7 +662,7 @@ static void consul_open(struct call *call, const struct http_request *r)
     q->owner = call;
     q->zips = http_header_lists(r, "accept-encoding", "gzip");
     adopt_consul_token(call, &http);
-    call_accept(call, &http, &protocol);
+    call_accept_http(call, &http, &protocol);
 }
 
 void consul_run_forwarded(struct call *call, const struct http_request *r, enum err refusal)
@@ -682,10 +686,10 @@ static bool open(struct node *n)
 {
     struct consul_api *d = mem_zero(&n->alloc, sizeof(*d));
     d->prng.state = loop_random();
-    consul_waits_open(n, &d->waits);
+    consul_blocking_queries_open(n, &d->waits);
     consul_session_checks_open(n, &d->session_checks);
     n->state.consul = d;
-    return consul_configs_check_prefix(n);
+    return consul_validate_config_prefix(n);
 }
 
 static bool begin(struct node *n)
@@ -697,7 +701,7 @@ static bool begin(struct node *n)
 static void close(struct node *n)
 {
     struct consul_api *d = n->state.consul;
-    consul_waits_close(n, &d->waits);
+    consul_blocking_queries_close(n, &d->waits);
     consul_sessions_close(n, &d->sessions);
     consul_session_checks_close(n);
     consul_cache_clear(n);
@@ -706,7 +710,7 @@ static void close(struct node *n)
 
 static void changed(struct node *n, const struct machine_done *d)
 {
-    consul_waits_on_applied(n, d);
+    consul_blocking_queries_on_applied(n, d);
     consul_sessions_on_applied(n, d);
     consul_session_checks_on_applied(n, d);
 }
@@ -721,7 +725,7 @@ static bool turn(struct node *n)
 static void installed(struct node *n)
 {
     consul_session_checks_rebuild(n);
-    consul_wake_all(n);
+    consul_wake_all_queries(n);
 }
 
 static void tick(struct node *n)
@@ -743,7 +747,7 @@ const struct subsystem consul_subsystem = { .name = "consul",
                                             .installed = installed,
                                             .iteration = turn,
                                             .tick = tick,
-                                            .stop = consul_wake_all,
+                                            .stop = consul_wake_all_queries,
                                             .serves = "consul",
                                             .listens = offsetof(struct params, listen_consul),
                                             .problem = consul_error_response,

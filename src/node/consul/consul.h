@@ -20,5 +20,5 @@ void consul_run_forwarded(struct call *call, const struct http_request *r, enum 
 struct node;
 /* Returns true if the Consul key is below --consul-config-prefix. It then sets the environment and
  * key of the config, or an empty *key if the Consul key does not name a single config. */
-bool consul_configs_map_key(const struct node *n, struct span consul_key, struct span *environment,
-                            struct span *key);
+bool consul_map_key_to_config(const struct node *n, struct span consul_key,
+                              struct span *environment, struct span *key);

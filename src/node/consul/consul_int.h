@@ -104,8 +104,8 @@ struct consul_waits {
 };
 
 /* Suspends a blocking query. It runs again when its result may have changed, or after wait_ms. */
-void consul_wait(struct consul_query *q, enum consul_topic_kind kind, struct span ns,
-                 struct span name, int64_t wait_ms);
+void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kind kind,
+                                   struct span ns, struct span name, int64_t wait_ms);
 /* Returns what is left of the client's wait time, for a query that may wake without a result. */
 int64_t consul_remaining_wait_ms(struct consul_query *q);
 /* Returns how much longer the query may wait for this member to reach the client's index. A query
@@ -117,23 +117,23 @@ int64_t consul_remaining_catch_up_ms(struct consul_query *q);
 void consul_reset_change_history(struct node *n);
 /* True if the key (CONSUL_OF_KEY), or any key with that prefix, was deleted after revision `since`.
  * Also true if that is no longer known. */
-bool consul_was_deleted(struct node *n, enum consul_topic_kind kind, struct span key,
-                        int64_t since);
+bool consul_was_deleted_since(struct node *n, enum consul_topic_kind kind, struct span key,
+                              int64_t since);
 /* Returns an upper bound on the revision of the last change to any Consul key. */
 int64_t consul_newest_key_revision(struct node *n);
 void consul_stop_waiting(struct consul_query *q);
-void consul_waits_open(struct node *n, struct consul_waits *w);
-void consul_waits_close(struct node *n, struct consul_waits *w);
-void consul_waits_on_applied(struct node *n, const struct machine_done *d);
+void consul_blocking_queries_open(struct node *n, struct consul_waits *w);
+void consul_blocking_queries_close(struct node *n, struct consul_waits *w);
+void consul_blocking_queries_on_applied(struct node *n, const struct machine_done *d);
 /* Wakes the queries affected by the last change of `c`, which may be a copy of another region's
  * catalog. */
 void consul_wake_affected_queries(struct node *n, const struct catalog *c);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
-const struct catalog *consul_query_catalog(const struct consul_query *q);
+const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
 /* Ends the waits of callers whose permissions have changed, since their responses are filtered. */
 void consul_wake_on_new_permissions(struct node *n);
 /* Makes all blocked queries respond, a few in each loop iteration. */
-void consul_wake_all(struct node *n);
+void consul_wake_all_queries(struct node *n);
 bool consul_resume_due_queries(struct node *n);
 
 /* ---- cache.c ---- */
@@ -170,27 +170,27 @@ struct consul_api {
 /* Encodes the part of the catalog that the caller may read. `body` must be open. */
 void consul_encode_catalog(struct consul_query *q, const struct catalog *c, struct buf *body,
                            struct http_answer *out);
-/* Reserves memory for a response that has grown to `bytes`; see call_charge. */
+/* Reserves memory for a response that has grown to `bytes`; see call_reserve_response_memory. */
 enum err consul_reserve_memory(void *query, size_t bytes) MUST_CHECK;
 void consul_respond(struct call *call, const struct http_answer *a);
 /* True if the result differs from what the client already has. */
 bool consul_result_changed(const struct consul_query *q, const struct catalog *c);
 
-void consul_refuse(struct call *call, enum err e);
+void consul_respond_error(struct call *call, enum err e);
 /* Adds the X-Consul-Index, X-Consul-KnownLeader and related headers. */
 void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http_answer *a);
 
 /* ---- write.c, entry.c ---- */
 
-void consul_write(struct call *call);
+void consul_handle_agent_write(struct call *call);
 /* Responds with an error that registry_write has reported. */
-void consul_refuse_write(struct call *call, enum err e);
+void consul_respond_write_error(struct call *call, enum err e);
 void consul_handle_catalog_write(struct call *call); /* handles catalog/register and /deregister */
 
 /* ---- keys and sessions ---- */
 
 /* Sets the resources and consistency in q->request. */
-void consul_keys_set_resources(struct consul_query *q);
+void consul_keys_set_acl_resources(struct consul_query *q);
 void consul_keys_handle_request(struct consul_query *q);
 bool consul_keys_have_changed(const struct consul_query *q);
 
@@ -206,24 +206,24 @@ void consul_propose(struct consul_query *q, struct request *r,
 /* ---- configs.c: resolved configs below --consul-config-prefix ---- */
 
 /* Validates --consul-config-prefix, and logs the reason if it is invalid. */
-bool consul_configs_check_prefix(const struct node *n);
+bool consul_validate_config_prefix(const struct node *n);
 /* If the query reads keys under --consul-config-prefix, submits or answers it and returns true. */
-bool consul_configs_take_read(struct consul_query *q);
+bool consul_try_handle_config_read(struct consul_query *q);
 /* True if the write or transaction has an operation on a key under --consul-config-prefix. */
-bool consul_configs_in_ops(const struct consul_query *q);
+bool consul_ops_touch_config_prefix(const struct consul_query *q);
 
 /* ---- events.c ---- */
 
-void consul_events_set_resources(struct consul_query *q);
+void consul_events_set_acl_resources(struct consul_query *q);
 void consul_fire_event(struct consul_query *q);
 void consul_list_events(struct consul_query *q);
 
 /* ---- queries.c: prepared queries ---- */
 
-void consul_queries_set_resources(struct consul_query *q);
+void consul_queries_set_acl_resources(struct consul_query *q);
 /* Handles every request on prepared queries except executing a query. */
-void consul_queries_handle_request(struct consul_query *q);
-void consul_queries_execute(struct consul_query *q, const struct catalog *here);
+void consul_handle_prepared_query(struct consul_query *q);
+void consul_execute_prepared_query(struct consul_query *q, const struct catalog *here);
 
 /* ---- sessions.c: the leader's cleanup after a session ends ---- */
 

@@ -26,14 +26,14 @@ static void finish(struct call *call, enum err e)
     if (e == ERR_OK)
         consul_respond(call, &a);
     else
-        consul_refuse_write(call, e);
+        consul_respond_write_error(call, e);
 }
 
 static const struct catalog_agent *agent_of(struct call *call)
 {
     struct consul_query *q = consul_of(call);
     const struct catalog *c = registry_catalog(call->node);
-    return c ? catalog_agent(c, q->call.name_space, q->entering->agent) : NULL;
+    return c ? catalog_find_agent(c, q->call.name_space, q->entering->agent) : NULL;
 }
 
 static struct catalog_write make_write(struct call *call, enum catalog_op op, struct span id)
@@ -48,7 +48,7 @@ static struct catalog_write make_write(struct call *call, enum catalog_op op, st
  * share an ID, and a write to that ID affects the newest. */
 static bool is_newest(const struct catalog_agent *a, const struct catalog_instance *i)
 {
-    return catalog_instance(a, catalog_instance_id(i)) == i;
+    return catalog_find_instance(a, catalog_instance_id(i)) == i;
 }
 
 /* True if the caller may write every instance on the node. */
@@ -57,7 +57,8 @@ static bool may_write_instances(struct call *call)
     const struct catalog_agent *a = agent_of(call);
     for (uint32_t i = 0; a && i < a->instances.n; i++) {
         const struct kv_version *record = a->instances.items[i]->record;
-        if (record && !call_allows(&consul_of(call)->request, call_key(CALL_PUT, kv_key(record))))
+        if (record && !call_is_item_allowed(&consul_of(call)->request,
+                                            call_key_resource(CALL_PUT, kv_key(record))))
             return false;
     }
     return true;
@@ -69,7 +70,8 @@ static bool may_remove_node(struct call *call)
 {
     const struct catalog_agent *a = agent_of(call);
     const struct kv_version *own = a && a->itself ? a->itself->record : NULL;
-    return (!own || call_allows(&consul_of(call)->request, call_key(CALL_PUT, kv_key(own)))) &&
+    return (!own || call_is_item_allowed(&consul_of(call)->request,
+                                         call_key_resource(CALL_PUT, kv_key(own)))) &&
            may_write_instances(call);
 }
 
@@ -85,14 +87,14 @@ static void put(struct call *call, struct span id, const struct catalog_record *
     ask.record = record;
     ask.check = consul_of(call)->entering->checks;
     ask.n_checks = n;
-    registry_update(call, &ask, revise, next_stage);
+    registry_read_modify_write(call, &ask, revise, next_stage);
 }
 
 /* Reads a copy of the record: a compaction may free the stored one while a write is pending. */
 static void read_copy(struct call *call, const struct catalog_instance *i,
                       struct catalog_record *out)
 {
-    CHECK(catalog_record_read(arena_copy(&call->arena, kv_value(i->record)), &call->arena, out));
+    CHECK(catalog_decode_record(arena_copy(&call->arena, kv_value(i->record)), &call->arena, out));
 }
 
 /* A node keeps its ID unless the request gives a new one. */
@@ -137,7 +139,7 @@ static bool may_write_node(struct call *call)
     struct span key =
         catalog_build_key(CATALOG_SERVICES, catalog_escape_name(q->call.name_space, turn),
                           SPAN_NONE, q->entering->agent, SPAN_NONE, turn);
-    return call_allows(&q->request, call_key(CALL_PUT, key));
+    return call_is_item_allowed(&q->request, call_key_resource(CALL_PUT, key));
 }
 
 /* SkipNodeUpdate leaves an existing node alone. A new one is still created if the caller is allowed
@@ -155,7 +157,7 @@ static bool put_node(struct call *call)
     size_t n = checks_of(q, SPAN_NONE);
     q->entering->record = entry->facts;
     /* If the node is identified by an IP address, its record need not repeat the address. */
-    if (catalog_address_read(q->entering->agent, &a))
+    if (catalog_parse_address(q->entering->agent, &a))
         q->entering->record.address = SPAN_NONE;
     const struct catalog_record *r = &q->entering->record;
     bool says = r->address.len || r->n_meta || r->n_tagged || r->n_more || node_has_id(call);
@@ -172,7 +174,7 @@ static struct span node_address(struct call *call)
     const struct catalog_agent *a = agent_of(call);
     if (!a)
         return SPAN_NONE;
-    catalog_agent_read(a, &call->node->turn, &r);
+    catalog_read_agent_record(a, &call->node->turn, &r);
     return arena_copy(&call->arena, r.address);
 }
 
@@ -186,7 +188,7 @@ static bool put_service(struct call *call)
     if (!q->call.entry->has_service)
         return false;
     *r = q->call.record;
-    if (!r->address.len && !catalog_address_read(q->entering->agent, &a)) {
+    if (!r->address.len && !catalog_parse_address(q->entering->agent, &a)) {
         struct span now = node_address(call), asked = q->call.entry->facts.address;
         r->address = now.len && (q->call.entry->skips_node || !asked.len) ? now : asked;
         r->more = &follows;
@@ -221,14 +223,14 @@ static bool put_check(struct call *call)
 static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
 {
     const struct consul_query *q = consul_of(call);
-    struct call_resource instance = call_key(CALL_PUT, kv_key(i->record));
+    struct call_resource instance = call_key_resource(CALL_PUT, kv_key(i->record));
     const struct catalog_instance *node = i->agent->itself;
-    if (!call_allows(&q->request, instance))
+    if (!call_is_item_allowed(&q->request, instance))
         return false;
     if (!node || !node->record || span_equal(address, q->call.entry->facts.address))
         return true;
     struct span author = kv_author(call->node->machine.kv, node->record);
-    return !author.len || call_authorize_user(call->node, author, instance) == ERR_OK;
+    return !author.len || authorize_user_for_resource(call->node, author, instance) == ERR_OK;
 }
 
 static bool needs_new_address(struct call *call, const struct catalog_instance *i,
@@ -275,7 +277,7 @@ static bool put_follower(struct call *call)
         struct catalog_write ask =
             make_write(call, CATALOG_PUT, arena_copy(&call->arena, catalog_instance_id(i)));
         ask.record = &x->record;
-        registry_update(call, &ask, follow_node, on_followed);
+        registry_read_modify_write(call, &ask, follow_node, on_followed);
         return true;
     }
     return false;
@@ -345,7 +347,7 @@ static void end_next_session(struct consul_query *q, const struct reply *reply)
     struct request r = { .type = REQUEST_LEASE_REVOKE };
     struct catalog_address ip;
     (void)reply;
-    if (catalog_address_read(q->entering->agent, &ip))
+    if (catalog_parse_address(q->entering->agent, &ip))
         r.lease.id = consul_find_session_of_node(q->owner->node, q->entering->agent);
     if (!r.lease.id || r.lease.id == q->entering->revoked) {
         remove_next(q->owner, ERR_OK);
@@ -382,7 +384,7 @@ static bool checks_have_instances(struct call *call)
     for (size_t i = 0; i < q->call.entry->n_checks; i++) {
         struct span id = q->call.entry->checks[i].service_id;
         bool own = q->call.entry->has_service && span_equal(id, q->call.id);
-        if (id.len && !own && !(a && catalog_instance(a, id)))
+        if (id.len && !own && !(a && catalog_find_instance(a, id)))
             return false;
     }
     return true;
@@ -395,10 +397,10 @@ static bool checks_have_instances(struct call *call)
 static bool claims_special_address(struct call *call, const struct catalog_address *ip)
 {
     const struct consul_query *q = consul_of(call);
-    if (!catalog_address_is_special(ip) || span_equal(q->entering->agent, q->agent))
+    if (!catalog_is_special_purpose_ip(ip) || span_equal(q->entering->agent, q->agent))
         return false;
     const struct catalog_agent *a =
-        catalog_agent(registry_catalog(call->node), SPAN(CATALOG_NS), q->entering->agent);
+        catalog_find_agent(registry_catalog(call->node), SPAN(CATALOG_NS), q->entering->agent);
     bool probed = q->call.record.n_checks > 0;
     for (size_t i = 0; i < q->call.entry->n_checks; i++)
         probed = probed || q->call.entry->checks[i].check.target.len;
@@ -422,18 +424,19 @@ static bool may_put(struct call *call, struct span id, const struct catalog_reco
     const struct call_request *request = &consul_of(call)->request;
     struct arena *turn = &call->node->turn;
     const struct catalog_agent *a = agent_of(call);
-    const struct catalog_instance *i = a ? catalog_instance(a, id) : NULL;
+    const struct catalog_instance *i = a ? catalog_find_instance(a, id) : NULL;
     struct catalog_write w = make_write(call, CATALOG_PUT, id);
-    if (i && i->record && !call_allows(request, call_key(CALL_PUT, kv_key(i->record))))
+    if (i && i->record &&
+        !call_is_item_allowed(request, call_key_resource(CALL_PUT, kv_key(i->record))))
         return false;
     if (!record)
         return true;
     w.record = record;
     struct catalog_key_parts p =
         catalog_key_parts_for_write(registry_catalog(call->node), &w, turn);
-    return call_allows(request,
-                       call_key(CALL_PUT, catalog_build_key(CATALOG_SERVICES, p.ns, p.service,
-                                                            p.agent, p.id, turn)));
+    return call_is_item_allowed(
+        request, call_key_resource(CALL_PUT, catalog_build_key(CATALOG_SERVICES, p.ns, p.service,
+                                                               p.agent, p.id, turn)));
 }
 
 /* The node is written first, so the permissions for the later writes are checked in advance.
@@ -456,7 +459,7 @@ void consul_handle_catalog_write(struct call *call)
     struct http_answer a;
     struct catalog_address ip, told;
     if (!c) {
-        consul_refuse(call, ERR_UNHEALTHY);
+        consul_respond_error(call, ERR_UNHEALTHY);
         return;
     }
     q->entering = ARENA_NEW(&call->arena, struct consul_registration);
@@ -466,15 +469,15 @@ void consul_handle_catalog_write(struct call *call)
         deregister(call);
         return;
     }
-    registry_set_check_source(call, q->call.record.checks, q->call.record.n_checks);
+    registry_record_check_author(call, q->call.record.checks, q->call.record.n_checks);
     for (size_t i = 0; i < q->call.entry->n_checks; i++)
-        registry_set_check_source(call, &q->call.entry->checks[i].check, 1);
-    bool known = catalog_address_read(q->entering->agent, &ip);
+        registry_record_check_author(call, &q->call.entry->checks[i].check, 1);
+    bool known = catalog_parse_address(q->entering->agent, &ip);
     struct span address = q->call.entry->facts.address;
     if (!known && call->node->machine.level < MACHINE_LEVEL_CHECKS) {
         consul_text_response(500, SPAN("a member of the cluster does not know such nodes yet"), &a);
         consul_respond(call, &a);
-    } else if (known && catalog_address_read(address, &told) &&
+    } else if (known && catalog_parse_address(address, &told) &&
                memcmp(told.bytes, ip.bytes, sizeof(ip.bytes)) != 0) {
         consul_format_response(&call->arena, 400, &a, "Invalid node address: this node is at %.*s",
                                (int)q->entering->agent.len, (const char *)q->entering->agent.data);

@@ -34,15 +34,15 @@ static enum err read_newest(struct consul_query *q, struct span root, int64_t li
     return kv_range(n->machine.kv, &r, &n->turn, out);
 }
 
-void consul_events_set_resources(struct consul_query *q)
+void consul_events_set_acl_resources(struct consul_query *q)
 {
     bool fires = q->call.op == CONSUL_EVENT_FIRE;
     q->request.writes = fires;
     if (fires)
-        q->resource = call_key(CALL_PUT, event_prefix(q, q->call.name));
+        q->resource = call_key_resource(CALL_PUT, event_prefix(q, q->call.name));
     else /* Any user may list all events; the result is filtered by permission. */
-        q->resource = call_prefix(q->call.event.len ? CALL_READ : CALL_USER,
-                                  event_prefix(q, q->call.event), &q->owner->arena);
+        q->resource = call_prefix_resource(q->call.event.len ? CALL_READ : CALL_USER,
+                                           event_prefix(q, q->call.event), &q->owner->arena);
 }
 
 /* ---- firing ---- */
@@ -110,7 +110,7 @@ void consul_fire_event(struct consul_query *q)
     struct span root = q->resource.key;
     enum err e = read_newest(q, root, LISTED_MAX, &listed);
     if (e != ERR_OK) {
-        consul_refuse(call, e);
+        consul_respond_error(call, e);
         return;
     }
     if (event_share_is_used_up(q)) {
@@ -155,7 +155,7 @@ static void respond_with_events(struct consul_query *q, const struct kv_range_re
     struct buf b;
     enum err e = consul_reserve_memory(q, admit_estimate_pairs_size(found->items, found->n, false));
     if (e != ERR_OK) {
-        consul_refuse(q->owner, e);
+        consul_respond_error(q->owner, e);
         return;
     }
     buf_open(&b, &q->owner->node->alloc);
@@ -178,17 +178,19 @@ void consul_list_events(struct consul_query *q)
 {
     struct kv_range_result found;
     struct span root = q->resource.key;
-    bool filtered = !call_allows(&q->request, call_prefix(CALL_READ, root, &q->owner->node->turn));
+    bool filtered = !call_is_item_allowed(
+        &q->request, call_prefix_resource(CALL_READ, root, &q->owner->node->turn));
     enum err e = read_newest(q, root, filtered ? 0 : LISTED_MAX, &found);
     if (e != ERR_OK) {
-        consul_refuse(q->owner, e);
+        consul_respond_error(q->owner, e);
         return;
     }
     if (filtered)
         consul_filter_readable(q, &found, LISTED_MAX);
     uint64_t index = found.n ? consul_event_list_index(kv_value(found.items[0])) : 1;
     if (q->call.blocks && !q->request.timed_out && q->call.index == index)
-        consul_wait(q, CONSUL_OF_TREE, SPAN_NONE, root, consul_remaining_wait_ms(q));
+        consul_suspend_blocking_query(q, CONSUL_OF_TREE, SPAN_NONE, root,
+                                      consul_remaining_wait_ms(q));
     else
         respond_with_events(q, &found, index);
 }

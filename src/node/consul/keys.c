@@ -15,7 +15,8 @@ void consul_filter_readable(struct consul_query *q, struct kv_range_result *foun
 {
     size_t kept = 0;
     for (size_t i = 0; i < found->n && kept < limit; i++)
-        if (call_allows(&q->request, call_key(CALL_READ, kv_key(found->items[i]))))
+        if (call_is_item_allowed(&q->request,
+                                 call_key_resource(CALL_READ, kv_key(found->items[i]))))
             found->items[kept++] = found->items[i];
     found->n = kept;
 }
@@ -38,8 +39,8 @@ static struct span store_key_of(const struct consul_query *q)
 {
     struct arena *turn = &q->owner->node->turn;
     if (!is_session_query(q))
-        return coordinate_build_store_key(q->call.name, turn);
-    return coordinate_session_key(is_tree(q) ? SPAN_NONE : q->call.name, turn);
+        return consul_kv_build_store_key(q->call.name, turn);
+    return consul_session_store_key(is_tree(q) ? SPAN_NONE : q->call.name, turn);
 }
 
 static bool is_empty_prefix(const struct consul_query *q)
@@ -58,7 +59,7 @@ static struct span parent_folder_of(const struct consul_query *q)
     name.len -= name.len > 0;
     while (name.len && name.data[name.len - 1] != '/')
         name.len--;
-    return coordinate_build_store_key(name, &q->owner->node->turn);
+    return consul_kv_build_store_key(name, &q->owner->node->turn);
 }
 
 /* True if any Consul key has changed since the client's index. In Consul, an empty prefix reports
@@ -78,7 +79,8 @@ bool consul_keys_have_changed(const struct consul_query *q)
     int64_t since = q->call.index < INT64_MAX ? (int64_t)q->call.index : INT64_MAX - 1;
     if (!is_tree(q)) {
         const struct kv_version *v = kv_get(n->machine.kv, place, 0);
-        return v ? v->mod_revision != since : consul_was_deleted(n, CONSUL_OF_KEY, place, since);
+        return v ? v->mod_revision != since
+                 : consul_was_deleted_since(n, CONSUL_OF_KEY, place, since);
     }
     if (q->prefix_revision > since)
         return true; /* A change is already known, so the prefix need not be scanned. */
@@ -88,7 +90,7 @@ bool consul_keys_have_changed(const struct consul_query *q)
     struct kv_range r = {
         .key = place, .range_end = kv_prefix_end(place, &n->turn), .limit = 1, .min_mod = since + 1
     };
-    return consul_was_deleted(n, CONSUL_OF_TREE, place, since) ||
+    return consul_was_deleted_since(n, CONSUL_OF_TREE, place, since) ||
            kv_range(n->machine.kv, &r, &n->turn, &found) != ERR_OK || found.n > 0;
 }
 
@@ -121,7 +123,7 @@ static enum err charge_found(struct consul_query *q, const struct kv_range_resul
             q, admit_estimate_pairs_size(found->items, found->n, q->call.keys));
     for (size_t i = 0; i < found->n; i++)
         bytes +=
-            coordinate_estimate_entry_bytes(kv_key(found->items[i]), found->items[i]->value_size);
+            consul_kv_estimate_entry_bytes(kv_key(found->items[i]), found->items[i]->value_size);
     return consul_reserve_memory(q, bytes);
 }
 
@@ -131,7 +133,7 @@ static void encode_entries(struct consul_query *q, const struct kv_range_result 
     struct node *n = q->owner->node;
     struct coordinate_entry *list = ARENA_ARRAY(&n->turn, struct coordinate_entry, found->n + 1);
     for (size_t i = 0; i < found->n; i++)
-        coordinate_read_entry(n->machine.kv, found->items[i], &n->turn, &list[i]);
+        consul_kv_read_entry(n->machine.kv, found->items[i], &n->turn, &list[i]);
     consul_build_kv_response(&q->call, list, found->n, &q->owner->arena, out);
 }
 
@@ -150,12 +152,12 @@ static void encode_sessions(struct consul_query *q, const struct kv_range_result
         ARENA_ARRAY(&n->turn, struct coordinate_session, found->n + 1);
     struct span *nodes = ARENA_ARRAY(&n->turn, struct span, found->n + 1);
     for (size_t i = 0; i < found->n; i++) {
-        if (!coordinate_session_read(found->items[i], &n->turn, &list[count]))
+        if (!consul_session_decode(found->items[i], &n->turn, &list[count]))
             continue;
         nodes[count] = node_of(q, list[count].agent);
         count += q->call.op != CONSUL_SESSION_NODE || span_equal(nodes[count], q->call.name);
     }
-    consul_sessions(list, nodes, count, &q->owner->arena, out);
+    consul_build_sessions_response(list, nodes, count, &q->owner->arena, out);
 }
 
 static void respond_to_read(struct consul_query *q)
@@ -174,7 +176,7 @@ static void respond_to_read(struct consul_query *q)
     if (e == ERR_OK)
         e = charge_found(q, &found);
     if (e != ERR_OK) {
-        consul_refuse(q->owner, e);
+        consul_respond_error(q->owner, e);
         return;
     }
     bool ahead = q->call.index > (uint64_t)kv_revision(q->owner->node->machine.kv);
@@ -201,8 +203,9 @@ static void read_keys(struct consul_query *q)
         (ahead ? wait_ms <= 0 : consul_keys_have_changed(q)) || is_stale_miss(q))
         respond_to_read(q);
     else
-        consul_wait(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE,
-                    is_empty_prefix(q) ? parent_folder_of(q) : store_key_of(q), wait_ms);
+        consul_suspend_blocking_query(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE,
+                                      is_empty_prefix(q) ? parent_folder_of(q) : store_key_of(q),
+                                      wait_ms);
 }
 
 /* ---- writing ---- */
@@ -240,7 +243,7 @@ static void respond_with_outcome(struct consul_query *q, int64_t revision)
 static void ops_written(struct consul_query *q, const struct reply *reply)
 {
     struct node *n = q->owner->node;
-    coordinate_drop_deleted_results(&q->plan, n->machine.kv, &reply->txn, &n->turn);
+    consul_kv_drop_deleted_results(&q->plan, n->machine.kv, &reply->txn, &n->turn);
     respond_with_outcome(q, reply->revision);
 }
 
@@ -265,15 +268,15 @@ static void plan_ops(struct consul_query *q)
     struct node *n = call->node;
     struct coordinate_plan *p = &q->plan;
     const struct coordinate_budget budget = { .charge = consul_reserve_memory, .context = q };
-    enum err e = coordinate_plan(n->machine.kv, loop_wall_ms(n->loop), q->call.ops, q->call.n_ops,
-                                 &budget, &call->arena, p);
+    enum err e = consul_kv_plan_txn(n->machine.kv, loop_wall_ms(n->loop), q->call.ops,
+                                    q->call.n_ops, &budget, &call->arena, p);
     q->earlier_bytes += p->result_bytes;
     if (n->machine.level < LEVEL_RECREATES)
         drop_deletes_before_puts(p);
     if (e != ERR_OK) {
-        consul_refuse(call, e);
+        consul_respond_error(call, e);
     } else if (p->n_ops) {
-        struct request r = { .type = REQUEST_TXN, .txn = coordinate_plan_to_txn(p, &call->arena) };
+        struct request r = { .type = REQUEST_TXN, .txn = consul_kv_plan_to_txn(p, &call->arena) };
         consul_propose(q, &r, ops_written);
     } else {
         respond_with_outcome(q, kv_revision(n->machine.kv));
@@ -314,9 +317,9 @@ static void lease_granted(struct consul_query *q, const struct reply *reply)
     struct arena *arena = &q->owner->arena;
     q->session.lease = reply->lease.id;
     buf_open(&b, &q->owner->node->alloc);
-    coordinate_session_write(&q->session, &b);
+    consul_session_encode(&q->session, &b);
     struct request r = { .type = REQUEST_PUT,
-                         .put = { .key = coordinate_session_key(q->session.id, arena),
+                         .put = { .key = consul_session_store_key(q->session.id, arena),
                                   .value = arena_copy(arena, buf_all(&b)),
                                   .lease = reply->lease.id } };
     buf_close(&b);
@@ -330,7 +333,8 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
     struct node *n = q->owner->node;
     size_t at;
     const struct catalog *c = registry_catalog(n);
-    const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
+    const struct catalog_agent *a =
+        c ? catalog_find_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
     const struct catalog_instance *i = consul_find_session_check(n, a, id, &at, &n->turn);
     /* CONSUL_HOST_CHECK normally counts as passing if it is not stored. A session of a `confman
      * agent` requires the stored check, so that the session ends when the agent's host fails. */
@@ -414,7 +418,7 @@ static void create_session(struct consul_query *q)
      * there only after it has registered something. */
     if (q->call.node.len && !span_equal(q->call.node, node_of(q, q->agent))) {
         const struct catalog_agent *agent =
-            c ? catalog_node(c, SPAN(CATALOG_NS), q->call.node) : NULL;
+            c ? catalog_find_node(c, SPAN(CATALOG_NS), q->call.node) : NULL;
         if (!agent) {
             consul_text_response(500, SPAN("Missing node registration"), &a);
             consul_respond(q->owner, &a);
@@ -434,7 +438,7 @@ static void create_session(struct consul_query *q)
     }
     q->session.id = consul_generate_uuid(&q->owner->arena);
     if (q->session.ttl.len)
-        CHECK(consul_duration_read(q->session.ttl, &ns));
+        CHECK(consul_parse_duration(q->session.ttl, &ns));
     struct request r = { .type = REQUEST_LEASE_GRANT };
     r.lease.ttl_s = ns > 0 ? (2 * ns + 999999999) / 1000000000 : FOR_EVER_S;
     consul_propose(q, &r, lease_granted);
@@ -450,7 +454,7 @@ static void respond_with_session(struct consul_query *q)
 {
     struct http_answer a;
     struct span node = node_of(q, q->session.agent);
-    consul_sessions(&q->session, &node, 1, &q->owner->arena, &a);
+    consul_build_sessions_response(&q->session, &node, 1, &q->owner->arena, &a);
     consul_respond(q->owner, &a);
 }
 
@@ -458,12 +462,12 @@ static void session_renewed(struct consul_query *q, const struct reply *reply)
 {
     struct http_answer a;
     if (!cluster_can_serve_reads(q->owner->node)) {
-        consul_refuse(q->owner, ERR_UNHEALTHY);
+        consul_respond_error(q->owner, ERR_UNHEALTHY);
         return;
     }
     /* The record is read again, because the store may have freed it during the renewal. */
-    if (reply->lease.ttl_s > 0 && coordinate_session_get(q->owner->node->machine.kv, q->call.name,
-                                                         &q->owner->arena, &q->session)) {
+    if (reply->lease.ttl_s > 0 && consul_session_get(q->owner->node->machine.kv, q->call.name,
+                                                     &q->owner->arena, &q->session)) {
         respond_with_session(q);
         return;
     }
@@ -479,7 +483,7 @@ static struct span session_owner(const struct consul_query *q)
     const struct kv *kv = q->owner->node->machine.kv;
     if (q->session.owner.len)
         return q->session.owner;
-    return kv_author(kv, kv_get(kv, coordinate_session_key(q->session.id, &q->owner->arena), 0));
+    return kv_author(kv, kv_get(kv, consul_session_store_key(q->session.id, &q->owner->arena), 0));
 }
 
 /* True if the session has no owner, the caller owns it, or the caller may delete all of "confman/".
@@ -488,7 +492,8 @@ static bool may_control_session(const struct consul_query *q)
 {
     struct span owner = session_owner(q);
     return !owner.len || span_equal(owner, q->request.user) ||
-           call_allows(&q->request, call_prefix(CALL_DELETE, SPAN("confman/"), &q->owner->arena));
+           call_is_item_allowed(
+               &q->request, call_prefix_resource(CALL_DELETE, SPAN("confman/"), &q->owner->arena));
 }
 
 static void renew_or_destroy_session(struct consul_query *q)
@@ -496,7 +501,7 @@ static void renew_or_destroy_session(struct consul_query *q)
     struct call *call = q->owner;
     bool renews = q->call.op == CONSUL_SESSION_RENEW;
     bool there =
-        coordinate_session_get(call->node->machine.kv, q->call.name, &call->arena, &q->session);
+        consul_session_get(call->node->machine.kv, q->call.name, &call->arena, &q->session);
     if (!there && renews) {
         session_renewed(q, &(struct reply){ .type = REQUEST_LEASE_RENEW });
     } else if (!there) {
@@ -537,32 +542,32 @@ static void describe_ops(struct consul_query *q)
     struct call_resource *all = ARENA_ARRAY(arena, struct call_resource, q->call.n_ops + 1);
     for (size_t i = 0; i < q->call.n_ops; i++) {
         const struct coordinate_op *op = &q->call.ops[i];
-        struct span key = coordinate_build_store_key(op->key, arena);
+        struct span key = consul_kv_build_store_key(op->key, arena);
         enum call_verb verb = verb_of(op->verb);
         bool tree = op->verb == COORDINATE_DELETE_TREE || op->verb == COORDINATE_GET_TREE;
-        all[i] = tree ? call_prefix(verb, key, arena) : call_key(verb, key);
+        all[i] = tree ? call_prefix_resource(verb, key, arena) : call_key_resource(verb, key);
         q->request.writes |= verb != CALL_READ;
     }
     q->request.resources = all;
     q->request.n_resources = q->call.n_ops;
 }
 
-void consul_keys_set_resources(struct consul_query *q)
+void consul_keys_set_acl_resources(struct consul_query *q)
 {
     struct arena *arena = &q->owner->arena;
     enum consul_op op = q->call.op;
     if (!is_read(q) || (op != CONSUL_EVENT_LIST && q->call.consistency != CONSUL_STALE))
         q->request.consistency = CALL_STRICT;
     if (op == CONSUL_EVENT_LIST || op == CONSUL_EVENT_FIRE) {
-        consul_events_set_resources(q);
+        consul_events_set_acl_resources(q);
     } else if (is_read(q)) {
         struct span place = arena_copy(arena, store_key_of(q));
-        q->resource =
-            is_tree(q) ? call_prefix(CALL_ANYONE, place, arena) : call_key(CALL_READ, place);
+        q->resource = is_tree(q) ? call_prefix_resource(CALL_ANYONE, place, arena)
+                                 : call_key_resource(CALL_READ, place);
     } else if (op == CONSUL_KV || op == CONSUL_TXN) {
         describe_ops(q);
     } else {
-        q->resource = call_key(CALL_PUT, SPAN(COORDINATE_SESSIONS));
+        q->resource = call_key_resource(CALL_PUT, SPAN(COORDINATE_SESSIONS));
         q->request.writes = op != CONSUL_SESSION_RENEW;
         q->request.unmetered = op != CONSUL_SESSION_CREATE;
     }
@@ -577,8 +582,8 @@ void consul_keys_handle_request(struct consul_query *q)
         consul_fire_event(q);
     else if (is_read(q))
         read_keys(q);
-    else if (consul_configs_in_ops(q))
-        consul_refuse(q->owner, ERR_CONSUL_READ_ONLY);
+    else if (consul_ops_touch_config_prefix(q))
+        consul_respond_error(q->owner, ERR_CONSUL_READ_ONLY);
     else if (op == CONSUL_KV || op == CONSUL_TXN)
         plan_ops(q);
     else if (op == CONSUL_SESSION_CREATE)

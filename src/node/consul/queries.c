@@ -3,19 +3,20 @@
 #include "core/txn/txn.h"
 #include "node/consul/consul_int.h"
 
-void consul_queries_set_resources(struct consul_query *q)
+void consul_queries_set_acl_resources(struct consul_query *q)
 {
     /* The key of a query is known only once it has been found, so each handler authorizes it. */
     q->request.writes = !span_is(q->owner->http.method, "GET");
-    q->resource = call_key(q->request.writes ? CALL_USER : CALL_ANYONE, SPAN(PREPARED_KEYS));
+    q->resource =
+        call_key_resource(q->request.writes ? CALL_USER : CALL_ANYONE, SPAN(PREPARED_KEYS));
     if (q->request.writes)
         q->request.consistency = CALL_STRICT;
 }
 
 static enum err authorize(struct consul_query *q, enum call_verb verb, struct span name)
 {
-    return call_authorize_item(&q->request,
-                               call_key(verb, prepared_key(name, &q->owner->node->turn)));
+    return call_authorize_item(
+        &q->request, call_key_resource(verb, prepared_query_key(name, &q->owner->node->turn)));
 }
 
 static void respond_with_text(struct consul_query *q, int status, struct span text)
@@ -48,14 +49,14 @@ static const struct catalog_regions *usable_regions(const struct consul_query *q
     return usable;
 }
 
-void consul_queries_execute(struct consul_query *q, const struct catalog *here)
+void consul_execute_prepared_query(struct consul_query *q, const struct catalog *here)
 {
     struct node *n = q->owner->node;
     struct http_answer a;
     struct arena scratch;
     struct prepared_query found;
     struct buf body;
-    if (!prepared_resolve(n->machine.kv, q->call.name, &n->turn, &found)) {
+    if (!prepared_query_resolve(n->machine.kv, q->call.name, &n->turn, &found)) {
         respond_with_text(q, 404, SPAN("Query not found"));
         return;
     }
@@ -64,7 +65,7 @@ void consul_queries_execute(struct consul_query *q, const struct catalog *here)
                                             catalog_escape_name(found.service, &n->turn));
     arena_open(&scratch, &n->alloc);
     struct prepared_result r =
-        prepared_choose_region(&found, here, readable ? usable_regions(q) : NULL, &scratch);
+        prepared_query_choose_region(&found, here, readable ? usable_regions(q) : NULL, &scratch);
     arena_close(&scratch);
     n->metrics.consul_queries++;
     if (r.skipped && !r.service) {
@@ -99,7 +100,7 @@ static void respond_with_json(struct consul_query *q, struct buf *body)
     if (e == ERR_OK)
         consul_respond(q->owner, &a);
     else
-        consul_refuse(q->owner, e);
+        consul_respond_error(q->owner, e);
     buf_close(body);
 }
 
@@ -109,14 +110,14 @@ static void read_one(struct consul_query *q)
     bool explains = q->call.op == CONSUL_QUERY_EXPLAIN;
     struct prepared_query found;
     struct buf b;
-    if (!(explains ? prepared_resolve : prepared_find_by_id)(n->machine.kv, q->call.name, &n->turn,
-                                                             &found)) {
+    if (!(explains ? prepared_query_resolve
+                   : prepared_query_find_by_id)(n->machine.kv, q->call.name, &n->turn, &found)) {
         respond_with_text(q, 404, SPAN("Query not found"));
         return;
     }
     enum err e = authorize(q, CALL_READ, found.name);
     if (e != ERR_OK) {
-        consul_refuse(q->owner, e);
+        consul_respond_error(q->owner, e);
         return;
     }
     buf_open(&b, &n->alloc);
@@ -133,14 +134,14 @@ static void read_all(struct consul_query *q)
     struct arena scratch;
     struct prepared_query one;
     struct buf b;
-    prepared_list(n->machine.kv, &n->turn, &all);
+    prepared_query_list(n->machine.kv, &n->turn, &all);
     consul_filter_readable(q, &all, PREPARED_QUERIES_MAX);
     arena_open(&scratch, &n->alloc);
     buf_open(&b, &n->alloc);
     buf_u8(&b, '[');
     for (size_t i = 0; i < all.n; i++) {
         arena_reset(&scratch);
-        if (!prepared_read(all.items[i], &scratch, &one))
+        if (!prepared_query_decode(all.items[i], &scratch, &one))
             continue;
         buf_text(&b, b.len > 1 ? "," : "");
         consul_write_query(&one, &b);
@@ -158,11 +159,12 @@ static bool must_wait(struct consul_query *q)
     if (!q->call.blocks || q->request.timed_out || q->call.op == CONSUL_QUERY_EXPLAIN ||
         q->call.index > (uint64_t)kv_revision(n->machine.kv))
         return false;
-    prepared_list(n->machine.kv, &n->turn, &all);
+    prepared_query_list(n->machine.kv, &n->turn, &all);
     for (size_t i = 0; i < all.n; i++)
         if (all.items[i]->mod_revision > (int64_t)q->call.index)
             return false;
-    return !consul_was_deleted(n, CONSUL_OF_TREE, SPAN(PREPARED_KEYS), (int64_t)q->call.index);
+    return !consul_was_deleted_since(n, CONSUL_OF_TREE, SPAN(PREPARED_KEYS),
+                                     (int64_t)q->call.index);
 }
 
 /* ---- writing definitions ---- */
@@ -185,8 +187,8 @@ static void commit(struct consul_query *q, const struct prepared_query *old)
 {
     struct node *n = q->owner->node;
     struct txn t = { .arena = &n->turn };
-    struct span key = prepared_key(q->call.query_name, &n->turn);
-    struct span old_key = old ? prepared_key(old->name, &n->turn) : SPAN_NONE;
+    struct span key = prepared_query_key(q->call.query_name, &n->turn);
+    struct span old_key = old ? prepared_query_key(old->name, &n->turn) : SPAN_NONE;
     /* Fail if any prepared query has been written meanwhile, because the checks of the name, the ID
      * and the number of queries depended on all of them. */
     t.compares[t.n_compares++] =
@@ -196,7 +198,7 @@ static void commit(struct consul_query *q, const struct prepared_query *old)
                              .result = KV_IF_LESS,
                              .number = kv_revision(n->machine.kv) + 1 };
     if (old)
-        txn_if_revision(&t, old_key, old->modified);
+        txn_require_mod_revision(&t, old_key, old->modified);
     if (old && (!q->call.definition.len || !span_equal(key, old_key)))
         txn_delete(&t, old_key, SPAN_NONE);
     if (q->call.definition.len) {
@@ -214,16 +216,16 @@ static const char *find_conflict(struct consul_query *q, const struct prepared_q
 {
     struct node *n = q->owner->node;
     const struct kv *kv = n->machine.kv;
-    const struct kv_version *v = kv_get(kv, prepared_key(q->call.query_name, &n->turn), 0);
+    const struct kv_version *v = kv_get(kv, prepared_query_key(q->call.query_name, &n->turn), 0);
     struct prepared_query other;
     if (n->machine.level < PREPARED_LEVEL)
         return "Prepared queries need cluster version 14: upgrade all members";
-    if (v && prepared_read(v, &n->turn, &other) && (!old || !span_equal(other.id, old->id)))
+    if (v && prepared_query_decode(v, &n->turn, &other) && (!old || !span_equal(other.id, old->id)))
         return arena_format(&n->turn, "name '%.*s' aliases an existing query name",
                             SPAN_ARG(q->call.query_name));
     if (old)
         return NULL;
-    if (prepared_find_by_id(kv, q->call.id, &n->turn, &other))
+    if (prepared_query_find_by_id(kv, q->call.id, &n->turn, &other))
         return "A prepared query with this ID exists";
     if (kv_count(kv, SPAN(PREPARED_KEYS), kv_prefix_end(SPAN(PREPARED_KEYS), &n->turn)) <
         PREPARED_QUERIES_MAX)
@@ -236,7 +238,7 @@ static void write_definition(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     struct prepared_query found, *old = q->call.op == CONSUL_QUERY ? &found : NULL;
-    if (old && !prepared_find_by_id(n->machine.kv, q->call.name, &n->turn, old)) {
+    if (old && !prepared_query_find_by_id(n->machine.kv, q->call.name, &n->turn, old)) {
         respond_with_text(q, 500,
                           arena_format_span(&n->turn,
                                             "Cannot modify non-existent prepared query: '%.*s'",
@@ -250,19 +252,20 @@ static void write_definition(struct consul_query *q)
         e = authorize(q, CALL_PUT, q->call.query_name);
     const char *conflict = e == ERR_OK && q->call.definition.len ? find_conflict(q, old) : NULL;
     if (e != ERR_OK)
-        consul_refuse(q->owner, e);
+        consul_respond_error(q->owner, e);
     else if (conflict)
         respond_with_text(q, 500, span_text(conflict));
     else
         commit(q, old);
 }
 
-void consul_queries_handle_request(struct consul_query *q)
+void consul_handle_prepared_query(struct consul_query *q)
 {
     if (q->request.writes)
         write_definition(q);
     else if (must_wait(q))
-        consul_wait(q, CONSUL_OF_TREE, SPAN_NONE, SPAN(PREPARED_KEYS), consul_remaining_wait_ms(q));
+        consul_suspend_blocking_query(q, CONSUL_OF_TREE, SPAN_NONE, SPAN(PREPARED_KEYS),
+                                      consul_remaining_wait_ms(q));
     else if (q->call.op == CONSUL_QUERIES)
         read_all(q);
     else

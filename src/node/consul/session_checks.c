@@ -95,7 +95,7 @@ static void each_check(struct node *n, const struct kv_version *v,
 {
     struct coordinate_session s;
     arena_reset(&index_of(n)->scratch);
-    if (!v || v->tombstone || !coordinate_session_read(v, &index_of(n)->scratch, &s) || !s.lease)
+    if (!v || v->tombstone || !consul_session_decode(v, &index_of(n)->scratch, &s) || !s.lease)
         return;
     if (s.agent.len)
         visit(n, &s, SPAN_NONE);
@@ -147,7 +147,7 @@ static void set_checks_due(struct node *n, struct span agent, const struct kv_ve
                            bool is_replaced_node)
 {
     struct catalog_record r;
-    if (!record || !catalog_record_read(kv_value(record), &index_of(n)->scratch, &r))
+    if (!record || !catalog_decode_record(kv_value(record), &index_of(n)->scratch, &r))
         return;
     for (size_t i = 0; i < r.n_checks; i++) {
         uint64_t key = key_of(agent, r.checks[i].id);
@@ -165,8 +165,8 @@ static void instance_changed(struct node *n, const struct kv_change *change)
     struct arena *scratch = &index_of(n)->scratch;
     struct catalog_key_parts p;
     struct span key = kv_key(change->now);
-    bool record = catalog_key_read(key, CATALOG_SERVICES, &p);
-    if ((!record && !catalog_key_read(key, CATALOG_HEALTH, &p)) || !span_is(p.ns, CATALOG_NS))
+    bool record = catalog_parse_key(key, CATALOG_SERVICES, &p);
+    if ((!record && !catalog_parse_key(key, CATALOG_HEALTH, &p)) || !span_is(p.ns, CATALOG_NS))
         return;
     arena_reset(scratch);
     key = catalog_build_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, scratch);
@@ -210,11 +210,11 @@ static bool has_failed(struct node *n, const struct session_check *c)
     size_t at;
     struct catalog_address address;
     const struct catalog *catalog = registry_catalog(n);
-    const struct catalog_agent *a = catalog_agent(catalog, SPAN(CATALOG_NS), c->agent);
+    const struct catalog_agent *a = catalog_find_agent(catalog, SPAN(CATALOG_NS), c->agent);
     /* An empty ID stands for the node itself. The node must be in the catalog, unless it is
      * identified by an IP address. */
     if (!c->id.len)
-        return !a && !catalog_address_read(c->agent, &address);
+        return !a && !catalog_parse_address(c->agent, &address);
     arena_reset(&index_of(n)->scratch);
     const struct catalog_instance *i =
         consul_find_session_check(n, a, c->id, &at, &index_of(n)->scratch);

@@ -21,9 +21,9 @@ static bool needs_cleanup(struct node *n, struct span deleted, struct span *key)
 {
     struct span session, keys = SPAN(COORDINATE_KEYS);
     if (!span_starts(deleted, keys))
-        return coordinate_parse_lock_key(deleted, &session, key);
+        return consul_kv_parse_lock_key(deleted, &session, key);
     *key = span_from(deleted, keys.len);
-    return key->len && coordinate_meta_is_orphaned(n->machine.kv, *key, &n->turn);
+    return key->len && consul_kv_meta_is_orphaned(n->machine.kv, *key, &n->turn);
 }
 
 void consul_sessions_on_applied(struct node *n, const struct machine_done *d)
@@ -53,8 +53,8 @@ static void release(struct node *n, struct span key)
                              .author = SPAN("session"),
                              .auth_revision = REQUEST_BY_NODE,
                              .lease = { .id = (int64_t)(loop_random() >> 1 | 1) } };
-    enum err e = coordinate_plan_lock_release(n->machine.kv, now_ms, key, grant.lease.id, &n->turn,
-                                              &p, &free_ms);
+    enum err e = consul_kv_plan_lock_release(n->machine.kv, now_ms, key, grant.lease.id, &n->turn,
+                                             &p, &free_ms);
     if (e != ERR_OK || !p.n_ops)
         return;
     grant.reserve = r.reserve = (struct request_reserve){ RESERVE_UPKEEP, true };

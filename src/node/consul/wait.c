@@ -74,8 +74,8 @@ static struct span truncate_prefix(struct span key)
     return span_of(key.data, key.len < CONSUL_TREE_MAX ? key.len : CONSUL_TREE_MAX);
 }
 
-void consul_wait(struct consul_query *q, enum consul_topic_kind about, struct span ns,
-                 struct span name, int64_t wait_ms)
+void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kind about,
+                                   struct span ns, struct span name, int64_t wait_ms)
 {
     struct call *call = q->owner;
     struct node *n = call->node;
@@ -90,7 +90,7 @@ void consul_wait(struct consul_query *q, enum consul_topic_kind about, struct sp
     q->prev = t->last;
     *(t->last ? &t->last->next : &t->first) = q;
     t->last = q;
-    call_wait(&q->request, wait_ms > 0 ? wait_ms : 1);
+    call_suspend(&q->request, wait_ms > 0 ? wait_ms : 1);
 }
 
 static int64_t remaining_ms(struct consul_query *q, int64_t total_ms)
@@ -143,8 +143,8 @@ void consul_reset_change_history(struct node *n)
     w->loaded = w->gone_since = w->newest_key = kv_revision(n->machine.kv);
 }
 
-bool consul_was_deleted(struct node *n, enum consul_topic_kind about, struct span key,
-                        int64_t since)
+bool consul_was_deleted_since(struct node *n, enum consul_topic_kind about, struct span key,
+                              int64_t since)
 {
     const struct consul_waits *w = waits_of(n);
     for (size_t i = 0; i < CONSUL_GONE_MAX; i++)
@@ -206,7 +206,7 @@ static bool is_coordinate(struct span key)
 void consul_wake_affected_queries(struct node *n, const struct catalog *c)
 {
     const struct catalog_touch *list; /* registry_subsystem has already seen this change */
-    size_t count = catalog_get_changed_queries(c, &list);
+    size_t count = catalog_get_invalidated_queries(c, &list);
     for (size_t i = 0; i < count; i++) {
         if (list[i].service.len)
             wake_topic(n, CONSUL_OF_SERVICE, list[i].ns, list[i].service);
@@ -217,7 +217,7 @@ void consul_wake_affected_queries(struct node *n, const struct catalog *c)
     }
 }
 
-void consul_waits_on_applied(struct node *n, const struct machine_done *d)
+void consul_blocking_queries_on_applied(struct node *n, const struct machine_done *d)
 {
     for (size_t i = 0; i < d->n_own; i++) {
         const struct kv_version *now = d->own[i].now;
@@ -234,7 +234,7 @@ void consul_waits_on_applied(struct node *n, const struct machine_done *d)
         consul_wake_affected_queries(n, registry_mutable_catalog(n));
 }
 
-void consul_wake_all(struct node *n)
+void consul_wake_all_queries(struct node *n)
 {
     struct consul_waits *w = waits_of(n);
     consul_reset_change_history(n);
@@ -289,7 +289,7 @@ static bool wake_one(struct consul_topic *t)
     CHECK(q->topic == t);
     t->at = q->next;
     q->prefix_revision = t->revision;
-    if (q->request.timed_out || consul_result_changed(q, consul_query_catalog(q)))
+    if (q->request.timed_out || consul_result_changed(q, consul_get_catalog_for_query(q)))
         call_resume(&q->request);
     return true;
 }
@@ -316,13 +316,13 @@ bool consul_resume_due_queries(struct node *n)
     return false;
 }
 
-void consul_waits_open(struct node *n, struct consul_waits *w)
+void consul_blocking_queries_open(struct node *n, struct consul_waits *w)
 {
     map_open(&w->topics, &n->alloc);
     w->due_end = &w->due;
 }
 
-void consul_waits_close(struct node *n, struct consul_waits *w)
+void consul_blocking_queries_close(struct node *n, struct consul_waits *w)
 {
     CHECK(!w->topics.n); /* all calls have ended */
     clear_deletions(n);

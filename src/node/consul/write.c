@@ -50,15 +50,16 @@ static bool may_read_target(struct consul_query *q, struct span id)
     size_t at;
     const struct catalog_instance *i =
         catalog ? catalog_find_write_target(catalog, &ask, &at, &n->turn) : NULL;
-    return i && i->record && call_allows(&q->request, call_key(CALL_READ, kv_key(i->record)));
+    return i && i->record &&
+           call_is_item_allowed(&q->request, call_key_resource(CALL_READ, kv_key(i->record)));
 }
 
-void consul_refuse_write(struct call *call, enum err e)
+void consul_respond_write_error(struct call *call, enum err e)
 {
     const char *why = registry_explain_write_error(call, e);
     struct http_answer a;
     if (!why) {
-        consul_refuse(call, e);
+        consul_respond_error(call, e);
     } else if (e == ERR_NO_LEADER) {
         consul_format_response(&call->arena, 500, &a, "No cluster leader: %s", why);
         consul_respond(call, &a);
@@ -82,7 +83,7 @@ static void on_written(struct call *call, enum err e)
         consul_format_response(&call->arena, rows[row].unknown, &a, "%s%.*s%s", rows[row].before,
                                (int)id.len, (const char *)id.data, rows[row].behind);
     } else {
-        consul_refuse_write(call, e);
+        consul_respond_write_error(call, e);
         return;
     }
     consul_respond(call, &a);
@@ -98,14 +99,14 @@ static void prefer_stored_check(struct consul_query *q)
     size_t at;
     if (!c->maintenance_check.len || !catalog)
         return;
-    const struct catalog_agent *a = catalog_agent(catalog, c->name_space, q->agent);
+    const struct catalog_agent *a = catalog_find_agent(catalog, c->name_space, q->agent);
     if (a && catalog_find_check(catalog, a, c->maintenance_check, &at, &n->turn)) {
         c->op = CONSUL_CHECK_DEREGISTER;
         c->name = c->maintenance_check;
     }
 }
 
-void consul_write(struct call *call)
+void consul_handle_agent_write(struct call *call)
 {
     struct consul_query *q = consul_of(call);
     struct consul_call *c = &q->call;
@@ -143,8 +144,8 @@ void consul_write(struct call *call)
         return;
     }
     if (c->status.len)
-        CHECK(catalog_status_read(c->status, &ask.status));
-    registry_set_check_source(call, c->record.checks, c->record.n_checks);
-    registry_set_check_source(call, &c->check, 1);
+        CHECK(catalog_parse_status(c->status, &ask.status));
+    registry_record_check_author(call, c->record.checks, c->record.n_checks);
+    registry_record_check_author(call, &c->check, 1);
     registry_write(call, &ask, on_written);
 }

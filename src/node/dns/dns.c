@@ -11,9 +11,9 @@
 static bool may_show(void *context, const struct catalog_service *s)
 {
     struct node *n = context;
-    struct call_resource service =
-        registry_service_resource(CALL_READ, SPAN(CATALOG_NS), s ? s->key : SPAN_NONE, &n->turn);
-    return call_authorize_user(n, span_text(n->params.dns_user), service) == ERR_OK;
+    struct call_resource service = registry_service_acl_resource(CALL_READ, SPAN(CATALOG_NS),
+                                                                 s ? s->key : SPAN_NONE, &n->turn);
+    return authorize_user_for_resource(n, span_text(n->params.dns_user), service) == ERR_OK;
 }
 
 static bool is_other_region(void *context, struct span name)
@@ -57,7 +57,7 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
         .regions = registry_remote_catalogs(n),
         .regions_loading = has_state && registry_is_loading_remote_catalogs(n),
         .kv = has_state ? n->machine.kv : NULL,
-        .geo = dns_geo_map(n),
+        .geo = dns_get_geo_map(n),
         .from = client->from,
         .revision = has_state ? kv_revision(n->machine.kv) : 0,
         .arena = &d->arena,
@@ -77,13 +77,13 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
         if (dns_forward_start(d, client, message, room, &asked.forward))
             return 0;
         n->metrics.dns_forward_failures++;
-        len = zone_complete_response(&d->settings, message, SPAN_NONE, udp, room, most, &asked);
+        len = zone_merge_recursor_reply(&d->settings, message, SPAN_NONE, udp, room, most, &asked);
     }
     dns_server_count_response(d, &asked);
     return len;
 }
 
-bool dns_server_allows(struct dns_server *d, const uint8_t address[16])
+bool dns_server_is_client_allowed(struct dns_server *d, const uint8_t address[16])
 {
     if (networks_contain(&d->allowed, address))
         return true;
@@ -106,7 +106,7 @@ static void on_datagrams(void *context, int fd, int events)
     size_t n = udp_receive(d->udp[i], &items);
     for (size_t k = 0; k < n; k++) {
         struct dns_client client = { .from = items[k].from, .udp = d->udp[i], .index = k };
-        if (dns_server_allows(d, client.from))
+        if (dns_server_is_client_allowed(d, client.from))
             items[k].out_len =
                 dns_server_answer(d, &client, items[k].in, items[k].out, UDP_OUT_BYTES);
     }
@@ -127,9 +127,9 @@ static bool open(struct node *n)
     n->state.dns = d;
     d->node = n;
     arena_open(&d->arena, &n->alloc);
-    if (!networks_parse_list(p->dns_allow, &d->allowed, why))
+    if (!networks_parse_cidr_list(p->dns_allow, &d->allowed, why))
         return slog_failure("dns-allow", why);
-    if (!networks_parse_list(p->dns_recursion_allow, &d->recursion_allowed, why))
+    if (!networks_parse_cidr_list(p->dns_recursion_allow, &d->recursion_allowed, why))
         return slog_failure("dns-recursion-allow", why);
     if (!dns_forward_parse_recursors(d, p->dns_recursors))
         return slog_failure("dns-recursors", "give at most 8 IP addresses, such as "
@@ -159,7 +159,7 @@ static bool listen_at(struct dns_server *d, const char *text)
     }
     d->n++;
     loop_watch_patient(d->node->loop, udp_fd(d->udp[i]), LOOP_READ, on_datagrams, d);
-    loop_watch_patient(d->node->loop, d->tcp[i], LOOP_READ, dns_stream_accept, d);
+    loop_watch_patient(d->node->loop, d->tcp[i], LOOP_READ, dns_tcp_accept, d);
     slog(SLOG_INFO, "listening", "host=%s port=%s tls=false serves=dns", slog_quote(a.host),
          a.port);
     return true;
@@ -180,7 +180,7 @@ static void end(struct node *n)
     struct dns_server *d = n->state.dns;
     if (!d)
         return;
-    dns_stream_close_all(d);
+    dns_tcp_close_all(d);
     dns_forward_cancel_all(d);
     for (size_t i = 0; i < d->n; i++) {
         loop_unwatch(n->loop, udp_fd(d->udp[i]));
@@ -208,7 +208,7 @@ static void tick(struct node *n)
     int64_t now_ms = loop_now_ms(n->loop);
     if (!d)
         return;
-    dns_stream_tick(d);
+    dns_tcp_tick(d);
     if (!d->dropped || (d->told_ms && now_ms - d->told_ms < DNS_LOG_INTERVAL_MS))
         return;
     slog(SLOG_WARN, "dropped questions of DNS from outside of the networks in dns-allow",

@@ -8,4 +8,4 @@ struct subsystem;
 extern const struct subsystem dns_subsystem,
     geo_subsystem; /* must be listed after registry_subsystem */
 
-const struct geo *dns_geo_map(const struct node *n); /* NULL without --geo-map */
+const struct geo *dns_get_geo_map(const struct node *n); /* NULL without --geo-map */

@@ -70,16 +70,16 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
                          uint8_t *room, size_t most);
 void dns_server_count_response(struct dns_server *d, const struct zone_outcome *outcome);
 /* True if the address may send queries. Counts the query as dropped otherwise. */
-bool dns_server_allows(struct dns_server *d, const uint8_t address[16]);
+bool dns_server_is_client_allowed(struct dns_server *d, const uint8_t address[16]);
 
 /* stream.c */
 /* Accepts TCP connections on a listening socket. `context` is the struct dns_server. */
-void dns_stream_accept(void *context, int listener, int events);
-void dns_stream_tick(struct dns_server *d);
-void dns_stream_close_all(struct dns_server *d);
+void dns_tcp_accept(void *context, int listener, int events);
+void dns_tcp_tick(struct dns_server *d);
+void dns_tcp_close_all(struct dns_server *d);
 /* Sends the response of `len` bytes at d->room + 2 that the stream has waited for, and continues
  * with its next queries. May close the stream. */
-void dns_stream_resume(struct dns_stream *s, size_t len);
+void dns_tcp_respond_and_resume(struct dns_stream *s, size_t len);
 
 /* forward.c */
 /* Parses --dns-recursors. Returns false if it is invalid. */
@@ -89,5 +89,5 @@ bool dns_forward_parse_recursors(struct dns_server *d, const char *text);
 bool dns_forward_start(struct dns_server *d, const struct dns_client *client, struct span message,
                        const uint8_t *response, const struct zone_forward *forward);
 /* Call when the waiter's TCP connection has been closed. */
-void dns_forward_forget_stream(struct dns_waiter *w);
+void dns_forward_detach_tcp_stream(struct dns_waiter *w);
 void dns_forward_cancel_all(struct dns_server *d); /* call after closing the streams */

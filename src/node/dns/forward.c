@@ -78,15 +78,15 @@ static void respond(struct dns_server *d, const struct dns_waiter *w, struct spa
     struct zone_outcome outcome = { .forward = w->forward };
     uint8_t *room = d->room + 2;
     memcpy(room, w->bytes + w->query_len, w->forward.len);
-    size_t len =
-        zone_complete_response(&d->settings, span_of(w->bytes, w->query_len), reply, w->udp != NULL,
-                               room, w->udp ? UDP_OUT_BYTES : DNS_TCP_BYTES, &outcome);
+    size_t len = zone_merge_recursor_reply(&d->settings, span_of(w->bytes, w->query_len), reply,
+                                           w->udp != NULL, room,
+                                           w->udp ? UDP_OUT_BYTES : DNS_TCP_BYTES, &outcome);
     dns_server_count_response(d, &outcome);
     d->node->metrics.dns_forward_failures += !reply.len;
     if (w->udp)
         d->node->metrics.dns_unsent += !udp_send_to(w->udp, &w->sender, span_of(room, len));
     else if (w->stream)
-        dns_stream_resume(w->stream, len);
+        dns_tcp_respond_and_resume(w->stream, len);
 }
 
 /* Responds to the waiters, with SERVFAIL if reply is empty, and frees the exchange. It is unlinked
@@ -109,7 +109,7 @@ static void finish(struct dns_exchange *x, struct span reply)
     mem_free(&d->node->alloc, x, sizeof(*x));
 }
 
-void dns_forward_forget_stream(struct dns_waiter *w)
+void dns_forward_detach_tcp_stream(struct dns_waiter *w)
 {
     w->stream = NULL;
 }

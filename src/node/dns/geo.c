@@ -32,7 +32,7 @@ struct geo_files {
     char why[GEO_WHY_MAX];
 };
 
-const struct geo *dns_geo_map(const struct node *n)
+const struct geo *dns_get_geo_map(const struct node *n)
 {
     const struct geo_files *g = n->state.geo;
     return g ? g->now->map : NULL;
@@ -82,9 +82,9 @@ static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
     struct geo *map = g->next->map = geo_open(&g->next->heap, text, g->why);
     if (!map || (p->geo_database[0] && !read_file(g, p->geo_database, bytes)))
         return false;
-    if (!geo_learner_fill_map(&g->learner, map, &g->next->heap))
+    if (!geo_add_measurements_to_map(&g->learner, map, &g->next->heap))
         return fail(g, "there are too many measured networks");
-    if (!p->geo_database[0] && geo_needs_database(map))
+    if (!p->geo_database[0] && geo_needs_geoip_database(map))
         return fail(g, "countries and continents need geo-database");
     if (p->geo_database[0] &&
         (why = geoip_visit_networks(buf_all(bytes), add_network, map)) != NULL)
@@ -144,7 +144,7 @@ static void tick(struct node *n)
         return;
     uint64_t before = g->seen;
     g->seen = version_of(&n->params);
-    if (geo_learning_enabled(g->now->map) && geo_learner_tick(&g->learner))
+    if (geo_is_rtt_learning_enabled(g->now->map) && geo_rtt_collector_tick(&g->learner))
         g->learned = true;
     bool due = g->seen != g->tried || (g->learned && loop_now_ms(n->loop) >= g->relearn_ms);
     if (g->seen != before || !due)
@@ -172,7 +172,7 @@ static bool open(struct node *n)
     g->worker = thread_pool_open(&n->alloc, n->loop, "geo", THREAD_BACKGROUND, 1);
     alloc_heap(&g->now->heap);
     alloc_heap(&g->next->heap);
-    geo_learner_open(&g->learner, n);
+    geo_rtt_collector_open(&g->learner, n);
     load(&g->job);
     on_loaded(&g->job);
     return g->now->map != NULL;
@@ -184,7 +184,7 @@ static void end(struct node *n)
     if (!g)
         return;
     thread_close(g->worker);
-    geo_learner_close(&g->learner);
+    geo_rtt_collector_close(&g->learner);
     unload(g->now);
     unload(g->next);
     mem_free(&n->alloc, g, sizeof(*g));

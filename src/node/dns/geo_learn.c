@@ -78,7 +78,7 @@ static void sample(void *context, int fd)
 static void publish(struct geo_learner *l)
 {
     struct node *n = l->node;
-    struct span key = key_of(n, regions_own_name(n->machine.regions), n->header.member_id);
+    struct span key = key_of(n, regions_local_name(n->machine.regions), n->header.member_id);
     const struct kv_version *old = kv_get(n->machine.kv, key, 0);
     struct txn t = { .arena = &n->turn };
     struct buf b;
@@ -136,7 +136,7 @@ static void gather(struct node *n, struct buf *out)
     }
 }
 
-bool geo_learner_fill_map(const struct geo_learner *l, struct geo *map, struct alloc *alloc)
+bool geo_add_measurements_to_map(const struct geo_learner *l, struct geo *map, struct alloc *alloc)
 {
     VEC(struct sighting) all = { 0 };
     struct span in = buf_all(&l->published), value, network;
@@ -156,7 +156,7 @@ bool geo_learner_fill_map(const struct geo_learner *l, struct geo *map, struct a
         for (count = 0; i + count < all.n && !memcmp(all.items[i + count].network, n.bytes, 16);
              count++)
             names[count] = all.items[i + count].region;
-        good = geo_learn(map, &n, names, count);
+        good = geo_add_measured_network(map, &n, names, count);
     }
     mem_free(alloc, names, (all.n + 1) * sizeof(*names));
     VEC_CLOSE(&all, alloc);
@@ -165,19 +165,19 @@ bool geo_learner_fill_map(const struct geo_learner *l, struct geo *map, struct a
 
 /* ---- lifecycle ---- */
 
-void geo_learner_open(struct geo_learner *l, struct node *n)
+void geo_rtt_collector_open(struct geo_learner *l, struct node *n)
 {
     *l = (struct geo_learner){ .node = n };
     buf_open(&l->published, &n->alloc);
 }
 
-void geo_learner_close(struct geo_learner *l)
+void geo_rtt_collector_close(struct geo_learner *l)
 {
     VEC_CLOSE(&l->measured, &l->node->alloc);
     buf_close(&l->published);
 }
 
-bool geo_learner_tick(struct geo_learner *l)
+bool geo_rtt_collector_tick(struct geo_learner *l)
 {
     struct node *n = l->node;
     conn_each_socket(n, SAMPLES_PER_SECOND, sample, l);

@@ -1,4 +1,5 @@
-/* geo_learn: round trips to clients, measured here and in the other regions, for GeoDNS. */
+/* geo_add_measured_network: round trips to clients, measured here and in the other regions, for
+ * GeoDNS. */
 #pragma once
 #include "base/vec.h"
 #include "node/call/call.h"
@@ -15,9 +16,9 @@ struct geo_learner {
     struct buf published; /* the measurements of all regions */
 };
 
-void geo_learner_open(struct geo_learner *l, struct node *n);
-void geo_learner_close(struct geo_learner *l);
-bool geo_learner_tick(struct geo_learner *l); /* true if there are new measurements */
+void geo_rtt_collector_open(struct geo_learner *l, struct node *n);
+void geo_rtt_collector_close(struct geo_learner *l);
+bool geo_rtt_collector_tick(struct geo_learner *l); /* true if there are new measurements */
 /* Adds the measurements to the map. May run on any thread, but not concurrently with
- * geo_learner_tick. Returns false if the map is full. */
-bool geo_learner_fill_map(const struct geo_learner *l, struct geo *map, struct alloc *alloc);
+ * geo_rtt_collector_tick. Returns false if the map is full. */
+bool geo_add_measurements_to_map(const struct geo_learner *l, struct geo *map, struct alloc *alloc);

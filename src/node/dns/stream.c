@@ -8,7 +8,7 @@ static void close_stream(struct dns_stream *s)
 {
     struct dns_server *d = s->server;
     if (s->waiter)
-        dns_forward_forget_stream(s->waiter);
+        dns_forward_detach_tcp_stream(s->waiter);
     loop_unwatch(d->node->loop, s->fd);
     tcp_close(s->fd);
     buf_close(&s->out);
@@ -102,7 +102,7 @@ static void on_stream(void *context, int fd, int events)
     settle(s, good && answer_queries(s) && !(events & LOOP_BROKEN));
 }
 
-void dns_stream_resume(struct dns_stream *s, size_t len)
+void dns_tcp_respond_and_resume(struct dns_stream *s, size_t len)
 {
     s->waiter = NULL;
     settle(s, respond(s, len) && answer_queries(s));
@@ -126,10 +126,10 @@ static bool allowed(struct dns_server *d, int fd, uint8_t address[16])
     tcp_peer(fd, from);
     if (tcp_parse(from, &a, NULL) != ERR_OK || !networks_parse_address(a.host, address))
         return false;
-    return dns_server_allows(d, address);
+    return dns_server_is_client_allowed(d, address);
 }
 
-void dns_stream_accept(void *context, int listener, int events)
+void dns_tcp_accept(void *context, int listener, int events)
 {
     struct dns_server *d = context;
     struct node *n = d->node;
@@ -164,7 +164,7 @@ void dns_stream_accept(void *context, int listener, int events)
         loop_change(n->loop, d->tcp[i], 0);
 }
 
-void dns_stream_tick(struct dns_server *d)
+void dns_tcp_tick(struct dns_server *d)
 {
     int64_t before_ms = loop_now_ms(d->node->loop) - DNS_STREAM_IDLE_MS;
     for (struct dns_stream *s = d->streams, *next; s; s = next) {
@@ -177,7 +177,7 @@ void dns_stream_tick(struct dns_server *d)
     d->full = false;
 }
 
-void dns_stream_close_all(struct dns_server *d)
+void dns_tcp_close_all(struct dns_server *d)
 {
     while (d->streams)
         close_stream(d->streams);

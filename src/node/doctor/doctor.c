@@ -67,7 +67,7 @@ static void send_facts(struct node *n, uint64_t to, uint64_t id)
         peers_send(n, to, &f);
     }
     f.type = PEER_FACTS;
-    facts_collect(n, &n->state.doctor->history, &f.facts, &fault.tls_fault);
+    doctor_collect_facts(n, &n->state.doctor->history, &f.facts, &fault.tls_fault);
     f.facts.id = fault.tls_fault.id = id;
     if (peers_protocol_version(n, to) >= peer_since(PEER_SEAL_FAULT) && seal_has_bad_key_file(n))
         peers_send(n, to, &(struct peer_frame){ .type = PEER_SEAL_FAULT, .seal_fault.id = id });
@@ -249,15 +249,15 @@ static void ask_members(struct survey *s)
     if (!s->cluster.self)
         add_member(s, &(struct member){ .id = n->header.member_id });
     loop_timer_set(n->loop, &s->timer, loop_now_ms(n->loop) + DOCTOR_WAIT_MS);
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
 }
 
 /* ---- responding ---- */
 
 static bool may_read(struct survey *s, enum keys_name prefix)
 {
-    return call_allows(&s->request,
-                       call_prefix(CALL_READ, keys_prefix(prefix), &s->request.call->arena));
+    return call_is_item_allowed(
+        &s->request, call_prefix_resource(CALL_READ, keys_prefix(prefix), &s->request.call->arena));
 }
 
 static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena *arena)
@@ -266,7 +266,7 @@ static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena 
     c->sinks_hidden = !may_read(s, KEYS_SINK);
     c->guards_hidden = !may_read(s, KEYS_GUARD);
     if (!c->sinks_hidden)
-        c->sinks = facts_list_sinks(n, arena, &c->n_sinks);
+        c->sinks = doctor_list_sinks(n, arena, &c->n_sinks);
     if (!c->guards_hidden)
         c->open_guards = guard_list_allowing_raw(n->machine.kv, arena, &c->n_open_guards);
 }
@@ -313,9 +313,9 @@ static struct span find_missing_key(struct node *n)
             !kv_get(kv, SPAN(SECRET_SEAL), 0))
             return SPAN(SECRET_SEAL);
     if (enroll_ca_key_is_lost(n) || (kv_get(kv, keys_prefix(KEYS_MESH_ROOT), 0) &&
-                                     !kv_get(kv, ca_ring, 0) && !keyring_read(n, ca_ring).n))
+                                     !kv_get(kv, ca_ring, 0) && !key_archive_read(n, ca_ring).n))
         return ca_ring;
-    return secrets_find_missing_ring(n);
+    return secrets_find_missing_keyring(n);
 }
 
 static void add_ca_and_root_key(struct doctor_cluster *c, struct node *n)
@@ -330,7 +330,7 @@ static void add_ca_and_root_key(struct doctor_cluster *c, struct node *n)
     c->needs_ca = n->params.managed_tls_dir[0] && (c->region_removed || !joins);
     c->missing_key = joins || c->region_removed ? SPAN_NONE : find_missing_key(n);
     for (struct doctor_member *m = c->members; m < c->members + c->n_members; m++)
-        m->managed_end_s = enroll_reported_expiry_s(n, m->id);
+        m->managed_end_s = enroll_member_cert_expiry_s(n, m->id);
     c->ca_rotating = c->has_ca && ca.previous.len;
     c->ca_end_s = c->has_ca ? find_chain_end_s(ca.certificate, &n->turn) : 0;
     c->former_ca_end_s = c->ca_rotating ? find_chain_end_s(ca.previous, &n->turn) : 0;
@@ -344,17 +344,17 @@ static void respond(struct survey *s)
     struct doctor_member *self = &c->members[c->self - c->members];
     struct doctor_report report;
     struct http_answer answer;
-    facts_collect(n, &n->state.doctor->history, &self->facts, &self->tls_fault);
+    doctor_collect_facts(n, &n->state.doctor->history, &self->facts, &self->tls_fault);
     self->bad_seal_file = seal_has_bad_key_file(n);
     self->reported = true;
     self->state = DOCTOR_UP;
     self->version = self->facts.version;
     c->now_ms = loop_wall_ms(n->loop);
     c->leader = replica_leader_id(n);
-    c->self_refuses_writes = replica_refuses_ordinary_writes(n);
+    c->self_refuses_writes = replica_is_too_full_for_writes(n);
     c->quorum_confirmed = read_barrier_has_passed(n, s->barrier);
     c->change_pending = reconfigure_is_pending(n);
-    c->managed_ttl_s = facts_managed_ttl_s(n);
+    c->managed_ttl_s = doctor_managed_cert_ttl_s(n);
     c->version = n->machine.level;
     c->clock = replica_clock_state(n);
     c->revision = kv_revision(n->machine.kv);
@@ -365,11 +365,11 @@ static void respond(struct survey *s)
     add_sinks_and_guards(s, n, &n->turn);
     add_regions(s, n, &n->turn);
     add_ca_and_root_key(c, n);
-    doctor_apply_rules(c, &n->turn, &report);
+    doctor_run_diagnostics(c, &n->turn, &report);
     struct jsonw *w = http_json_begin(&call->arena);
     doctor_write_report(&report, w);
     http_json_end(w, 200, &call->arena, &answer);
-    call_leave(&s->request);
+    call_detach_request(&s->request);
     call_answer_http(call, &answer);
 }
 
@@ -400,7 +400,7 @@ static void end_survey(struct call_request *request)
 
 static void refused(struct call_request *request, enum err e)
 {
-    call_leave(request);
+    call_detach_request(request);
     call_end(request->call, e);
 }
 
@@ -424,7 +424,7 @@ void doctor_handle_rest(struct call *call)
 
 static void on_tick(struct node *n)
 {
-    facts_tick(n, &n->state.doctor->history);
+    doctor_tick_facts(n, &n->state.doctor->history);
 }
 
 static bool open_subsystem(struct node *n)

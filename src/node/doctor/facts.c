@@ -31,8 +31,8 @@ static void set_certificates(const struct gauges *g, struct peer_facts *f)
     f->peer_ca_end_s = (int64_t)g->peer_ca_end_seconds;
 }
 
-void facts_collect(struct node *n, const struct facts_history *h, struct peer_facts *out,
-                   struct peer_tls_fault *fault)
+void doctor_collect_facts(struct node *n, const struct facts_history *h, struct peer_facts *out,
+                          struct peer_tls_fault *fault)
 {
     struct facts_counters now = read_counters(n);
     uint64_t syncs = now.syncs - h->older.syncs;
@@ -71,7 +71,7 @@ void facts_collect(struct node *n, const struct facts_history *h, struct peer_fa
                                       .renewal = g.certificate_renewal_failing != 0 };
 }
 
-const struct doctor_sink *facts_list_sinks(struct node *n, struct arena *arena, size_t *count)
+const struct doctor_sink *doctor_list_sinks(struct node *n, struct arena *arena, size_t *count)
 {
     struct sink_status all[SINKS_MAX];
     *count = sink_list_statuses(n->machine.kv, loop_wall_ms(n->loop), arena, all);
@@ -81,7 +81,7 @@ const struct doctor_sink *facts_list_sinks(struct node *n, struct arena *arena, 
     return sinks;
 }
 
-int64_t facts_managed_ttl_s(const struct node *n)
+int64_t doctor_managed_cert_ttl_s(const struct node *n)
 {
     struct span dir = span_text(n->params.managed_tls_dir);
     bool managed = dir.len && span_starts(span_text(n->params.peer_cert_file), dir);
@@ -102,12 +102,12 @@ static void warn_of_expiry(struct node *n, struct facts_history *h)
     for (int i = 0; i < DOCTOR_CERTIFICATE_KINDS; i++) {
         char end[RFC3339_BYTES];
         int64_t end_s = all[i].end_s;
-        if (!doctor_certificate_expires_soon(&f, end_s, now_s, facts_managed_ttl_s(n)) ||
+        if (!doctor_certificate_expires_soon(&f, end_s, now_s, doctor_managed_cert_ttl_s(n)) ||
             (end_s == h->warned[i].end_s && now_ms - h->warned[i].at_ms < WARNING_INTERVAL_MS))
             continue;
         h->warned[i].end_s = end_s;
         h->warned[i].at_ms = now_ms;
-        rfc3339_write(end_s * 1000, end);
+        rfc3339_format(end_s * 1000, end);
         slog(SLOG_WARN,
              end_s <= now_s ? "a certificate has expired; replace it, no restart is needed"
                             : "a certificate expires soon; replace it, no restart is needed",
@@ -115,7 +115,7 @@ static void warn_of_expiry(struct node *n, struct facts_history *h)
     }
 }
 
-void facts_tick(struct node *n, struct facts_history *h)
+void doctor_tick_facts(struct node *n, struct facts_history *h)
 {
     if (++h->ticks % SAMPLE_TICKS == 0) {
         h->older = h->newer;

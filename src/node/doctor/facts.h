@@ -19,9 +19,9 @@ struct facts_history {
 };
 
 /* Samples the counters, and logs certificates that are about to expire. Call it every second. */
-void facts_tick(struct node *n, struct facts_history *h);
-void facts_collect(struct node *n, const struct facts_history *h, struct peer_facts *out,
-                   struct peer_tls_fault *fault);
-const struct doctor_sink *facts_list_sinks(struct node *n, struct arena *arena, size_t *count);
+void doctor_tick_facts(struct node *n, struct facts_history *h);
+void doctor_collect_facts(struct node *n, const struct facts_history *h, struct peer_facts *out,
+                          struct peer_tls_fault *fault);
+const struct doctor_sink *doctor_list_sinks(struct node *n, struct arena *arena, size_t *count);
 /* Returns the lifetime of the peer certificate if the member renews it by itself, or else 0. */
-int64_t facts_managed_ttl_s(const struct node *n);
+int64_t doctor_managed_cert_ttl_s(const struct node *n);

@@ -680,8 +680,8 @@ static void check_recovery(struct doctor_report *r)
             "backup without --copy.";
 }
 
-void doctor_apply_rules(const struct doctor_cluster *c, struct arena *arena,
-                        struct doctor_report *out)
+void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
+                            struct doctor_report *out)
 {
     CHECK(c->self && c->self->reported);
     const struct doctor_member *median = find_median_clock(c);

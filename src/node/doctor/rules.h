@@ -147,8 +147,8 @@ void doctor_list_certificates(const struct peer_facts *f,
                               struct doctor_certificate out[DOCTOR_CERTIFICATE_KINDS]);
 /* The number of committed entries that the member has not applied, or -1 if that is unknown. */
 int64_t doctor_member_lag(const struct doctor_cluster *c, const struct doctor_member *m);
-void doctor_apply_rules(const struct doctor_cluster *c, struct arena *arena,
-                        struct doctor_report *out);
+void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
+                            struct doctor_report *out);
 
 /* ---- report.c ---- */
 

@@ -65,7 +65,7 @@ static bool says(const char *text)
     arena_open(&arena, &heap);
     buf_open(&out, &heap);
     jsonw_open(&w, &out);
-    doctor_apply_rules(&c, &arena, &report);
+    doctor_run_diagnostics(&c, &arena, &report);
     jsonw_object(&w);
     doctor_write_report(&report, &w);
     jsonw_object_end(&w);

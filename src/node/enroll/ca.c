@@ -37,7 +37,7 @@ static enum err decrypt_key(struct node *n, const struct enroll_ca *ca, struct a
 {
     struct buf b;
     buf_open(&b, arena->alloc);
-    enum err e = lockbox_decrypt(n, KEY_AAD, ca->sealed_key, &b);
+    enum err e = secrets_decrypt_ca_key(n, KEY_AAD, ca->sealed_key, &b);
     *key = arena_take(arena, &b);
     return e;
 }
@@ -62,8 +62,8 @@ static struct span sign(struct node *n, struct span ca, struct span key, struct 
     return x509_issue_cert(&spec, arena);
 }
 
-enum err enroll_issue(struct node *n, const struct enroll_ca *ca, struct span csr,
-                      const char *hosts, struct arena *arena, struct span *out)
+enum err enroll_issue_member_cert(struct node *n, const struct enroll_ca *ca, struct span csr,
+                                  const char *hosts, struct arena *arena, struct span *out)
 {
     struct span key;
     enum err e = decrypt_key(n, ca, arena, &key);
@@ -87,7 +87,7 @@ static const char *try_ca(const struct enroll_ca *ca, struct span ca_key, const 
                                    .signer = ca->certificate,
                                    .signer_key = ca_key };
     struct span member = ARENA_JOIN(arena, key, x509_issue_cert(&spec, arena), enroll_ca_chain(ca));
-    return tls_try_certificate(member, enroll_trusted_cas(ca, arena), why) ? NULL : why;
+    return tls_test_handshake_with_cert(member, enroll_trusted_cas(ca, arena), why) ? NULL : why;
 }
 
 static enum err refuse_host(struct enroll_call *c, const char *host, const char *why)
@@ -100,7 +100,8 @@ static enum err refuse_host(struct enroll_call *c, const char *host, const char 
                          host, why);
 }
 
-enum err enroll_check_host(struct enroll_call *c, const struct enroll_ca *ca, const char *host)
+enum err enroll_check_ca_permits_host(struct enroll_call *c, const struct enroll_ca *ca,
+                                      const char *host)
 {
     struct span key;
     enum err e = decrypt_key(c->node, ca, &c->arena, &key);
@@ -114,8 +115,8 @@ static bool verify_record(struct node *n, struct span name, struct span value, s
     struct buf key;
     (void)name;
     buf_open(&key, &n->alloc);
-    bool good =
-        enroll_decode_ca(value, &ca) && lockbox_decrypt(n, KEY_AAD, ca.sealed_key, &key) == ERR_OK;
+    bool good = enroll_decode_ca(value, &ca) &&
+                secrets_decrypt_ca_key(n, KEY_AAD, ca.sealed_key, &key) == ERR_OK;
     buf_close_wiped(&key);
     *opened += good;
     return good;
@@ -132,19 +133,19 @@ bool enroll_ca_key_is_lost(struct node *n)
     struct buf key;
     buf_open(&key, &n->alloc);
     bool lost = enroll_read_ca(n, &ca) == ERR_OK &&
-                lockbox_decrypt(n, KEY_AAD, ca.sealed_key, &key) == ERR_CORRUPT;
+                secrets_decrypt_ca_key(n, KEY_AAD, ca.sealed_key, &key) == ERR_CORRUPT;
     buf_close_wiped(&key);
     return lost;
 }
 
-const char *enroll_try_stored_ca(struct node *n)
+const char *enroll_validate_stored_ca(struct node *n)
 {
     struct enroll_ca ca;
     struct buf key;
     const char *why = NULL;
     buf_open(&key, &n->alloc);
     if (enroll_read_ca(n, &ca) == ERR_OK &&
-        lockbox_decrypt(n, KEY_AAD, ca.sealed_key, &key) == ERR_OK) {
+        secrets_decrypt_ca_key(n, KEY_AAD, ca.sealed_key, &key) == ERR_OK) {
         struct x509_cert_info info;
         bool expired = x509_parse_cert(ca.certificate, SPAN_NONE, &n->turn, &info) &&
                        info.until_s <= loop_wall_now_ms() / 1000;
@@ -156,7 +157,7 @@ const char *enroll_try_stored_ca(struct node *n)
 
 /* ---- reading ---- */
 
-enum err enroll_get_trust(struct enroll_call *c)
+enum err enroll_get_trust_bundle(struct enroll_call *c)
 {
     struct enroll_ca ca;
     enum err e = enroll_read_ca(c->node, &ca);
@@ -167,7 +168,7 @@ enum err enroll_get_trust(struct enroll_call *c)
 
 static bool read_member_certificate(struct node *n, uint64_t id, struct enroll_certificate *out)
 {
-    const struct kv_version *v = kv_get(n->machine.kv, enroll_member_key(n, id), 0);
+    const struct kv_version *v = kv_get(n->machine.kv, enroll_member_store_key(n, id), 0);
     return v && enroll_decode_certificate(kv_value(v), out);
 }
 
@@ -175,7 +176,7 @@ static bool read_region_report(struct node *n, const struct region_info *region,
                                struct span *ca_fingerprint)
 {
     const struct kv_version *v =
-        kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_REGION, region->name), 0);
+        kv_get(n->machine.kv, enroll_build_store_key(n, KEYS_CLUSTER_REGION, region->name), 0);
     struct enroll_region_report report;
     if (!v || !enroll_decode_region_report(kv_value(v), &report) || report.origin != region->origin)
         return false;
@@ -217,7 +218,7 @@ static void write_ca(struct enroll_call *c, const char *name, struct span certif
 static const char *find_outdated_machine(struct node *n, struct span fingerprint)
 {
     const struct cluster *cluster = replica_cluster(n);
-    struct kv_range_result admissions = enroll_list(n, KEYS_CLUSTER_JOIN);
+    struct kv_range_result admissions = enroll_list_records(n, KEYS_CLUSTER_JOIN);
     struct enroll_certificate has;
     struct enroll_admission a;
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
@@ -228,7 +229,7 @@ static const char *find_outdated_machine(struct node *n, struct span fingerprint
                                 "start, unseal or remove it, or see confman doctor",
                                 (unsigned long long)m->id, SPAN_ARG(m->info.name));
     for (size_t i = 0; i < admissions.n; i++)
-        if (enroll_read_admission(n, admissions.items[i], &a))
+        if (enroll_read_admitted_member(n, admissions.items[i], &a))
             return arena_format(&n->turn,
                                 "%.*s has joined but has not started; start it, or run confman "
                                 "join-token revoke %.*s",
@@ -281,23 +282,24 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
 {
     const struct cluster *cluster = replica_cluster(n);
     const struct region_table *t = regions_current_table(n->machine.regions);
-    struct kv_range_result admissions = enroll_list(n, KEYS_CLUSTER_JOIN);
+    struct kv_range_result admissions = enroll_list_records(n, KEYS_CLUSTER_JOIN);
     struct enroll_admission a;
     struct buf b;
     buf_open(&b, arena->alloc);
     /* List localhost first, so that the error message names it if the CA works for no host at
      * all. */
-    buf_format(&b, "localhost,%s", enroll_own_hosts(n, arena));
+    buf_format(&b, "localhost,%s", enroll_local_cert_hosts(n, arena));
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
-        enroll_add_hosts(m->info.peer_url, arena, &b);
-        enroll_add_hosts(m->info.client_url, arena, &b);
+        enroll_append_address_hosts(m->info.peer_url, arena, &b);
+        enroll_append_address_hosts(m->info.client_url, arena, &b);
     }
     for (size_t i = 0; i < admissions.n; i++)
-        if (enroll_read_admission(n, admissions.items[i], &a))
-            enroll_add_hosts(enroll_admitted_peer(admissions.items[i]), arena, &b);
+        if (enroll_read_admitted_member(n, admissions.items[i], &a))
+            enroll_append_address_hosts(enroll_admitted_peer_address(admissions.items[i]), arena,
+                                        &b);
     for (size_t i = 0; t && i < t->n_regions; i++)
         for (size_t j = 0; j < t->regions[i].n_urls; j++)
-            enroll_add_hosts(t->regions[i].urls[j], arena, &b);
+            enroll_append_address_hosts(t->regions[i].urls[j], arena, &b);
     return arena_text(arena, arena_take(arena, &b));
 }
 
@@ -360,24 +362,25 @@ static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
     e = check_known_hosts(c, out, csr);
     if (e != ERR_OK)
         return e;
-    const char *why = tls_clients_support(ca) ? try_ca(&out->record, out->key, "localhost", arena)
-                                              : "clients do not support the type or curve of a key";
+    const char *why = tls_key_types_are_widely_supported(ca)
+                          ? try_ca(&out->record, out->key, "localhost", arena)
+                          : "clients do not support the type or curve of a key";
     if (why)
         return enroll_refuse(c, ERR_BAD_REQUEST,
                              "TLS does not work with this CA (%s); it and its issuers need RSA "
                              "keys of 2048 bits or more, or P-256, P-384 or P-521, and signatures "
                              "with SHA-256 or stronger",
                              why);
-    if (x509_needs_root(ca))
+    if (x509_is_pathlen0_without_root(ca))
         return enroll_refuse(c, ERR_BAD_REQUEST,
                              "this intermediate CA has pathlen:0, so it cannot be rotated without "
                              "its root; append its issuers' certificates, up to the root, to the "
                              "file of --ca-cert");
-    c->waits = lockbox_ensure_key(c->request.call, &e);
+    c->waits = secrets_ensure_ca_wrapping_key(c->request.call, &e);
     if (c->waits || e != ERR_OK)
         return e;
     buf_open(&sealed, arena->alloc);
-    e = lockbox_encrypt(n, KEY_AAD, out->key, &sealed);
+    e = secrets_encrypt_ca_key(n, KEY_AAD, out->key, &sealed);
     out->record.sealed_key = arena_take(arena, &sealed);
     return e;
 }
@@ -389,11 +392,11 @@ static enum err store_ca(struct enroll_call *c, const struct enroll_ca *ca)
     struct buf b;
     buf_open(&b, &n->alloc);
     enroll_encode_ca(ca, &b);
-    txn_if_unchanged(&t, n->machine.kv, keys_prefix(KEYS_CLUSTER_CA));
+    txn_require_unchanged(&t, n->machine.kv, keys_prefix(KEYS_CLUSTER_CA));
     txn_put(&t, keys_prefix(KEYS_CLUSTER_CA), &b);
     write_ca(c, "ca", ca->certificate);
     write_ca(c, "previous_ca", ca->previous);
-    return enroll_commit(c, &t);
+    return enroll_commit_and_respond(c, &t);
 }
 
 /* Checks that the CA may be changed. This must be the home region, and every other region must have
@@ -403,7 +406,7 @@ static enum err check_regions(struct enroll_call *c, const struct enroll_ca *ca,
 {
     const struct regions *regions = c->node->machine.regions;
     const struct region_table *t = regions_current_table(regions);
-    struct region_place place = region_place(regions, keys_prefix(KEYS_CLUSTER_CA));
+    struct region_place place = region_get_key_placement(regions, keys_prefix(KEYS_CLUSTER_CA));
     struct span fingerprint = x509_fingerprint(ca->certificate, &c->arena), signer;
     if (place.may == REGION_ELSEWHERE)
         return enroll_refuse(c, ERR_REGION_ELSEWHERE,
@@ -412,7 +415,7 @@ static enum err check_regions(struct enroll_call *c, const struct enroll_ca *ca,
                              SPAN_ARG(place.home));
     for (size_t i = 0; t && i < t->n_regions; i++) {
         const struct region_info *x = &t->regions[i];
-        if (span_equal(x->name, regions_own_name(regions)))
+        if (span_equal(x->name, regions_local_name(regions)))
             continue;
         if (!read_region_report(c->node, x, &signer))
             return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
@@ -461,18 +464,18 @@ static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca 
     struct span key;
     ca->previous = former->certificate;
     if (has_expired(c, ca->previous) ||
-        !x509_verify_member(fresh->sample, ca->certificate, ca->previous))
+        !x509_verify_member_cert(fresh->sample, ca->certificate, ca->previous))
         return ERR_OK;
     enum err e = decrypt_key(c->node, former, &c->arena, &key);
     if (e != ERR_OK)
         return e;
     ca->cross_certificate = x509_cross_sign(ca->certificate, ca->previous, key, &c->arena);
-    const char *why = x509_verify_member(fresh->sample, ca->cross_certificate, ca->previous);
+    const char *why = x509_verify_member_cert(fresh->sample, ca->cross_certificate, ca->previous);
     if (!why)
         why = try_ca(ca, fresh->key, "localhost", &c->arena);
     if (!why)
         return ERR_OK;
-    if (x509_needs_root(ca->previous))
+    if (x509_is_pathlen0_without_root(ca->previous))
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "the present CA cannot sign another CA, and was given without its "
                              "root. First rotate to the present CA, with its issuers' certificates "
@@ -510,7 +513,7 @@ static enum err correct_new_ca(struct enroll_call *c, const struct enroll_ca *st
         return refuse_second_rotation(c);
     const char *why = try_ca(ca, fresh->key, "localhost", &c->arena);
     if (!why && !has_expired(c, ca->previous))
-        why = x509_verify_member(fresh->sample, enroll_ca_chain(ca), ca->previous);
+        why = x509_verify_member_cert(fresh->sample, enroll_ca_chain(ca), ca->previous);
     if (why)
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "the corrected CA does not work with the former CA (%s); keep the "
@@ -535,7 +538,7 @@ enum err enroll_rotate_ca(struct enroll_call *c)
     /* Refuse narrower name constraints on a CA with the same key. They would also apply to the
      * certificates in use, whose names are not all known here. If one of those became invalid, the
      * cluster could lose the quorum that it needs to undo the change. */
-    if (x509_narrows_constraints(former.certificate, fresh.record.certificate))
+    if (x509_narrows_name_constraints(former.certificate, fresh.record.certificate))
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "this certificate has the current CA's key but narrower name "
                              "constraints, which could disconnect members; keep every name that "
@@ -549,17 +552,18 @@ enum err enroll_rotate_ca(struct enroll_call *c)
     return e == ERR_OK ? store_ca(c, &fresh.record) : e;
 }
 
-void enroll_report_region(struct node *n)
+void enroll_publish_region_ca_status(struct node *n)
 {
     const struct regions *regions = n->machine.regions;
-    struct span key = enroll_key(n, KEYS_CLUSTER_REGION, regions_own_name(regions));
+    struct span key = enroll_build_store_key(n, KEYS_CLUSTER_REGION, regions_local_name(regions));
     const struct kv_version *stored = kv_get(n->machine.kv, key, 0);
     struct txn t = { .arena = &n->turn };
     struct enroll_ca ca;
     struct buf b;
-    if (enroll_read_ca(n, &ca) != ERR_OK || region_place(regions, key).may != REGION_WRITABLE)
+    if (enroll_read_ca(n, &ca) != ERR_OK ||
+        region_get_key_placement(regions, key).may != REGION_WRITABLE)
         return;
-    struct enroll_region_report report = { regions_own_origin(regions),
+    struct enroll_region_report report = { regions_local_writer_id(regions),
                                            x509_fingerprint(ca.certificate, &n->turn) };
     if (find_outdated_machine(n, report.ca_fingerprint))
         report.ca_fingerprint = SPAN_NONE;
@@ -569,10 +573,10 @@ void enroll_report_region(struct node *n)
         buf_close(&b);
         return;
     }
-    txn_if_unchanged(&t, n->machine.kv, key);
+    txn_require_unchanged(&t, n->machine.kv, key);
     txn_put(&t, key, &b);
     if (replica_propose_txn(n, &t) == ERR_OK)
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
 }
 
 enum err enroll_finish_rotation(struct enroll_call *c)

@@ -11,25 +11,25 @@ int64_t enroll_now_s(const struct node *n)
     return loop_wall_ms(n->loop) / 1000;
 }
 
-struct span enroll_key(struct node *n, enum keys_name prefix, struct span name)
+struct span enroll_build_store_key(struct node *n, enum keys_name prefix, struct span name)
 {
     return ARENA_JOIN(&n->turn, keys_prefix(prefix), name);
 }
 
-struct span enroll_member_key(struct node *n, uint64_t id)
+struct span enroll_member_store_key(struct node *n, uint64_t id)
 {
-    return enroll_key(n, KEYS_CLUSTER_MEMBER,
-                      arena_format_span(&n->turn, "%llx", (unsigned long long)id));
+    return enroll_build_store_key(n, KEYS_CLUSTER_MEMBER,
+                                  arena_format_span(&n->turn, "%llx", (unsigned long long)id));
 }
 
-int64_t enroll_reported_expiry_s(struct node *n, uint64_t member)
+int64_t enroll_member_cert_expiry_s(struct node *n, uint64_t member)
 {
-    const struct kv_version *v = kv_get(n->machine.kv, enroll_member_key(n, member), 0);
+    const struct kv_version *v = kv_get(n->machine.kv, enroll_member_store_key(n, member), 0);
     struct enroll_certificate reported;
     return v && enroll_decode_certificate(kv_value(v), &reported) ? reported.until_s : 0;
 }
 
-struct kv_range_result enroll_list(struct node *n, enum keys_name prefix)
+struct kv_range_result enroll_list_records(struct node *n, enum keys_name prefix)
 {
     struct kv_range range = { .key = keys_prefix(prefix), .range_end = keys_prefix_end(prefix) };
     struct kv_range_result found;
@@ -38,12 +38,12 @@ struct kv_range_result enroll_list(struct node *n, enum keys_name prefix)
     return found;
 }
 
-const char *enroll_path(struct node *n, const char *file)
+const char *enroll_tls_file_path(struct node *n, const char *file)
 {
     return arena_format(&n->turn, "%s/%s", n->params.managed_tls_dir, file);
 }
 
-struct span enroll_read_path(const char *path, struct arena *arena)
+struct span enroll_read_file_at_path(const char *path, struct arena *arena)
 {
     struct file *f;
     struct span text = SPAN_NONE;
@@ -59,9 +59,9 @@ struct span enroll_read_path(const char *path, struct arena *arena)
     return text;
 }
 
-struct span enroll_read_file(struct node *n, const char *file, struct arena *arena)
+struct span enroll_read_tls_file(struct node *n, const char *file, struct arena *arena)
 {
-    return enroll_read_path(enroll_path(n, file), arena);
+    return enroll_read_file_at_path(enroll_tls_file_path(n, file), arena);
 }
 
 static bool on_open(struct node *n)
@@ -72,11 +72,11 @@ static bool on_open(struct node *n)
 
 static bool certificate_lacks_address(struct node *n)
 {
-    struct span file = enroll_read_file(n, ENROLL_MEMBER_FILE, &n->turn);
+    struct span file = enroll_read_tls_file(n, ENROLL_MEMBER_FILE, &n->turn);
     struct buf b;
     buf_open(&b, &n->alloc);
-    enroll_add_hosts(span_text(n->params.advertise_peer), &n->turn, &b);
-    enroll_add_hosts(span_text(n->params.advertise_client), &n->turn, &b);
+    enroll_append_address_hosts(span_text(n->params.advertise_peer), &n->turn, &b);
+    enroll_append_address_hosts(span_text(n->params.advertise_client), &n->turn, &b);
     const char *hosts = arena_take_text(&n->turn, &b);
     bool lacks = file.len && !x509_covers_hosts(file, hosts);
     cipher_wipe((void *)(uintptr_t)file.data, file.len);
@@ -86,7 +86,7 @@ static bool certificate_lacks_address(struct node *n)
 static bool on_begin(struct node *n)
 {
     listen_set_awaits_certificate(n, n->params.managed_tls_dir[0] && certificate_lacks_address(n));
-    replica_set_member_admission(n, enroll_admit_member);
+    replica_set_join_admission_hook(n, enroll_admit_member);
     return true;
 }
 
@@ -97,7 +97,7 @@ static void on_end(struct node *n)
         reconfigure_cancel_callback(s->change);
     s->change = NULL;
     if (s->regions.task)
-        region_task_cancel(n, s->regions.task);
+        region_admin_task_cancel(n, s->regions.task);
     s->regions.task = NULL;
 }
 
@@ -110,10 +110,10 @@ static void on_tick(struct node *n)
 {
     if (n->state.stopping)
         return;
-    enroll_maintain_regions(n);
+    enroll_reconcile_regions(n);
     if (!n->params.managed_tls_dir[0])
         return;
-    enroll_renew_if_due(n);
+    enroll_renew_cert_if_due(n);
     /* Stop waiting for a renewed certificate; the listeners reload their files later in this tick.
      * Do so even if the renewal failed, because a problem that needs an operator, such as missing
      * unseal shares, must not block startup. */

@@ -20,8 +20,8 @@ void enroll_handle_rest(struct call *call);
 void enroll_verify_ca_key(struct node *n, struct secrets_tally *tally);
 /* Returns why TLS rejects the certificates of the stored CA. Returns NULL if it accepts them, or
  * if there is no CA whose key can be decrypted. */
-const char *enroll_try_stored_ca(struct node *n);
+const char *enroll_validate_stored_ca(struct node *n);
 /* True if the seal is open, but no stored key decrypts the CA's key. */
 bool enroll_ca_key_is_lost(struct node *n);
 /* Returns when the managed certificate that this member has reported expires, or 0. */
-int64_t enroll_reported_expiry_s(struct node *n, uint64_t member);
+int64_t enroll_member_cert_expiry_s(struct node *n, uint64_t member);

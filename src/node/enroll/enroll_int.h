@@ -73,15 +73,15 @@ struct enroll_call {
 /* ---- enroll.c ---- */
 
 int64_t enroll_now_s(const struct node *n);
-struct span enroll_key(struct node *n, enum keys_name prefix, struct span name);
-struct span enroll_member_key(struct node *n, uint64_t id);
-struct kv_range_result enroll_list(struct node *n, enum keys_name prefix);
+struct span enroll_build_store_key(struct node *n, enum keys_name prefix, struct span name);
+struct span enroll_member_store_key(struct node *n, uint64_t id);
+struct kv_range_result enroll_list_records(struct node *n, enum keys_name prefix);
 /* The path of a file in --managed-tls-dir. */
-const char *enroll_path(struct node *n, const char *file);
+const char *enroll_tls_file_path(struct node *n, const char *file);
 /* Reads a file. The result is empty if it cannot be read. */
-struct span enroll_read_path(const char *path, struct arena *arena);
-/* Like enroll_read_path, for a file in --managed-tls-dir. */
-struct span enroll_read_file(struct node *n, const char *file, struct arena *arena);
+struct span enroll_read_file_at_path(const char *path, struct arena *arena);
+/* Like enroll_read_file_at_path, for a file in --managed-tls-dir. */
+struct span enroll_read_tls_file(struct node *n, const char *file, struct arena *arena);
 
 /* ---- rest.c ---- */
 
@@ -89,7 +89,7 @@ struct span enroll_read_file(struct node *n, const char *file, struct arena *are
 __attribute__((format(printf, 3, 4))) enum err enroll_refuse(struct enroll_call *c, enum err e,
                                                              const char *format, ...);
 /* Commits t, and then sends the response that has been written to c->w. Returns ERR_OK. */
-enum err enroll_commit(struct enroll_call *c, const struct txn *t);
+enum err enroll_commit_and_respond(struct enroll_call *c, const struct txn *t);
 
 /* ---- ca.c ---- */
 
@@ -101,14 +101,15 @@ struct span enroll_trusted_cas(const struct enroll_ca *ca, struct arena *arena);
 struct span enroll_ca_chain(const struct enroll_ca *ca);
 /* Signs a member's certificate for a list of hosts. Fails with ERR_SEALED or ERR_CORRUPT, or with
  * ERR_BAD_REQUEST if the CSR or a host is invalid. The arena must be one that is wiped. */
-enum err enroll_issue(struct node *n, const struct enroll_ca *ca, struct span csr,
-                      const char *hosts, struct arena *arena, struct span *out) MUST_CHECK;
+enum err enroll_issue_member_cert(struct node *n, const struct enroll_ca *ca, struct span csr,
+                                  const char *hosts, struct arena *arena,
+                                  struct span *out) MUST_CHECK;
 /* Refuses the request if TLS would reject a certificate that the stored CA issues for this host. */
-enum err enroll_check_host(struct enroll_call *c, const struct enroll_ca *ca,
-                           const char *host) MUST_CHECK;
+enum err enroll_check_ca_permits_host(struct enroll_call *c, const struct enroll_ca *ca,
+                                      const char *host) MUST_CHECK;
 /* Tells the other regions which CA has signed this region's certificates, if that has changed. */
-void enroll_report_region(struct node *n);
-enum err enroll_get_trust(struct enroll_call *c);
+void enroll_publish_region_ca_status(struct node *n);
+enum err enroll_get_trust_bundle(struct enroll_call *c);
 enum err enroll_get_status(struct enroll_call *c);
 enum err enroll_create_ca(struct enroll_call *c);
 enum err enroll_rotate_ca(struct enroll_call *c);
@@ -127,10 +128,10 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
 
 /* Decodes an admission, the record that allows a machine to become a member after `confman join`.
  * Returns false if v is NULL, damaged or expired. */
-bool enroll_read_admission(const struct node *n, const struct kv_version *v,
-                           struct enroll_admission *out);
-struct span enroll_admitted_peer(const struct kv_version *admission);
-enum err enroll_join(struct enroll_call *c);
+bool enroll_read_admitted_member(const struct node *n, const struct kv_version *v,
+                                 struct enroll_admission *out);
+struct span enroll_admitted_peer_address(const struct kv_version *admission);
+enum err enroll_handle_join(struct enroll_call *c);
 const char *enroll_admit_member(struct node *n, struct span peer_url); /* see member_admission */
 
 /* ---- region.c ---- */
@@ -143,20 +144,20 @@ enum err enroll_check_new_region(struct enroll_call *c, struct span name,
                                  struct span peer) MUST_CHECK;
 /* Decodes the record that allows a new region to join, even if it has expired. Returns false for
  * any other kind of record. */
-bool enroll_read_region_admission(const struct kv_version *v, struct enroll_admission *out);
+bool enroll_read_admitted_region(const struct kv_version *v, struct enroll_admission *out);
 /* True while this region has a pending proposal to add a region with this address to the region
  * table. */
-bool enroll_is_proposed(const struct node *n, struct span peer);
-void enroll_maintain_regions(struct node *n); /* on each tick */
+bool enroll_is_region_add_pending(const struct node *n, struct span peer);
+void enroll_reconcile_regions(struct node *n); /* on each tick */
 
 /* ---- renew.c ---- */
 
 /* Appends the hosts of a list of addresses to a list of hosts. Both are separated by commas. */
-void enroll_add_hosts(struct span addresses, struct arena *arena, struct buf *out);
+void enroll_append_address_hosts(struct span addresses, struct arena *arena, struct buf *out);
 /* The hosts that this member's certificate must have, separated by commas. */
-const char *enroll_own_hosts(struct node *n, struct arena *arena);
+const char *enroll_local_cert_hosts(struct node *n, struct arena *arena);
 /* Brings the files in --managed-tls-dir up to date, if a check is due. */
-void enroll_renew_if_due(struct node *n);
+void enroll_renew_cert_if_due(struct node *n);
 
 /* ---- root.c ---- */
 

@@ -7,21 +7,21 @@
 #include "node/enroll/enroll_int.h"
 #include "node/secrets/check.h"
 
-bool enroll_read_admission(const struct node *n, const struct kv_version *v,
-                           struct enroll_admission *out)
+bool enroll_read_admitted_member(const struct node *n, const struct kv_version *v,
+                                 struct enroll_admission *out)
 {
-    return v && enroll_decode_admission(kv_value(v), out) && enroll_now_s(n) < out->until_s &&
+    return v && enroll_decode_admitted_member(kv_value(v), out) && enroll_now_s(n) < out->until_s &&
            out->cluster == n->header.cluster_id;
 }
 
-struct span enroll_admitted_peer(const struct kv_version *admission)
+struct span enroll_admitted_peer_address(const struct kv_version *admission)
 {
     return span_from(kv_key(admission), keys_prefix(KEYS_CLUSTER_JOIN).len);
 }
 
 static bool is_running(const struct node *n, uint64_t id)
 {
-    return id == n->header.member_id || replica_member_responds(n, id);
+    return id == n->header.member_id || replica_is_member_responsive(n, id);
 }
 
 /* True if the member has this peer address. The URL scheme is ignored, because members added
@@ -132,10 +132,10 @@ static enum err check_region(struct enroll_call *c, struct span region, struct s
 static enum err check_admissions(struct enroll_call *c, const struct enroll_admission *own,
                                  struct span key, struct txn *t, bool *repeated)
 {
-    struct kv_range_result found = enroll_list(c->node, KEYS_CLUSTER_JOIN);
+    struct kv_range_result found = enroll_list_records(c->node, KEYS_CLUSTER_JOIN);
     struct enroll_admission a;
     for (size_t i = 0; i < found.n; i++) {
-        if (!enroll_read_admission(c->node, found.items[i], &a))
+        if (!enroll_read_admitted_member(c->node, found.items[i], &a))
             continue;
         bool same_address = span_equal(kv_key(found.items[i]), key);
         bool same_machine = span_equal(a.request_hash, own->request_hash);
@@ -169,7 +169,7 @@ static enum err write_seal(struct enroll_call *c)
     uint8_t *key = arena_alloc(&c->arena, CIPHER_KEY);
     char *digits = arena_zero(&c->arena, 2 * CIPHER_KEY + 1);
     if (c->args->own_seal) {
-        jsonw_put_text(&c->w, "seal", seal_describe(c->node));
+        jsonw_put_text(&c->w, "seal", seal_encode_join_info(c->node));
         return ERR_OK;
     }
     enum seal_source source = seal_copy_file_key(c->node, key);
@@ -225,15 +225,16 @@ static enum err write_response(struct enroll_call *c, const struct enroll_admiss
     struct span certificate;
     enum err e = enroll_read_ca(c->node, &ca);
     if (e == ERR_OK)
-        e = enroll_issue(c->node, &ca, c->args->csr, hosts, &c->arena, &certificate);
+        e = enroll_issue_member_cert(c->node, &ca, c->args->csr, hosts, &c->arena, &certificate);
     if (e == ERR_BAD_REQUEST)
         return enroll_refuse(c, e, "csr must be a signing request for a P-256 key, and host valid");
     if (e == ERR_OK)
-        e = enroll_check_host(c, &ca, hosts);
+        e = enroll_check_ca_permits_host(c, &ca, hosts);
     if (e != ERR_OK)
         return e;
     jsonw_put_text(&c->w, "certificate", ARENA_JOIN(&c->arena, certificate, enroll_ca_chain(&ca)));
-    struct span peer_cas = enroll_read_path(c->node->params.peer_trusted_ca_file, &c->arena);
+    struct span peer_cas =
+        enroll_read_file_at_path(c->node->params.peer_trusted_ca_file, &c->arena);
     if (peer_cas.len)
         jsonw_put_text(&c->w, "peer_trusted", x509_extract_certs(peer_cas, &c->arena));
     jsonw_put_text(&c->w, "trusted", enroll_trusted_cas(&ca, &c->arena));
@@ -244,7 +245,7 @@ static enum err write_response(struct enroll_call *c, const struct enroll_admiss
     return write_seal(c);
 }
 
-enum err enroll_join(struct enroll_call *c)
+enum err enroll_handle_join(struct enroll_call *c)
 {
     struct node *n = c->node;
     const struct enroll_request *r = c->args;
@@ -261,8 +262,8 @@ enum err enroll_join(struct enroll_call *c)
     cipher_hash(r->csr, hash);
     struct span peer = arena_format_span(&n->turn, v6 ? "[%.*s]:%d" : "%.*s:%d", SPAN_ARG(r->host),
                                          (int)r->peer_port);
-    struct span key = enroll_key(n, KEYS_CLUSTER_JOIN, peer);
-    struct span token_key = enroll_key(n, KEYS_CLUSTER_TOKEN, c->token_id);
+    struct span key = enroll_build_store_key(n, KEYS_CLUSTER_JOIN, peer);
+    struct span token_key = enroll_build_store_key(n, KEYS_CLUSTER_TOKEN, c->token_id);
     struct enroll_admission admission = { r->name,
                                           c->token_id,
                                           span_of(hash, sizeof(hash)),
@@ -278,7 +279,7 @@ enum err enroll_join(struct enroll_call *c)
                              "join-token create");
     /* Do not overwrite the join record of a region that is being added at this address. The leader
      * needs that record to withdraw the pending change of the region table. */
-    if (e == ERR_OK && enroll_is_proposed(n, peer))
+    if (e == ERR_OK && enroll_is_region_add_pending(n, peer))
         return enroll_refuse(c, ERR_JOIN_CONFLICT,
                              "a region is being added at %.*s; choose another address, or run "
                              "confman region withdraw",
@@ -293,15 +294,15 @@ enum err enroll_join(struct enroll_call *c)
     if (e != ERR_OK)
         return e;
     token.used += !repeated;
-    txn_if_unchanged(&t, n->machine.kv, keys_prefix(KEYS_CLUSTER_CA));
-    txn_if_unchanged(&t, n->machine.kv, token_key);
+    txn_require_unchanged(&t, n->machine.kv, keys_prefix(KEYS_CLUSTER_CA));
+    txn_require_unchanged(&t, n->machine.kv, token_key);
     buf_open(&b, &n->alloc);
     enroll_encode_stored_token(&token, &b);
     txn_put(&t, token_key, &b);
     buf_open(&b, &n->alloc);
-    enroll_encode_admission(&admission, &b);
+    enroll_encode_admitted_member(&admission, &b);
     txn_put(&t, key, &b);
-    return enroll_commit(c, &t);
+    return enroll_commit_and_respond(c, &t);
 }
 
 /* ---- the first start of an admitted machine ---- */
@@ -312,11 +313,11 @@ enum err enroll_join(struct enroll_call *c)
 static void delete_admission(struct node *n, const char *peer_url)
 {
     struct txn t = { .arena = &n->turn };
-    struct span key = enroll_key(n, KEYS_CLUSTER_JOIN, span_text(peer_url));
-    txn_if_unchanged(&t, n->machine.kv, key);
+    struct span key = enroll_build_store_key(n, KEYS_CLUSTER_JOIN, span_text(peer_url));
+    txn_require_unchanged(&t, n->machine.kv, key);
     txn_delete(&t, key, SPAN_NONE);
     if (replica_propose_txn(n, &t) == ERR_OK)
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
 }
 
 static void on_membership_changed(void *context, const struct reconfigured *r)
@@ -337,10 +338,10 @@ static void on_membership_changed(void *context, const struct reconfigured *r)
 static const char *leader_refusal(struct node *n, const struct request *r)
 {
     if (r->type == REQUEST_MEMBER_REMOVE &&
-        (is_running(n, r->member.id) || replica_leader_has_heard(n, r->member.id)))
+        (is_running(n, r->member.id) || replica_is_follower_recently_active(n, r->member.id)))
         return "the member that this one is to replace has just answered the leader; stop it if "
                "it is running";
-    enum err e = reconfigure_check(n, r);
+    enum err e = reconfigure_validate_request(n, r);
     if (e == ERR_OK)
         return NULL;
     const char *why = reconfigure_explain_refusal(n, r, e, &n->turn);
@@ -370,8 +371,9 @@ const char *enroll_admit_member(struct node *n, struct span peer_url)
     struct request r = { .author = SPAN("join"), .auth_revision = REQUEST_BY_NODE };
     struct enroll_admission a;
     if (n->state.stopping || transfer_is_loading_snapshot(n) ||
-        !enroll_read_admission(
-            n, kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_JOIN, peer_url), 0), &a) ||
+        !enroll_read_admitted_member(
+            n, kv_get(n->machine.kv, enroll_build_store_key(n, KEYS_CLUSTER_JOIN, peer_url), 0),
+            &a) ||
         a.region.len)
         return NULL;
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
@@ -389,7 +391,7 @@ const char *enroll_admit_member(struct node *n, struct span peer_url)
     if (!s->change && (leads || !removes)) {
         snprintf(s->change_peer, sizeof(s->change_peer), "%.*s", SPAN_ARG(peer_url));
         s->change = reconfigure_begin(n, &r, on_membership_changed, n);
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
     }
     return leads ? "the cluster is adding this member; it starts in a moment" : refer_to_leader(n);
 }

@@ -47,7 +47,7 @@ enum err enroll_check_new_region(struct enroll_call *c, struct span name, struct
 enum err enroll_check_region_token(struct enroll_call *c)
 {
     const struct enroll_request *r = c->args;
-    struct span own = regions_own_name(c->node->machine.regions);
+    struct span own = regions_local_name(c->node->machine.regions);
     if (node_is_copy(c->node))
         return enroll_refuse(c, ERR_JOIN_CONFLICT,
                              "this cluster is a test copy, which admits no regions; restore the "
@@ -89,21 +89,21 @@ static void start_change(struct node *n, struct region_change change)
     snprintf(s->name, sizeof(s->name), "%.*s", SPAN_ARG(change.name));
     s->adds = change.kind == REGION_CHANGE_ADD;
     s->attempts++;
-    s->task = region_task_start(n, &task, on_change_done, n);
+    s->task = region_admin_task_start(n, &task, on_change_done, n);
 }
 
 /* ---- new regions ---- */
 
-bool enroll_read_region_admission(const struct kv_version *v, struct enroll_admission *out)
+bool enroll_read_admitted_region(const struct kv_version *v, struct enroll_admission *out)
 {
-    return enroll_decode_admission(kv_value(v), out) && out->region.len;
+    return enroll_decode_admitted_member(kv_value(v), out) && out->region.len;
 }
 
-bool enroll_is_proposed(const struct node *n, struct span peer)
+bool enroll_is_region_add_pending(const struct node *n, struct span peer)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_table *next = regions_proposed_table(n->machine.regions);
-    if (!t || !next || !regions_unconfirmed_mask(n->machine.regions))
+    if (!t || !next || !regions_pending_ack_mask(n->machine.regions))
         return false;
     for (const struct region_info *x = next->regions; x < next->regions + next->n_regions; x++)
         if (lists_address(x, peer) && region_find(t, x->name) < 0)
@@ -114,11 +114,11 @@ bool enroll_is_proposed(const struct node *n, struct span peer)
 static bool delete_admission(struct node *n, const struct kv_version *v)
 {
     struct txn t = { .arena = &n->turn };
-    txn_if_revision(&t, kv_key(v), v->mod_revision);
+    txn_require_mod_revision(&t, kv_key(v), v->mod_revision);
     txn_delete(&t, kv_key(v), SPAN_NONE);
     if (replica_propose_txn(n, &t) != ERR_OK)
         return false;
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
     return true;
 }
 
@@ -129,7 +129,7 @@ static void end_admission(struct node *n, const struct kv_version *v, bool added
     slog(added ? SLOG_INFO : SLOG_ERROR,
          added ? "added a region that joined with a token"
                : "a region that joined with a token is not added, because its name is taken",
-         "peer=%s", slog_quote(arena_text(&n->turn, enroll_admitted_peer(v))));
+         "peer=%s", slog_quote(arena_text(&n->turn, enroll_admitted_peer_address(v))));
 }
 
 static void advance_admission(struct node *n, const struct kv_version *v,
@@ -138,16 +138,16 @@ static void advance_admission(struct node *n, const struct kv_version *v,
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_table *next = regions_proposed_table(n->machine.regions);
     const struct region_changes *s = &n->state.enroll->regions;
-    struct span peer = enroll_admitted_peer(v);
+    struct span peer = enroll_admitted_peer_address(v);
     int at = t ? region_find(t, a->region) : -1;
     if (at >= 0) {
         end_admission(n, v, lists_address(&t->regions[at], peer));
         return;
     }
-    bool answers = region_probe_address(n, peer);
+    bool answers = region_ping_address(n, peer);
     if (s->task || loop_now_ms(n->loop) < s->retry_ms)
         return;
-    if (next && region_find(next, a->region) >= 0 && regions_unconfirmed_mask(n->machine.regions))
+    if (next && region_find(next, a->region) >= 0 && regions_pending_ack_mask(n->machine.regions))
         start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
     else if (answers && !t)
         start_change(n, (struct region_change){ REGION_CHANGE_FOUND, .name = a->founder });
@@ -163,12 +163,12 @@ static void abandon_admission(struct node *n, const struct kv_version *v,
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_changes *s = &n->state.enroll->regions;
-    struct span peer = enroll_admitted_peer(v);
+    struct span peer = enroll_admitted_peer_address(v);
     int at = t ? region_find(t, a->region) : -1;
     if (s->task) {
         if (s->adds && span_is(a->region, s->name))
-            region_task_stop(n, s->task);
-    } else if (enroll_is_proposed(n, peer)) {
+            region_admin_task_stop(n, s->task);
+    } else if (enroll_is_region_add_pending(n, peer)) {
         if (loop_now_ms(n->loop) >= s->retry_ms)
             start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
     } else if (delete_admission(n, v) && at >= 0 && lists_address(&t->regions[at], peer)) {
@@ -183,14 +183,14 @@ static void abandon_admission(struct node *n, const struct kv_version *v,
  * that a region that keeps failing does not block the others. */
 static void add_admitted_regions(struct node *n)
 {
-    struct kv_range_result found = enroll_list(n, KEYS_CLUSTER_JOIN);
+    struct kv_range_result found = enroll_list_records(n, KEYS_CLUSTER_JOIN);
     size_t first = n->state.enroll->regions.attempts;
     struct enroll_admission a;
     for (size_t i = 0; i < found.n; i++) {
         const struct kv_version *v = found.items[(first + i) % found.n];
-        if (!enroll_read_region_admission(v, &a))
+        if (!enroll_read_admitted_region(v, &a))
             continue;
-        if (enroll_read_admission(n, v, &a))
+        if (enroll_read_admitted_member(n, v, &a))
             advance_admission(n, v, &a);
         else if (!a.until_s || replica_clock_is_trusted(n))
             abandon_admission(n, v, &a);
@@ -217,7 +217,7 @@ static void update_addresses(struct node *n, const struct region_table *t)
 {
     const struct cluster *cluster = replica_cluster(n);
     struct span urls[REGION_URLS_MAX];
-    struct region_change c = { REGION_CHANGE_URLS, .name = regions_own_name(n->machine.regions),
+    struct region_change c = { REGION_CHANGE_URLS, .name = regions_local_name(n->machine.regions),
                                .urls = urls };
     int at = region_find(t, c.name);
     size_t listed = 0;
@@ -230,7 +230,7 @@ static void update_addresses(struct node *n, const struct region_table *t)
         start_change(n, c);
 }
 
-void enroll_maintain_regions(struct node *n)
+void enroll_reconcile_regions(struct node *n)
 {
     const struct region_changes *s = &n->state.enroll->regions;
     if (!replica_is_established_leader(n) ||
@@ -240,7 +240,7 @@ void enroll_maintain_regions(struct node *n)
     const struct region_table *t = regions_current_table(n->machine.regions);
     if (!t || !n->params.managed_tls_dir[0])
         return;
-    enroll_report_region(n);
+    enroll_publish_region_ca_status(n);
     if (!s->task && loop_now_ms(n->loop) >= s->retry_ms &&
         !regions_proposed_table(n->machine.regions))
         update_addresses(n, t);

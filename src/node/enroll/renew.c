@@ -30,7 +30,7 @@ static bool fail(struct renewal *r, const char *why)
 
 static bool replace_file(struct renewal *r, const char *name, struct span text)
 {
-    const char *path = enroll_path(r->node, name);
+    const char *path = enroll_tls_file_path(r->node, name);
     const char *temporary = arena_format(&r->arena, "%s.new", path);
     struct file *f;
     if (file_open(temporary, FILE_CREATE, &f) != ERR_OK)
@@ -42,22 +42,23 @@ static bool replace_file(struct renewal *r, const char *name, struct span text)
     return good || fail(r, file_why());
 }
 
-void enroll_add_hosts(struct span addresses, struct arena *arena, struct buf *out)
+void enroll_append_address_hosts(struct span addresses, struct arena *arena, struct buf *out)
 {
     char *rest = arena_text(arena, addresses);
     struct tcp_address a;
     for (char *one; (one = strsep(&rest, ",")) != NULL;)
-        if (tcp_parse(one, &a, NULL) == ERR_OK && a.port[0] && enroll_is_host(span_text(a.host)))
+        if (tcp_parse(one, &a, NULL) == ERR_OK && a.port[0] &&
+            enroll_is_valid_host(span_text(a.host)))
             buf_format(out, "%s%s", out->len ? "," : "", a.host);
 }
 
-const char *enroll_own_hosts(struct node *n, struct arena *arena)
+const char *enroll_local_cert_hosts(struct node *n, struct arena *arena)
 {
     const struct params *p = &n->params;
     struct buf b;
     buf_open(&b, arena->alloc);
-    enroll_add_hosts(span_text(replica_peer_url(n)), arena, &b);
-    enroll_add_hosts(span_text(replica_client_url(n)), arena, &b);
+    enroll_append_address_hosts(span_text(replica_peer_url(n)), arena, &b);
+    enroll_append_address_hosts(span_text(replica_client_url(n)), arena, &b);
     if (p->managed_tls_hosts[0])
         buf_format(&b, "%s%s", b.len ? "," : "", p->managed_tls_hosts);
     return arena_take_text(arena, &b);
@@ -101,13 +102,13 @@ static bool renew(struct renewal *r, const char *hosts, bool replaces)
 {
     char why[TLS_WHY_MAX];
     struct span key = x509_generate_key(&r->arena), certificate;
-    enum err e = enroll_issue(r->node, &r->ca, x509_create_csr(key, &r->arena), hosts, &r->arena,
-                              &certificate);
+    enum err e = enroll_issue_member_cert(r->node, &r->ca, x509_create_csr(key, &r->arena), hosts,
+                                          &r->arena, &certificate);
     if (e != ERR_OK)
         return fail(r, e == ERR_BAD_REQUEST ? "a host in --managed-tls-hosts is not valid"
                                             : err_text(e));
     struct span file = ARENA_JOIN(&r->arena, key, certificate, enroll_ca_chain(&r->ca));
-    if (replaces && !tls_try_certificate(file, enroll_trusted_cas(&r->ca, &r->arena), why))
+    if (replaces && !tls_test_handshake_with_cert(file, enroll_trusted_cas(&r->ca, &r->arena), why))
         return fail(r, arena_format(&r->arena, "TLS rejects the new certificate: %s", why));
     if (!replace_file(r, ENROLL_MEMBER_FILE, file))
         return false;
@@ -119,7 +120,7 @@ static bool renew(struct renewal *r, const char *hosts, bool replaces)
 /* Deletes the records of members that were removed. */
 static void delete_stale_reports(struct node *n, struct txn *t)
 {
-    struct kv_range_result found = enroll_list(n, KEYS_CLUSTER_MEMBER);
+    struct kv_range_result found = enroll_list_records(n, KEYS_CLUSTER_MEMBER);
     for (size_t i = 0; i < found.n && t->n_ops < TXN_MAX; i++) {
         struct span key = kv_key(found.items[i]);
         uint64_t id;
@@ -135,8 +136,9 @@ static bool report(struct renewal *r, int64_t until_s)
 {
     struct node *n = r->node;
     struct txn t = { .arena = &n->turn };
-    struct span key = enroll_member_key(n, n->header.member_id);
-    struct span admission = enroll_key(n, KEYS_CLUSTER_JOIN, span_text(replica_peer_url(n)));
+    struct span key = enroll_member_store_key(n, n->header.member_id);
+    struct span admission =
+        enroll_build_store_key(n, KEYS_CLUSTER_JOIN, span_text(replica_peer_url(n)));
     struct enroll_certificate own = { x509_fingerprint(r->ca.certificate, &r->arena), until_s };
     const struct kv_version *stored = kv_get(n->machine.kv, key, 0);
     struct buf b;
@@ -146,13 +148,13 @@ static bool report(struct renewal *r, int64_t until_s)
         buf_close(&b);
         return true;
     }
-    txn_if_unchanged(&t, n->machine.kv, key);
+    txn_require_unchanged(&t, n->machine.kv, key);
     txn_put(&t, key, &b);
     if (!stored && kv_get(n->machine.kv, admission, 0))
         txn_delete(&t, admission, SPAN_NONE);
     delete_stale_reports(n, &t);
     if (replica_propose_txn(n, &t) == ERR_OK)
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
     return false;
 }
 
@@ -162,16 +164,16 @@ static bool report(struct renewal *r, int64_t until_s)
 static void withdraw_report(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
-    struct span key = enroll_member_key(n, n->header.member_id);
+    struct span key = enroll_member_store_key(n, n->header.member_id);
     const struct kv_version *stored = kv_get(n->machine.kv, key, 0);
     struct buf empty;
     if (!stored || !kv_value(stored).len)
         return;
     buf_open(&empty, &n->alloc);
-    txn_if_unchanged(&t, n->machine.kv, key);
+    txn_require_unchanged(&t, n->machine.kv, key);
     txn_put(&t, key, &empty);
     if (replica_propose_txn(n, &t) == ERR_OK)
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
 }
 
 /* Fails if a configured certificate file still holds a certificate of the former CA. The TLS
@@ -183,7 +185,7 @@ static bool check_configured_files(struct renewal *r)
     const char *const paths[] = { p->cert_file, p->peer_cert_file, p->peer_client_cert_file };
     struct x509_cert_info info;
     for (size_t i = 0; r->ca.previous.len && i < sizeof(paths) / sizeof(*paths); i++) {
-        struct span file = enroll_read_path(paths[i], &r->arena);
+        struct span file = enroll_read_file_at_path(paths[i], &r->arena);
         if (file.len && x509_parse_cert(file, r->ca.previous, &r->arena, &info) &&
             !x509_parse_cert(file, r->ca.certificate, &r->arena, &info))
             return fail(r,
@@ -199,7 +201,7 @@ static bool check_configured_files(struct renewal *r)
 static bool is_rejected(struct renewal *r, struct span file, struct span trusted)
 {
     char why[TLS_WHY_MAX];
-    return r->ca.previous.len && !tls_try_certificate(file, trusted, why);
+    return r->ca.previous.len && !tls_test_handshake_with_cert(file, trusted, why);
 }
 
 /* Renews an expired certificate on a member that has not caught up, although the certificate file
@@ -226,12 +228,12 @@ static void renew_if_expired(struct renewal *r, struct span file, const char *ho
 static const char *needed_hosts(struct renewal *r, struct span file)
 {
     const struct member *self = cluster_find_member(r->node, r->node->header.member_id);
-    const char *own = enroll_own_hosts(r->node, &r->arena);
+    const char *own = enroll_local_cert_hosts(r->node, &r->arena);
     struct buf b;
     if (!self || span_is(self->info.peer_url, replica_peer_url(r->node)))
         return own;
     buf_open(&b, r->arena.alloc);
-    enroll_add_hosts(self->info.peer_url, &r->arena, &b);
+    enroll_append_address_hosts(self->info.peer_url, &r->arena, &b);
     const char *registered = arena_take_text(&r->arena, &b);
     if (!registered[0] || !x509_covers_hosts(file, registered))
         return own;
@@ -243,7 +245,7 @@ static bool update_files(struct renewal *r)
 {
     struct node *n = r->node;
     struct x509_cert_info info;
-    struct span file = enroll_read_file(n, ENROLL_MEMBER_FILE, &r->arena);
+    struct span file = enroll_read_tls_file(n, ENROLL_MEMBER_FILE, &r->arena);
     const char *hosts = needed_hosts(r, file);
     struct span trusted = enroll_trusted_cas(&r->ca, &r->arena);
     bool ours = x509_parse_cert(file, r->ca.certificate, &r->arena, &info) && has_chain(r, file) &&
@@ -257,7 +259,7 @@ static bool update_files(struct renewal *r)
             renew_if_expired(r, file, hosts);
         return false;
     }
-    bool new_trust = !span_equal(enroll_read_file(n, ENROLL_TRUST_FILE, &r->arena), trusted);
+    bool new_trust = !span_equal(enroll_read_tls_file(n, ENROLL_TRUST_FILE, &r->arena), trusted);
     if (new_trust && !replace_file(r, ENROLL_TRUST_FILE, trusted))
         return false;
     /* After writing new files, leave the report to the cluster to the next check. By then the
@@ -296,7 +298,7 @@ static void record_outcome(struct renewal *r)
     s->failing = r->why != NULL;
 }
 
-void enroll_renew_if_due(struct node *n)
+void enroll_renew_cert_if_due(struct node *n)
 {
     struct enroll *s = n->state.enroll;
     struct renewal r = { .node = n };

@@ -7,7 +7,7 @@ static const struct {
     enum call_verb needs;
     bool writes;
 } verbs[] = {
-    [ENROLL_GET_TRUST] = { enroll_get_trust, CALL_ANYONE, false },
+    [ENROLL_GET_TRUST] = { enroll_get_trust_bundle, CALL_ANYONE, false },
     [ENROLL_GET_STATUS] = { enroll_get_status, CALL_USER, false },
     [ENROLL_CREATE_CA] = { enroll_create_ca, CALL_ADMIN, true },
     [ENROLL_ROTATE_CA] = { enroll_rotate_ca, CALL_ADMIN, true },
@@ -15,7 +15,7 @@ static const struct {
     [ENROLL_LIST_TOKENS] = { enroll_list_tokens, CALL_ADMIN, false },
     [ENROLL_CREATE_TOKEN] = { enroll_create_token, CALL_ADMIN, true },
     [ENROLL_REVOKE_TOKEN] = { enroll_revoke_token, CALL_ADMIN, true },
-    [ENROLL_JOIN] = { enroll_join, CALL_ANYONE, true },
+    [ENROLL_JOIN] = { enroll_handle_join, CALL_ANYONE, true },
 };
 
 enum err enroll_refuse(struct enroll_call *c, enum err e, const char *format, ...)
@@ -61,7 +61,7 @@ static void adopt_new_ca(struct node *n)
     if (!v || v->mod_revision == n->state.enroll->ca_revision || !n->params.managed_tls_dir[0] ||
         n->state.stopping)
         return;
-    enroll_renew_if_due(n);
+    enroll_renew_cert_if_due(n);
     listen_reload_certificates(n);
 }
 
@@ -85,7 +85,7 @@ static void run(struct call_request *request)
 
 /* The write has the server's own permissions, because a joining machine has none. The audit log
  * still names the caller. */
-enum err enroll_commit(struct enroll_call *c, const struct txn *t)
+enum err enroll_commit_and_respond(struct enroll_call *c, const struct txn *t)
 {
     struct request r = txn_to_request(t, true);
     CHECK(!c->waits);
@@ -104,7 +104,7 @@ static void committed(struct call_request *request, const struct reply *reply)
     }
     if (c->args->verb == ENROLL_CREATE_CA && c->node->params.managed_tls_dir[0])
         /* Write the certificate files now, because `confman init` is waiting for them. */
-        enroll_renew_if_due(c->node);
+        enroll_renew_cert_if_due(c->node);
     respond(c, ERR_OK);
 }
 

@@ -9,7 +9,7 @@ static void refuse(struct node *n, const char *why)
 {
     struct file *f;
     slog(SLOG_ERROR, "root's password cannot be reset", "error=%s", slog_quote(why));
-    if (file_open(enroll_path(n, ENROLL_RESET_REFUSAL_FILE), FILE_CREATE, &f) != ERR_OK)
+    if (file_open(enroll_tls_file_path(n, ENROLL_RESET_REFUSAL_FILE), FILE_CREATE, &f) != ERR_OK)
         return;
     /* If this write fails, `confman reset-root` times out instead of showing the reason. */
     (void)!file_write(f, 0, span_text(why));
@@ -22,7 +22,7 @@ static void on_reply(struct waiter *w, const struct reply *reply)
     struct node *n = reset->node;
     struct span stored = SPAN_NONE;
     bool no_password;
-    if (!span_is(enroll_read_file(n, ENROLL_RESET_FILE, &n->turn), reset->hash))
+    if (!span_is(enroll_read_tls_file(n, ENROLL_RESET_FILE, &n->turn), reset->hash))
         /* The reset request was withdrawn, and the file may now belong to a different request. */
         return;
     if (reply->err == ERR_REGION_ELSEWHERE)
@@ -34,7 +34,7 @@ static void on_reply(struct waiter *w, const struct reply *reply)
              slog_quote(err_text(reply->err)));
     else if (!auth_user_secret(n->machine.auth, SPAN("root"), &stored, &no_password) || no_password)
         refuse(n, "root was added with --no-password");
-    else if (file_remove(enroll_path(n, ENROLL_RESET_FILE)) != ERR_OK ||
+    else if (file_remove(enroll_tls_file_path(n, ENROLL_RESET_FILE)) != ERR_OK ||
              file_sync_dir(n->params.managed_tls_dir) != ERR_OK)
         slog(SLOG_ERROR, "the request to reset root's password cannot be removed", "error=%s",
              slog_quote(file_why()));
@@ -53,7 +53,7 @@ void enroll_reset_root_if_requested(struct node *n)
     if (reset->waiter.waiting || !replica_leader_id(n) || replica_is_stalled(n))
         return;
     r.auth.user = SPAN("root");
-    r.auth.hash = enroll_read_file(n, ENROLL_RESET_FILE, &n->turn);
+    r.auth.hash = enroll_read_tls_file(n, ENROLL_RESET_FILE, &n->turn);
     if (!span_starts(r.auth.hash, SPAN("$2")) || r.auth.hash.len >= sizeof(reset->hash))
         return;
     *reset = (struct password_reset){ .waiter.ops = &ops, .node = n };
@@ -64,5 +64,5 @@ void enroll_reset_root_if_requested(struct node *n)
     if (e != ERR_OK)
         return;
     audit_log_internal_write(n, &r, "reset-root");
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
 }

@@ -49,7 +49,7 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
         return enroll_refuse(c, ERR_JOIN_TOKEN, "the join token is mistyped or incomplete");
     c->token_id = hash_secret(token.secret, hash, &c->arena);
     const struct kv_version *v =
-        kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_TOKEN, c->token_id), 0);
+        kv_get(n->machine.kv, enroll_build_store_key(n, KEYS_CLUSTER_TOKEN, c->token_id), 0);
     if (!v || !enroll_decode_stored_token(kv_value(v), out) || out->kind > ENROLL_REGION ||
         !span_equal(out->hash, span_of(hash, sizeof(hash))))
         return enroll_refuse(c, ERR_JOIN_TOKEN,
@@ -84,7 +84,7 @@ static void write_token(struct enroll_call *c, struct span id, const struct enro
 
 enum err enroll_list_tokens(struct enroll_call *c)
 {
-    struct kv_range_result found = enroll_list(c->node, KEYS_CLUSTER_TOKEN);
+    struct kv_range_result found = enroll_list_records(c->node, KEYS_CLUSTER_TOKEN);
     struct trusted_cas cas = read_trusted_cas(c);
     struct enroll_stored_token t;
     struct enroll_admission a;
@@ -98,14 +98,14 @@ enum err enroll_list_tokens(struct enroll_call *c)
         jsonw_object_end(&c->w);
     }
     jsonw_array_end(&c->w);
-    found = enroll_list(c->node, KEYS_CLUSTER_JOIN);
+    found = enroll_list_records(c->node, KEYS_CLUSTER_JOIN);
     jsonw_put_array(&c->w, "unstarted");
     for (size_t i = 0; i < found.n; i++) {
-        if (!enroll_read_admission(c->node, found.items[i], &a))
+        if (!enroll_read_admitted_member(c->node, found.items[i], &a))
             continue;
         jsonw_object(&c->w);
         jsonw_put_text(&c->w, "name", a.name);
-        jsonw_put_text(&c->w, "peer", enroll_admitted_peer(found.items[i]));
+        jsonw_put_text(&c->w, "peer", enroll_admitted_peer_address(found.items[i]));
         jsonw_put_text_if_set(&c->w, "region", a.region);
         jsonw_put_text(&c->w, "token_id", a.token_id);
         jsonw_put_time(&c->w, "expires_at", a.until_s * 1000);
@@ -143,7 +143,7 @@ static struct span list_endpoints(struct node *n, struct arena *arena)
 
 static void delete_if_unchanged(struct txn *t, const struct kv_version *v)
 {
-    txn_if_revision(t, kv_key(v), v->mod_revision);
+    txn_require_mod_revision(t, kv_key(v), v->mod_revision);
     txn_delete(t, kv_key(v), SPAN_NONE);
 }
 
@@ -151,8 +151,8 @@ static void delete_if_unchanged(struct txn *t, const struct kv_version *v)
  * Returns the number of tokens that remain. */
 static size_t delete_old_records(struct node *n, struct txn *t)
 {
-    struct kv_range_result tokens = enroll_list(n, KEYS_CLUSTER_TOKEN);
-    struct kv_range_result admissions = enroll_list(n, KEYS_CLUSTER_JOIN);
+    struct kv_range_result tokens = enroll_list_records(n, KEYS_CLUSTER_TOKEN);
+    struct kv_range_result admissions = enroll_list_records(n, KEYS_CLUSTER_JOIN);
     struct enroll_stored_token token;
     struct enroll_admission a;
     if (!replica_clock_is_trusted(n))
@@ -163,8 +163,8 @@ static size_t delete_old_records(struct node *n, struct txn *t)
             delete_if_unchanged(t, tokens.items[i]);
     size_t remaining = tokens.n - t->n_ops;
     for (size_t i = 0; i < admissions.n && t->n_ops < TXN_MAX - 1; i++)
-        if (!enroll_read_admission(n, admissions.items[i], &a) &&
-            !enroll_read_region_admission(admissions.items[i], &a))
+        if (!enroll_read_admitted_member(n, admissions.items[i], &a) &&
+            !enroll_read_admitted_region(admissions.items[i], &a))
             delete_if_unchanged(t, admissions.items[i]);
     return remaining;
 }
@@ -196,7 +196,7 @@ enum err enroll_create_token(struct enroll_call *c)
                              ENROLL_TOKENS_MAX);
     cipher_random(secret, ENROLL_SECRET_BYTES);
     struct span id = hash_secret(token.secret, hash, &c->arena);
-    struct span key = enroll_key(n, KEYS_CLUSTER_TOKEN, id);
+    struct span key = enroll_build_store_key(n, KEYS_CLUSTER_TOKEN, id);
     struct enroll_stored_token stored = {
         .kind = token.kind,
         .hash = span_of(hash, sizeof(hash)),
@@ -210,11 +210,11 @@ enum err enroll_create_token(struct enroll_call *c)
     };
     buf_open(&b, &n->alloc);
     enroll_encode_stored_token(&stored, &b);
-    txn_if_revision(&t, key, 0);
+    txn_require_mod_revision(&t, key, 0);
     txn_put(&t, key, &b);
     jsonw_put_text(&c->w, "token", enroll_format_token(&token, &c->arena));
     write_token(c, id, &stored, false);
-    return enroll_commit(c, &t);
+    return enroll_commit_and_respond(c, &t);
 }
 
 /* Revokes the record that allows a machine or region to join. A region's record is only marked as
@@ -229,8 +229,8 @@ static void revoke_admission(struct node *n, struct txn *t, const struct kv_vers
     }
     a.until_s = 0;
     buf_open(&b, &n->alloc);
-    enroll_encode_admission(&a, &b);
-    txn_if_revision(t, kv_key(v), v->mod_revision);
+    enroll_encode_admitted_member(&a, &b);
+    txn_require_mod_revision(t, kv_key(v), v->mod_revision);
     txn_put(t, kv_key(v), &b);
 }
 
@@ -242,18 +242,18 @@ enum err enroll_revoke_token(struct enroll_call *c)
                    "a token and its admissions fit a transaction");
     struct node *n = c->node;
     struct txn t = { .arena = &n->turn };
-    struct kv_range_result admissions = enroll_list(n, KEYS_CLUSTER_JOIN);
+    struct kv_range_result admissions = enroll_list_records(n, KEYS_CLUSTER_JOIN);
     struct enroll_admission a;
     const struct kv_version *v =
-        kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_TOKEN, c->args->token_id), 0);
+        kv_get(n->machine.kv, enroll_build_store_key(n, KEYS_CLUSTER_TOKEN, c->args->token_id), 0);
     if (!v)
         return enroll_refuse(c, ERR_NOT_FOUND, "there is no join token with this ID");
     delete_if_unchanged(&t, v);
     for (size_t i = 0; i < admissions.n && t.n_ops < TXN_MAX; i++)
-        if (enroll_decode_admission(kv_value(admissions.items[i]), &a) &&
+        if (enroll_decode_admitted_member(kv_value(admissions.items[i]), &a) &&
             span_equal(a.token_id, c->args->token_id))
             revoke_admission(n, &t, admissions.items[i], a);
     jsonw_put_text(&c->w, "id", c->args->token_id);
     jsonw_put_number(&c->w, "withdrawn", (int64_t)t.n_ops - 1);
-    return enroll_commit(c, &t);
+    return enroll_commit_and_respond(c, &t);
 }

@@ -41,7 +41,8 @@ bool eureka_author_may_register(struct node *n, const struct catalog_instance *i
     struct span author = kv_author(n->machine.kv, i->record);
     struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), service, i->agent->text,
                                         catalog_instance_id(i), &n->turn);
-    return author.len && call_authorize_user(n, author, call_key(CALL_PUT, key)) == ERR_OK;
+    return author.len &&
+           authorize_user_for_resource(n, author, call_key_resource(CALL_PUT, key)) == ERR_OK;
 }
 
 static bool may_join(void *context, const struct catalog_instance *i, struct span service)
@@ -53,7 +54,7 @@ static bool charge(void *context, size_t bytes)
 {
     struct eureka_query *q = context;
     if (q->refused == ERR_OK)
-        q->refused = call_charge(q->owner, bytes);
+        q->refused = call_reserve_response_memory(q->owner, bytes);
     return q->refused == ERR_OK;
 }
 
@@ -162,7 +163,7 @@ static void run(struct call_request *request)
     if (!c)
         eureka_refuse(q, ERR_UNHEALTHY, "the list of services is being read");
     else if (q->call.op >= EUREKA_REGISTER)
-        eureka_write(q);
+        eureka_handle_write(q);
     else if (q->call.op == EUREKA_INSTANCE || q->call.op == EUREKA_ANY_APP)
         read_instance(q, c);
     else
@@ -178,7 +179,7 @@ static void decode(struct call *call)
     struct eureka_query *q = eureka_of(call);
     const struct eureka_call *c = &q->call;
     const char *detail = NULL;
-    enum err e = eureka_call(&call->http, &call->arena, &q->call, &detail);
+    enum err e = eureka_parse_request(&call->http, &call->arena, &q->call, &detail);
     if (e != ERR_OK) {
         eureka_refuse(q, e, detail);
         return;
@@ -187,9 +188,9 @@ static void decode(struct call *call)
     q->agent = registry_caller_host(call, &call->http);
     if (writes)
         q->resource =
-            registry_instance_resource(SPAN(CATALOG_NS), c->app, q->agent, c->id, &call->arena);
+            registry_instance_acl_resource(SPAN(CATALOG_NS), c->app, q->agent, c->id, &call->arena);
     else
-        q->resource = registry_lookup_resource(SPAN(CATALOG_NS), c->app, &call->arena);
+        q->resource = registry_acl_resource_for_lookup(SPAN(CATALOG_NS), c->app, &call->arena);
     q->request = (struct call_request){
         .ops = &ops,
         .context = q,
@@ -207,12 +208,12 @@ void eureka_handle_request(struct call *call, const struct http_request *r)
 {
     static const struct work_ops protocol = { .protocol = "eureka",
                                               .decode = decode,
-                                              .problem = http_build_compatible_error };
+                                              .problem = http_build_eureka_error };
     struct eureka_query *q = ARENA_NEW(&call->arena, struct eureka_query);
     call->protocol = q;
     q->owner = call;
     q->zips = http_header_lists(r, "accept-encoding", "gzip");
-    call_accept(call, r, &protocol);
+    call_accept_http(call, r, &protocol);
 }
 
 /* ---- lifecycle ---- */

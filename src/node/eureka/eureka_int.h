@@ -68,4 +68,4 @@ bool eureka_author_may_register(struct node *n, const struct catalog_instance *i
 
 /* ---- write.c ---- */
 
-void eureka_write(struct eureka_query *q);
+void eureka_handle_write(struct eureka_query *q);

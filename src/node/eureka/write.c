@@ -35,7 +35,7 @@ static bool may_register(struct eureka_query *q, struct span escaped_service)
 {
     struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), escaped_service,
                                         q->agent, q->call.id, &q->owner->node->turn);
-    return call_allows(&q->request, call_key(CALL_PUT, key));
+    return call_is_item_allowed(&q->request, call_key_resource(CALL_PUT, key));
 }
 
 static void explain_foreign_vip(struct eureka_query *q, struct span vip)
@@ -70,7 +70,7 @@ static bool lost_claim(struct eureka_query *q)
     struct node *n = q->owner->node;
     const struct catalog *c = registry_catalog(n);
     for (struct span rest = q->claimed, vip; c && eureka_next_vip(&rest, &vip);) {
-        const struct catalog_service *s = catalog_service(c, SPAN(CATALOG_NS), q->call.app);
+        const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
         int64_t own = claim_revision(s, vip, &n->alloc);
         struct catalog_walk walk;
         catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
@@ -123,7 +123,7 @@ static void rewrite(struct eureka_query *q, struct span agent, bool anew, regist
                                  .id = q->id,
                                  .record = &q->record,
                                  .anew = anew };
-    registry_update(q->owner, &ask, revise, on_registered);
+    registry_read_modify_write(q->owner, &ask, revise, on_registered);
 }
 
 /* Sets q->record and q->id. */
@@ -182,10 +182,10 @@ static bool is_foreign_vip(struct eureka_query *q, struct span vip)
     const struct catalog *c = registry_catalog(n);
     if (!vip.len || may_register(q, catalog_escape_name(vip, &n->turn)))
         return false;
-    const struct catalog_service *s = catalog_service(c, SPAN(CATALOG_NS), vip);
+    const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), vip);
     if (s && s->instances.n)
         return true;
-    s = catalog_service(c, SPAN(CATALOG_NS), q->call.app);
+    s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
     if (s && eureka_service_has_vip(s, vip, &n->alloc))
         return has_foreign_owner(q, vip);
     struct catalog_walk walk;
@@ -229,7 +229,7 @@ static enum err build_registration(struct call *call, const struct catalog_insta
     if (previous && !span_equal(previous->agent->text, q->agent))
         q->moved = arena_copy(&call->arena, previous->agent->text);
     if (previous) {
-        eureka_info(previous, &call->arena, &before);
+        eureka_info_from_instance(previous, &call->arena, &before);
         if (catalog_in_maintenance(previous, &call->arena, &reason) ||
             before.overridden != EUREKA_UNKNOWN)
             info.overridden = before.overridden;
@@ -301,7 +301,7 @@ static enum err set_override(struct call *call, const struct catalog_instance *s
     (void)write;
     if (!stored)
         return ERR_INSTANCE_NOT_FOUND;
-    eureka_info(stored, &call->arena, &info);
+    eureka_info_from_instance(stored, &call->arena, &info);
     info.status = eureka_reported_status(stored, &call->arena);
     info.overridden = wanted_override(eureka_of(call));
     info.forced_up = info.overridden == EUREKA_UP;
@@ -320,7 +320,7 @@ static void override_up(struct call *call, enum err e)
         finish(call, e);
         return;
     }
-    eureka_info(i, &call->arena, &info);
+    eureka_info_from_instance(i, &call->arena, &info);
     if (wanted_override(q) == EUREKA_UP ? eureka_reported_status(i, &call->arena) != EUREKA_UP
                                         : info.overridden == EUREKA_UP)
         modify(q, i, true, set_override);
@@ -349,7 +349,7 @@ static enum err merge_metadata(struct call *call, const struct catalog_instance 
     return q->why ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-void eureka_write(struct eureka_query *q)
+void eureka_handle_write(struct eureka_query *q)
 {
     if (q->call.op == EUREKA_REGISTER) {
         begin_register(q);

@@ -19,8 +19,8 @@ static struct request *add_resource(struct explanation *x, struct call_resource 
 
 static void add_update(struct explanation *x, struct span key)
 {
-    add_resource(x, call_key(CALL_READ, key));
-    add_resource(x, call_key(CALL_PUT, key));
+    add_resource(x, call_key_resource(CALL_READ, key));
+    add_resource(x, call_key_resource(CALL_PUT, key));
 }
 
 /* "write" stands for both put and delete. */
@@ -38,7 +38,7 @@ static enum err plan_rest(struct explanation *x, const char *verb, struct reques
     c->world = x->caller;
     c->flags = config_get_flag_cache(x->node);
     if (e == ERR_OK)
-        e = rest_plan(c, x->node->machine.kv, x->arena, detail);
+        e = rest_plan_store_request(c, x->node->machine.kv, x->arena, detail);
     *out = c->request;
     return e;
 }
@@ -53,7 +53,7 @@ static enum err add_rest(struct explanation *x, const char *verb, const char **d
  * the key in the queried environment. */
 static void add_read(struct explanation *x, struct request read)
 {
-    struct request own = call_resource_to_request(call_key(CALL_READ, x->action.key));
+    struct request own = call_resource_to_request(call_key_resource(CALL_READ, x->action.key));
     struct span name;
     CHECK(read.type == REQUEST_RANGE);
     add_request(x, read);
@@ -75,7 +75,8 @@ static enum err build_config(struct explanation *x, const char **detail)
     enum err e = plan_rest(x, "read", &read, detail); /* also validates the names */
     if (e != ERR_OK)
         return e;
-    a->key = (q->kind == CAN_I_FLAG ? flagset_key : config_key)(x->arena, q->scope, q->resource);
+    a->key = (q->kind == CAN_I_FLAG ? flagset_key : config_build_store_key)(x->arena, q->scope,
+                                                                            q->resource);
     a->draft = span_is(q->verb, "propose")   ? DRAFT_PROPOSE
                : span_is(q->verb, "approve") ? DRAFT_APPROVE
                                              : DRAFT_PUBLISH;
@@ -87,7 +88,7 @@ static enum err build_config(struct explanation *x, const char **detail)
     if (includes(x, "read"))
         add_read(x, read);
     if (span_is(q->verb, "override"))
-        add_resource(x, call_key(CALL_PUT, a->key))->plain = true;
+        add_resource(x, call_key_resource(CALL_PUT, a->key))->plain = true;
     if (includes(x, "put"))
         e = add_rest(x, "put", detail);
     return e == ERR_OK && includes(x, "delete") ? add_rest(x, "delete", detail) : e;
@@ -102,7 +103,7 @@ static void build_secret(struct explanation *x)
     struct request *read = add_request(x, (struct request){ 0 });
     rest_build_secret_request(&ask, x->arena, read);
     if (!span_is(q->verb, "reveal"))
-        add_resource(x, call_key(CALL_PUT, read->range.key));
+        add_resource(x, call_key_resource(CALL_PUT, read->range.key));
 }
 
 /* The placeholder host and ID stand for any instance of the service. An instance has three keys.
@@ -111,11 +112,11 @@ static void build_service(struct explanation *x)
 {
     const struct can_i_query *q = x->query;
     if (includes(x, "read")) {
-        add_resource(x, registry_lookup_resource(q->scope, q->resource, x->arena));
+        add_resource(x, registry_acl_resource_for_lookup(q->scope, q->resource, x->arena));
         return;
     }
     struct span record =
-        registry_instance_resource(q->scope, q->resource, SPAN("-"), SPAN("-"), x->arena).key;
+        registry_instance_acl_resource(q->scope, q->resource, SPAN("-"), SPAN("-"), x->arena).key;
     struct span instance = span_from(record, keys_prefix(KEYS_SERVICE).len);
     add_update(x, record);
     add_update(x, ARENA_JOIN(x->arena, keys_prefix(KEYS_HEALTH), instance));
@@ -125,14 +126,14 @@ static void build_service(struct explanation *x)
 static void build_key(struct explanation *x, struct span key, bool raw)
 {
     if (includes(x, "read"))
-        add_resource(x, call_key(CALL_READ, key))->plain = raw;
+        add_resource(x, call_key_resource(CALL_READ, key))->plain = raw;
     if (includes(x, "put"))
-        add_resource(x, call_key(CALL_PUT, key))->plain = raw;
+        add_resource(x, call_key_resource(CALL_PUT, key))->plain = raw;
     if (includes(x, "delete"))
-        add_resource(x, call_key(CALL_DELETE, key))->plain = raw;
+        add_resource(x, call_key_resource(CALL_DELETE, key))->plain = raw;
 }
 
-enum err explain_build_action(struct explanation *x, const char **detail)
+enum err can_i_build_action(struct explanation *x, const char **detail)
 {
     const struct can_i_query *q = x->query;
     CHECK(q->kind != CAN_I_VAULT);
@@ -144,7 +145,7 @@ enum err explain_build_action(struct explanation *x, const char **detail)
     else if (q->kind == CAN_I_SERVICE)
         build_service(x);
     else if (q->kind == CAN_I_CONSUL)
-        build_key(x, coordinate_build_store_key(q->resource, x->arena), false);
+        build_key(x, consul_kv_build_store_key(q->resource, x->arena), false);
     else
         build_key(x, q->resource, true);
     return ERR_OK;

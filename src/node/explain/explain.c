@@ -26,17 +26,17 @@ static void explain_account(struct explanation *x)
 static enum err explain_action(struct explanation *x, const char **detail)
 {
     const struct can_i_query *q = x->query;
-    enum err e = explain_build_action(x, detail);
+    enum err e = can_i_build_action(x, detail);
     if (e != ERR_OK)
         return e;
     if (auth_enabled(x->node->machine.auth))
-        explain_roles(x);
+        can_i_evaluate_roles(x);
     else
         x->result = (struct can_i_result){ .allowed = true,
                                            .decided_by = "authentication",
                                            .reason = "authentication is disabled" };
     if (x->result.allowed)
-        explain_guards(x);
+        can_i_evaluate_guards(x);
     if (x->result.allowed && q->kind == CAN_I_CONFIG && span_is(q->verb, "admin"))
         x->result.reason = arena_format(
             x->arena,
@@ -82,10 +82,11 @@ static enum err explain(struct explanation *x, const char **detail)
                            "account is service:NAME",
                            SPAN_ARG(q->user));
     if (q->kind == CAN_I_VAULT)
-        return vault_explain(x->node, q, known, x->arena, &x->result, detail);
+        return vault_explain_access(x->node, q, known, x->arena, &x->result, detail);
     if (!known)
         return ERR_USER_NOT_FOUND;
-    if (q->kind == CAN_I_CONSUL && consul_configs_map_key(x->node, q->resource, &environment, &key))
+    if (q->kind == CAN_I_CONSUL &&
+        consul_map_key_to_config(x->node, q->resource, &environment, &key))
         return explain_consul_config(x, environment, key, detail);
     return explain_action(x, detail);
 }
@@ -104,7 +105,7 @@ static void run(struct call_request *request)
         q.user = request->user;
     enum err e = span_equal(q.user, request->user)
                      ? ERR_OK
-                     : call_authorize_item(request, call_key(CALL_ADMIN, SPAN_NONE));
+                     : call_authorize_item(request, call_key_resource(CALL_ADMIN, SPAN_NONE));
     if (e == ERR_OK)
         e = explain(&x, &detail);
     if (e != ERR_OK) {
@@ -112,7 +113,7 @@ static void run(struct call_request *request)
         return;
     }
     explain_account(&x);
-    can_i_encode(&q, &x.result, x.arena, &answer);
+    can_i_encode_response(&q, &x.result, x.arena, &answer);
     call_answer_http(call, &answer);
 }
 

@@ -30,9 +30,9 @@ struct explanation {
 };
 
 /* action.c: fills in x->action. Fails with the error of the real request if a name is invalid. */
-enum err explain_build_action(struct explanation *x, const char **detail) MUST_CHECK;
+enum err can_i_build_action(struct explanation *x, const char **detail) MUST_CHECK;
 /* roles.c: sets x->result from the user's roles. Authentication must be enabled. */
-void explain_roles(struct explanation *x);
+void can_i_evaluate_roles(struct explanation *x);
 /* guards.c: for an action that the roles allow, updates x->result if a guard refuses the action or
  * the user would override a guard. */
-void explain_guards(struct explanation *x);
+void can_i_evaluate_guards(struct explanation *x);

@@ -66,7 +66,7 @@ static void check_raw(struct explanation *x, struct request r, struct arena *scr
         return;
     }
     struct span key = x->query->kind == CAN_I_KEY ? x->query->resource : x->action.key;
-    bool named = guard_find_refusing_raw(x->caller, kv, key, scratch, &name);
+    bool named = guard_find_raw_write_blocker(x->caller, kv, key, scratch, &name);
     refuse(x, ERR_GUARD_RAW, named ? &name : NULL, "it has refuse_raw");
     if (!user.permits)
         x->result.remedy =
@@ -96,8 +96,8 @@ static void check_approval(struct explanation *x)
         return;
     struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, x->arena);
     const struct kv *kv = x->node->machine.kv;
-    bool drafts = draft_approval_counts(&user, kv, x->action.key, x->arena);
-    enum wave_approval waves = rollout_approval_of_key(&user, kv, x->action.key, x->arena);
+    bool drafts = draft_would_approval_count(&user, kv, x->action.key, x->arena);
+    enum wave_approval waves = rollout_get_approval_permission(&user, kv, x->action.key, x->arena);
     if (drafts && waves == WAVES_REFUSED)
         add_note(x, ", for drafts, but not for the waves of the rollout that a guard requires");
     if (!drafts && waves == WAVES_ALLOWED)
@@ -122,7 +122,7 @@ static void check_schema(struct explanation *x, struct span key)
     x->result.remedy = "as root, grant admin in that environment";
 }
 
-void explain_guards(struct explanation *x)
+void can_i_evaluate_guards(struct explanation *x)
 {
     const struct explain_action *a = &x->action;
     struct arena scratch;

@@ -9,7 +9,7 @@ struct subject {
 static enum err permits(void *context, struct request *r)
 {
     const struct subject *s = context;
-    return call_authorize_store_on(s->machine, s->user, r);
+    return authorize_user_against_machine(s->machine, s->user, r);
 }
 
 static bool is_allowed(const struct explanation *x, const struct machine *m)
@@ -98,7 +98,7 @@ static void explain_denial(struct explanation *x, const struct auth_names *roles
                                  grant_command(x));
 }
 
-void explain_roles(struct explanation *x)
+void can_i_evaluate_roles(struct explanation *x)
 {
     const struct auth *auth = x->node->machine.auth;
     struct can_i_result *r = &x->result;

@@ -2,7 +2,7 @@
 #include "node/health/health_int.h"
 #include "base/check.h"
 
-struct catalog_scope health_scope_of(struct node *n, const struct catalog_agent *a)
+struct catalog_scope health_make_catalog_scope(struct node *n, const struct catalog_agent *a)
 {
     return (struct catalog_scope){ .catalog = n->state.health->catalog,
                                    .kv = n->machine.kv,
@@ -12,7 +12,7 @@ struct catalog_scope health_scope_of(struct node *n, const struct catalog_agent 
                                    .arena = &n->turn };
 }
 
-void health_wake_loop(void *context)
+void health_wake_event_loop(void *context)
 {
     (void)context;
 }
@@ -27,7 +27,7 @@ static bool may_keep_house(const struct node *n)
 static void tick(struct node *n)
 {
     heartbeat_poll_members(n);
-    registry_realign_indexes(n);
+    registry_resync_query_indexes(n);
     if (may_keep_house(n))
         registry_run_housekeeping(n);
 }
@@ -39,7 +39,7 @@ static bool turn(struct node *n)
     bool more = heartbeat_expire_overdue(n);
     more = probers_run_due_checks(n) || more;
     if (may_keep_house(n))
-        registry_write_list_hashes(n);
+        registry_write_service_list_hashes(n);
     return more;
 }
 
@@ -55,7 +55,7 @@ static bool open(struct node *n)
     d->catalog = registry_mutable_catalog(n);
     heartbeat_open(n);
     probers_open(n);
-    if (networks_parse_list(n->params.probe_allow, &d->probed, why))
+    if (networks_parse_cidr_list(n->params.probe_allow, &d->probed, why))
         return true;
     slog(SLOG_ERROR, "probe-allow", "error=%s", slog_quote(why));
     return false;
@@ -79,7 +79,7 @@ static void close(struct node *n)
 const struct subsystem health_subsystem = { .name = "health",
                                             .open = open,
                                             .begin = begin,
-                                            .end = probe_end_all,
+                                            .end = probe_cancel_all,
                                             .close = close,
                                             .installed = heartbeat_reset_history,
                                             .iteration = turn,

@@ -60,7 +60,7 @@ struct tls_context;
  * Must not be called while PROBES_MAX probes are running. Returns false, with no outcome, while the
  * first DNS lookup of the target's host name is running; port_only needs no lookup. */
 bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool port_only);
-void probe_end_all(struct node *n);
+void probe_cancel_all(struct node *n);
 void probe_close_tls(struct node *n);
 
 /* ---- probers.c: assigning checks to members, and recording the results ---- */
@@ -102,6 +102,6 @@ struct health_checks {
 };
 
 /* Returns the scope for a write to the instance's record, valid for this loop iteration. */
-struct catalog_scope health_scope_of(struct node *n, const struct catalog_agent *a);
+struct catalog_scope health_make_catalog_scope(struct node *n, const struct catalog_agent *a);
 /* A timer callback that does nothing, for work that runs at the end of each loop iteration. */
-void health_wake_loop(void *context);
+void health_wake_event_loop(void *context);

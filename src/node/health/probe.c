@@ -48,7 +48,7 @@ static void close_probe(struct probe *p)
     mem_free(&n->alloc, p, sizeof(*p));
 }
 
-void probe_end_all(struct node *n)
+void probe_cancel_all(struct node *n)
 {
     while (n->state.health->probes)
         close_probe(n->state.health->probes);
@@ -110,7 +110,7 @@ static struct span encode_inputs(const struct catalog_record *r, struct catalog_
     struct buf b;
     check.name = check.notes = SPAN_NONE;
     buf_open(&b, arena->alloc);
-    catalog_record_write(&inputs, &b);
+    catalog_encode_record(&inputs, &b);
     return arena_take(arena, &b);
 }
 
@@ -123,18 +123,18 @@ static bool follow_registration(struct probe *p)
     struct arena *turn = &p->node->turn;
     struct catalog_key_parts place;
     struct catalog_record r;
-    CHECK(catalog_key_read(p->found.key, CATALOG_SERVICES, &place));
+    CHECK(catalog_parse_key(p->found.key, CATALOG_SERVICES, &place));
     const struct catalog_instance *i = c ? catalog_find_by_key(c, &place) : NULL;
     if (!i || !i->record)
         return false;
-    if (catalog_mod_revision(i) == p->found.revision)
+    if (catalog_instance_mod_revision(i) == p->found.revision)
         return true;
-    CHECK(catalog_record_read(kv_value(i->record), turn, &r));
+    CHECK(catalog_decode_record(kv_value(i->record), turn, &r));
     struct span inputs = encode_inputs(&p->record, *p->check, turn);
     for (size_t k = 0; k < r.n_checks; k++) {
         if (span_equal(inputs, encode_inputs(&r, r.checks[k], turn))) {
             p->found.at = k;
-            p->found.revision = catalog_mod_revision(i);
+            p->found.revision = catalog_instance_mod_revision(i);
             return true;
         }
     }
@@ -167,7 +167,7 @@ static void evaluate_response(struct probe *p);
 
 static void interrupt(struct probe *p, bool silent, const char *why)
 {
-    if (p->talk && probe_exchange_interrupt(p->talk))
+    if (p->talk && probe_exchange_on_interrupted(p->talk))
         evaluate_response(p);
     else
         fail(p, silent, why);
@@ -275,7 +275,7 @@ static void on_dial_event(void *context, const struct dial_event *news)
 /* An alias check mirrors the status of another instance on the same host. */
 static void evaluate_alias(struct probe *p, const struct catalog_instance *i)
 {
-    const struct catalog_instance *other = catalog_instance(i->agent, p->target.path);
+    const struct catalog_instance *other = catalog_find_instance(i->agent, p->target.path);
     if (!other)
         fail(p, false, "this host has registered no instance with this ID");
     else
@@ -288,9 +288,9 @@ static void evaluate_alias(struct probe *p, const struct catalog_instance *i)
 static bool read_target(struct probe *p, const struct catalog_instance *i)
 {
     enum probe_kind kind = PROBE_TCP;
-    CHECK(catalog_record_read(arena_copy(&p->arena, kv_value(i->record)), &p->arena, &p->record));
+    CHECK(catalog_decode_record(arena_copy(&p->arena, kv_value(i->record)), &p->arena, &p->record));
     p->check = &p->record.checks[p->found.at];
-    probe_read_owner(p, i);
+    probe_copy_instance_info(p, i);
     p->words = (struct probe_options){ .method = p->check->method,
                                        .body = p->check->body,
                                        .headers = p->check->headers,
@@ -300,8 +300,8 @@ static bool read_target(struct probe *p, const struct catalog_instance *i)
         return true;
     }
     struct span target = tcp_resolve_port(p->check->target, p->check->type, &p->arena);
-    return !probe_options_error(&p->words) && probe_kind_read(p->check->type, &kind) &&
-           probe_target_read(kind, target, p->check->tls, &p->target);
+    return !probe_validate_options(&p->words) && probe_parse_kind(p->check->type, &kind) &&
+           probe_parse_target(kind, target, p->check->tls, &p->target);
 }
 
 static bool start(struct probe *p, const struct catalog_instance *i)
@@ -345,7 +345,7 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
     p->found = (struct catalog_report){ .key = arena_copy(&p->arena, kv_key(i->record)),
                                         .at = at,
                                         .look = look,
-                                        .revision = catalog_mod_revision(i) };
+                                        .revision = catalog_instance_mod_revision(i) };
     p->next = d->probes;
     if (p->next)
         p->next->prev = p;

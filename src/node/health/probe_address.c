@@ -45,7 +45,7 @@ static bool lists_endpoint(struct node *n, struct span urls, const struct catalo
         struct tcp_address parsed;
         struct catalog_address ip;
         if (tcp_parse(url, &parsed, NULL) == ERR_OK && atoi(parsed.port) == port &&
-            catalog_address_read(span_text(parsed.host), &ip) && same(&ip, a))
+            catalog_parse_address(span_text(parsed.host), &ip) && same(&ip, a))
             return true;
     }
     return false;
@@ -57,8 +57,8 @@ static bool lists_endpoint(struct node *n, struct span urls, const struct catalo
 static bool is_member_port(struct node *n, const struct catalog_address *a, uint16_t port)
 {
     char text[CATALOG_ADDRESS_TEXT];
-    const struct catalog_agent *agent = catalog_agent(n->state.health->catalog, SPAN(CATALOG_NS),
-                                                      span_of(text, catalog_address_text(a, text)));
+    const struct catalog_agent *agent = catalog_find_agent(
+        n->state.health->catalog, SPAN(CATALOG_NS), span_of(text, catalog_format_address(a, text)));
     if (agent && agent->member && (listen_has_port(n, port) || agent->member->port == port))
         return true;
     if (means_this_host(a) && listen_has_port(n, port))
@@ -79,7 +79,7 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
  * identified by its address is trusted only if that is loopback or a member's address. The reason
  * is that earlier releases stored a client-chosen name that looks like an address in the same way
  * as a real source address. */
-void probe_read_owner(struct probe *p, const struct catalog_instance *i)
+void probe_copy_instance_info(struct probe *p, const struct catalog_instance *i)
 {
     const struct catalog_agent *agent = i->agent;
     struct probe_owner *o = &p->owner;
@@ -88,12 +88,12 @@ void probe_read_owner(struct probe *p, const struct catalog_instance *i)
                                .is_named = agent->named };
     if (o->home.host == CATALOG_HOST_NAME) {
         struct catalog_record node;
-        catalog_agent_read(agent, &p->node->turn, &node);
+        catalog_read_agent_record(agent, &p->node->turn, &node);
         o->home_name = arena_copy(&p->arena, node.address);
     }
     if (!p->record.address.len)
         o->registered = o->home;
-    else if (!catalog_address_read(p->record.address, &o->registered))
+    else if (!catalog_parse_address(p->record.address, &o->registered))
         o->name = p->record.address;
     if (o->name.len)
         o->registered = (struct catalog_address){ .host = CATALOG_HOST_NAME };
@@ -105,7 +105,7 @@ void probe_read_owner(struct probe *p, const struct catalog_instance *i)
 static bool may_probe_home(const struct probe_owner *o)
 {
     return o->home.host != CATALOG_HOST_NAME &&
-           (o->trusts_home || !catalog_address_is_special(&o->home));
+           (o->trusts_home || !catalog_is_special_purpose_ip(&o->home));
 }
 
 bool probe_match_instance_address(const struct probe_owner *o, struct span name,
@@ -127,13 +127,13 @@ bool probe_match_instance_address(const struct probe_owner *o, struct span name,
     if (same(a, &o->home) && may_probe_home(o))
         return true;
     bool own_name = name.len && (span_equal(name, o->name) || span_equal(name, o->home_name));
-    return !catalog_address_is_special(a) && (own_name || same(a, &o->registered));
+    return !catalog_is_special_purpose_ip(a) && (own_name || same(a, &o->registered));
 }
 
 static const char *look_up(struct probe *p, struct span name, struct catalog_address *out)
 {
     enum resolver_status status =
-        resolver_find_address(resolver_of(p->node), RESOLVER_CHECKS, name, out);
+        resolver_find_address(node_get_resolver(p->node), RESOLVER_CHECKS, name, out);
     p->resolving = status == RESOLVER_PENDING || status == RESOLVER_SLOW;
     if (status == RESOLVER_FULL)
         return "the checks of this member use too many host names; use an IP address";
@@ -149,7 +149,7 @@ static const char *find_check_address(struct probe *p, struct catalog_address *a
     uint8_t bytes[16];
     if (!name.len || span_is(name, "localhost"))
         name = o->home.host == CATALOG_IPV6 ? SPAN("::1") : SPAN("127.0.0.1");
-    if (catalog_address_read(name, a))
+    if (catalog_parse_address(name, a))
         name = means_this_host(a) ? o->home_name : SPAN_NONE;
     const char *why = name.len ? look_up(p, name, a) : NULL;
     if (why || probe_match_instance_address(o, name, a))
@@ -164,7 +164,7 @@ static const char *find_check_address(struct probe *p, struct catalog_address *a
 static const char *find_port_address(const struct probe_owner *o, struct catalog_address *a)
 {
     bool usable =
-        o->registered.host != CATALOG_HOST_NAME && !catalog_address_is_special(&o->registered);
+        o->registered.host != CATALOG_HOST_NAME && !catalog_is_special_purpose_ip(&o->registered);
     *a = usable ? o->registered : o->home;
     return usable || may_probe_home(o) ? NULL : "members do not look at such an address";
 }
@@ -178,7 +178,7 @@ static bool target_was_chosen_by_root(const struct probe *p)
     struct catalog_address literal;
     struct span host = p->target.host;
     bool own_host = !host.len || span_is(host, "localhost") ||
-                    (catalog_address_read(host, &literal) && means_this_host(&literal));
+                    (catalog_parse_address(host, &literal) && means_this_host(&literal));
     return span_is(p->check->source, CATALOG_SOURCE_ROOT) && !p->moves &&
            !(own_host && p->owner.is_named);
 }
@@ -192,7 +192,7 @@ static bool may_show_response(const struct probe *p, const struct catalog_addres
     uint8_t bytes[16];
     if (!auth_enabled(p->node->machine.auth) || same(a, &p->root_choice))
         return true;
-    if (catalog_address_read(p->check->source, &source) &&
+    if (catalog_parse_address(p->check->source, &source) &&
         (same(a, &source) || (is_loopback(&source) && means_this_host(a))))
         return true;
     networks_encode_address(a, bytes);
@@ -212,7 +212,7 @@ const char *probe_resolve_target(struct probe *p)
     if (target_was_chosen_by_root(p))
         p->root_choice = a;
     p->words.status_only = !p->found.look && !may_show_response(p, &a);
-    size_t len = catalog_address_text(&a, text);
+    size_t len = catalog_format_address(&a, text);
     snprintf(p->address.host, sizeof(p->address.host), "%.*s", (int)len, text);
     snprintf(p->address.port, sizeof(p->address.port), "%u", p->target.port);
     return NULL;

@@ -4,7 +4,7 @@
 static struct catalog_address address(const char *text)
 {
     struct catalog_address a = { .host = CATALOG_HOST_NAME };
-    (void)catalog_address_read(span_text(text), &a);
+    (void)catalog_parse_address(span_text(text), &a);
     return a;
 }
 
@@ -45,6 +45,6 @@ TEST(probe_asks_the_instance_alone)
         char text[CATALOG_ADDRESS_TEXT];
         bool own = probe_match_instance_address(&owner, span_text(table[i].name), &a);
         EXPECT(own == (table[i].asked[0] != 0));
-        EXPECT(!own || span_is(span_of(text, catalog_address_text(&a, text)), table[i].asked));
+        EXPECT(!own || span_is(span_of(text, catalog_format_address(&a, text)), table[i].asked));
     }
 }

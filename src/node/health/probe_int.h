@@ -52,7 +52,7 @@ void probe_finish(struct probe *p, enum catalog_status status, bool no_response,
                   struct span output);
 
 /* Sets p->owner, which stays valid when the instance changes. */
-void probe_read_owner(struct probe *p, const struct catalog_instance *i);
+void probe_copy_instance_info(struct probe *p, const struct catalog_instance *i);
 /* Sets p->address to the address of p->target, and p->words.status_only. Returns NULL, or the
  * reason why it cannot be probed; sets p->resolving if that reason is temporary. */
 const char *probe_resolve_target(struct probe *p);

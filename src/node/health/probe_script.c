@@ -15,7 +15,7 @@ struct script {
     struct buf says;
 };
 
-/* probe_target_read has ensured that the name cannot escape the operator's folder. */
+/* probe_parse_target has ensured that the name cannot escape the operator's folder. */
 static const char *path_of(const struct probe *p, char *out, size_t size)
 {
     const char *folder = p->node->params.check_scripts;
@@ -34,7 +34,7 @@ static void read_output(struct probe *p)
     long got = -1;
     struct script *s = p->script;
     for (int i = 0; i < SCRIPT_READS_MAX; i++) {
-        if ((got = process_ask_read(s->output, bytes, sizeof(bytes))) <= 0)
+        if ((got = process_script_read_output(s->output, bytes, sizeof(bytes))) <= 0)
             break;
         probe_append_script_output(&s->says, span_of(bytes, (size_t)got));
     }
@@ -56,7 +56,7 @@ void probe_kill_script(struct probe *p)
     tcp_close(s->output);
     tcp_close(s->ended);
     if (s->id)
-        process_ask_abandon(s->id);
+        process_script_kill_nowait(s->id);
     buf_close(&s->says);
     mem_free(&p->node->alloc, s, sizeof(*s));
     p->script = NULL;
@@ -68,7 +68,7 @@ static void on_ended(void *context, int fd, int events)
     struct script *s = p->script;
     (void)fd, (void)events;
     read_output(p);
-    int status = process_ask_over(s->id);
+    int status = process_script_kill_and_wait(s->id);
     s->id = 0;
     while (s->says.len && s->says.data[s->says.len - 1] == '\n')
         s->says.len--;
@@ -98,7 +98,7 @@ const char *probe_start_script(struct probe *p, const struct catalog_instance *i
     for (int k = 0; k < 5; k++)
         environment[k] = words[k];
     struct script *s = mem_zero(&n->alloc, sizeof(*s));
-    if (process_ask(path, environment, &s->id, &s->output, &s->ended, why) != ERR_OK) {
+    if (process_script_start(path, environment, &s->id, &s->output, &s->ended, why) != ERR_OK) {
         mem_free(&n->alloc, s, sizeof(*s));
         return why;
     }

@@ -27,7 +27,7 @@ enum {
 /* Until all members support sharing the checks, the leader runs all of them. */
 static bool is_shared(const struct node *n)
 {
-    return catalog_probers(n->state.health->catalog)->revision > 0;
+    return catalog_get_prober_list(n->state.health->catalog)->revision > 0;
 }
 
 static bool is_ready_leader(const struct node *n)
@@ -44,7 +44,7 @@ static bool is_assigned_here(struct node *n, const struct catalog_ttl *t)
     const struct catalog *c = n->state.health->catalog;
     if (node_is_copy(n))
         return false;
-    if (registry_is_cut_off(n) || kv_is_detached(t->instance->record))
+    if (registry_is_partitioned(n) || kv_is_standalone_version(t->instance->record))
         return true;
     if (!is_shared(n))
         return is_ready_leader(n);
@@ -101,19 +101,19 @@ static bool run_due_checks(struct node *n)
 static void adopt_instance(void *context, const struct catalog_instance *i)
 {
     struct catalog *c = context;
-    if (i->ttl && catalog_is_newly_assigned(c, i))
-        catalog_schedule_takeover_probes(c, i);
+    if (i->ttl && catalog_is_probe_newly_assigned(c, i))
+        catalog_schedule_reassigned_probes(c, i);
 }
 
 static bool adopt_assignment(struct node *n)
 {
     struct health_checks *d = n->state.health;
-    if (d->probers.taken == catalog_probers(d->catalog)->revision)
+    if (d->probers.taken == catalog_get_prober_list(d->catalog)->revision)
         return false;
     if (catalog_visit_instances(d->catalog, &d->probers.taken_to, PROBERS_ADOPT_STEP,
                                 adopt_instance, d->catalog))
         return true;
-    d->probers.taken = catalog_probers(d->catalog)->revision;
+    d->probers.taken = catalog_get_prober_list(d->catalog)->revision;
     buf_reset(&d->probers.taken_to);
     return false;
 }
@@ -134,31 +134,31 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
     if (catalog_may_mark_critical(d->guard, i, registry_clock_ms(n), loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
-    return catalog_pick_confirming_member(d->catalog, i, from);
+    return catalog_pick_second_prober(d->catalog, i, from);
 }
 
 static void record_result(struct node *n, uint64_t from, const struct catalog_report *f)
 {
     const struct catalog *c = n->state.health->catalog;
-    const struct catalog_probers *p = catalog_probers(c);
+    const struct catalog_probers *p = catalog_get_prober_list(c);
     struct catalog_record r;
     struct catalog_key_parts place;
     struct txn t;
-    if (!catalog_key_read(f->key, CATALOG_SERVICES, &place))
+    if (!catalog_parse_key(f->key, CATALOG_SERVICES, &place))
         return;
     const struct catalog_instance *i = catalog_find_by_key(c, &place);
-    if (!i || !i->record || catalog_mod_revision(i) != f->revision || f->at >= i->n_checks)
+    if (!i || !i->record || catalog_instance_mod_revision(i) != f->revision || f->at >= i->n_checks)
         return;
     catalog_read_instance(i, &n->turn, &r);
     const struct catalog_check *check = &r.checks[f->at];
     if (catalog_pack_check_state(check) != f->seen)
         return;
-    struct catalog_scope x = health_scope_of(n, i->agent);
+    struct catalog_scope x = health_make_catalog_scope(n, i->agent);
     struct catalog_result found = { .check = check->id,
                                     .status = f->status,
                                     .output = f->output,
                                     .second = second_opinion(n, from, i, check, f),
-                                    .damps = catalog_can_delay_recovery(i),
+                                    .damps = catalog_may_dampen_flapping(i),
                                     .assignment = SPAN(CATALOG_PROBERS),
                                     .assigned = p->revision };
     enum err e = catalog_store_probe_result(&x, &found, &t);
@@ -176,7 +176,7 @@ static void flush_results(struct node *n)
     struct health_checks *d = n->state.health;
     struct peer_frame f = { .type = PEER_PROBED };
     uint64_t leader = replica_leader_id(n);
-    f.probed.assignment = (uint64_t)catalog_probers(d->catalog)->revision;
+    f.probed.assignment = (uint64_t)catalog_get_prober_list(d->catalog)->revision;
     f.probed.found = buf_all(&d->probers.found);
     if (leader && leader != n->header.member_id &&
         peers_protocol_version(n, leader) >= peer_since(f.type))
@@ -189,11 +189,11 @@ void probers_on_result(struct node *n, struct catalog_report *f)
     struct health_checks *d = n->state.health;
     struct catalog_key_parts place;
     struct catalog_record r;
-    CHECK(catalog_key_read(f->key, CATALOG_SERVICES, &place));
+    CHECK(catalog_parse_key(f->key, CATALOG_SERVICES, &place));
     const struct catalog_instance *i =
         registry_catalog(n) ? catalog_find_by_key(d->catalog, &place) : NULL;
-    struct catalog_ttl *t = catalog_find_timer(i, f->at);
-    if (f->look && !registry_is_cut_off(n)) {
+    struct catalog_ttl *t = catalog_find_check_timer(i, f->at);
+    if (f->look && !registry_is_partitioned(n)) {
         heartbeat_on_port_probe(n, t, f->status);
         return;
     }
@@ -202,13 +202,13 @@ void probers_on_result(struct node *n, struct catalog_report *f)
     if (!i || f->at >= i->n_checks)
         return;
     /* The check or its instance's address has changed during the probe. */
-    bool outdated = catalog_mod_revision(i) != f->revision;
+    bool outdated = catalog_instance_mod_revision(i) != f->revision;
     if (!outdated && registry_on_probe_result(n, i, f))
         return;
     bool needed = outdated || catalog_must_store_probe_result(i, f->at, f->status);
     if (needed && t && t->active && !i->hidden)
         catalog_retry_probe(d->catalog, t);
-    if (outdated || !(needed || catalog_should_store_output(d->catalog, i, f->at, f->output)))
+    if (outdated || !(needed || catalog_should_store_check_output(d->catalog, i, f->at, f->output)))
         return;
     catalog_read_instance(i, &n->turn, &r);
     f->seen = catalog_pack_check_state(&r.checks[f->at]);
@@ -227,9 +227,9 @@ bool probers_on_peer_frame(struct node *n, uint64_t from, const struct peer_fram
     struct span in = frame->probed.found;
     if (frame->type != PEER_PROBED)
         return false;
-    bool judges =
-        is_ready_leader(n) &&
-        frame->probed.assignment == (uint64_t)catalog_probers(n->state.health->catalog)->revision;
+    bool judges = is_ready_leader(n) &&
+                  frame->probed.assignment ==
+                      (uint64_t)catalog_get_prober_list(n->state.health->catalog)->revision;
     while (judges && catalog_decode_probe_report(&in, &f))
         record_result(n, from, &f);
     return true;
@@ -289,7 +289,7 @@ static bool has_records(const struct catalog_agent *a)
 
 static void move_from(struct node *n, const struct catalog_agent *a, struct span to)
 {
-    struct catalog_scope x = health_scope_of(n, a);
+    struct catalog_scope x = health_make_catalog_scope(n, a);
     struct txn t;
     enum err e = a->itself ? catalog_move_instance(&x, a->itself, to, &t) : ERR_OK;
     if (a->itself && e == ERR_OK)
@@ -314,7 +314,7 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
     struct catalog_address other;
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
         if (registry_get_member_node(n, i, &n->turn, &m) &&
-            catalog_address_read(m.address, &other) && other.host == a->host &&
+            catalog_parse_address(m.address, &other) && other.host == a->host &&
             memcmp(other.bytes, a->bytes, sizeof(a->bytes)) == 0)
             return false;
     return true;
@@ -325,19 +325,19 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
 static struct catalog_address address_of(struct node *n, size_t i)
 {
     const struct catalog *c = n->state.health->catalog;
-    const struct catalog_probers *p = catalog_probers(c);
+    const struct catalog_probers *p = catalog_get_prober_list(c);
     struct catalog_address was = { .host = CATALOG_HOST_NAME }, now = was;
     struct catalog_member m;
     char text[CATALOG_ADDRESS_TEXT];
     for (size_t k = 0; k < p->n; k++)
         if (p->items[k].id == replica_cluster(n)->members[i].id)
             was = p->items[k].address;
-    if (!registry_get_member_node(n, i, &n->turn, &m) || !catalog_address_read(m.address, &now))
+    if (!registry_get_member_node(n, i, &n->turn, &m) || !catalog_parse_address(m.address, &now))
         return was;
     if (was.host == CATALOG_HOST_NAME || !is_vacated(n, &was))
         return now;
     const struct catalog_agent *a =
-        catalog_agent(c, SPAN(CATALOG_NS), span_of(text, catalog_address_text(&was, text)));
+        catalog_find_agent(c, SPAN(CATALOG_NS), span_of(text, catalog_format_address(&was, text)));
     if (!has_records(a))
         return now;
     move_from(n, a, m.address);
@@ -359,14 +359,15 @@ static void update_assignment(struct node *n)
     buf_open(&value, &n->alloc);
     buf_open(&is, &n->alloc);
     catalog_encode_prober_list(&now, &value);
-    catalog_encode_prober_list(catalog_probers(d->catalog), &is);
+    catalog_encode_prober_list(catalog_get_prober_list(d->catalog), &is);
     bool same = is_shared(n) && span_equal(buf_all(&value), buf_all(&is));
     buf_close(&is);
     if (same) {
         buf_close(&value);
         return;
     }
-    txn_if_revision(&t, SPAN(CATALOG_PROBERS), catalog_probers(d->catalog)->revision);
+    txn_require_mod_revision(&t, SPAN(CATALOG_PROBERS),
+                             catalog_get_prober_list(d->catalog)->revision);
     txn_put(&t, SPAN(CATALOG_PROBERS), &value);
     if (replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "who makes the checks of services is not written; it is tried again",
@@ -384,7 +385,7 @@ bool probers_run_due_checks(struct node *n)
     catalog_set_wall_clock(d->catalog, loop_wall_ms(n->loop));
     if (is_ready_leader(n) && now - d->probers.looked_ms >= PROBERS_LIVENESS_MS) {
         d->probers.looked_ms = now;
-        catalog_failure_guard_tick(d->guard, registry_clock_ms(n));
+        catalog_mass_failure_guard_tick(d->guard, registry_clock_ms(n));
         if (n->machine.level >= MACHINE_LEVEL_CHECKS && catalog_has_records(d->catalog))
             update_assignment(n);
     }
@@ -400,8 +401,8 @@ bool probers_run_due_checks(struct node *n)
 void probers_open(struct node *n)
 {
     struct health_checks *d = n->state.health;
-    d->probers.timer = (struct loop_timer){ .callback = health_wake_loop };
-    d->guard = catalog_failure_guard_open(&n->alloc);
+    d->probers.timer = (struct loop_timer){ .callback = health_wake_event_loop };
+    d->guard = catalog_mass_failure_guard_open(&n->alloc);
     map_open(&d->probes_by_check, &n->alloc);
     buf_open(&d->probers.found, &n->alloc);
     buf_open(&d->probers.taken_to, &n->alloc);
@@ -412,7 +413,7 @@ void probers_close(struct node *n)
     struct health_checks *d = n->state.health;
     loop_timer_clear(n->loop, &d->probers.timer);
     probe_close_tls(n);
-    catalog_failure_guard_close(d->guard);
+    catalog_mass_failure_guard_close(d->guard);
     map_close(&d->probes_by_check);
     buf_close(&d->probers.found);
     buf_close(&d->probers.taken_to);

@@ -75,7 +75,7 @@ static void encode_ages(void *context, const struct catalog_instance *i)
     int64_t now = registry_clock_ms(p->node);
     for (const struct catalog_ttl *t = i->ttl; t; t = t->next)
         if (t->heard_ms && !t->active)
-            catalog_heartbeat_write(i, t->at, now - t->heard_ms, p->out);
+            catalog_encode_heartbeat(i, t->at, now - t->heard_ms, p->out);
 }
 
 static bool send_ages_page(struct node *n)
@@ -147,7 +147,7 @@ static void receive_heartbeats(struct node *n, uint64_t from, struct span heartb
     struct catalog_key_parts place;
     int64_t ms_ago;
     size_t at;
-    while (catalog_heartbeat_read(&heartbeats, &place, &at, &ms_ago)) {
+    while (catalog_decode_heartbeat(&heartbeats, &place, &at, &ms_ago)) {
         const struct catalog_instance *i = catalog_find_by_key(d->catalog, &place);
         if (i)
             catalog_on_heartbeat(d->catalog, i, at, ms_ago, via);
@@ -179,7 +179,7 @@ bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_fr
         h->asker = from;
         h->question = f->ages.id;
         buf_reset(&h->told);
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
     } else if (f->type == PEER_AGED) {
         if (registry_catalog(n))
             receive_ages(n, from, &f->aged);
@@ -204,7 +204,7 @@ static bool receiver_is_reachable(struct node *n, const struct catalog_ttl *t)
 static enum err propose_expiry(struct node *n, const struct catalog_ttl *t)
 {
     const struct catalog_instance *i = t->instance;
-    struct catalog_scope x = health_scope_of(n, i->agent);
+    struct catalog_scope x = health_make_catalog_scope(n, i->agent);
     struct catalog_record r;
     struct buf output;
     struct txn txn;
@@ -255,7 +255,7 @@ static enum err postpone_expiry(struct node *n, const struct catalog_instance *i
 {
     struct catalog_record r;
     struct txn txn;
-    struct catalog_scope x = health_scope_of(n, i->agent);
+    struct catalog_scope x = health_make_catalog_scope(n, i->agent);
     catalog_read_instance(i, &n->turn, &r);
     struct catalog_result found = { .check = r.checks[t->at].id,
                                     .status = CATALOG_CRITICAL,
@@ -381,7 +381,7 @@ bool heartbeat_expire_overdue(struct node *n)
     struct heartbeats *h = &n->state.health->heartbeats;
     registry_advance_clock(n);
     bool more = send_ages_page(n);
-    if (registry_is_cut_off(n))
+    if (registry_is_partitioned(n))
         probe_overdue_ports(n);
     if (!replica_is_leader(n) || !replica_is_established_leader(n) || !registry_catalog(n)) {
         h->phase = HEARTBEAT_IDLE;
@@ -401,7 +401,7 @@ void heartbeat_poll_members(struct node *n)
 void heartbeat_open(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
-    h->timer = (struct loop_timer){ .callback = health_wake_loop };
+    h->timer = (struct loop_timer){ .callback = health_wake_event_loop };
     buf_open(&h->told, &n->alloc);
 }
 

@@ -134,7 +134,7 @@ void subsystems_on_keys_changed(struct node *n, const struct machine_done *d);
 void subsystems_on_auth_command(struct node *n, const struct reply *reply);
 void subsystems_on_catalog_changed(struct node *n, const struct catalog *c);
 void subsystems_recheck_permissions(struct node *n);
-bool subsystems_release_key_versions(
+bool subsystems_release_kv_references(
     struct node *n); /* true if no subsystem pins a version any more */
 /* Saves the current gauge values, which are reported while a checkpoint is being loaded. */
 void subsystems_save_gauges(struct node *n);
@@ -148,7 +148,8 @@ bool subsystems_on_peer_frame(struct node *n, uint64_t from, const struct peer_f
 void subsystems_collect_gauges(struct node *n, struct gauges *g);
 void subsystems_write_metric_series(struct node *n, struct buf *out);
 void subsystems_write_health(struct node *n, struct buf *out);
-void node_request_iteration(struct node *n); /* makes the next loop iteration run without waiting */
+/* makes the next loop iteration run without waiting */
+void node_request_loop_iteration(struct node *n);
 
 /* ---- the node ---- */
 
@@ -219,5 +220,5 @@ struct node {
  * key service of its seal. */
 static inline bool node_is_copy(const struct node *n)
 {
-    return cluster_id_is_copy(n->header.cluster_id);
+    return cluster_id_is_test_copy(n->header.cluster_id);
 }

@@ -24,17 +24,17 @@ uint64_t new_cluster_id_from_sole_member(uint64_t member)
     return id_of(span_of(&member, sizeof(member)), SPAN("alone"));
 }
 
-uint64_t new_cluster_id_of_copy(uint64_t cluster)
+uint64_t new_cluster_id_for_test_copy(uint64_t cluster)
 {
     return (cluster ^ cluster << 32) >> 32 << 32 | COPY_MARK;
 }
 
-bool cluster_id_is_copy(uint64_t cluster)
+bool cluster_id_is_test_copy(uint64_t cluster)
 {
     return (uint32_t)cluster == COPY_MARK;
 }
 
-uint64_t new_cluster_id_after_force(uint64_t cluster)
+uint64_t cluster_id_for_force_new_cluster(uint64_t cluster)
 {
     uint64_t id = cluster;
     while (id == cluster || !id)

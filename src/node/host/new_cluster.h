@@ -20,10 +20,10 @@ uint64_t new_cluster_id_from_sole_member(uint64_t member);
 /* A test copy (`snapshot restore --copy`) is marked in the low half of its cluster id. The mark
  * therefore survives restarts, reaches every member that joins, cannot be removed by a write, and
  * is not inherited by a cluster that is restored from the copy's backup. */
-uint64_t new_cluster_id_of_copy(uint64_t cluster);
-bool cluster_id_is_copy(uint64_t cluster);
+uint64_t new_cluster_id_for_test_copy(uint64_t cluster);
+bool cluster_id_is_test_copy(uint64_t cluster);
 #define COPY_OMITS "sinks, health checks, regions, scheduled backups and requests to other servers"
 
 /* Returns a new cluster id for --force-new-cluster. The low half of the id is kept, because it
  * marks a test copy and seeds the checksums of the journal of provisional registry writes. */
-uint64_t new_cluster_id_after_force(uint64_t cluster);
+uint64_t cluster_id_for_force_new_cluster(uint64_t cluster);

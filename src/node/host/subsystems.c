@@ -82,7 +82,7 @@ void subsystems_recheck_permissions(struct node *n)
             n->subsystems.table[i]->reauthorize(n);
 }
 
-bool subsystems_release_key_versions(struct node *n)
+bool subsystems_release_kv_references(struct node *n)
 {
     bool all = true;
     for (size_t i = 0; i < n->subsystems.n; i++)
@@ -194,7 +194,7 @@ void subsystems_write_health(struct node *n, struct buf *out)
             n->subsystems.table[i]->health(n, out);
 }
 
-void node_request_iteration(struct node *n)
+void node_request_loop_iteration(struct node *n)
 {
     n->state.again = true;
 }

@@ -100,7 +100,7 @@ enum err client_token_load_if_valid(struct node *n, struct span key, struct bear
     return e;
 }
 
-struct span client_token_store_key(struct node *n, struct span text, uint64_t *index)
+struct span client_token_to_store_key(struct node *n, struct span text, uint64_t *index)
 {
     uint8_t hash[BEARER_HASH];
     struct span hashed;
@@ -135,7 +135,7 @@ enum err client_token_authenticate(struct node *n, struct span text, struct span
                                    uint64_t *index)
 {
     struct bearer_token t;
-    struct span key = client_token_store_key(n, text, index);
+    struct span key = client_token_to_store_key(n, text, index);
     enum err e = key.len ? client_token_load_if_valid(n, key, &t) : ERR_AUTH_TOKEN;
     /* Reject a token that is restricted by policies, source networks or a use count, because only
      * the Vault API enforces these restrictions. Also reject it if a policy with a "deny" rule
@@ -161,7 +161,7 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
     if (created ? auth_has_role(auth, t->user, AUTH_ROOT)
                 : !span_is(t->path, "auth/userpass/login"))
         return false;
-    t->origin = credential_describe_password(n, t->user, &n->turn);
+    t->origin = credential_record_for_password(n, t->user, &n->turn);
     if (created && span_starts(t->user, SPAN(ACCOUNT_USER_PREFIX))) {
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_KEY };
     } else if (!t->origin.password.len) {
@@ -175,7 +175,7 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
     return true;
 }
 
-struct bearer_origin client_token_get_root_credential(struct node *n, const struct bearer_token *t)
+struct bearer_origin client_token_get_login_credential(struct node *n, const struct bearer_token *t)
 {
     struct bearer_token first = *t;
     find_first_ancestor(n, &first);
@@ -207,7 +207,7 @@ static void clean_up_token(struct node *n, const struct kv_version *v, struct tx
         return;
     if (has_expired(n, v, &t)) {
         struct span own = bearer_cubbyhole(key, &n->turn);
-        txn_if_revision(txn, key, v->mod_revision);
+        txn_require_mod_revision(txn, key, v->mod_revision);
         txn_delete(txn, key, SPAN_NONE);
         txn_delete(txn, own, kv_prefix_end(own, &n->turn));
         return;
@@ -217,7 +217,7 @@ static void clean_up_token(struct node *n, const struct kv_version *v, struct tx
         struct buf b;
         buf_open(&b, n->turn.alloc);
         bearer_token_write(&t, &b);
-        txn_if_revision(txn, key, v->mod_revision);
+        txn_require_mod_revision(txn, key, v->mod_revision);
         txn_put(txn, key, &b);
     }
 }

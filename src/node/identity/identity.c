@@ -61,7 +61,7 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
 
 static bool on_iteration(struct node *n)
 {
-    initial_root_propose_next_step(n);
+    initial_root_user_setup_step(n);
     return login_resume_waiting_calls(n);
 }
 

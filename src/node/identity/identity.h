@@ -217,9 +217,9 @@ int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a 
 
 /* Returns a record of the credential that has just authenticated the call, allocated in the call's
  * arena. token is the string that the caller presented. */
-struct bearer_origin credential_describe_caller(struct call *call, struct span token);
-struct bearer_origin credential_describe_password(struct node *n, struct span user,
-                                                  struct arena *arena);
+struct bearer_origin credential_record_for_caller(struct call *call, struct span token);
+struct bearer_origin credential_record_for_password(struct node *n, struct span user,
+                                                    struct arena *arena);
 /* Returns the expiry time of the credential that was used to obtain the Vault token t, according to
  * the replicated state. The time is in Unix milliseconds and may be in the past; 0 means never. */
 int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);
@@ -228,7 +228,7 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);
 
 /* Returns the store key of a token, or an empty span if text is not a Vault token. *index is the
  * log index at which the token was created. */
-struct span client_token_store_key(struct node *n, struct span text, uint64_t *index);
+struct span client_token_to_store_key(struct node *n, struct span text, uint64_t *index);
 /* Reads the token stored at key. Returns ERR_AUTH_TOKEN unless it is currently valid. */
 enum err client_token_load_if_valid(struct node *n, struct span key,
                                     struct bearer_token *out) MUST_CHECK;
@@ -236,7 +236,8 @@ enum err client_token_load_if_valid(struct node *n, struct span key,
 int client_token_count_ancestors(struct node *n, const struct bearer_token *t);
 /* Returns the login credential that a child of the Vault token t depends on: the credential with
  * which t's oldest ancestor was obtained. The result is valid for this event loop iteration. */
-struct bearer_origin client_token_get_root_credential(struct node *n, const struct bearer_token *t);
+struct bearer_origin client_token_get_login_credential(struct node *n,
+                                                       const struct bearer_token *t);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */
@@ -273,7 +274,7 @@ bool auth_reconcile_is_partial(const struct call *call);
 /* Returns a signed URL ticket (ticket.c) that lets a browser's EventSource receive an environment's
  * flag events with the caller's permissions. Returns an empty span if a ticket is unavailable or
  * unnecessary. */
-struct span ticket_create_for_flag_events(struct call *call, struct span environment);
+struct span url_ticket_create_for_flag_stream(struct call *call, struct span environment);
 
 /* ---- service accounts and OIDC, for the REST handlers ---- */
 

@@ -18,7 +18,7 @@ static void on_reply(struct waiter *t, const struct reply *reply)
              slog_quote(root->node->params.initial_root_password_file));
     /* After an error the next tick tries again. */
     root->paused = reply->err != ERR_OK;
-    node_request_iteration(root->node);
+    node_request_loop_iteration(root->node);
 }
 
 bool initial_root_read_password(struct node *n)
@@ -49,7 +49,7 @@ bool initial_root_read_password(struct node *n)
     return good;
 }
 
-void initial_root_propose_next_step(struct node *n)
+void initial_root_user_setup_step(struct node *n)
 {
     struct initial_root *root = &n->state.identity->initial_root;
     const struct auth *auth = n->machine.auth;
@@ -69,5 +69,5 @@ void initial_root_propose_next_step(struct node *n)
         r = (struct request){ .type = REQUEST_USER_GRANT,
                               .auth = { .user = AUTH_ROOT, .role = AUTH_ROOT } };
     root->paused = replica_propose(n, &r, &root->waiter, 0) != ERR_OK;
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
 }

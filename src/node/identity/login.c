@@ -46,7 +46,7 @@ static bool read_option(struct jwt_options *o, const char *name, const char *val
     else if (strcmp(name, "sign-method") == 0)
         o->method = value;
     else
-        return strcmp(name, "ttl") == 0 && duration_read_ms(span_text(value), 0, &o->ttl_ms) &&
+        return strcmp(name, "ttl") == 0 && duration_parse_ms(span_text(value), 0, &o->ttl_ms) &&
                o->ttl_ms > 0 && o->ttl_ms <= JWT_TTL_MAX_MS;
     return true;
 }
@@ -234,7 +234,7 @@ static enum err read_jwt(struct node *n, struct span said, struct jwt_claims *cl
 /* Includes the region's name, because clusters with the same settings have the same ID. */
 uint64_t login_issuer_id(const struct node *n)
 {
-    struct span region = regions_own_name(n->machine.regions);
+    struct span region = regions_local_name(n->machine.regions);
     return n->header.cluster_id ^ (region.len ? crc32c(0, region.data, region.len) : 0);
 }
 
@@ -255,7 +255,7 @@ static bool find_local_revision(struct node *n, const struct jwt_claims *claims,
     bool own = is_issued_here(n, claims);
     /* Outside regions, a cluster that cannot sign leaves passwords to the issuer of its tokens. */
     bool only_verifies =
-        !key_can_sign(n->state.identity->logins.key) && !regions_own_name(n->machine.regions).len;
+        !key_can_sign(n->state.identity->logins.key) && !regions_local_name(n->machine.regions).len;
     if (!claims->cluster || only_verifies) {
         *out = claims->revision;
         return true;
@@ -507,7 +507,7 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
     if (!enabled && unary && !look)
         return;
     if (!find_credential(call, head, &said, &c->basic)) {
-        if (enabled && !ticket_authenticate(call, head) && !mesh_cert_is_valid(call))
+        if (enabled && !url_ticket_authenticate(call, head) && !mesh_cert_is_valid(call))
             c->err = ERR_AUTH_TOKEN;
         return;
     }
@@ -817,7 +817,7 @@ bool login_credential_is_revoked(struct call *call, struct span user)
     if (c->lost || !(c->said.len || c->ticket) || !auth_enabled(n->machine.auth))
         return c->lost;
     if (c->ticket)
-        c->lost = ticket_is_revoked(call);
+        c->lost = url_ticket_is_revoked(call);
     else if (!c->basic && token_is_revoked(n, c->said))
         c->lost = true;
     else if (!c->basic && span_starts(c->said, SPAN(BEARER_PREFIX)))

@@ -58,7 +58,7 @@ struct initial_root {
 /* Hashes the password in --initial-root-password-file if it is needed. Logs the reason and returns
  * false on failure. */
 bool initial_root_read_password(struct node *n);
-void initial_root_propose_next_step(struct node *n);
+void initial_root_user_setup_step(struct node *n);
 
 struct identity {
     struct initial_root initial_root;

@@ -285,7 +285,7 @@ static enum err check_throttle(struct call *call, struct login *l)
     /* Failures of other users at the address do not lock out a user who has logged in from there
      * before. */
     int64_t of_all =
-        login_throttle_has_succeeded(tries, l->who, now)
+        login_throttle_has_recent_success(tries, l->who, now)
             ? 0
             : login_throttle_wait_ms(tries, l->where, max * THROTTLE_ADDRESS_FACTOR, now);
     call->retry_ms = wait > of_all ? wait : of_all;

@@ -54,7 +54,7 @@ void login_throttle_record_success(struct login_throttle *t, uint64_t who, int64
     met->since_ms = now_ms;
 }
 
-bool login_throttle_has_succeeded(const struct login_throttle *t, uint64_t who, int64_t now_ms)
+bool login_throttle_has_recent_success(const struct login_throttle *t, uint64_t who, int64_t now_ms)
 {
     const struct login_throttle_place *p = find(t->met, who);
     return p && now_ms - p->since_ms < THROTTLE_SUCCESS_MS;

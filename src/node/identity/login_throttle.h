@@ -33,4 +33,5 @@ int64_t login_throttle_wait_ms(const struct login_throttle *t, uint64_t who, uin
 void login_throttle_record_failure(struct login_throttle *t, uint64_t who, int64_t now_ms);
 /* Records a successful login, and clears the failures counted under the same hash. */
 void login_throttle_record_success(struct login_throttle *t, uint64_t who, int64_t now_ms);
-bool login_throttle_has_succeeded(const struct login_throttle *t, uint64_t who, int64_t now_ms);
+bool login_throttle_has_recent_success(const struct login_throttle *t, uint64_t who,
+                                       int64_t now_ms);

@@ -35,11 +35,11 @@ TEST(tries_of_the_longest_ago_give_way)
 TEST(tries_know_who_was_right)
 {
     counted = (struct login_throttle){ .places = { { { 0 } } } };
-    EXPECT(!login_throttle_has_succeeded(&counted, 7, 1000));
+    EXPECT(!login_throttle_has_recent_success(&counted, 7, 1000));
     login_throttle_record_success(&counted, 7, 1000);
     for (uint64_t i = 1; i <= 2 * THROTTLE_WAYS; i++)
         login_throttle_record_failure(&counted, 7 + i * THROTTLE_SETS, 1000 + (int64_t)i);
-    EXPECT(login_throttle_has_succeeded(&counted, 7, 2000) &&
-           !login_throttle_has_succeeded(&counted, 7 + THROTTLE_SETS, 2000));
-    EXPECT(!login_throttle_has_succeeded(&counted, 7, 1000 + THROTTLE_SUCCESS_MS));
+    EXPECT(login_throttle_has_recent_success(&counted, 7, 2000) &&
+           !login_throttle_has_recent_success(&counted, 7 + THROTTLE_SETS, 2000));
+    EXPECT(!login_throttle_has_recent_success(&counted, 7, 1000 + THROTTLE_SUCCESS_MS));
 }

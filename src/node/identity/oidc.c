@@ -164,12 +164,12 @@ static enum err verify_claims(struct call *call, struct span claims, struct span
     struct oidc_expected_claims wanted = oidc_expected_claims(o, caller->by_login);
     wanted.nonce = caller->nonce;
     wanted.signer = signer;
-    if (oidc_claims_read(claims, caller->info, span_text(o->is.user_claim), o->rules, o->n_rules,
-                         &n->turn, &c) != ERR_OK) {
+    if (oidc_parse_claims(claims, caller->info, span_text(o->is.user_claim), o->rules, o->n_rules,
+                          &n->turn, &c) != ERR_OK) {
         oidc_refused(n, call, OIDC_FORM, "its claims cannot be read");
         return ERR_AUTH_TOKEN;
     }
-    enum oidc_fault fault = oidc_check(&c, &wanted);
+    enum oidc_fault fault = oidc_validate_claims(&c, &wanted);
     bool more = (fault == OIDC_FINE || fault == OIDC_USER) && c.lacks && may_wait;
     if (more && !caller->by_login && oidc_request_userinfo(call, token))
         return ERR_OK;
@@ -190,10 +190,11 @@ bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span 
     const char *why;
     bool again;
     if (oidc_verify_signature(o, token, &parts, &wanted.signer, &again, &why) != OIDC_FINE ||
-        !oidc_is_proof(parts.type) ||
-        oidc_claims_read(parts.claims, info, span_text(o->is.user_claim), o->rules, o->n_rules,
-                         &n->turn, &c) != ERR_OK ||
-        oidc_check(&c, &wanted) != OIDC_FINE || !span_equal(build_user_name(o, &c, &n->turn), user))
+        !oidc_is_login_token_type(parts.type) ||
+        oidc_parse_claims(parts.claims, info, span_text(o->is.user_claim), o->rules, o->n_rules,
+                          &n->turn, &c) != ERR_OK ||
+        oidc_validate_claims(&c, &wanted) != OIDC_FINE ||
+        !span_equal(build_user_name(o, &c, &n->turn), user))
         return false;
     for (size_t i = 0; i < o->n_rules; i++) {
         bool given = false;
@@ -226,7 +227,7 @@ enum err oidc_authenticate(struct call *call, struct span token, bool may_wait)
     oidc_select_issuer(call, token);
     enum oidc_fault fault =
         oidc_verify_signature(oidc_get_caller_issuer(call), token, &parts, &signer, &again, &why);
-    if (fault == OIDC_FINE && oidc_is_proof(parts.type))
+    if (fault == OIDC_FINE && oidc_is_login_token_type(parts.type))
         return verify_claims(call, parts.claims, signer, token, may_wait);
     if (fault == OIDC_FINE) {
         fault = OIDC_KIND;

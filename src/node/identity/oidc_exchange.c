@@ -145,8 +145,8 @@ static bool lacks_claims(const struct oidc_exchange *x)
     struct jwt_parts parts;
     struct oidc_claims c;
     return jwt_split(x->answer.token, &n->turn, &parts) == ERR_OK &&
-           oidc_claims_read(parts.claims, SPAN_NONE, span_text(n->params.oidc_user_claim), o->rules,
-                            o->n_rules, &n->turn, &c) == ERR_OK &&
+           oidc_parse_claims(parts.claims, SPAN_NONE, span_text(n->params.oidc_user_claim),
+                             o->rules, o->n_rules, &n->turn, &c) == ERR_OK &&
            c.lacks;
 }
 

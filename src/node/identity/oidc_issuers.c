@@ -36,7 +36,7 @@ static const char *validate_settings(struct oidc *o)
         return "oidc-issuer wants oidc-client-id, oidc-audience or both: who tokens are for";
     if (!o->is.user_claim[0] || strlen(o->is.user_claim) > 100)
         return "oidc-user-claim must name a claim";
-    if (!oidc_rules_read(span_text(o->is.map), o->rules, &o->n_rules))
+    if (!oidc_parse_role_mappings(span_text(o->is.map), o->rules, &o->n_rules))
         return "oidc-map must be claim=value:role with commas between, 128 at most";
     if (o->is.ca_file[0] && access(o->is.ca_file, R_OK) != 0)
         return "oidc-ca-file cannot be read";
@@ -196,7 +196,7 @@ void oidc_select_issuer(struct call *call, struct span token)
     uint8_t place = 0;
     if (n->state.identity->issuers[1] && !call->caller.by_login &&
         jwt_split(token, &n->turn, &parts) == ERR_OK &&
-        oidc_claims_read(parts.claims, SPAN_NONE, SPAN("sub"), NULL, 0, &n->turn, &c) == ERR_OK)
+        oidc_parse_claims(parts.claims, SPAN_NONE, SPAN("sub"), NULL, 0, &n->turn, &c) == ERR_OK)
         place = issuer_index(n, c.issuer);
     call->caller.issuer = place ? place : !n->state.identity->oidc;
 }

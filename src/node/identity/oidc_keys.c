@@ -65,7 +65,7 @@ static void finish_fetch(struct oidc *o, const char *fault)
     else
         o->fault_ms = 0, o->why[0] = 0;
     if (login_resume_waiting_calls(n))
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
 }
 
 static const char *parse_discovery(struct oidc *o)

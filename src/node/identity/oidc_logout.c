@@ -49,11 +49,11 @@ static enum oidc_fault read_logout(struct call *call, struct span token, struct 
         oidc_verify_signature(n->state.identity->oidc, token, &parts, &wanted.signer, again, why);
     if (f != OIDC_FINE)
         return f;
-    if (oidc_claims_read(parts.claims, SPAN_NONE, SPAN("sub"), NULL, 0, &n->turn, c) != ERR_OK) {
+    if (oidc_parse_claims(parts.claims, SPAN_NONE, SPAN("sub"), NULL, 0, &n->turn, c) != ERR_OK) {
         *why = "its claims cannot be read";
         return OIDC_FORM;
     }
-    f = oidc_check_logout(c, &wanted);
+    f = oidc_validate_logout_claims(c, &wanted);
     if (f != OIDC_FINE)
         *why = oidc_fault_text(f, c, &wanted, &n->turn);
     return f;

@@ -68,7 +68,7 @@ void token_postpone_revocation(struct node *n, struct span token, int64_t from_m
         return;
     buf_open(&b, n->turn.alloc);
     buf_format(&b, "%lld %lld", (long long)expires_ms, (long long)from_ms);
-    txn_if_revision(&t, key, v->mod_revision);
+    txn_require_mod_revision(&t, key, v->mod_revision);
     txn_put(&t, key, &b);
     enum err e = replica_propose_txn(n, &t);
     if (e != ERR_OK)
@@ -235,7 +235,7 @@ void revocations_delete_expired(struct node *n)
         return;
     for (size_t i = 0; i < page.n && t.n_ops < TXN_MAX; i++)
         if (is_deletable(n, page.items[i])) {
-            txn_if_revision(&t, kv_key(page.items[i]), page.items[i]->mod_revision);
+            txn_require_mod_revision(&t, kv_key(page.items[i]), page.items[i]->mod_revision);
             txn_delete(&t, kv_key(page.items[i]), SPAN_NONE);
         }
     enum err e = t.n_ops ? replica_propose_txn(n, &t) : ERR_OK;

@@ -29,7 +29,7 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
 
 static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
-    struct bearer_origin o = credential_describe_caller(call, call->caller.said);
+    struct bearer_origin o = credential_record_for_caller(call, call->caller.said);
     struct buf bytes;
     /* Leave the credential's expiry out of the ticket if the ticket expires first. Also leave it
      * out for a session, whose expiry keeps advancing and would change the response's ETag. The
@@ -44,7 +44,7 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 }
 
 /* The ticket stays the same for a day, so that the response's ETag is stable. */
-struct span ticket_create_for_flag_events(struct call *call, struct span environment)
+struct span url_ticket_create_for_flag_stream(struct call *call, struct span environment)
 {
     struct node *n = call->node;
     struct request r = { .type = REQUEST_RANGE };
@@ -117,7 +117,7 @@ static struct span verify_ticket(struct call *call, struct span ticket, struct s
     return good ? user : SPAN_NONE;
 }
 
-bool ticket_is_revoked(struct call *call)
+bool url_ticket_is_revoked(struct call *call)
 {
     struct node *n = call->node;
     struct span ticket = SPAN_NONE;
@@ -130,7 +130,7 @@ bool ticket_is_revoked(struct call *call)
     return ticket.len && !origin_is_valid(n, principal_name(call->caller.who), origin, false);
 }
 
-bool ticket_authenticate(struct call *call, const struct http_request *head)
+bool url_ticket_authenticate(struct call *call, const struct http_request *head)
 {
     struct span ticket = SPAN_NONE, environment = SPAN_NONE;
     bool found = false, named = false;

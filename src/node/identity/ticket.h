@@ -15,6 +15,6 @@ struct call;
 struct http_request;
 
 /* True if the request carries a valid ticket; call->caller.who is then the ticket's user. */
-bool ticket_authenticate(struct call *call, const struct http_request *head);
+bool url_ticket_authenticate(struct call *call, const struct http_request *head);
 /* True if the credential behind the URL ticket that opened this stream has been revoked. */
-bool ticket_is_revoked(struct call *call);
+bool url_ticket_is_revoked(struct call *call);

@@ -31,8 +31,8 @@ static void put_token(struct node *n, struct txn *t, struct span key,
 {
     struct buf b;
     buf_open(&b, &n->alloc);
-    authority_encode_join_token(join, &b);
-    txn_if_unchanged(t, n->machine.kv, key);
+    ca_encode_join_token(join, &b);
+    txn_require_unchanged(t, n->machine.kv, key);
     txn_put(t, key, &b);
 }
 
@@ -114,7 +114,7 @@ const char *mesh_check_join_token(struct mesh_call *c, struct txn *t)
     struct span request = hashed(SPAN_NONE, c->ask->csr, &n->turn);
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
     struct authority_join join;
-    if (!v || !authority_decode_join_token(kv_value(v), &join))
+    if (!v || !ca_decode_join_token(kv_value(v), &join))
         return "the join token is unknown, or expired over an hour ago";
     if (!span_equal(join.service, mesh_format_name("", c->ask->name, &c->arena)))
         return "the join token is for another service";
@@ -139,9 +139,9 @@ void mesh_delete_expired_join_tokens(struct node *n)
     struct authority_join join;
     if (loop_now_ms(n->loop) < n->state.mesh->tokens_ms)
         return;
-    mesh_list(n, keys_prefix(KEYS_MESH_JOIN), &found);
+    mesh_list_keys(n, keys_prefix(KEYS_MESH_JOIN), &found);
     for (size_t i = 0; i < found.n && t.n_ops < TXN_MAX; i++)
-        if (authority_decode_join_token(kv_value(found.items[i]), &join) &&
+        if (ca_decode_join_token(kv_value(found.items[i]), &join) &&
             mesh_now_s(n) > join.until_s + AUTHORITY_JOIN_KEPT_S)
             txn_delete(&t, kv_key(found.items[i]), SPAN_NONE);
     if (!t.n_ops || replica_propose_txn(n, &t) != ERR_OK)
@@ -179,7 +179,7 @@ static bool is_text(const struct jdoc *v, struct span text)
     return jdoc_is(v, JDOC_STRING) && span_equal(v->text, text);
 }
 
-const char *mesh_check_pod_token(struct mesh_call *c)
+const char *mesh_check_kubernetes_token(struct mesh_call *c)
 {
     struct span domain = c->node->state.mesh->authority.domain;
     struct mesh_name name = c->ask->name;

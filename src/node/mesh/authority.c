@@ -11,15 +11,15 @@ void mesh_load_ca(struct node *n)
     struct mesh *m = n->state.mesh;
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_MESH_ROOT), 0);
     if (v && !m->has_authority)
-        registry_resend_services(n, SPAN("*"), SPAN("*"));
+        registry_resend_to_subscribers(n, SPAN("*"), SPAN("*"));
     arena_reset(&m->memory);
     m->level = n->machine.level;
     m->has_authority =
         v && n->machine.level >= MESH_LEVEL &&
-        authority_read(arena_copy(&m->memory, kv_value(v)), &m->memory, &m->authority);
+        ca_decode_state(arena_copy(&m->memory, kv_value(v)), &m->memory, &m->authority);
     if (!m->has_authority)
         m->authority = (struct authority){ 0 };
-    authority_trust(&m->authority, &m->memory, &m->trust);
+    ca_build_trust_bundle(&m->authority, &m->memory, &m->trust);
     mesh_load_regional_issuers(n);
     listen_set_mesh_ca_roots(n, m->trust.roots);
     xds_invalidate_all(m->xds);
@@ -39,7 +39,7 @@ static void change_begin(struct ca_change *x, struct node *n, struct arena *aren
 {
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_MESH_ROOT), 0);
     *x = (struct ca_change){ .node = n, .arena = arena, .txn.arena = &n->turn };
-    bool good = !n->state.mesh->has_authority || authority_read(kv_value(v), arena, &x->authority);
+    bool good = !n->state.mesh->has_authority || ca_decode_state(kv_value(v), arena, &x->authority);
     CHECK(good);
 }
 
@@ -48,8 +48,8 @@ static const struct txn *change_end(struct ca_change *x)
     struct buf b;
     buf_open(&b, &x->node->alloc);
     x->authority.version++;
-    authority_write(&x->authority, &b);
-    txn_if_unchanged(&x->txn, x->node->machine.kv, keys_prefix(KEYS_MESH_ROOT));
+    ca_encode_state(&x->authority, &b);
+    txn_require_unchanged(&x->txn, x->node->machine.kv, keys_prefix(KEYS_MESH_ROOT));
     txn_put(&x->txn, keys_prefix(KEYS_MESH_ROOT), &b);
     return &x->txn;
 }
@@ -60,7 +60,7 @@ static enum err crypt_key(struct node *n, bool seals, struct span certificate, s
 {
     struct buf b;
     buf_open(&b, arena->alloc);
-    enum err e = (seals ? lockbox_encrypt : lockbox_decrypt)(n, certificate, in, &b);
+    enum err e = (seals ? secrets_encrypt_ca_key : secrets_decrypt_ca_key)(n, certificate, in, &b);
     *out = arena_take(arena, &b);
     return e;
 }
@@ -162,7 +162,7 @@ enum err mesh_create_ca(struct mesh_call *c)
         return http_refuse(&c->detail, ERR_MESH_STATE,
                            "the mesh has a certificate authority, but its record cannot be read; "
                            "restore confman/mesh/root, or delete that key to give the CA up");
-    c->waits = lockbox_ensure_key(c->call, &e);
+    c->waits = secrets_ensure_ca_wrapping_key(c->call, &e);
     if (c->waits || e != ERR_OK)
         return e;
     change_begin(&x, n, &c->arena);
@@ -204,7 +204,7 @@ enum err mesh_rotate_ca(struct mesh_call *c)
     }
     if (e == ERR_BAD_REQUEST)
         c->detail = "this is not the private key of the mesh's root, as unencrypted PEM";
-    authority_advance_rotation(a, mesh_now_s(c->node), ask->force);
+    ca_advance_rotation(a, mesh_now_s(c->node), ask->force);
     a->ttl_s = ask->ttl_s ? ask->ttl_s : a->ttl_s;
     return commit(c, &x, e);
 }
@@ -212,7 +212,7 @@ enum err mesh_rotate_ca(struct mesh_call *c)
 static enum err sign_all_revocations(struct ca_change *x)
 {
     enum err e = ERR_OK;
-    for (size_t i = 0; e == ERR_OK && i < authority_signer_count(&x->authority); i++)
+    for (size_t i = 0; e == ERR_OK && i < ca_signer_count(&x->authority); i++)
         e = sign_revocations(x, &x->authority.signers[i]);
     return e;
 }
@@ -221,8 +221,8 @@ enum err mesh_revoke_certificate(struct mesh_call *c)
 {
     struct ca_change x;
     change_begin(&x, c->node, &c->arena);
-    if (!authority_revoke_serial(&x.authority, c->ask->serial, mesh_now_s(c->node),
-                                 replica_clock_is_trusted(c->node)))
+    if (!ca_revoke_serial(&x.authority, c->ask->serial, mesh_now_s(c->node),
+                          replica_clock_is_trusted(c->node)))
         return http_refuse(
             &c->detail, ERR_MESH_STATE,
             "1000 certificates are revoked already: remove the service, or replace the issuer");
@@ -293,7 +293,7 @@ static bool waits_for_region(const struct node *n)
 {
     const struct mesh *m = n->state.mesh;
     for (size_t i = 0; may_wait(n) && i < m->regions.n; i++)
-        if (authority_rotation_awaits_region(&m->authority, &m->regions.items[i]))
+        if (ca_rotation_awaits_region(&m->authority, &m->regions.items[i]))
             return true;
     return false;
 }
@@ -301,7 +301,7 @@ static bool waits_for_region(const struct node *n)
 void mesh_write_ca_status(struct mesh_call *c)
 {
     const struct authority *a = &c->node->state.mesh->authority;
-    const struct authority_signer *s = authority_active_signer(a);
+    const struct authority_signer *s = ca_active_signer(a);
     struct jsonw *w = &c->w;
     struct laggards l;
     jsonw_put_object(w, "authority");
@@ -334,15 +334,14 @@ void mesh_write_ca_status(struct mesh_call *c)
 static void adopt_revocations(struct node *n, struct arena *arena)
 {
     const struct mesh *m = n->state.mesh;
-    struct authority_serials all =
-        authority_list_revoked_serials(&m->authority, &m->regions, arena);
+    struct authority_serials all = ca_list_revoked_serials(&m->authority, &m->regions, arena);
     struct ca_change x;
     size_t taken = 0;
     if (all.n == m->authority.n_revoked)
         return;
     change_begin(&x, n, arena);
     for (size_t i = m->authority.n_revoked; i < all.n; i++)
-        taken += authority_revoke_serial(&x.authority, all.items[i], mesh_now_s(n), true);
+        taken += ca_revoke_serial(&x.authority, all.items[i], mesh_now_s(n), true);
     if (taken && sign_all_revocations(&x) == ERR_OK &&
         replica_propose_txn(n, change_end(&x)) == ERR_OK)
         slog(SLOG_INFO, "the mesh's authority takes over revocations of regions", "count=%zu",
@@ -360,7 +359,7 @@ static void run_rotation_task(struct node *n, enum authority_task task, struct a
         e = task == AUTHORITY_NEW_ROOT ? new_root(&x, &a->signers[1], NULL)
                                        : new_issuer(&x, &a->signers[1], SPAN_NONE);
     }
-    authority_advance_rotation(a, mesh_now_s(n), false);
+    ca_advance_rotation(a, mesh_now_s(n), false);
     if (e == ERR_OK && replica_propose_txn(n, change_end(&x)) == ERR_OK)
         slog(SLOG_INFO, "the mesh's authority takes the next step of a rotation", "step=%s",
              steps[a->step]);
@@ -372,8 +371,8 @@ void mesh_tick_ca_rotation(struct node *n)
     struct alloc wiping;
     struct arena arena;
     int64_t now = loop_now_ms(n->loop);
-    int64_t left_s = authority_active_signer(&m->authority)->issuer_until_s - mesh_now_s(n);
-    enum authority_task task = authority_next_rotation_task(&m->authority, mesh_now_s(n));
+    int64_t left_s = ca_active_signer(&m->authority)->issuer_until_s - mesh_now_s(n);
+    enum authority_task task = ca_next_rotation_task(&m->authority, mesh_now_s(n));
     if (left_s < AUTHORITY_WARN_S && now >= m->warn_ms) {
         m->warn_ms = now + WARN_MS;
         slog(SLOG_ERROR, "the mesh's issuing certificate expires soon: run `confman mesh renew`",
@@ -410,8 +409,8 @@ static bool verify_shared_ca(struct node *n, struct span name, struct span value
     struct authority a;
     if (name.len)
         return true; /* Skip store keys that merely start with the CA record's key. */
-    bool good = authority_read(value, &n->turn, &a);
-    for (size_t i = 0; good && i < authority_signer_count(&a); i++)
+    bool good = ca_decode_state(value, &n->turn, &a);
+    for (size_t i = 0; good && i < ca_signer_count(&a); i++)
         good = verify_key(n, a.signers[i].root, a.signers[i].root_key, opened) &&
                verify_key(n, a.signers[i].issuer, a.signers[i].issuer_key, opened);
     return good;
@@ -420,7 +419,7 @@ static bool verify_shared_ca(struct node *n, struct span name, struct span value
 static bool verify_regional_ca(struct node *n, struct span name, struct span value, size_t *opened)
 {
     struct authority_region r = { .name = name };
-    bool good = authority_region_read(value, &r);
+    bool good = ca_decode_region_record(value, &r);
     for (size_t i = 0; good && i < r.n_issuers; i++)
         good = verify_key(n, r.issuers[i].certificate, r.issuers[i].key, opened);
     return good;

@@ -14,7 +14,7 @@ static const char *validate_certificate(struct node *n, struct span chain, bool 
         !mesh_parse_spiffe_id(facts->uri, &domain, name) ||
         !span_equal(domain, m->authority.domain))
         return "the old certificate is not from this mesh's authority: join again";
-    if (authority_is_revoked_anywhere(&m->authority, &m->regions, facts->serial))
+    if (ca_is_revoked_in_any_region(&m->authority, &m->regions, facts->serial))
         return "the old certificate was revoked: join again";
     if (mesh_now_s(n) >= facts->until_s + (renewal ? AUTHORITY_GRACE_S : 0))
         return "the old certificate expired more than 7 days ago: join again";
@@ -61,12 +61,12 @@ static enum err authorize_issue(struct mesh_call *c, struct txn *t)
     const struct mesh_rest_request *a = c->ask;
     enum err anonymous = c->request.credential_error;
     if (anonymous == ERR_OK)
-        anonymous = call_authorize_item(&c->request, call_key(CALL_USER, SPAN_NONE));
+        anonymous = call_authorize_item(&c->request, call_key_resource(CALL_USER, SPAN_NONE));
     if (a->chain.len)
         c->detail = check_renewal(c);
     else if (a->token.len)
-        c->detail =
-            mesh_is_join_token(a->token) ? mesh_check_join_token(c, t) : mesh_check_pod_token(c);
+        c->detail = mesh_is_join_token(a->token) ? mesh_check_join_token(c, t)
+                                                 : mesh_check_kubernetes_token(c);
     else if (anonymous != ERR_OK)
         return http_refuse(
             &c->detail, anonymous,
@@ -79,7 +79,7 @@ static enum err authorize_issue(struct mesh_call *c, struct txn *t)
     return c->detail ? ERR_MESH_PROOF : ERR_OK;
 }
 
-enum err mesh_trust(struct mesh_call *c)
+enum err mesh_get_trust_bundle(struct mesh_call *c)
 {
     const struct mesh *m = c->node->state.mesh;
     jsonw_put_text(&c->w, "domain", m->authority.domain);
@@ -97,8 +97,8 @@ static struct authority_signer signer_now(const struct node *n)
 {
     const struct mesh *m = n->state.mesh;
     const struct authority_issuer *own =
-        authority_active_regional_issuer(&m->authority, &m->regions, mesh_now_s(n));
-    struct authority_signer s = *authority_active_signer(&m->authority);
+        ca_active_regional_issuer(&m->authority, &m->regions, mesh_now_s(n));
+    struct authority_signer s = *ca_active_signer(&m->authority);
     if (own) {
         s.issuer = own->certificate;
         s.issuer_key = own->key;
@@ -141,7 +141,7 @@ static enum err issue(struct mesh_call *c)
     /* Renew at about half the lifetime, with jitter so that instances that started together drift
      * apart. */
     jsonw_put_number(&c->w, "renew_after_s", ttl_s * (450 + (int64_t)(loop_random() % 100)) / 1000);
-    return mesh_trust(c);
+    return mesh_get_trust_bundle(c);
 }
 
 enum err mesh_issue_certificate(struct mesh_call *c)

@@ -5,7 +5,7 @@
 #include "node/mesh/mesh_int.h"
 #include "node/resolver/resolver.h"
 
-void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out)
+void mesh_list_keys(struct node *n, struct span prefix, struct kv_range_result *out)
 {
     struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
     enum err e = kv_range(n->machine.kv, &range, &n->turn, out);
@@ -17,19 +17,19 @@ bool mesh_may_read_service(const struct call_request *request, struct mesh_name 
     struct arena *arena = &request->call->node->turn;
     struct span key = arena_format_span(arena, CATALOG_SERVICES "%.*s/%.*s/", SPAN_ARG(name.ns),
                                         SPAN_ARG(name.service));
-    return call_allows(request, call_prefix(CALL_READ, key, arena));
+    return call_is_item_allowed(request, call_prefix_resource(CALL_READ, key, arena));
 }
 
 bool mesh_may_read_config(const struct call_request *request, struct span config)
 {
     struct span key = ARENA_JOIN(&request->call->node->turn, SPAN(MESH_CONFIGS), config);
-    return call_allows(request, call_key(CALL_READ, key));
+    return call_is_item_allowed(request, call_key_resource(CALL_READ, key));
 }
 
 bool mesh_may_write_key(const struct call_request *request, struct span key)
 {
-    return call_allows(request, call_key(CALL_PUT, key)) &&
-           call_allows(request, call_key(CALL_DELETE, key));
+    return call_is_item_allowed(request, call_key_resource(CALL_PUT, key)) &&
+           call_is_item_allowed(request, call_key_resource(CALL_DELETE, key));
 }
 
 bool mesh_are_catalogs_loaded(const struct node *n)
@@ -40,7 +40,7 @@ bool mesh_are_catalogs_loaded(const struct node *n)
 static size_t count_in(const struct catalog *catalog, struct mesh_name name, struct span tag,
                        bool healthy)
 {
-    const struct catalog_service *s = catalog_service(catalog, name.ns, name.service);
+    const struct catalog_service *s = catalog_find_service(catalog, name.ns, name.service);
     size_t count = 0;
     for (size_t k = 0; s && k < s->instances.n; k++) {
         const struct catalog_instance *i = s->instances.items[k];
@@ -98,7 +98,7 @@ static void config_changed(struct node *n, const struct kv_version *v)
     }
     if (kind != MESH_IS_TRAFFIC && kind != MESH_IS_CALLERS)
         return;
-    registry_resend_services(n, name.ns, name.service);
+    registry_resend_to_subscribers(n, name.ns, name.service);
     if (span_is(name.service, "*"))
         xds_invalidate_all(m->xds);
     else
@@ -111,7 +111,7 @@ static void instances_changed(struct node *n, const struct catalog *catalog)
     const struct catalog_touch *t;
     if (!catalog || catalog != registry_catalog(n) || !n->state.mesh->streams)
         return; /* on_keys_changed handles the catalogs of other regions */
-    size_t count = catalog_get_changed_queries(catalog, &t);
+    size_t count = catalog_get_invalidated_queries(catalog, &t);
     for (size_t i = 0; i < count; i++)
         if (xds_invalidate_service(n->state.mesh->xds, (struct mesh_name){ t[i].ns, t[i].service },
                                    false))
@@ -149,7 +149,7 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
         else if (span_equal(key, keys_prefix(KEYS_MESH_ROOT)) ||
                  span_starts(key, keys_prefix(KEYS_MESH_CA)))
             mesh_load_ca(n);
-        else if (catalog_piece_key_read(key, &piece) &&
+        else if (catalog_parse_published_chunk_key(key, &piece) &&
                  xds_invalidate_service(n->state.mesh->xds,
                                         (struct mesh_name){ piece.ns, piece.service }, false))
             mesh_schedule_xds_push(n);
@@ -162,12 +162,12 @@ static void on_state_installed(struct node *n)
     struct kv_range_result found;
     map_close(&m->invalid);
     map_open(&m->invalid, &n->alloc);
-    mesh_list(n, SPAN(MESH_CONFIGS), &found);
+    mesh_list_keys(n, SPAN(MESH_CONFIGS), &found);
     for (size_t i = 0; i < found.n; i++)
         config_changed(n, found.items[i]);
     mesh_load_ca(n);
     /* Resend all services to their subscribers, because mesh configs may have been removed. */
-    registry_resend_services(n, SPAN("*"), SPAN("*"));
+    registry_resend_to_subscribers(n, SPAN("*"), SPAN("*"));
     m->seen_version = UINT64_MAX;
 }
 
@@ -213,17 +213,17 @@ static void measure(struct node *n, struct gauges *g)
 {
     const struct mesh *m = n->state.mesh;
     g->xds_streams = (double)m->n_streams;
-    g->xds_hosts_unknown = (double)resolver_count_unresolved(resolver_of(n), RESOLVER_XDS);
+    g->xds_hosts_unknown = (double)resolver_count_unresolved(node_get_resolver(n), RESOLVER_XDS);
     g->mesh_invalid = (double)m->invalid.n;
     g->mesh_issuer_end =
-        m->has_authority ? (double)authority_active_signer(&m->authority)->issuer_until_s : 0;
+        m->has_authority ? (double)ca_active_signer(&m->authority)->issuer_until_s : 0;
 }
 
 static bool open(struct node *n)
 {
     struct mesh *m = n->state.mesh = mem_zero(&n->alloc, sizeof(*m));
     m->xds = xds_open(&n->alloc);
-    resolver_set_change_callback(resolver_of(n), RESOLVER_XDS, hosts_changed, n);
+    resolver_set_change_callback(node_get_resolver(n), RESOLVER_XDS, hosts_changed, n);
     arena_open_small(&m->memory, &n->alloc);
     map_open(&m->invalid, &n->alloc);
     return true;
@@ -233,7 +233,7 @@ static void end(struct node *n)
 {
     if (!n->state.mesh)
         return;
-    resolver_set_change_callback(resolver_of(n), RESOLVER_XDS, NULL, NULL);
+    resolver_set_change_callback(node_get_resolver(n), RESOLVER_XDS, NULL, NULL);
     if (n->state.mesh->push.place)
         loop_timer_clear(n->loop, &n->state.mesh->push);
 }

@@ -43,7 +43,7 @@ struct mesh {
     struct arena memory;
     int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 
-    /* The value of xds_session_status_version when the summary of this member's xDS clients was
+    /* The value of xds_status_change_counter when the summary of this member's xDS clients was
      * last stored. */
     uint64_t seen_version;
     int64_t seen_ms;
@@ -61,7 +61,7 @@ static inline int64_t mesh_now_s(const struct node *n)
 }
 /* Lists the keys with this prefix. The result is valid until the end of the event loop
  * iteration. */
-void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out);
+void mesh_list_keys(struct node *n, struct span prefix, struct kv_range_result *out);
 /* Returns the first validation error of a stored config, or an empty span if it is valid. */
 struct span mesh_validate_stored_config(const struct kv_version *v, struct arena *arena);
 /* True if the caller is allowed to read the service's instances. */
@@ -143,7 +143,7 @@ enum err mesh_revoke_or_renew_in_region(struct mesh_call *c);
 
 /* ---- issue.c ---- */
 
-enum err mesh_trust(struct mesh_call *c);
+enum err mesh_get_trust_bundle(struct mesh_call *c);
 enum err mesh_issue_certificate(struct mesh_call *c);
 
 /* ---- admission.c ---- */
@@ -154,5 +154,5 @@ bool mesh_is_join_token(struct span token);
 /* Returns NULL if the request's join token is valid, or else the reason. t receives the write that
  * consumes one use of the token. */
 const char *mesh_check_join_token(struct mesh_call *c, struct txn *t);
-const char *mesh_check_pod_token(struct mesh_call *c);
+const char *mesh_check_kubernetes_token(struct mesh_call *c);
 void mesh_delete_expired_join_tokens(struct node *n);

@@ -42,7 +42,7 @@ static void write_config(struct mesh_call *c, const struct kv_version *v)
     jsonw_object(&c->w);
     jsonw_put_text(&c->w, "config", key);
     jsonw_put_text(&c->w, "service", mesh_format_name("", name, &c->arena));
-    jsonw_put_number(&c->w, "version", kv_number(v));
+    jsonw_put_number(&c->w, "version", kv_cumulative_version(v));
     jsonw_put_text_if_set(&c->w, "invalid", fault);
     if (kind == MESH_IS_TRAFFIC) {
         xds_load_traffic_config(c->node->machine.kv, name, &c->arena, &t, &source);
@@ -61,7 +61,7 @@ enum err mesh_handle_overview(struct mesh_call *c)
     struct kv_range_result found;
     if (c->node->state.mesh->has_authority)
         mesh_write_ca_status(c);
-    mesh_list(c->node, SPAN(MESH_CONFIGS), &found);
+    mesh_list_keys(c->node, SPAN(MESH_CONFIGS), &found);
     jsonw_put_array(&c->w, "configs");
     for (size_t i = 0; i < found.n; i++)
         write_config(c, found.items[i]);
@@ -84,7 +84,7 @@ enum err mesh_explain_caller_access(struct mesh_call *c)
     xds_load_traffic_config(kv, a->name, &c->arena, &traffic, sources);
     if (traffic.protocol == MESH_TCP)
         method = path = SPAN_NONE;
-    xds_load_caller_rules(kv, a->name, &c->arena, &callers, sources);
+    xds_load_authorization_rules(kv, a->name, &c->arena, &callers, sources);
     for (int k = 0; k < MESH_LISTS; k++) {
         int rule;
         jsonw_put_object(&c->w, k == MESH_ALLOW ? "allow" : "try");
@@ -121,8 +121,8 @@ void mesh_append_service_settings(struct node *n, const struct mesh_name *of, bo
     jsonw_put_text(&w, "traffic", source.text);
     /* Omit the caller rules while this region lacks its copy of the configs. A missing config would
      * be read as allowing all callers. */
-    if (rules && region_check_config_copy(n->machine.region) == ERR_OK) {
-        xds_load_caller_rules(n->machine.kv, *of, &n->turn, &callers, sources);
+    if (rules && region_check_configs_complete(n->machine.region) == ERR_OK) {
+        xds_load_authorization_rules(n->machine.kv, *of, &n->turn, &callers, sources);
         source = sources[MESH_ALLOW];
         jsonw_put_text(&w, "callers",
                        source.text.len ? source.text

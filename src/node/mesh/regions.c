@@ -16,7 +16,7 @@ static struct span key_of(struct node *n, struct span region)
 static const struct region_table *table_of(const struct node *n)
 {
     return n->state.mesh->has_authority && n->machine.level >= MESH_REGIONS_LEVEL &&
-                   regions_own_name(n->machine.regions).len
+                   regions_local_name(n->machine.regions).len
                ? regions_current_table(n->machine.regions)
                : NULL;
 }
@@ -49,7 +49,7 @@ static void load_one(struct node *n, struct span name)
     struct authority_region *r = &m->regions.items[m->regions.n++];
     const struct kv_version *v = kv_get(n->machine.kv, key_of(n, name), 0);
     *r = (struct authority_region){ .name = arena_copy(&m->memory, name) };
-    if (v && !authority_region_read(arena_copy(&m->memory, kv_value(v)), r))
+    if (v && !ca_decode_region_record(arena_copy(&m->memory, kv_value(v)), r))
         slog(SLOG_ERROR, "the mesh's record of a region cannot be read", "region=%s",
              slog_quote(arena_text(&n->turn, name)));
     keep_signed_issuers(n, r);
@@ -65,12 +65,12 @@ void mesh_load_regional_issuers(struct node *n)
                                                          t ? t->n_regions + 1 : 1) };
     if (!t)
         return;
-    struct span self = regions_own_name(n->machine.regions);
+    struct span self = regions_local_name(n->machine.regions);
     load_one(n, self);
     for (size_t i = 0; i < t->n_regions; i++)
         if (!span_equal(t->regions[i].name, self))
             load_one(n, t->regions[i].name);
-    authority_add_regional_trust(&m->authority, &m->regions, &m->memory, &m->trust);
+    ca_add_regional_trust(&m->authority, &m->regions, &m->memory, &m->trust);
 }
 
 /* ---- this region's record ---- */
@@ -90,7 +90,7 @@ static struct authority_region *update_begin(struct region_update *u, struct nod
     *u = (struct region_update){ n, arena, m->regions, { .arena = &n->turn } };
     u->all.items = memcpy(ARENA_ARRAY(arena, struct authority_region, u->all.n), m->regions.items,
                           u->all.n * sizeof(*u->all.items));
-    authority_prune_region_record(&m->authority, u->all.items);
+    ca_prune_region_record(&m->authority, u->all.items);
     return u->all.items;
 }
 
@@ -100,9 +100,9 @@ static enum err make_issuers(struct region_update *u, struct span root_key, size
 {
     const struct authority *a = &u->node->state.mesh->authority;
     struct authority_region *own = u->all.items;
-    for (size_t i = 0; i < authority_signer_count(a); i++) {
+    for (size_t i = 0; i < ca_signer_count(a); i++) {
         struct authority_signer s = a->signers[i];
-        if (authority_find_regional_issuer(own, s.issuer) || (!root_key.len && !s.root_key.len))
+        if (ca_find_regional_issuer(own, s.issuer) || (!root_key.len && !s.root_key.len))
             continue;
         enum err e = mesh_create_issuer(u->node, a->domain, own->name, root_key, u->arena, &s);
         /* root_key does not match this root. That is expected during a rotation, when there are two
@@ -112,7 +112,7 @@ static enum err make_issuers(struct region_update *u, struct span root_key, size
         if (e != ERR_OK)
             return e;
         s.revocations = SPAN_NONE;
-        authority_add_regional_issuer(own, a->signers[i].issuer, &s);
+        ca_add_regional_issuer(own, a->signers[i].issuer, &s);
         ++*made;
     }
     return ERR_OK;
@@ -122,7 +122,7 @@ static enum err sign_lists(struct region_update *u)
 {
     struct authority_region *own = u->all.items;
     struct authority_serials serials =
-        authority_list_revoked_serials(&u->node->state.mesh->authority, &u->all, u->arena);
+        ca_list_revoked_serials(&u->node->state.mesh->authority, &u->all, u->arena);
     for (struct authority_issuer *i = own->issuers; i < own->issuers + own->n_issuers; i++) {
         struct span key;
         if (i->revocations.len && serials.mark == own->serials_mark)
@@ -151,18 +151,18 @@ static enum err update_end(struct region_update *u)
     enum err e = sign_lists(u);
     if (e != ERR_OK)
         return e;
-    if (authority_update_region_record(&m->authority, &u->all, mesh_now_s(n)) &&
+    if (ca_update_region_record(&m->authority, &u->all, mesh_now_s(n)) &&
         loop_now_ms(n->loop) >= m->laggards_ms) {
         m->laggards_ms = loop_now_ms(n->loop) + MESH_UPKEEP_MS;
         own->done_epoch = mesh_has_lagging_sidecars(n) ? own->done_epoch : own->epoch;
     }
     buf_open(&b, &n->alloc);
-    authority_region_write(own, &b);
+    ca_encode_region_record(own, &b);
     if (v && span_equal(kv_value(v), buf_all(&b))) {
         buf_close(&b);
         return ERR_OK;
     }
-    txn_if_unchanged(&u->txn, n->machine.kv, key);
+    txn_require_unchanged(&u->txn, n->machine.kv, key);
     txn_put(&u->txn, key, &b);
     return ERR_OK;
 }
@@ -177,7 +177,8 @@ void mesh_tick_regional_issuer(struct node *n)
     if (m->table != table_hash(n))
         mesh_load_ca(n);
     if (!m->regions.n || !replica_is_established_leader(n) ||
-        region_place(n->machine.regions, key_of(n, m->regions.items->name)).may != REGION_WRITABLE)
+        region_get_key_placement(n->machine.regions, key_of(n, m->regions.items->name)).may !=
+            REGION_WRITABLE)
         return;
     alloc_heap(&wiping);
     wiping.wipes = true;
@@ -216,7 +217,7 @@ enum err mesh_revoke_or_renew_in_region(struct mesh_call *c)
     struct authority_region *own = update_begin(&u, n, &c->arena);
     if (c->ask->verb == MESH_RENEW)
         e = renew(c, &u);
-    else if (!authority_revoke_in_region(own, c->ask->serial))
+    else if (!ca_revoke_in_region(own, c->ask->serial))
         e = http_refuse(
             &c->detail, ERR_MESH_STATE,
             "100 revocations wait for the home region already: bring it back, or move the home");
@@ -233,12 +234,10 @@ enum err mesh_revoke_or_renew_in_region(struct mesh_call *c)
 static const char *issuer_state(const struct authority *a, const struct authority_region *r,
                                 int64_t now_s)
 {
-    const struct authority_issuer *own =
-        authority_find_regional_issuer(r, authority_active_signer(a)->issuer);
+    const struct authority_issuer *own = ca_find_regional_issuer(r, ca_active_signer(a)->issuer);
     for (const struct authority_signer *s = a->signers;
-         r->stored && s < a->signers + authority_signer_count(a); s++)
-        if (!s->root_key.len && !authority_find_regional_issuer(r, s->issuer) &&
-            s >= authority_active_signer(a))
+         r->stored && s < a->signers + ca_signer_count(a); s++)
+        if (!s->root_key.len && !ca_find_regional_issuer(r, s->issuer) && s >= ca_active_signer(a))
             return "needs_root_key";
     if (!own)
         return "shared";
@@ -256,7 +255,7 @@ void mesh_write_regional_ca_status(struct mesh_call *c)
         jsonw_put_text(&c->w, "issuer",
                        span_text(issuer_state(&m->authority, r, mesh_now_s(c->node))));
         jsonw_put_number(&c->w, "revoked_locally", (int64_t)r->n_revoked);
-        jsonw_put_bool(&c->w, "behind", authority_rotation_awaits_region(&m->authority, r));
+        jsonw_put_bool(&c->w, "behind", ca_rotation_awaits_region(&m->authority, r));
         jsonw_object_end(&c->w);
     }
     jsonw_array_end(&c->w);

@@ -127,9 +127,8 @@ void mesh_store_xds_client_summary(struct node *n)
     struct tree_path path;
     struct summary s;
     struct buf b;
-    if (m->seen_version == xds_session_status_version(m->xds) ||
-        loop_now_ms(n->loop) < m->seen_ms || replica_cluster(n)->alone ||
-        !(replica_is_leader(n) || forward_can_reach_leader(n)))
+    if (m->seen_version == xds_status_change_counter(m->xds) || loop_now_ms(n->loop) < m->seen_ms ||
+        replica_cluster(n)->alone || !(replica_is_leader(n) || forward_can_reach_leader(n)))
         return;
     struct span key = key_of(n, n->header.member_id);
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
@@ -144,7 +143,7 @@ void mesh_store_xds_client_summary(struct node *n)
     int64_t pause_ms = (int64_t)b.len / SEEN_BYTES_PER_MS;
     txn_put(&t, key, &b);
     if (same)
-        m->seen_version = xds_session_status_version(m->xds);
+        m->seen_version = xds_status_change_counter(m->xds);
     else if (replica_propose_txn(n, &t) == ERR_OK)
         m->seen_ms = loop_now_ms(n->loop) + pause_ms;
 }
@@ -169,7 +168,7 @@ static void write_line(const struct call_request *request, const struct seen_lin
     struct mesh_name name;
     struct jdoc *object;
     struct jdoc_fault fault;
-    if (!mesh_name_read(service, SPAN_NONE, &n->turn, &name) ||
+    if (!mesh_parse_service_name(service, SPAN_NONE, &n->turn, &name) ||
         !mesh_may_read_service(request, name) ||
         jdoc_read(json, &n->turn, &object, &fault) != ERR_OK || object->type != JDOC_OBJECT)
         return;

@@ -54,7 +54,8 @@ static const struct xds_session_ops session_ops = { .send = send, .may = is_allo
  * one that has taken longer than RESOLVER_PENDING_MS. */
 static enum xds_host find_host(void *node, struct span name, struct catalog_address *out)
 {
-    enum resolver_status status = resolver_find_address(resolver_of(node), RESOLVER_XDS, name, out);
+    enum resolver_status status =
+        resolver_find_address(node_get_resolver(node), RESOLVER_XDS, name, out);
     if (status == RESOLVER_FOUND)
         return XDS_HOST_FOUND;
     return status == RESOLVER_PENDING ? XDS_HOST_PENDING : XDS_HOST_UNKNOWN;
@@ -65,7 +66,7 @@ static enum xds_host find_host(void *node, struct span name, struct catalog_addr
  * stream ends keeps its last configuration. */
 static bool end_streams_without_configs(struct node *n)
 {
-    enum err e = region_check_config_copy(n->machine.region);
+    enum err e = region_check_configs_complete(n->machine.region);
     if (e == ERR_OK)
         return false;
     for (struct mesh_stream *s = n->state.mesh->streams, *next; s; s = next) {
@@ -155,7 +156,7 @@ static void open_session(struct call_request *request)
     m->streams = s;
     m->n_streams++;
     call_mark_long_lived(call);
-    call_wait(request, 0);
+    call_suspend(request, 0);
 }
 
 /* Ends a refused stream. A deleted user gets "permission denied" rather than "invalid token",

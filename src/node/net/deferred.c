@@ -1,5 +1,5 @@
 /* Deferred responses, which a network thread encodes. They point into the core's memory until
- * net_poll_deferred_encoded returns true. */
+ * net_is_deferred_encoding_done returns true. */
 #include "node/net/net_thread.h"
 
 struct arena *net_deferred_arena(struct net_conn *c)
@@ -57,7 +57,7 @@ void net_grpc_send_deferred_message(struct net_stream *s, bool respond,
 
 /* A network thread runs commands in order, so its acknowledgement of ORDER_RECALL proves that it
  * has encoded all earlier deferred responses. */
-bool net_poll_deferred_encoded(struct net *net)
+bool net_is_deferred_encoding_done(struct net *net)
 {
     bool all = true;
     for (int i = 0; i < net->n_threads && !net->ended; i++) {

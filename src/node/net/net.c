@@ -21,7 +21,7 @@ static int thread_count(const struct params *p, int processors)
 struct net *net_open(const struct net_options *o)
 {
     struct net *net = mem_zero(o->alloc, sizeof(*net));
-    int processors = process_processors();
+    int processors = process_cpu_count();
     net->options = *o;
     net->n_threads = thread_count(o->params, processors);
     net->own = (struct net_loop){ .options = &net->options,

@@ -65,7 +65,8 @@ struct net_head {
  * the first four fields, and owns the struct until net_preparsed_release. */
 struct net_preparsed {
     struct http_request http;
-    /* This field, `detail` and `rest` hold the results of parsing the request with rest_call. */
+    /* This field, `detail` and `rest` hold the results of parsing the request with
+     * rest_parse_request. */
     enum err err;
     const char *detail;
     struct rest_call *rest;
@@ -191,7 +192,7 @@ void net_release_conn(struct net_conn *c);
 /* ---- deferred.c: responses that a connection's network thread encodes ----
  *
  * Allocate the struct deferred, and the data that it points to, from net_deferred_arena. It may
- * also point to other memory that the caller leaves unchanged until net_poll_deferred_encoded
+ * also point to other memory that the caller leaves unchanged until net_is_deferred_encoding_done
  * returns true. */
 
 /* Returns the arena for responses that a network thread will encode (deferred responses). It is
@@ -206,7 +207,7 @@ void net_grpc_send_deferred_message(struct net_stream *s, bool send_headers,
                                     const struct deferred *message);
 /* Returns true if the network threads have encoded or dropped all responses handed to them so far.
  * Otherwise returns false, and the event loop is woken once they have. */
-bool net_poll_deferred_encoded(struct net *net);
+bool net_is_deferred_encoding_done(struct net *net);
 
 /* ---- stream.c: responses on an HTTP/2 stream ---- */
 

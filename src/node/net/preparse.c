@@ -59,13 +59,13 @@ static struct net_preparsed *preparsed_new(void)
 struct net_preparsed *preparse_request(struct preparsed_list *spares, const struct http_request *r,
                                        bool copy, bool wipes)
 {
-    if (r->body.len > PREPARSE_BODY_MAX || !rest_is_frequent(r->path))
+    if (r->body.len > PREPARSE_BODY_MAX || !rest_is_hot_route(r->path))
         return NULL;
     struct net_preparsed *p = spares->n ? preparsed_list_pop(spares) : preparsed_new();
     p->heap.wipes = wipes;
     size_t copied = 0; /* unused: the request's whole heap is counted instead */
     p->http = copy ? http_request_copy(r, &p->arena, &copied) : *r;
-    p->err = rest_call(&p->http, &p->arena, p->rest, &p->detail);
+    p->err = rest_parse_request(&p->http, &p->arena, p->rest, &p->detail);
     p->counted = p->heap.used;
     return p;
 }

@@ -20,10 +20,10 @@ static void replace(struct params *p, const char *name, char *setting, const cha
                  name, value[0] ? "it is replaced by " : "it is not used", value);
 }
 
-bool copy_isolate_joined_member(struct params *p)
+bool test_copy_isolate_joined_member(struct params *p)
 {
     char audit_log[PARAM_TEXT_MAX];
-    if (p->settings_for_copy || !cluster_id_is_copy(storage_read_cluster_id(p->data_dir)))
+    if (p->settings_for_copy || !cluster_id_is_test_copy(storage_read_cluster_id(p->data_dir)))
         return false;
     snprintf(audit_log, sizeof(audit_log), "%.4000s/audit.log", p->data_dir);
     replace(p, "audit-log", p->audit_log, audit_log);
@@ -34,9 +34,9 @@ bool copy_isolate_joined_member(struct params *p)
     return true;
 }
 
-void copy_isolate_settings(struct params *p)
+void test_copy_isolate_from_production(struct params *p)
 {
-    if (!copy_isolate_joined_member(p))
+    if (!test_copy_isolate_joined_member(p))
         return;
     if (strcmp(p->advertise_peer, p->listen_peers) != 0)
         replace(p, "advertise-peer", p->advertise_peer, "");

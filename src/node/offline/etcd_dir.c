@@ -172,7 +172,7 @@ static enum err read_files(struct reader *r, const char *wal, char *why)
     return e;
 }
 
-enum err etcd_dir_read_log(const char *dir, const struct machine *m, uint64_t index,
+enum err etcd_dir_read_wal(const char *dir, const struct machine *m, uint64_t index,
                            bool drop_uncommitted, struct etcd_dir *out, char *why)
 {
     char wal[STORAGE_PATH_MAX];

@@ -19,5 +19,5 @@ struct etcd_dir {
  * (STORAGE_WHY_MAX bytes) then has a message.
  *
  * With `drop_uncommitted`, uncommitted changes are ignored, as with etcd's --force-new-cluster. */
-enum err etcd_dir_read_log(const char *dir, const struct machine *m, uint64_t index,
+enum err etcd_dir_read_wal(const char *dir, const struct machine *m, uint64_t index,
                            bool drop_uncommitted, struct etcd_dir *out, char *why) MUST_CHECK;

@@ -52,7 +52,7 @@ bool etcdflag_parse_bool(const char *text, bool *out)
 bool etcdflag_parse_duration(const char *text, int64_t *out_ms)
 {
     const int64_t max_ms = 9000000000000000; /* so that it can be added to a time */
-    return duration_read_ms(span_text(text), DURATION_GO, out_ms) && *out_ms <= max_ms;
+    return duration_parse_ms(span_text(text), DURATION_GO, out_ms) && *out_ms <= max_ms;
 }
 
 /* Parses an integer as Go does: "8_000", "0x10", and "010" for 8. With is_yaml, a whole number may

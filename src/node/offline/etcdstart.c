@@ -67,7 +67,7 @@ static enum err apply_number(const struct etcd_given *g, enum etcd_flag f, struc
     int64_t number = strtoll(g->value[f], NULL, 10), ns;
     if (row->type == ETCD_TIME) {
         int64_t unit = strcmp(strrchr(row->to, '-'), "-us") == 0 ? QUANTITY_US : QUANTITY_MS;
-        if (duration_read_ns(span_text(g->value[f]), DURATION_GO, &ns))
+        if (duration_parse_ns(span_text(g->value[f]), DURATION_GO, &ns))
             number = ns / unit + (ns % unit != 0); /* A short time must not become 0. */
         else
             number = INT64_MAX; /* The text was validated, so it is too long for nanoseconds. */

@@ -125,7 +125,7 @@ static enum err check_index(void *context, uint64_t index)
 {
     struct import *i = context;
     struct etcd_dir dir;
-    return etcd_dir_read_log(i->data_dir, &i->m, index, false, &dir, i->why);
+    return etcd_dir_read_wal(i->data_dir, &i->m, index, false, &dir, i->why);
 }
 
 static enum err load(struct import *i)
@@ -138,7 +138,7 @@ static enum err load(struct import *i)
     enum err e = database_load_etcd_file(&d, &i->m, i->why);
     i->bumped = d.info.bumped;
     if (e == ERR_OK)
-        database_warn_of_omissions(i->file, &i->m);
+        etcd_format_warn_of_omitted_data(i->file, &i->m);
     return e == ERR_LOCKED ? path_error(i, e, i->file,
                                         "is in use: stop that etcd first, or import with "
                                         "--from-endpoint")
@@ -195,7 +195,7 @@ static int import(struct import *i)
 {
     struct place place;
     int status = 0;
-    if (restore_dir_check(&place, i->params.data_dir, i->why) != ERR_OK)
+    if (restore_dir_check_target(&place, i->params.data_dir, i->why) != ERR_OK)
         return print_error(1, i->why);
     bool fits = i->endpoint   ? true
                 : i->snapshot ? set_file_path(i, i->snapshot, "")

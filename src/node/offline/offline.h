@@ -11,8 +11,8 @@
 /* If the data directory belongs to a test copy (`snapshot restore --copy`), overrides each setting
  * that could affect the production cluster, and adds a warning for it. The function is
  * idempotent. */
-void copy_isolate_settings(struct params *p);
-/* Like copy_isolate_settings, for a member that has just joined a test copy. The peer addresses
- * with which it joined are kept. Returns false if the cluster is not a test copy, or the settings
- * are declared to be meant for the copy. */
-bool copy_isolate_joined_member(struct params *p);
+void test_copy_isolate_from_production(struct params *p);
+/* Like test_copy_isolate_from_production, for a member that has just joined a test copy. The peer
+ * addresses with which it joined are kept. Returns false if the cluster is not a test copy, or the
+ * settings are declared to be meant for the copy. */
+bool test_copy_isolate_joined_member(struct params *p);

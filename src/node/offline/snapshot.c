@@ -53,7 +53,7 @@ static enum err read_any(struct database d, struct machine *m, struct snapshot_i
     enum err e = database_load_etcd_file(&d, m, why);
     *out = (struct snapshot_info){ .size_bytes = d.size_bytes };
     if (e == ERR_OK)
-        database_warn_of_omissions(file, m);
+        etcd_format_warn_of_omitted_data(file, m);
     return e;
 }
 
@@ -145,7 +145,7 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
 {
     struct place place;
     CHECK(m->applied_index > 0 && o->members.len > 0);
-    enum err e = restore_dir_check(&place, o->dir, why);
+    enum err e = restore_dir_check_target(&place, o->dir, why);
     if (e == ERR_OK)
         e = restore_dir_remove_leftovers(&place, why);
     if (e != ERR_OK)

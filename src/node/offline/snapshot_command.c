@@ -294,8 +294,9 @@ enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint6
         raft_members_encode(members, count, &encoded);
         o.members = buf_all(&encoded);
         if (words->copy)
-            o.cluster = new_cluster_id_of_copy(o.cluster);
-        e = words->dry_run ? restore_dir_check(&place, o.dir, why) : snapshot_restore(m, &o, why);
+            o.cluster = new_cluster_id_for_test_copy(o.cluster);
+        e = words->dry_run ? restore_dir_check_target(&place, o.dir, why)
+                           : snapshot_restore(m, &o, why);
     }
     buf_close(&encoded);
     buf_close(&infos);
@@ -354,7 +355,7 @@ static int restore(struct machine *m, int argc, char **argv)
                : print_error(1, why);
 }
 
-int node_snapshot(int argc, char **argv)
+int node_run_snapshot_command(int argc, char **argv)
 {
     struct alloc heap;
     struct machine m;

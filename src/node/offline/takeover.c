@@ -158,7 +158,7 @@ static enum err force_loaded(struct takeover *t, uint64_t cluster, uint64_t self
     slog(SLOG_WARN,
          "forcing a new cluster of one member; writes that only the other members have are lost",
          "members_before=%zu revision=%lld", count, (long long)kv_revision(t->m.kv));
-    return write_sole_member(t, new_cluster_id_after_force(cluster), self, info.peer_url);
+    return write_sole_member(t, cluster_id_for_force_new_cluster(cluster), self, info.peer_url);
 }
 
 static enum err force_own_dir(struct takeover *t)
@@ -197,7 +197,7 @@ static const char etcd_refusal[] =
 static enum err check_etcd_log(void *context, uint64_t index)
 {
     struct takeover *t = context;
-    enum err e = etcd_dir_read_log(t->params.data_dir, &t->m, index, true, &t->etcd, t->why);
+    enum err e = etcd_dir_read_wal(t->params.data_dir, &t->m, index, true, &t->etcd, t->why);
     bool fresh = !t->etcd.log.has_run && t->etcd.name[0];
     if (!t->params.force_new_cluster && !fresh)
         return refuse(t, etcd_refusal);
@@ -218,7 +218,7 @@ static enum err convert_etcd_dir(struct takeover *t)
     enum err e = database_load_etcd_file(&d, &t->m, t->why);
     if (e != ERR_OK)
         return e == ERR_NOT_FOUND ? refuse(t, etcd_refusal) : e;
-    if (database_lacks_confman_data(&t->m))
+    if (etcd_format_would_omit_data(&t->m))
         slog(SLOG_WARN, "confman's data is restored from etcd's format", "problem=%s",
              slog_quote("it " DATABASE_LACKS));
     slog(SLOG_INFO, "converting etcd's data directory", "revision=%lld",
@@ -317,7 +317,7 @@ static enum err install_replacement(const char *dir, char *why)
     return e;
 }
 
-bool takeover_prepare_data_dir(const struct params *p)
+bool data_dir_convert_for_startup(const struct params *p)
 {
     struct alloc heap;
     alloc_heap(&heap);

@@ -59,8 +59,8 @@ static enum err set_number(int64_t *field, const struct param *row, const char *
     errno = 0;
     int64_t number = strtoll(value, &end, 10);
     bool parsed = (!errno && *value && !*end) ||
-                  (unit && quantity_duration(span_text(value), unit, &number)) ||
-                  (size && quantity_size(span_text(value), &number));
+                  (unit && quantity_parse_duration(span_text(value), unit, &number)) ||
+                  (size && quantity_parse_size(span_text(value), &number));
     if (parsed && number >= row->low && number <= row->high) {
         *field = number;
         return ERR_OK;

@@ -236,7 +236,7 @@ void slog(enum slog_level level, const char *message, const char *format, ...)
     struct timespec now;
     clock_gettime(CLOCK_REALTIME, &now);
     char line[LINE_MAX_BYTES], fields[LINE_MAX_BYTES], when[RFC3339_BYTES + 1] = "";
-    rfc3339_write(now.tv_sec * 1000 + now.tv_nsec / 1000000, when);
+    rfc3339_format(now.tv_sec * 1000 + now.tv_nsec / 1000000, when);
     va_list args;
     va_start(args, format);
     CHECK(vsnprintf(fields, sizeof(fields), format, args) >= 0); /* truncates long fields */

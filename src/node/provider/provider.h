@@ -17,4 +17,5 @@ enum err provider_resolve_reference(struct call *call, struct span name, struct 
 /* Like provider_resolve_reference, but never suspends the call and writes no audit record. See
  * struct referenced_secret. */
 struct referenced_secret;
-enum err provider_read_for_stream(struct call *call, struct referenced_secret *s) MUST_CHECK;
+enum err provider_read_secret_nonblocking(struct call *call,
+                                          struct referenced_secret *s) MUST_CHECK;

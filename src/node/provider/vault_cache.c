@@ -227,7 +227,7 @@ static struct vault_request *submit(struct providers *p, struct span path, struc
     return r;
 }
 
-enum err vault_cache_poll(struct node *n, struct referenced_secret *s)
+enum err vault_cache_get_nonblocking(struct node *n, struct referenced_secret *s)
 {
     struct providers *p = n->state.providers;
     struct entry *e = entry_of(p, s->path);
@@ -257,7 +257,7 @@ enum err vault_cache_get(struct call *call, struct referenced_secret *s)
     /* Accept a cached secret that was valid when the call began, because fetching the call's other
      * secrets may have taken a while. */
     s->waited_ms = is_late(call) ? PROVIDER_WAIT_MS : loop_wall_ms(n->loop) - call->rest->now_ms;
-    enum err e = vault_cache_poll(n, s);
+    enum err e = vault_cache_get_nonblocking(n, s);
     if (s->pending)
         s->pending = wait_for(n->state.providers, call, entry_of(n->state.providers, s->path));
     return e;

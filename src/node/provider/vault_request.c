@@ -43,7 +43,7 @@ static const char *send_request(struct vault_request *r, struct buf *answer)
     if (f.status != 200)
         return describe_status(r);
     bool good =
-        provider_response_read(arena_copy(&r->arena, buf_all(answer)), &r->arena, &r->answer);
+        provider_parse_response(arena_copy(&r->arena, buf_all(answer)), &r->arena, &r->answer);
     return good && (r->body || r->answer.data.len) ? NULL : "its answer is not a secret";
 }
 

@@ -2,30 +2,30 @@
 #include "node/registry/registry.h"
 #include "node/host/host.h"
 
-struct call_resource registry_service_resource(enum call_verb verb, struct span ns,
-                                               struct span service, struct arena *arena)
+struct call_resource registry_service_acl_resource(enum call_verb verb, struct span ns,
+                                                   struct span service, struct arena *arena)
 {
     struct span key = catalog_build_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, arena);
     key.len--; /* Drops the slash after the key's empty host component. */
-    return call_prefix(verb, key, arena);
+    return call_prefix_resource(verb, key, arena);
 }
 
-struct call_resource registry_instance_resource(struct span ns, struct span service,
-                                                struct span agent, struct span id,
-                                                struct arena *arena)
+struct call_resource registry_instance_acl_resource(struct span ns, struct span service,
+                                                    struct span agent, struct span id,
+                                                    struct arena *arena)
 {
-    return call_key(CALL_PUT,
-                    catalog_build_key(CATALOG_SERVICES, catalog_escape_name(ns, arena),
-                                      catalog_escape_name(service, arena), agent, id, arena));
+    return call_key_resource(
+        CALL_PUT, catalog_build_key(CATALOG_SERVICES, catalog_escape_name(ns, arena),
+                                    catalog_escape_name(service, arena), agent, id, arena));
 }
 
-struct call_resource registry_lookup_resource(struct span ns, struct span service,
-                                              struct arena *arena)
+struct call_resource registry_acl_resource_for_lookup(struct span ns, struct span service,
+                                                      struct arena *arena)
 {
     if (!service.len)
-        return call_key(CALL_USER, SPAN(CATALOG_SERVICES));
-    return registry_service_resource(CALL_READ, catalog_escape_name(ns, arena),
-                                     catalog_escape_name(service, arena), arena);
+        return call_key_resource(CALL_USER, SPAN(CATALOG_SERVICES));
+    return registry_service_acl_resource(CALL_READ, catalog_escape_name(ns, arena),
+                                         catalog_escape_name(service, arena), arena);
 }
 
 bool registry_authorize_read(const struct call_request *request, struct span ns,
@@ -33,7 +33,8 @@ bool registry_authorize_read(const struct call_request *request, struct span ns,
 {
     struct arena *turn = &request->call->node->turn;
     return !request->auth_enabled ||
-           call_allows(request, registry_service_resource(CALL_READ, ns, service, turn));
+           call_is_item_allowed(request,
+                                registry_service_acl_resource(CALL_READ, ns, service, turn));
 }
 
 enum call_consistency registry_write_consistency(const struct node *n)

@@ -45,7 +45,7 @@ static void resolve_forwarded_for(const struct node *n, const struct http_reques
         while (from && list.data[from - 1] != ',')
             from--;
         struct catalog_address next;
-        if (!catalog_address_read(http_trim(span_from(list, from)), &next))
+        if (!catalog_parse_address(http_trim(span_from(list, from)), &next))
             return;
         *a = next;
         list.len = from ? from - 1 : 0;
@@ -72,10 +72,10 @@ struct span registry_caller_host(struct call *call, const struct http_request *r
     if (!call->from->local) {
         if (!call->from->peer[0])
             tcp_peer(call->from->fd, call->from->peer);
-        if (catalog_address_read(host_of(span_text(call->from->peer)), &a))
+        if (catalog_parse_address(host_of(span_text(call->from->peer)), &a))
             resolve_forwarded_for(n, r, &a);
     }
     if (a.host == CATALOG_HOST_NAME || is_loopback(&a))
         return arena_copy(&call->arena, own_address(n));
-    return arena_copy(&call->arena, span_of(text, catalog_address_text(&a, text)));
+    return arena_copy(&call->arena, span_of(text, catalog_format_address(&a, text)));
 }

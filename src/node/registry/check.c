@@ -35,10 +35,10 @@ const char *registry_validate_check(struct node *n, const struct catalog_check *
     enum probe_kind kind;
     if (!c->target.len)
         return NULL;
-    if (!probe_kind_read(c->type, &kind))
+    if (!probe_parse_kind(c->type, &kind))
         return "no such kind of check is known";
     struct span target = tcp_resolve_port(c->target, c->type, &n->turn);
-    if (!probe_target_read(kind, target, c->tls, &t))
+    if (!probe_parse_target(kind, target, c->tls, &t))
         return kind == PROBE_HTTP     ? "http must be a URL such as http://10.0.0.5:8080/health"
                : kind == PROBE_SCRIPT ? "script must be the name of a file in the members' folder"
                                       : "the target of a check must be HOST:PORT";
@@ -48,7 +48,7 @@ const char *registry_validate_check(struct node *n, const struct catalog_check *
         (has_newer_form(c, &t) && n->machine.level < CHECK_FORMS_LEVEL) ||
         (!span_equal(target, c->target) && n->machine.level < NAMED_PORTS_LEVEL))
         return "a member of the cluster does not know this kind of check yet";
-    return probe_options_error(&words);
+    return probe_validate_options(&words);
 }
 
 const char *registry_validate_checks(struct node *n, const struct catalog_record *r)
@@ -59,12 +59,12 @@ const char *registry_validate_checks(struct node *n, const struct catalog_record
     return why;
 }
 
-void registry_set_check_source(struct call *call, struct catalog_check *checks, size_t n)
+void registry_record_check_author(struct call *call, struct catalog_check *checks, size_t n)
 {
     for (struct catalog_check *c = checks; n--; c++) {
         if (!c->target.len)
             continue;
-        if (call_authorize(call, call_key(CALL_ADMIN, SPAN_NONE)) == ERR_OK)
+        if (call_authorize(call, call_key_resource(CALL_ADMIN, SPAN_NONE)) == ERR_OK)
             c->source = SPAN(CATALOG_SOURCE_ROOT);
         else if (!call->from->relayed)
             c->source = registry_caller_host(call, &call->http);

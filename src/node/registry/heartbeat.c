@@ -46,7 +46,7 @@ void heartbeat_record_from_client(struct node *n, const struct catalog_instance 
     registry_on_heartbeat(n, i);
     if (replica_cluster(n)->alone)
         return;
-    catalog_heartbeat_write(i, at, 0, &d->heartbeats);
+    catalog_encode_heartbeat(i, at, 0, &d->heartbeats);
     if (d->heartbeats.len >= HEARTBEAT_BYTES)
         heartbeat_flush(n);
 }

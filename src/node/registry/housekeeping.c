@@ -26,7 +26,7 @@ static void retire(void *context, const struct catalog_instance *i)
 }
 
 /* Keeps one write in flight: the next follows when it is applied, or after a second. */
-void registry_write_list_hashes(struct node *n)
+void registry_write_service_list_hashes(struct node *n)
 {
     struct registry *d = n->state.registry;
     if (!d->lists_due || loop_now_ms(n->loop) < d->lists_again_ms)
@@ -40,12 +40,12 @@ void registry_write_list_hashes(struct node *n)
     d->lists_due = replica_propose_txn(n, &t) != ERR_OK;
 }
 
-void registry_realign_indexes(struct node *n)
+void registry_resync_query_indexes(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
     if (!registry_catalog(n) || !replica_leader_id(n))
         return;
-    catalog_realign_indexes(n->state.registry->catalog, &t);
+    catalog_resync_query_indexes(n->state.registry->catalog, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "cannot realign the indexes of queries", "count=%zu", t.n_ops);
 }
@@ -54,7 +54,7 @@ void housekeeping_on_catalog_changed(struct node *n)
 {
     struct registry *d = n->state.registry;
     const struct catalog_touch *touched;
-    size_t count = catalog_get_changed_queries(d->catalog, &touched);
+    size_t count = catalog_get_invalidated_queries(d->catalog, &touched);
     for (size_t i = 0; i < count; i++) {
         d->lists_due = d->lists_due || touched[i].service.len;
         if (touched[i].lists)

@@ -44,7 +44,8 @@ static size_t load_batch(struct node *n, struct span in)
         !span_take(&in, size, &entries) || crc != checksum(n, batch, size))
         return 0;
     int64_t since_ms = now > written_ms ? (int64_t)(now - written_ms) : 0;
-    enum err e = provisional_load_entries(partition_get_entries(n), entries, since_ms, true);
+    enum err e =
+        provisional_load_entries(registry_get_provisional_writes(n), entries, since_ms, true);
     return e == ERR_OK ? padded(HEAD + size) : 0;
 }
 
@@ -56,8 +57,8 @@ static void load(struct node *n, struct span all)
         damaged += !size;
     }
     slog(damaged ? SLOG_WARN : SLOG_INFO, "read the journal of provisional registry writes",
-         "entries=%zu damaged_blocks=%zu", provisional_stats(partition_get_entries(n))->entries,
-         damaged);
+         "entries=%zu damaged_blocks=%zu",
+         provisional_get_stats(registry_get_provisional_writes(n))->entries, damaged);
     journal_of(n)->merges = UINT64_MAX; /* forces a rewrite, which drops a torn tail */
 }
 
@@ -176,7 +177,7 @@ static void make_batch(struct node *n, uint64_t after, struct buf *out)
 {
     buf_u64(out, 0);
     buf_u64(out, (uint64_t)loop_wall_now_ms());
-    provisional_encode_entries(partition_get_entries(n), after, SIZE_MAX, out);
+    provisional_encode_entries(registry_get_provisional_writes(n), after, SIZE_MAX, out);
     size_t end = out->len;
     memset(buf_room(out, BLOCK), 0, BLOCK);
     out->len = 4;
@@ -189,7 +190,7 @@ static void make_batch(struct node *n, uint64_t after, struct buf *out)
 void registry_journal_write(struct node *n)
 {
     struct registry_journal *j = journal_of(n);
-    const struct provisional_stats *s = provisional_stats(partition_get_entries(n));
+    const struct provisional_stats *s = provisional_get_stats(registry_get_provisional_writes(n));
     if (j->busy || j->ended || j->failed || (j->newest == s->newest && j->merges == s->merges))
         return;
     if (j->merges != s->merges || j->size > 2 * s->bytes + SLACK)
@@ -203,9 +204,9 @@ void registry_journal_write(struct node *n)
     thread_submit(j->worker, &j->job);
 }
 
-void registry_journal_wait(struct node *n, struct journal_wait *w)
+void registry_journal_await_sync(struct node *n, struct journal_wait *w)
 {
-    w->number = provisional_stats(partition_get_entries(n))->newest;
+    w->number = provisional_get_stats(registry_get_provisional_writes(n))->newest;
     link_wait(&journal_of(n)->waits, w);
     registry_journal_write(n);
 }

@@ -22,8 +22,8 @@ static struct merging *merging_of(struct node *n)
 static void end_group(struct node *n, struct span group, uint64_t newest, size_t losers)
 {
     n->metrics.provisional_dropped += losers;
-    provisional_remove_merged(partition_begin_change(n), group, newest);
-    partition_publish_changes(n);
+    provisional_remove_merged(registry_begin_provisional_change(n), group, newest);
+    registry_publish_provisional_changes(n);
 }
 
 static void on_replied(struct waiter *t, const struct reply *reply)
@@ -56,14 +56,14 @@ static void propose_all(struct node *n)
     struct provisional_merge m;
     merging_of(n)->phase = MERGE_IDLE;
     for (bool more = true; more;) {
-        more = provisional_build_next_merge(partition_begin_change(n), &n->turn, &m);
-        partition_publish_changes(n);
+        more = provisional_build_next_merge(registry_begin_provisional_change(n), &n->turn, &m);
+        registry_publish_provisional_changes(n);
         if (more && m.txn.n_ops)
             propose(n, &m);
         else if (more)
             end_group(n, m.group, m.newest, m.losers);
     }
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
 }
 
 static bool has_all_ages(struct node *n)
@@ -71,7 +71,7 @@ static bool has_all_ages(struct node *n)
     int64_t now = loop_lasting_ms(), since = merging_of(n)->since_ms;
     bool healing = now - n->state.registry->partition->no_leader_ms < MERGE_WAIT_MS;
     for (size_t i = 0; i < replica_cluster(n)->n && now - since < MERGE_WAIT_MS; i++) {
-        const struct partition_peer *p = partition_peer(n, replica_cluster(n)->members[i].id);
+        const struct partition_peer *p = partition_find_peer(n, replica_cluster(n)->members[i].id);
         if (p && p->answered_ms < since && (healing || peers_connected(n, p->id)))
             return false;
     }
@@ -94,7 +94,7 @@ static void on_read_index(struct waiter *t, enum err e)
     if (e != ERR_OK || !registry_catalog(m->node))
         return;
     buf_reset(&m->question);
-    provisional_request_write_ages(partition_get_entries(m->node), &m->question);
+    provisional_request_write_ages(registry_get_provisional_writes(m->node), &m->question);
     m->since_ms = loop_lasting_ms();
     m->applied = m->node->machine.applied_index;
     if (!m->question.len)
@@ -103,7 +103,7 @@ static void on_read_index(struct waiter *t, enum err e)
     request_ages(m->node);
 }
 
-void merge_tick(struct node *n)
+void registry_journal_merge_tick(struct node *n)
 {
     static const struct waiter_ops ops = { .read = on_read_index };
     struct merging *m = merging_of(n);
@@ -113,7 +113,7 @@ void merge_tick(struct node *n)
         propose_all(n);
     } else if (m->phase == MERGE_AWAITS_AGES) {
         request_ages(n);
-    } else if (m->phase == MERGE_IDLE && !m->proposals && !partition_has_no_entries(n)) {
+    } else if (m->phase == MERGE_IDLE && !m->proposals && !registry_has_no_provisional_writes(n)) {
         m->phase = MERGE_AWAITS_INDEX;
         m->waiter.ops = &ops;
         forward_await_read_index(n, &m->waiter, 0);
@@ -127,24 +127,24 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     /* If this member has applied less than the requester, the requester asks again. */
     f.arrivals.behind = n->machine.applied_index < a->applied;
     buf_open(&ages, &n->alloc);
-    provisional_report_write_ages(partition_get_entries(n), a->versions, &ages);
+    provisional_report_write_ages(registry_get_provisional_writes(n), a->versions, &ages);
     f.arrivals.asked_ms = a->asked_ms;
     f.arrivals.ages = buf_all(&ages);
-    partition_send(n, to, &f);
+    partition_send_to_peer(n, to, &f);
     buf_close(&ages);
 }
 
-bool merge_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+bool registry_merge_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_ARRIVALS_ASK)
         send_ages(n, from, &f->arrivals_ask);
     if (f->type != PEER_ARRIVALS)
         return f->type == PEER_ARRIVALS_ASK;
-    struct partition_peer *p = partition_peer(n, from);
+    struct partition_peer *p = partition_find_peer(n, from);
     uint64_t asked_ms = f->arrivals.asked_ms;
     if (!p || (asked_ms && (uint64_t)loop_lasting_ms() - asked_ms > PARTITION_REPLY_MS))
         return true;
-    provisional_receive_write_ages(partition_get_entries(n), f->arrivals.ages);
+    provisional_receive_write_ages(registry_get_provisional_writes(n), f->arrivals.ages);
     if (asked_ms && !f->arrivals.behind)
         p->answered_ms = (int64_t)asked_ms;
     return true;

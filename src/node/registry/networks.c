@@ -13,7 +13,7 @@ void networks_encode_address(const struct catalog_address *a, uint8_t out[16])
 bool networks_parse_address(const char *text, uint8_t out[16])
 {
     struct catalog_address a;
-    bool good = catalog_address_read(span_text(text), &a);
+    bool good = catalog_parse_address(span_text(text), &a);
     if (good)
         networks_encode_address(&a, out);
     return good;
@@ -25,7 +25,7 @@ static bool parse_network(struct span text, struct networks *out)
     size_t len = slash ? (size_t)(slash - text.data) : text.len;
     struct catalog_address a;
     int bits = 0;
-    if (out->n == NETWORKS_MAX || !catalog_address_read(span_of(text.data, len), &a))
+    if (out->n == NETWORKS_MAX || !catalog_parse_address(span_of(text.data, len), &a))
         return false;
     int front = a.host == CATALOG_IPV4 ? 96 : 0; /* length of the IPv4-mapped prefix */
     networks_encode_address(&a, out->items[out->n].bytes);
@@ -40,7 +40,7 @@ static bool parse_network(struct span text, struct networks *out)
     return true;
 }
 
-bool networks_parse_list(const char *text, struct networks *out, char *why)
+bool networks_parse_cidr_list(const char *text, struct networks *out, char *why)
 {
     out->n = 0;
     while (*text) {

@@ -17,7 +17,7 @@ struct networks {
 
 /* Parses a comma-separated list; an address without "/" matches only itself. On failure, returns
  * false and writes a message of up to NETWORKS_WHY_MAX bytes to `why`. */
-bool networks_parse_list(const char *text, struct networks *out, char *why);
+bool networks_parse_cidr_list(const char *text, struct networks *out, char *why);
 bool networks_contain(const struct networks *n, const uint8_t address[16]);
 /* Converts an address to the 16-byte form. */
 void networks_encode_address(const struct catalog_address *a, uint8_t out[16]);

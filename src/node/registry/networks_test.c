@@ -12,7 +12,7 @@ TEST(networks_tell_who_is_in_one)
 {
     struct networks n;
     char why[NETWORKS_WHY_MAX];
-    EXPECT(networks_parse_list("127.0.0.0/8, 10.1.2.3,172.16.0.0/12,fc00::/7,::1", &n, why) &&
+    EXPECT(networks_parse_cidr_list("127.0.0.0/8, 10.1.2.3,172.16.0.0/12,fc00::/7,::1", &n, why) &&
            n.n == 5);
     static const char *const in[] = { "127.0.0.1", "10.1.2.3", "172.16.0.0",     "172.31.255.255",
                                       "fd00::1",   "::1",      "::ffff:10.1.2.3" };
@@ -20,9 +20,10 @@ TEST(networks_tell_who_is_in_one)
                                        "::2",       "0.0.0.1",  "localhost" };
     for (size_t i = 0; i < sizeof(in) / sizeof(in[0]); i++)
         EXPECT(has(&n, in[i]) && !has(&n, out[i]));
-    EXPECT(networks_parse_list("0.0.0.0/0", &n, why) && has(&n, "8.8.8.8") && !has(&n, "2001::1"));
-    EXPECT(networks_parse_list("::/0", &n, why) && has(&n, "8.8.8.8") && has(&n, "2001::1"));
-    EXPECT(networks_parse_list("", &n, why) && !has(&n, "127.0.0.1"));
+    EXPECT(networks_parse_cidr_list("0.0.0.0/0", &n, why) && has(&n, "8.8.8.8") &&
+           !has(&n, "2001::1"));
+    EXPECT(networks_parse_cidr_list("::/0", &n, why) && has(&n, "8.8.8.8") && has(&n, "2001::1"));
+    EXPECT(networks_parse_cidr_list("", &n, why) && !has(&n, "127.0.0.1"));
 }
 
 TEST(networks_refuse_what_is_none)
@@ -33,5 +34,5 @@ TEST(networks_refuse_what_is_none)
     struct networks n;
     char why[NETWORKS_WHY_MAX];
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++)
-        EXPECT(!networks_parse_list(bad[i], &n, why));
+        EXPECT(!networks_parse_cidr_list(bad[i], &n, why));
 }

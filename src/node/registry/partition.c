@@ -17,24 +17,24 @@ static struct partition *state(const struct node *n)
     return n->state.registry->partition;
 }
 
-bool partition_allows_provisional(const struct node *n)
+bool registry_allows_provisional_writes(const struct node *n)
 {
     return !replica_cluster(n)->alone && n->machine.level >= MACHINE_LEVEL_PROVISIONAL;
 }
 
-bool registry_is_cut_off(const struct node *n)
+bool registry_is_partitioned(const struct node *n)
 {
     int64_t since = replica_cluster(n)->leaderless_ms;
     return since && loop_now_ms(n->loop) - since >= PARTITION_WAIT_MS &&
-           partition_allows_provisional(n);
+           registry_allows_provisional_writes(n);
 }
 
-bool partition_has_no_entries(const struct node *n)
+bool registry_has_no_provisional_writes(const struct node *n)
 {
-    return provisional_stats(state(n)->entries)->groups == 0;
+    return provisional_get_stats(state(n)->entries)->groups == 0;
 }
 
-struct provisional *partition_get_entries(struct node *n)
+struct provisional *registry_get_provisional_writes(struct node *n)
 {
     struct provisional_now now = { registry_catalog(n) ? n->machine.kv : NULL, loop_lasting_ms(),
                                    loop_wall_ms(n->loop) };
@@ -48,30 +48,30 @@ static void arm_timer(struct node *n)
         loop_timer_set(n->loop, &state(n)->timer, loop_now_ms(n->loop) + PARTITION_TICK_MS);
 }
 
-struct provisional *partition_begin_change(struct node *n)
+struct provisional *registry_begin_provisional_change(struct node *n)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
     if (self)
-        provisional_set_member_number(state(n)->entries,
-                                      (uint8_t)(self - replica_cluster(n)->members + 1));
+        provisional_set_member_index(state(n)->entries,
+                                     (uint8_t)(self - replica_cluster(n)->members + 1));
     registry_advance_clock(n);
-    catalog_set_replaying(n->state.registry->catalog, false);
-    catalog_clear_changed_queries(n->state.registry->catalog);
-    return partition_get_entries(n);
+    catalog_set_replaying_log(n->state.registry->catalog, false);
+    catalog_clear_invalidated_queries(n->state.registry->catalog);
+    return registry_get_provisional_writes(n);
 }
 
-void partition_publish_changes(struct node *n)
+void registry_publish_provisional_changes(struct node *n)
 {
     const struct catalog_touch *touched;
-    if (catalog_get_changed_queries(n->state.registry->catalog, &touched))
+    if (catalog_get_invalidated_queries(n->state.registry->catalog, &touched))
         subsystems_on_catalog_changed(n, n->state.registry->catalog);
-    if (!partition_has_no_entries(n))
+    if (!registry_has_no_provisional_writes(n))
         arm_timer(n);
 }
 
 /* ---- other members ---- */
 
-struct partition_peer *partition_peer(struct node *n, uint64_t id)
+struct partition_peer *partition_find_peer(struct node *n, uint64_t id)
 {
     const struct member *m = cluster_find_member(n, id);
     if (!m || id == n->header.member_id)
@@ -82,19 +82,19 @@ struct partition_peer *partition_peer(struct node *n, uint64_t id)
     return p;
 }
 
-void partition_send(struct node *n, uint64_t id, const struct peer_frame *f)
+void partition_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f)
 {
     if (peers_protocol_version(n, id) >= peer_since(f->type) &&
         peers_queued_bytes(n, id) < QUEUE_BYTES)
         peers_send(n, id, f);
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
 }
 
 void partition_broadcast(struct node *n, const struct peer_frame *f)
 {
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
         if (replica_cluster(n)->members[i].id != n->header.member_id)
-            partition_send(n, replica_cluster(n)->members[i].id, f);
+            partition_send_to_peer(n, replica_cluster(n)->members[i].id, f);
 }
 
 static void request_entries(struct node *n, const struct partition_peer *p)
@@ -105,7 +105,7 @@ static void request_entries(struct node *n, const struct partition_peer *p)
     f.journal_ask.asked_ms = (uint64_t)loop_lasting_ms();
     f.journal_ask.process = p->process;
     f.journal_ask.after = p->copied;
-    partition_send(n, p->id, &f);
+    partition_send_to_peer(n, p->id, &f);
 }
 
 static void send_entries(struct node *n, uint64_t to, const struct peer_journal_ask *a)
@@ -115,12 +115,12 @@ static void send_entries(struct node *n, uint64_t to, const struct peer_journal_
     buf_open(&entries, &n->alloc);
     f.journal.asked_ms = a->asked_ms;
     f.journal.process = state(n)->process;
-    f.journal.last = provisional_encode_entries(partition_get_entries(n),
+    f.journal.last = provisional_encode_entries(registry_get_provisional_writes(n),
                                                 a->process == state(n)->process ? a->after : 0,
                                                 COPY_BYTES, &entries);
     f.journal.entries = buf_all(&entries);
     if (entries.len && entries.len <= PEER_ANSWER_MAX)
-        partition_send(n, to, &f);
+        partition_send_to_peer(n, to, &f);
     buf_close(&entries);
 }
 
@@ -129,9 +129,9 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     uint64_t took_ms = (uint64_t)loop_lasting_ms() - j->asked_ms;
     if (!p || took_ms > PARTITION_REPLY_MS)
         return;
-    enum err e = provisional_load_entries(partition_begin_change(n), j->entries,
+    enum err e = provisional_load_entries(registry_begin_provisional_change(n), j->entries,
                                           (int64_t)took_ms / 2, false);
-    partition_publish_changes(n);
+    registry_publish_provisional_changes(n);
     /* A failure loses nothing, because the member that accepted the writes still has them. */
     if (e != ERR_OK)
         slog(SLOG_WARN, "some provisional writes of another member are not shown here",
@@ -146,7 +146,7 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
  * proves that no such frames remain. */
 static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
 {
-    return !partition_has_no_entries(n) &&
+    return !registry_has_no_provisional_writes(n) &&
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
@@ -157,7 +157,7 @@ static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_fr
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
         return false;
-    const struct partition_peer *p = partition_peer(n, from);
+    const struct partition_peer *p = partition_find_peer(n, from);
     struct span ages = f->arrivals.ages, question = buf_all(&state(n)->merging.question);
     uint64_t version, asked;
     if (!p || !may_be_delayed(n, p->answered_ms) || !span_u64(&ages, &version))
@@ -173,9 +173,9 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     if (f->type == PEER_JOURNAL_ASK)
         send_entries(n, from, &f->journal_ask);
     else if (f->type == PEER_JOURNAL)
-        receive_entries(n, partition_peer(n, from), &f->journal);
+        receive_entries(n, partition_find_peer(n, from), &f->journal);
     else if (!has_delayed_ages(n, from, f))
-        return merge_on_peer_frame(n, from, f);
+        return registry_merge_on_peer_frame(n, from, f);
     return true;
 }
 
@@ -189,12 +189,12 @@ static void send_ages(struct node *n)
     buf_reset(ages);
 }
 
-void partition_record_quorum_write(struct node *n, const struct catalog_write *w,
-                                   const struct catalog_key_parts *at, int64_t accepted_ms,
-                                   bool repeat)
+void registry_record_write_time(struct node *n, const struct catalog_write *w,
+                                const struct catalog_key_parts *at, int64_t accepted_ms,
+                                bool repeat)
 {
-    provisional_record_definition_time(partition_get_entries(n), w, at, accepted_ms);
-    provisional_record_accept_time(partition_get_entries(n), w->op, at, accepted_ms,
+    provisional_record_definition_time(registry_get_provisional_writes(n), w, at, accepted_ms);
+    provisional_record_accept_time(registry_get_provisional_writes(n), w->op, at, accepted_ms,
                                    repeat ? &state(n)->ages : NULL);
     send_ages(n);
 }
@@ -213,11 +213,11 @@ static bool lacks_a_member(struct node *n)
  * merge. While a member is absent, the time of a failing status is also sent at once, in case this
  * member stops. The time of a passing status is not, because a delayed frame would make it look
  * newer than a later failure. */
-void partition_record_check_update(struct node *n, const struct catalog_write *w,
-                                   const struct catalog_key_parts *at, int64_t accepted_ms)
+void registry_record_check_update_time(struct node *n, const struct catalog_write *w,
+                                       const struct catalog_key_parts *at, int64_t accepted_ms)
 {
     bool shares = w->status != CATALOG_PASSING && lacks_a_member(n);
-    provisional_record_status_time(partition_get_entries(n), w, at, accepted_ms,
+    provisional_record_status_time(registry_get_provisional_writes(n), w, at, accepted_ms,
                                    shares ? &state(n)->ages : NULL);
     send_ages(n);
 }
@@ -237,7 +237,7 @@ bool partition_may_have_unmerged_writes(struct node *n)
     p->complete_term = n->header.term;
     if (!complete)
         p->complete_ms = now;
-    return partition_allows_provisional(n) && now - p->complete_ms < MERGE_MS;
+    return registry_allows_provisional_writes(n) && now - p->complete_ms < MERGE_MS;
 }
 
 /* ---- health by this member's own probes ---- */
@@ -245,24 +245,24 @@ bool partition_may_have_unmerged_writes(struct node *n)
 void registry_on_heartbeat(struct node *n, const struct catalog_instance *i)
 {
     state(n)->good += !replica_leader_id(n);
-    if (!partition_has_no_entries(n))
-        provisional_on_heartbeat(partition_get_entries(n), i);
+    if (!registry_has_no_provisional_writes(n))
+        provisional_on_heartbeat(registry_get_provisional_writes(n), i);
 }
 
 bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
                               const struct catalog_report *f)
 {
     struct partition *p = state(n);
-    bool good = f->status != CATALOG_CRITICAL, uncommitted = kv_is_detached(i->record);
+    bool good = f->status != CATALOG_CRITICAL, uncommitted = kv_is_standalone_version(i->record);
     if (good && !f->look && uncommitted)
-        provisional_on_heartbeat(partition_get_entries(n), i);
-    if (!registry_is_cut_off(n))
+        provisional_on_heartbeat(registry_get_provisional_writes(n), i);
+    if (!registry_is_partitioned(n))
         return uncommitted;
     *(good ? &p->good : &p->bad) += 1;
     /* Trust a failed probe only while at most half of the probes fail. Beyond that, this member's
      * own network is the more likely cause. */
-    provisional_on_probe_result(partition_begin_change(n), i, f, p->bad <= p->good);
-    partition_publish_changes(n);
+    provisional_on_probe_result(registry_begin_provisional_change(n), i, f, p->bad <= p->good);
+    registry_publish_provisional_changes(n);
     return true;
 }
 
@@ -279,18 +279,18 @@ static void tick(void *context)
     if (p->commit_due)
         replica_persist_commit_index(n);
     p->commit_due = false;
-    provisional_update_catalog(partition_begin_change(n), replica_leader_id(n) != 0);
-    partition_publish_changes(n);
+    provisional_update_catalog(registry_begin_provisional_change(n), replica_leader_id(n) != 0);
+    registry_publish_provisional_changes(n);
     p->journal.failed = false;
     registry_journal_write(n);
     if (replica_leader_id(n)) {
         p->good = p->bad = 0;
-        merge_tick(n);
+        registry_journal_merge_tick(n);
         return;
     }
     p->no_leader_ms = loop_lasting_ms();
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        request_entries(n, partition_peer(n, replica_cluster(n)->members[i].id));
+        request_entries(n, partition_find_peer(n, replica_cluster(n)->members[i].id));
     arm_timer(n);
 }
 
@@ -301,7 +301,8 @@ static void each_second(struct node *n)
         p->good = (p->good + 1) / 2;
         p->bad /= 2;
     }
-    if (!replica_leader_id(n) || !partition_has_no_entries(n) || p->journal.failed || p->commit_due)
+    if (!replica_leader_id(n) || !registry_has_no_provisional_writes(n) || p->journal.failed ||
+        p->commit_due)
         arm_timer(n);
 }
 
@@ -309,7 +310,7 @@ static void each_second(struct node *n)
 
 static void note_commit(struct node *n)
 {
-    if (!partition_allows_provisional(n) || !catalog_has_records(n->state.registry->catalog))
+    if (!registry_allows_provisional_writes(n) || !catalog_has_records(n->state.registry->catalog))
         return;
     state(n)->commit_due = true;
     arm_timer(n);
@@ -318,12 +319,13 @@ static void note_commit(struct node *n)
 static void changed(struct node *n, const struct machine_done *d)
 {
     const struct catalog_touch *touched;
-    if (!partition_allows_provisional(n) && partition_has_no_entries(n))
+    if (!registry_allows_provisional_writes(n) && registry_has_no_provisional_writes(n))
         return;
     bool fresh = replica_is_caught_up(n) && !may_be_delayed(n, state(n)->merging.since_ms);
-    provisional_on_kv_changes(partition_get_entries(n), d->own, d->n_own, fresh, &state(n)->ages);
+    provisional_on_kv_changes(registry_get_provisional_writes(n), d->own, d->n_own, fresh,
+                              &state(n)->ages);
     send_ages(n);
-    if (catalog_get_changed_queries(n->state.registry->catalog, &touched))
+    if (catalog_get_invalidated_queries(n->state.registry->catalog, &touched))
         note_commit(n);
 }
 
@@ -342,12 +344,12 @@ static void rebuild(struct node *n)
 
 static void measure(struct node *n, struct gauges *g)
 {
-    g->provisional_entries = (double)provisional_stats(state(n)->entries)->entries;
+    g->provisional_entries = (double)provisional_get_stats(state(n)->entries)->entries;
 }
 
 static void health(struct node *n, struct buf *out)
 {
-    size_t entries = provisional_stats(state(n)->entries)->entries;
+    size_t entries = provisional_get_stats(state(n)->entries)->entries;
     if (entries)
         buf_format(out, "services: %zu provisional writes wait to be merged\n", entries);
 }

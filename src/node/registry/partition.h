@@ -39,7 +39,7 @@ struct registry_journal {
 bool registry_journal_read(struct node *n); /* logs the reason and returns false on failure */
 void registry_journal_write(struct node *n);
 /* Calls w->stored once all entries so far are on disk. */
-void registry_journal_wait(struct node *n, struct journal_wait *w);
+void registry_journal_await_sync(struct node *n, struct journal_wait *w);
 void registry_journal_cancel_wait(struct journal_wait *w);
 void registry_journal_stop(struct node *n);
 
@@ -57,8 +57,8 @@ struct merging {
     size_t proposals; /* proposals in flight */
 };
 
-void merge_tick(struct node *n);
-bool merge_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+void registry_journal_merge_tick(struct node *n);
+bool registry_merge_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* ---- partition.c ---- */
 
@@ -92,25 +92,25 @@ struct partition {
 };
 
 /* True if the cluster has other members and its version supports provisional writes. */
-bool partition_allows_provisional(const struct node *n);
-struct provisional *partition_get_entries(struct node *n);
-/* Like partition_get_entries, for operations that change the catalog. partition_publish_changes
- * must follow. */
-struct provisional *partition_begin_change(struct node *n);
-void partition_publish_changes(struct node *n);
-bool partition_has_no_entries(const struct node *n);
+bool registry_allows_provisional_writes(const struct node *n);
+struct provisional *registry_get_provisional_writes(struct node *n);
+/* Like registry_get_provisional_writes, for operations that change the catalog.
+ * registry_publish_provisional_changes must follow. */
+struct provisional *registry_begin_provisional_change(struct node *n);
+void registry_publish_provisional_changes(struct node *n);
+bool registry_has_no_provisional_writes(const struct node *n);
 /* Returns NULL if id is this member or not a member. */
-struct partition_peer *partition_peer(struct node *n, uint64_t id);
-void partition_send(struct node *n, uint64_t id, const struct peer_frame *f);
+struct partition_peer *partition_find_peer(struct node *n, uint64_t id);
+void partition_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f);
 void partition_broadcast(struct node *n, const struct peer_frame *f);
 /* Records when a registry write that succeeded with a quorum was accepted, so that a merge can
  * order it against provisional writes. `unchanged` is true if the write changed nothing; its age is
  * then sent to the other members. */
-void partition_record_quorum_write(struct node *n, const struct catalog_write *w,
-                                   const struct catalog_key_parts *at, int64_t accepted_ms,
-                                   bool unchanged);
-/* Like partition_record_quorum_write, for a TTL check update that is not in the journal. */
-void partition_record_check_update(struct node *n, const struct catalog_write *w,
-                                   const struct catalog_key_parts *at, int64_t accepted_ms);
+void registry_record_write_time(struct node *n, const struct catalog_write *w,
+                                const struct catalog_key_parts *at, int64_t accepted_ms,
+                                bool unchanged);
+/* Like registry_record_write_time, for a TTL check update that is not in the journal. */
+void registry_record_check_update_time(struct node *n, const struct catalog_write *w,
+                                       const struct catalog_key_parts *at, int64_t accepted_ms);
 /* True if a member may still have provisional writes to merge. The leader calls it each second. */
 bool partition_may_have_unmerged_writes(struct node *n);

@@ -62,7 +62,7 @@ static const struct region_table *own_table(const struct node *n)
 {
     const struct region_table *t =
         n->state.registry->state ? regions_current_table(n->machine.regions) : NULL;
-    return t && region_find(t, regions_own_name(n->machine.regions)) >= 0 ? t : NULL;
+    return t && region_find(t, regions_local_name(n->machine.regions)) >= 0 ? t : NULL;
 }
 
 bool registry_is_loading_remote_catalogs(const struct node *n)
@@ -70,23 +70,23 @@ bool registry_is_loading_remote_catalogs(const struct node *n)
     return !registry_remote_catalogs(n) && own_table(n);
 }
 
-bool registry_awaits_failover(const struct node *n, struct span ns, struct span service,
-                              const struct span *tags, size_t n_tags)
+bool registry_is_failover_data_loading(const struct node *n, struct span ns, struct span service,
+                                       const struct span *tags, size_t n_tags)
 {
     return service.len && registry_is_loading_remote_catalogs(n) &&
-           !catalog_has_healthy_instance(catalog_service(registry_catalog(n), ns, service), tags,
-                                         n_tags);
+           !catalog_has_healthy_instance(catalog_find_service(registry_catalog(n), ns, service),
+                                         tags, n_tags);
 }
 
 int64_t registry_remote_staleness_ms(struct node *n, struct span region)
 {
     struct span key = ARENA_JOIN(&n->turn, SPAN(CATALOG_PIECES), region, SPAN("/"));
-    return region_staleness_ms(n, region, region_place(n->machine.regions, key).group);
+    return region_staleness_ms(n, region, region_get_key_placement(n->machine.regions, key).group);
 }
 
 struct span registry_datacenter(const struct node *n)
 {
-    struct span own = regions_own_name(n->machine.regions);
+    struct span own = regions_local_name(n->machine.regions);
     return own.len ? own : span_text(n->params.datacenter);
 }
 
@@ -94,7 +94,7 @@ bool registry_is_other_region(const struct node *n, struct span name)
 {
     const struct regions *r = n->machine.regions;
     return regions_current_table(r) && region_find(regions_current_table(r), name) >= 0 &&
-           !span_equal(name, regions_own_name(r));
+           !span_equal(name, regions_local_name(r));
 }
 
 /* ---- publishing ---- */
@@ -133,8 +133,8 @@ static void publish_one(struct remote *r)
     struct stale *s = (struct stale *)tree_remove(&r->due, tree_first(&r->due));
     struct catalog_piece of = { r->view.self, s->ns, s->service, 0 };
     struct kv_op *ops;
-    size_t count =
-        catalog_build_publish_ops(registry_catalog(n), n->machine.kv, &of, &r->scratch, &ops);
+    size_t count = catalog_build_region_publish_ops(registry_catalog(n), n->machine.kv, &of,
+                                                    &r->scratch, &ops);
     for (size_t i = 0; i < count; i++, r->writes++) {
         struct txn t = { .arena = &r->scratch, .ops = { ops[i] }, .n_ops = 1 };
         if (replica_propose_txn(n, &t) != ERR_OK)
@@ -168,9 +168,10 @@ static void scan_some(struct remote *r)
         struct span key = kv_key(page.items[i]);
         struct catalog_piece piece;
         struct catalog_key_parts place;
-        if (catalog_piece_key_read(key, &piece) && span_equal(piece.region, r->view.self))
+        if (catalog_parse_published_chunk_key(key, &piece) &&
+            span_equal(piece.region, r->view.self))
             mark_stale(r, piece.ns, piece.service);
-        else if (catalog_key_read(key, CATALOG_SERVICES, &place))
+        else if (catalog_parse_key(key, CATALOG_SERVICES, &place))
             mark_stale(r, place.ns, place.service);
     }
     if (pieces && page.over)
@@ -183,7 +184,7 @@ static void apply_piece(struct remote *r, const struct kv_version *before,
                         const struct kv_version *now)
 {
     struct catalog_piece p;
-    if (!catalog_piece_key_read(kv_key(now), &p))
+    if (!catalog_parse_published_chunk_key(kv_key(now), &p))
         return;
     if (span_equal(p.region, r->view.self))
         mark_stale(r, p.ns, p.service);
@@ -251,7 +252,7 @@ static void rank(struct remote *r)
     for (size_t i = 0; i < r->view.n; i++) {
         struct span name = span_text(r->mirrors[i].name);
         enum region_health health = region_health_status(r->node, name).health;
-        int64_t age = region_silent_ms(r->node, name);
+        int64_t age = region_ms_since_heartbeat(r->node, name);
         int64_t distance =
             age > CATALOG_AWAY_MS ? age : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
         size_t at = i;
@@ -332,7 +333,7 @@ static void tick(struct node *n)
     if (d->remote && !has_regions_of(d->remote, t))
         close_mirrors(n);
     if (!d->remote)
-        open_mirrors(n, t, regions_own_name(n->machine.regions));
+        open_mirrors(n, t, regions_local_name(n->machine.regions));
     struct remote *r = d->remote;
     rank(r);
     if (r->leads != replica_is_established_leader(n)) {
@@ -367,7 +368,7 @@ static void mark_touched(struct node *n, const struct catalog *c)
     const struct catalog_touch *touched;
     if (!r || c != n->state.registry->catalog)
         return;
-    size_t count = catalog_get_changed_queries(c, &touched);
+    size_t count = catalog_get_invalidated_queries(c, &touched);
     for (size_t i = 0; i < count; i++)
         mark_stale(r, touched[i].ns, touched[i].service);
 }

@@ -33,8 +33,8 @@ struct catalog *registry_mutable_catalog(struct node *n)
 static void changed(struct node *n, const struct machine_done *d)
 {
     registry_advance_clock(n);
-    catalog_set_replaying(n->state.registry->catalog,
-                          n->machine.applied_index <= replica_last_index_at_startup(n));
+    catalog_set_replaying_log(n->state.registry->catalog,
+                              n->machine.applied_index <= replica_last_index_at_startup(n));
     catalog_apply_kv_changes(n->state.registry->catalog, n->machine.kv, d->own, d->n_own);
     housekeeping_on_catalog_changed(n);
 }
@@ -51,10 +51,10 @@ static bool address_of(struct node *n, struct span url, struct arena *arena,
     char text[CATALOG_ADDRESS_TEXT];
     if (tcp_parse(arena_text(arena, url), &a, NULL) != ERR_OK)
         return false;
-    if (!a.port[0] || resolver_find_address(resolver_of(n), RESOLVER_MEMBERS, span_text(a.host),
-                                            &ip) != RESOLVER_FOUND)
+    if (!a.port[0] || resolver_find_address(node_get_resolver(n), RESOLVER_MEMBERS,
+                                            span_text(a.host), &ip) != RESOLVER_FOUND)
         return false;
-    out->address = arena_copy(arena, span_of(text, catalog_address_text(&ip, text)));
+    out->address = arena_copy(arena, span_of(text, catalog_format_address(&ip, text)));
     out->port = (uint16_t)atoi(a.port);
     return true;
 }
@@ -93,8 +93,8 @@ static bool rebuild(struct node *n)
         if (!loop_left(n->loop))
             return true;
     update_member_nodes(n);
-    provisional_update_catalog(partition_begin_change(n), replica_leader_id(n) != 0);
-    partition_publish_changes(n);
+    provisional_update_catalog(registry_begin_provisional_change(n), replica_leader_id(n) != 0);
+    registry_publish_provisional_changes(n);
     return false;
 }
 
@@ -121,7 +121,7 @@ static bool open(struct node *n)
     buf_open(&d->heartbeats, &n->alloc);
     buf_open(&d->retired, &n->alloc);
     char why[NETWORKS_WHY_MAX];
-    if (networks_parse_list(n->params.trusted_proxies, &d->proxies, why))
+    if (networks_parse_cidr_list(n->params.trusted_proxies, &d->proxies, why))
         return true;
     slog(SLOG_ERROR, "trusted-proxies", "error=%s", slog_quote(why));
     return false;

@@ -34,24 +34,24 @@ bool registry_get_member_node(struct node *n, size_t i, struct arena *arena,
 
 /* Sends the matching services to their subscribers again in full, including mesh settings. "*"
  * matches any name. */
-void registry_resend_services(struct node *n, struct span ns, struct span service);
+void registry_resend_to_subscribers(struct node *n, struct span ns, struct span service);
 
 /* ---- permissions ---- */
 
 /* Returns the key range of all instances of a service. ns and service must be escaped as in
  * keys. */
-struct call_resource registry_service_resource(enum call_verb verb, struct span ns,
-                                               struct span service, struct arena *arena);
+struct call_resource registry_service_acl_resource(enum call_verb verb, struct span ns,
+                                                   struct span service, struct arena *arena);
 /* Returns the resource that a caller must be allowed to write in order to change one instance. ns
  * and service are passed unescaped. */
-struct call_resource registry_instance_resource(struct span ns, struct span service,
-                                                struct span agent, struct span id,
-                                                struct arena *arena);
+struct call_resource registry_instance_acl_resource(struct span ns, struct span service,
+                                                    struct span agent, struct span id,
+                                                    struct arena *arena);
 /* Returns the resource that a lookup needs: read access to the service if one is named, and
  * otherwise just an authenticated user. Lists are filtered with registry_authorize_read. ns and
  * service are passed unescaped. */
-struct call_resource registry_lookup_resource(struct span ns, struct span service,
-                                              struct arena *arena);
+struct call_resource registry_acl_resource_for_lookup(struct span ns, struct span service,
+                                                      struct arena *arena);
 bool registry_authorize_read(const struct call_request *request, struct span ns,
                              struct span service);
 /* Returns the consistency level for a registry write. Normally the write is proposed without a read
@@ -79,8 +79,8 @@ const char *registry_explain_write_error(const struct call *call, enum err e);
  * not change which instance the write names. An error ends the write. */
 typedef enum err registry_revise(struct call *call, const struct catalog_instance *stored,
                                  struct catalog_write *write);
-void registry_update(struct call *call, const struct catalog_write *write, registry_revise *revise,
-                     registry_done *done);
+void registry_read_modify_write(struct call *call, const struct catalog_write *write,
+                                registry_revise *revise, registry_done *done);
 
 /* Returns the IP address of the host that a caller acts for: the caller's own, this member's for a
  * local caller, or the one that a trusted proxy reports (--trusted-proxies). Allocated in the
@@ -88,7 +88,7 @@ void registry_update(struct call *call, const struct catalog_write *write, regis
 struct span registry_caller_host(struct call *call, const struct http_request *r);
 /* Records the caller as the source of new checks. The source determines whether a check's output
  * may include the target's response. The caller must have been authenticated. */
-void registry_set_check_source(struct call *call, struct catalog_check *checks, size_t n);
+void registry_record_check_author(struct call *call, struct catalog_check *checks, size_t n);
 
 /* ---- for node/health ---- */
 
@@ -107,16 +107,16 @@ struct catalog *registry_mutable_catalog(struct node *n);
 int64_t registry_clock_ms(const struct node *n);
 void registry_advance_clock(struct node *n);
 /* True if this member has been without a leader for so long that its writes are provisional. */
-bool registry_is_cut_off(const struct node *n);
+bool registry_is_partitioned(const struct node *n);
 void registry_on_heartbeat(struct node *n, const struct catalog_instance *i);
 /* Handles a probe's result. Returns true if it must not be sent to the leader; `i` may then be
  * invalid. */
 bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
                               const struct catalog_report *f);
-/* Any member calls this each second; see catalog_realign_indexes. */
-void registry_realign_indexes(struct node *n);
+/* Any member calls this each second; see catalog_resync_query_indexes. */
+void registry_resync_query_indexes(struct node *n);
 /* Call these two functions only on the leader, once the catalog is ready. */
-void registry_write_list_hashes(struct node *n);
+void registry_write_service_list_hashes(struct node *n);
 void registry_run_housekeeping(struct node *n);
 
 /* ---- subsystems ---- */

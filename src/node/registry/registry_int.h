@@ -69,8 +69,8 @@ struct registry {
 
 /* True if a lookup has to fail over, but the other regions' catalogs are still loading. The local
  * catalog must be ready. */
-bool registry_awaits_failover(const struct node *n, struct span ns, struct span service,
-                              const struct span *tags, size_t n_tags);
+bool registry_is_failover_data_loading(const struct node *n, struct span ns, struct span service,
+                                       const struct span *tags, size_t n_tags);
 /* Runs one short step of loading the other regions' catalogs. Returns true if they are fully
  * loaded. */
 bool registry_load_remote_catalogs(struct node *n);

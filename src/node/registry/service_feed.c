@@ -78,7 +78,7 @@ static void send_full_state(struct node *n, struct push_feed *u)
 {
     struct service_sent_state now;
     struct buf b;
-    if (registry_awaits_failover(n, u->of->topic.ns, u->of->topic.service, NULL, 0)) {
+    if (registry_is_failover_data_loading(n, u->of->topic.ns, u->of->topic.service, NULL, 0)) {
         u->behind = true;
         return;
     }
@@ -95,7 +95,7 @@ static void refresh_feed(struct node *n, struct feed *f)
     struct service_sent_state now;
     struct arena memory;
     struct buf b;
-    if (registry_awaits_failover(n, f->topic.ns, f->topic.service, NULL, 0))
+    if (registry_is_failover_data_loading(n, f->topic.ns, f->topic.service, NULL, 0))
         /* Wait for the other regions' catalogs. All feeds are refreshed when these have loaded. */
         return;
     buf_open(&b, &n->alloc);
@@ -158,7 +158,7 @@ void service_feeds_mark_changed(struct node *n, const struct catalog *c)
     const struct catalog_touch *touched;
     if (!feeds_of(n)->by_name.n || !c)
         return;
-    size_t count = catalog_get_changed_queries(c, &touched);
+    size_t count = catalog_get_invalidated_queries(c, &touched);
     for (size_t i = 0; i < count; i++) {
         struct feed *f =
             touched[i].service.len ? find_feed(n, touched[i].ns, touched[i].service) : NULL;
@@ -178,7 +178,7 @@ void service_feeds_mark_all_changed(struct node *n)
             set_due(feeds_of(n), f);
 }
 
-void registry_resend_services(struct node *n, struct span ns, struct span service)
+void registry_resend_to_subscribers(struct node *n, struct span ns, struct span service)
 {
     const struct map *m = &feeds_of(n)->by_name;
     for (size_t i = 0; i < m->cap; i++)

@@ -38,8 +38,10 @@ static enum err charge_explanation(struct call *call, const struct catalog *c)
 {
     const struct service_request *a = call->rest->service;
     const struct catalog_service *s =
-        a->verb == SERVICE_EXPLAIN ? catalog_service(c, a->ns, a->name) : NULL;
-    return s ? call_charge(call, host_bytes(&s->instances) + host_bytes(&s->hidden)) : ERR_OK;
+        a->verb == SERVICE_EXPLAIN ? catalog_find_service(c, a->ns, a->name) : NULL;
+    return s ? call_reserve_response_memory(call,
+                                            host_bytes(&s->instances) + host_bytes(&s->hidden))
+             : ERR_OK;
 }
 
 static bool awaits_other_regions(const struct node *n, const struct service_request *s)
@@ -47,7 +49,7 @@ static bool awaits_other_regions(const struct node *n, const struct service_requ
     if (s->region.len)
         return registry_is_loading_remote_catalogs(n);
     return s->verb == SERVICE_INSTANCES && !s->any &&
-           registry_awaits_failover(n, s->ns, s->name, s->tags, s->n_tags);
+           registry_is_failover_data_loading(n, s->ns, s->name, s->tags, s->n_tags);
 }
 
 static void respond_from_catalog(struct call_request *request)
@@ -133,8 +135,8 @@ static struct span heartbeat_of(struct call *call)
 {
     const struct service_request *s = call->rest->service;
     const struct catalog *c = registry_catalog(call->node);
-    const struct catalog_agent *agent = c ? catalog_agent(c, s->ns, s->agent) : NULL;
-    const struct catalog_instance *i = agent ? catalog_instance(agent, s->id) : NULL;
+    const struct catalog_agent *agent = c ? catalog_find_agent(c, s->ns, s->agent) : NULL;
+    const struct catalog_instance *i = agent ? catalog_find_instance(agent, s->id) : NULL;
     struct catalog_record r;
     struct buf b;
     if (i && i->ttls && !i->plain) {
@@ -180,9 +182,9 @@ static void write_begin(struct call_request *request)
                                  .text = s->text };
     if (s->verb == SERVICE_HEARTBEAT)
         ask.check_id = heartbeat_of(call);
-    registry_set_check_source(call, s->record.checks, s->record.n_checks);
+    registry_record_check_author(call, s->record.checks, s->record.n_checks);
     if (s->verb == SERVICE_REGISTER)
-        registry_update(call, &ask, choose_replacement, reset_ttl_check);
+        registry_read_modify_write(call, &ask, choose_replacement, reset_ttl_check);
     else
         registry_write(call, &ask, on_written);
 }
@@ -219,13 +221,13 @@ void services_handle_rest(struct call *call)
     }
     x->request = (struct call_request){ .resources = &x->resource, .n_resources = 1 };
     if (s->verb < SERVICE_NAMES) {
-        x->resource = registry_instance_resource(s->ns, s->name, s->agent, s->id, &call->arena);
+        x->resource = registry_instance_acl_resource(s->ns, s->name, s->agent, s->id, &call->arena);
         x->request.ops = &write_ops;
         x->request.writes = x->request.unmetered = true;
         x->request.consistency =
             s->verb == SERVICE_HEARTBEAT ? CALL_LOCAL : registry_write_consistency(call->node);
     } else {
-        x->resource = registry_lookup_resource(s->ns, s->name, &call->arena);
+        x->resource = registry_acl_resource_for_lookup(s->ns, s->name, &call->arena);
         x->request.ops = &read_ops;
         x->request.consistency = s->linearizable ? CALL_STRICT : CALL_AVAILABLE;
     }

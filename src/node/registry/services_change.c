@@ -28,13 +28,14 @@ static const char *complete_registration(struct call *call, struct service_reque
 static enum err permitted(struct call *call, const struct service_request *s)
 {
     struct arena *turn = &call->node->turn;
-    return call_authorize(call, registry_instance_resource(s->ns, s->name, s->agent, s->id, turn));
+    return call_authorize(call,
+                          registry_instance_acl_resource(s->ns, s->name, s->agent, s->id, turn));
 }
 
 static const struct catalog_instance *find(const struct catalog_scope *x, struct span id)
 {
-    const struct catalog_agent *a = catalog_agent(x->catalog, x->ns, x->agent);
-    return a ? catalog_instance(a, id) : NULL;
+    const struct catalog_agent *a = catalog_find_agent(x->catalog, x->ns, x->agent);
+    return a ? catalog_find_instance(a, id) : NULL;
 }
 
 /* Registering counts as a heartbeat. The results of active checks are kept. */
@@ -73,7 +74,7 @@ static enum err plan_one(struct call *call, const struct service_request *s, str
                                .arena = &call->arena };
     if (!x.catalog)
         return ERR_UNHEALTHY;
-    registry_set_check_source(call, s->record.checks, s->record.n_checks);
+    registry_record_check_author(call, s->record.checks, s->record.n_checks);
     if (s->verb == SERVICE_REGISTER)
         return plan_register(n, &x, s, call->rest->change->dry_run || call->waiter.dry_run, out);
     return s->verb == SERVICE_MAINTAIN ? catalog_set_maintenance(&x, s->id, s->on, s->text, out)

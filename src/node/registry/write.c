@@ -36,14 +36,15 @@ static enum err describe(struct call_request *request)
         return ERR_UNHEALTHY;
     const struct catalog_key_parts *p = &w->place;
     w->place = catalog_key_parts_for_write(c, &w->ask, arena);
-    w->instance = call_key(CALL_ANYONE, catalog_build_key(CATALOG_SERVICES, p->ns, p->service,
-                                                          p->agent, p->id, arena));
+    w->instance =
+        call_key_resource(CALL_ANYONE, catalog_build_key(CATALOG_SERVICES, p->ns, p->service,
+                                                         p->agent, p->id, arena));
     return ERR_OK;
 }
 
 static enum err authorize_instance(const struct registry_work *w)
 {
-    return call_authorize_item(w->request, call_key(CALL_PUT, w->instance.key));
+    return call_authorize_item(w->request, call_key_resource(CALL_PUT, w->instance.key));
 }
 
 static enum err revise_write(struct registry_work *w)
@@ -100,13 +101,13 @@ static void cancel_waits(struct call_request *request)
 
 static void finish(struct registry_work *w, enum err e)
 {
-    call_leave(w->request);
+    call_detach_request(w->request);
     if (e == ERR_OK && !w->call->waiter.dry_run) {
         struct node *n = w->call->node;
         record_heartbeat(n, &w->ask);
         if (w->ask.op == CATALOG_CHECK_UPDATE && !w->stored.stored &&
-            partition_allows_provisional(n))
-            partition_record_check_update(n, &w->ask, &w->place, w->accepted_ms);
+            registry_allows_provisional_writes(n))
+            registry_record_check_update_time(n, &w->ask, &w->place, w->accepted_ms);
     }
     w->done(w->call, e);
 }
@@ -130,14 +131,15 @@ static void add_to_journal(struct registry_work *w)
     struct provisional_origin origin = { w->request->user, w->accepted_ms, w->stamp };
     /* Record the lack of a quorum here, because a partition can heal before this member notices
      * that it has no leader. */
-    if (!provisional_has_entries(partition_get_entries(n), &w->ask) || !replica_is_caught_up(n))
+    if (!provisional_has_writes_for_instance(registry_get_provisional_writes(n), &w->ask) ||
+        !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
-    enum err e = provisional_add_write(partition_begin_change(n), &w->ask, &origin);
-    partition_publish_changes(n);
+    enum err e = provisional_add_write(registry_begin_provisional_change(n), &w->ask, &origin);
+    registry_publish_provisional_changes(n);
     audit_log_sensitive_read(w->call, "provisional", names, &w->instance.key, 1, e);
     w->stored.stored = stored;
     if (e == ERR_OK)
-        registry_journal_wait(n, &w->stored);
+        registry_journal_await_sync(n, &w->stored);
     else
         stored(&w->stored, e);
 }
@@ -149,7 +151,7 @@ static bool moves_check(const struct registry_work *w, const struct txn *t)
     struct catalog_key_parts at;
     for (size_t i = 0; i < t->n_ops; i++)
         if (t->ops[i].type == KV_OP_PUT &&
-            catalog_key_read(t->ops[i].put.key, CATALOG_SERVICES, &at) &&
+            catalog_parse_key(t->ops[i].put.key, CATALOG_SERVICES, &at) &&
             !span_equal(at.id, w->place.id))
             return true;
     return false;
@@ -163,9 +165,9 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
     struct request r = txn_to_request(t, false);
     enum err e = request_check(&r, &n->turn);
     if (e == ERR_OK)
-        e = call_authorize_store(w->call, &r);
+        e = call_authorize_kv_request(w->call, &r);
     if (e == ERR_OK)
-        e = call_admit(w->request);
+        e = call_apply_rate_limits(w->request);
     return e == ERR_OK ? machine_would(&n->machine, &r, &n->turn) : e;
 }
 
@@ -176,11 +178,12 @@ static bool journals_repeat(const struct registry_work *w)
 {
     enum { LONG_TTL_MS = 60000, SHARE = 10 };
     struct node *n = w->call->node;
-    const struct provisional_stats *used = provisional_stats(partition_get_entries(n));
+    const struct provisional_stats *used =
+        provisional_get_stats(registry_get_provisional_writes(n));
     size_t at = 0;
     const struct catalog_instance *i =
         catalog_find_write_target(registry_catalog(n), &w->ask, &at, &n->turn);
-    const struct catalog_ttl *t = catalog_find_timer(i, at);
+    const struct catalog_ttl *t = catalog_find_check_timer(i, at);
     if (used->entries >= PROVISIONAL_ENTRIES_MAX / SHARE ||
         used->bytes >= PROVISIONAL_BYTES_MAX / SHARE)
         return false;
@@ -245,14 +248,14 @@ static void accept_provisionally(void *context)
         finish(w, ERR_OK);
         return;
     }
-    call_leave(&w->commit);
+    call_detach_request(&w->commit);
     w->call->provisional = true;
     submit(w, &w->provisional, &ops, CALL_LOCAL);
 }
 
 static bool may_be_provisional(const struct registry_work *w)
 {
-    return !w->ask.strict && partition_allows_provisional(w->call->node);
+    return !w->ask.strict && registry_allows_provisional_writes(w->call->node);
 }
 
 /* True if the write must be provisional: there is no quorum, or its instance has earlier
@@ -261,9 +264,9 @@ static bool must_be_provisional(const struct registry_work *w)
 {
     struct node *n = w->call->node;
     return may_be_provisional(w) &&
-           (w->call->provisional || w->commit.barrier_skipped || registry_is_cut_off(n) ||
-            (!partition_has_no_entries(n) &&
-             provisional_has_entries(partition_get_entries(n), &w->ask)));
+           (w->call->provisional || w->commit.barrier_skipped || registry_is_partitioned(n) ||
+            (!registry_has_no_provisional_writes(n) &&
+             provisional_has_writes_for_instance(registry_get_provisional_writes(n), &w->ask)));
 }
 
 static void refused(struct call_request *request, enum err e)
@@ -287,9 +290,9 @@ static void succeed(struct registry_work *w, bool repeat)
      * version that this write has replaced. */
     if (w->revise)
         w->ask.record = NULL;
-    if (w->ask.op != CATALOG_CHECK_UPDATE && partition_allows_provisional(n) &&
+    if (w->ask.op != CATALOG_CHECK_UPDATE && registry_allows_provisional_writes(n) &&
         registry_catalog(n) && !w->call->waiter.dry_run)
-        partition_record_quorum_write(n, &w->ask, &w->place, w->accepted_ms, repeat);
+        registry_record_write_time(n, &w->ask, &w->place, w->accepted_ms, repeat);
     finish(w, ERR_OK);
 }
 
@@ -300,7 +303,7 @@ static bool registered_duplicate(const struct registry_work *w)
     const struct catalog *c = registry_catalog(w->call->node);
     if (!c || (w->ask.op != CATALOG_REGISTER && w->ask.op != CATALOG_PUT))
         return false;
-    const struct catalog_agent *a = catalog_agent(c, w->ask.ns, w->ask.agent);
+    const struct catalog_agent *a = catalog_find_agent(c, w->ask.ns, w->ask.agent);
     return a && catalog_has_duplicate_id(a, w->ask.id);
 }
 
@@ -322,7 +325,7 @@ static void commit(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
     struct request r = txn_to_request(t, false);
-    enum err e = call_admit(&w->commit);
+    enum err e = call_apply_rate_limits(&w->commit);
     if (e != ERR_OK) {
         call_refuse(&w->commit, e);
         return;
@@ -354,7 +357,8 @@ static bool plan_output(struct registry_work *w, struct txn *out)
     struct catalog_scope x = scope_of(w);
     size_t at = 0;
     const struct catalog_instance *i = catalog_find_write_target(x.catalog, &w->ask, &at, &n->turn);
-    return !w->call->waiter.dry_run && catalog_should_store_output(x.catalog, i, at, w->ask.text) &&
+    return !w->call->waiter.dry_run &&
+           catalog_should_store_check_output(x.catalog, i, at, w->ask.text) &&
            !must_be_provisional(w) && authorize_instance(w) == ERR_OK &&
            catalog_set_check_output(&x, w->ask.check_id, w->ask.text, out) == ERR_OK && out->n_ops;
 }
@@ -363,7 +367,7 @@ static bool plan_output(struct registry_work *w, struct txn *out)
  * is not journaled, because the entry would only prolong the merge. */
 static bool needs_journal(const struct registry_work *w, bool repeats_status)
 {
-    bool no_quorum = w->commit.barrier_skipped || registry_is_cut_off(w->call->node);
+    bool no_quorum = w->commit.barrier_skipped || registry_is_partitioned(w->call->node);
     return (!repeats_status || (no_quorum && journals_repeat(w))) && must_be_provisional(w);
 }
 
@@ -409,8 +413,8 @@ static enum call_consistency consistency_of(const struct registry_work *w)
     return may_be_provisional(w) ? registry_write_consistency(w->call->node) : CALL_STRICT;
 }
 
-void registry_update(struct call *call, const struct catalog_write *ask, registry_revise *revise,
-                     registry_done *done)
+void registry_read_modify_write(struct call *call, const struct catalog_write *ask,
+                                registry_revise *revise, registry_done *done)
 {
     static const struct call_ops ops = { .describe = describe,
                                          .run = run,
@@ -431,7 +435,7 @@ void registry_update(struct call *call, const struct catalog_write *ask, registr
 
 void registry_write(struct call *call, const struct catalog_write *ask, registry_done *done)
 {
-    registry_update(call, ask, NULL, done);
+    registry_read_modify_write(call, ask, NULL, done);
 }
 
 const char *registry_explain_write_error(const struct call *call, enum err e)

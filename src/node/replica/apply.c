@@ -112,7 +112,7 @@ static void apply_command(struct node *n, const struct raft_entry *e, struct pro
              "index=%llu error=%s", (unsigned long long)e->index, slog_quote(err_text(err)));
         loop_die();
     }
-    if (machine_at_work(&n->machine)) {
+    if (machine_is_bulk_delete_running(&n->machine)) {
         n->state.replica->long_proposal = p;
         arena_reset(&n->apply);
         return;
@@ -160,7 +160,7 @@ static void apply_entry(struct node *n, const struct raft_entry *e)
         apply_members(n, e, p);
     else
         machine_skip(&n->machine, e->index, e->term);
-    if (!machine_at_work(&n->machine))
+    if (!machine_is_bulk_delete_running(&n->machine))
         digest_on_entry_applied(n);
 }
 
@@ -171,8 +171,9 @@ static void apply_entry(struct node *n, const struct raft_entry *e)
 static bool step_long_entry(struct node *n)
 {
     if (n->state.replica->long_done)
-        return machine_long_tidy(&n->machine, n->state.replica->long_step);
-    n->state.replica->long_done = machine_long_step(&n->machine, n->state.replica->long_step);
+        return machine_bulk_delete_cleanup_step(&n->machine, n->state.replica->long_step);
+    n->state.replica->long_done =
+        machine_bulk_delete_step(&n->machine, n->state.replica->long_step);
     if (n->state.replica->long_done) {
         struct proposal p = n->state.replica->long_proposal;
         n->state.replica->long_proposal = (struct proposal){ .waiter = NULL };
@@ -189,7 +190,7 @@ static bool continue_long_entry(struct node *n)
     loop_spend(n->loop, LONG_US);
     while (step_long_entry(n))
         if (!loop_left(n->loop)) {
-            node_request_iteration(n);
+            node_request_loop_iteration(n);
             return true;
         }
     n->state.replica->long_done = NULL;
@@ -199,13 +200,13 @@ static bool continue_long_entry(struct node *n)
 void apply_abort_large_delete(struct node *n, enum err e)
 {
     struct proposal p = n->state.replica->long_proposal;
-    if (machine_at_work(&n->machine) && !n->state.replica->long_done)
+    if (machine_is_bulk_delete_running(&n->machine) && !n->state.replica->long_done)
         proposal_report_failure(n, &p, e);
     n->state.replica->long_proposal = (struct proposal){ .waiter = NULL };
     n->state.replica->long_done = NULL;
 }
 
-void apply_expire_large_delete_waiter(struct node *n, int64_t before_ms)
+void apply_time_out_large_delete_caller(struct node *n, int64_t before_ms)
 {
     struct waiter *t = n->state.replica->long_proposal.waiter;
     if (!t || n->state.replica->long_proposal.since_ms >= before_ms)
@@ -223,15 +224,15 @@ static void apply_committed(struct node *n)
     CHECK(commit >= index);
     if (commit - index > APPLY_PER_TURN) {
         commit = index + APPLY_PER_TURN;
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
     }
-    while (index < commit && !machine_at_work(&n->machine)) {
+    while (index < commit && !machine_is_bulk_delete_running(&n->machine)) {
         struct raft_entry e;
         CHECK(raft_entry_at(n->state.replica->raft, ++index, &e));
         apply_entry(n, &e);
     }
-    if (machine_at_work(&n->machine))
-        node_request_iteration(n);
+    if (machine_is_bulk_delete_running(&n->machine))
+        node_request_loop_iteration(n);
 }
 
 /* Logs at most one line per second. The message is etcd's. */
@@ -249,13 +250,13 @@ static void report_slow_apply(struct node *n, uint64_t before, int64_t took_us)
 void apply_committed_entries(struct node *n)
 {
     uint64_t before = n->machine.applied_index;
-    if (transfer_is_loading_snapshot(n) ||
-        (before == n->state.replica->update.commit_index && !machine_at_work(&n->machine)))
+    if (transfer_is_loading_snapshot(n) || (before == n->state.replica->update.commit_index &&
+                                            !machine_is_bulk_delete_running(&n->machine)))
         return;
     int64_t start_us = loop_clock_us();
-    if (!machine_at_work(&n->machine) || !continue_long_entry(n))
+    if (!machine_is_bulk_delete_running(&n->machine) || !continue_long_entry(n))
         apply_committed(n);
-    space_check_store(n);
+    store_space_check_size_limit(n);
     raft_state_bytes(n->state.replica->raft, n->mem.store->used);
     if (n->machine.applied_index > before)
         raft_applied(n->state.replica->raft, n->machine.applied_index);

@@ -15,7 +15,7 @@
 
 enum { ASK_INTERVAL_MS = 500 };
 
-uint64_t auto_join_token(const struct node *n)
+uint64_t auto_join_cluster_token_hash(const struct node *n)
 {
     struct span token = span_text(n->params.initial_cluster_token);
     return crc32c(0, token.data, token.len);
@@ -55,7 +55,7 @@ enum err auto_join_start(struct node *n, const struct raft_member *members, size
     return e;
 }
 
-bool auto_join_all_are_new(const struct node *n)
+bool auto_join_all_peers_are_new(const struct node *n)
 {
     const struct peers *p = n->state.replica->peers;
     if (!p->o.auto_join || n->header.member_id)
@@ -134,7 +134,7 @@ static const char *change_membership(struct node *n, const struct peer_auto_join
         r.member.peer_url = j->peer_url;
         r.member.incarnation = j->incarnation;
     }
-    enum err e = reconfigure_check(n, &r);
+    enum err e = reconfigure_validate_request(n, &r);
     if (e != ERR_OK)
         return err_text(e);
     if (!n->state.replica->reconfigures.n)
@@ -151,7 +151,7 @@ static struct peer_frame refusal(enum peer_refusal reason, const char *text)
     return f;
 }
 
-struct peer_frame auto_join_answer(struct node *n, const struct peer_auto_join *j)
+struct peer_frame auto_join_handle_request(struct node *n, const struct peer_auto_join *j)
 {
     const struct replica *r = n->state.replica;
     const struct peers *p = r->peers;
@@ -161,7 +161,7 @@ struct peer_frame auto_join_answer(struct node *n, const struct peer_auto_join *
         return refusal(PEER_REFUSED_MEMBER, NULL);
     /* Compare the cluster token instead of the cluster id. The caller derives its id from
      * --initial-cluster, which may have changed since the cluster was created. */
-    if (j->token != auto_join_token(n))
+    if (j->token != auto_join_cluster_token_hash(n))
         return refusal(PEER_REFUSED_CLUSTER, "it has another --initial-cluster-token");
     const struct member *m = p->o.member ? find_caller(n, j) : NULL;
     if (!p->o.member || is_new_to(n, m))

@@ -285,9 +285,9 @@ void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     } else if (f->type == PEER_ABOUT) {
         record_report(n, from, &f->about);
     } else if (f->type == PEER_VITALS_ASK || f->type == PEER_VITALS) {
-        vitals_on_frame(n, from, f);
+        member_health_on_frame(n, from, f);
     } else if (f->type == PEER_PRIORITY) {
-        priority_record_for_member(n, from, f->priority.value);
+        leader_priority_set_for_member(n, from, f->priority.value);
     } else if (f->type == PEER_OFFER || f->type == PEER_WANT || f->type == PEER_CHUNK ||
                f->type == PEER_INSTALLED) {
         transfer_on_frame(n, from, f);
@@ -365,9 +365,9 @@ void cluster_tick(struct node *n)
         refresh_members(n);
     report_self(n);
     replica_check_for_stall(n);
-    vitals_tick(n);
-    priority_tick(n);
-    cluster_journal_restore_once(n);
+    member_health_tick(n);
+    leader_priority_tick(n);
+    cluster_record_restore_event(n);
 }
 
 bool cluster_lacks_required_auth(const struct node *n)

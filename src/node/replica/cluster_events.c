@@ -11,8 +11,8 @@ static void propose_event(struct node *n, struct request *r)
              "%s", "");
 }
 
-void cluster_journal_member_change(struct node *n, const struct request *r, uint64_t member,
-                                   struct span name)
+void cluster_record_member_change_event(struct node *n, const struct request *r, uint64_t member,
+                                        struct span name)
 {
     char id[20];
     struct request told = { .author = r->author };
@@ -35,7 +35,7 @@ void cluster_journal_member_change(struct node *n, const struct request *r, uint
 
 /* Detects a restore by the cluster id, which then differs from the id recorded in the journal. If
  * two leaders both record the restore, only the first entry counts. */
-void cluster_journal_restore_once(struct node *n)
+void cluster_record_restore_event(struct node *n)
 {
     char revision[40];
     uint64_t id = n->header.cluster_id;

@@ -8,8 +8,8 @@ struct node;
 struct request;
 
 /* Records a membership change that was requested on this node and has succeeded. */
-void cluster_journal_member_change(struct node *n, const struct request *r, uint64_t member,
-                                   struct span name);
+void cluster_record_member_change_event(struct node *n, const struct request *r, uint64_t member,
+                                        struct span name);
 /* Called every second. The leader adds a journal entry if the cluster was restored from a
  * backup. */
-void cluster_journal_restore_once(struct node *n);
+void cluster_record_restore_event(struct node *n);

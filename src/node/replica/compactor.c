@@ -36,7 +36,7 @@ bool compactor_open(struct node *n)
         c->keep_revisions = number;
     else if (whole && number < INT32_MAX)
         c->keep_ms = number * HOUR_MS;
-    else if (whole || !(quantity_duration(span_text(keep), QUANTITY_MS, &c->keep_ms) ||
+    else if (whole || !(quantity_parse_duration(span_text(keep), QUANTITY_MS, &c->keep_ms) ||
                         etcdflag_parse_duration(keep, &c->keep_ms)))
         why = "auto-compaction-retention must be a time like 30m, 12h or 7d, or a number of hours";
     if (why[0]) {
@@ -110,7 +110,8 @@ static int64_t held_by_sinks(struct node *n, int64_t revision)
     const struct sink_lag_limits bounds = { n->params.sink_hold_revisions, hold_ms };
     if (replica_store_is_nearly_full(n))
         return revision;
-    int64_t held = sink_compaction_limit(n->machine.kv, &bounds, loop_wall_ms(n->loop), &n->turn);
+    int64_t held =
+        sink_max_compactable_revision(n->machine.kv, &bounds, loop_wall_ms(n->loop), &n->turn);
     n->metrics.sink_holds += held < revision;
     return held < revision ? held : revision;
 }
@@ -135,7 +136,7 @@ static void free_held_deletions(struct node *n)
 {
     int64_t next = kv_compact_revision(n->machine.kv) + 1;
     if (replica_is_leader(n) && next <= kv_revision(n->machine.kv) &&
-        space_is_held_by_deletions(n) && propose_compaction(n, next))
+        store_is_full_of_deleted_data(n) && propose_compaction(n, next))
         slog(SLOG_INFO, "compacting one more revision to free deleted keys", "revision=%lld",
              (long long)next);
 }

@@ -10,7 +10,7 @@ static void on_read_index(struct waiter *t, enum err e)
         f->passed = f->asked;
     else if (f->wanted <= f->asked)
         f->wanted = f->passed;
-    node_request_iteration(f->node);
+    node_request_loop_iteration(f->node);
 }
 
 uint64_t read_barrier_request(struct node *n)

@@ -153,12 +153,12 @@ void peers_measure_certificates(const struct node *n, struct gauges *g)
     const struct peers *p = n->state.replica->peers;
     if (!p)
         return;
-    g->peer_certificate_end_seconds = (double)tls_context_ends_s(p->server_tls);
-    g->peer_ca_end_seconds = (double)tls_context_ca_ends_s(p->server_tls);
+    g->peer_certificate_end_seconds = (double)tls_context_cert_expiry_s(p->server_tls);
+    g->peer_ca_end_seconds = (double)tls_context_ca_expiry_s(p->server_tls);
     if (tls_context_is_outdated(p->server_tls) || tls_context_is_outdated(p->client_tls))
         g->tls_reload_failing = 1;
     if (n->params.peer_client_cert_file[0])
-        g->peer_client_certificate_end_seconds = (double)tls_context_ends_s(p->client_tls);
+        g->peer_client_certificate_end_seconds = (double)tls_context_cert_expiry_s(p->client_tls);
 }
 
 void peers_tick(struct node *n)

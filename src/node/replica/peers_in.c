@@ -208,7 +208,7 @@ static void answer_and_close(struct peer_in *i, const struct peer_frame *f)
     answer.refuse.reason = PEER_REFUSED_NOT_READY;
     answer.refuse.text = SPAN("its data directory is empty, and it has no member id yet");
     if (f->type == PEER_AUTO_JOIN)
-        answer = auto_join_answer(i->p->n, &f->auto_join);
+        answer = auto_join_handle_request(i->p->n, &f->auto_join);
     if (answer.type == PEER_REFUSE)
         i->p->n->metrics.peer_refused[answer.refuse.reason]++;
     link_send(&i->link, &answer);

@@ -168,9 +168,10 @@ bool peers_same_address(const struct tcp_address *a, struct span url); /* ignore
 
 /* ---- auto_join.c ---- */
 
-uint64_t auto_join_token(const struct node *n); /* The checksum of --initial-cluster-token. */
+/* The checksum of --initial-cluster-token. */
+uint64_t auto_join_cluster_token_hash(const struct node *n);
 /* Returns the JOINED or REFUSE frame that answers the request, and may change the membership. */
-struct peer_frame auto_join_answer(struct node *n, const struct peer_auto_join *j);
+struct peer_frame auto_join_handle_request(struct node *n, const struct peer_auto_join *j);
 
 /* ---- lines.c ---- */
 

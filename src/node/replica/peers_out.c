@@ -347,9 +347,9 @@ static void start_handshake(struct peer_out *o)
                                        url };
     else if (p->o.auto_join)
         f = (struct peer_frame){ .type = PEER_AUTO_JOIN,
-                                 .auto_join = { p->o.cluster, p->o.incarnation,
-                                                span_text(p->n->params.name), url,
-                                                span_text(o->url), auto_join_token(p->n) } };
+                                 .auto_join = {
+                                     p->o.cluster, p->o.incarnation, span_text(p->n->params.name),
+                                     url, span_text(o->url), auto_join_cluster_token_hash(p->n) } };
     else
         f.join = (struct peer_join){ p->o.version_min, p->o.version_max, p->o.incarnation, url };
     bool secure = p->client_tls && certificate_url_uses_tls(o->url, true);

@@ -16,7 +16,7 @@ static void drop_stale_reports(struct node *n)
     all->n = kept;
 }
 
-void priority_record_for_member(struct node *n, uint64_t id, uint64_t value)
+void leader_priority_set_for_member(struct node *n, uint64_t id, uint64_t value)
 {
     struct priorities *all = &n->state.replica->cluster.priorities;
     int64_t now = loop_now_ms(n->loop);
@@ -39,7 +39,8 @@ static void send_priority(struct node *n)
     struct peer_frame f = { .type = PEER_PRIORITY };
     f.priority.value = (uint64_t)n->params.leader_priority;
     if (f.priority.value && self && (self->votes & RAFT_VOTER) && !n->state.stopping && leader &&
-        vitals_is_fit_to_lead(n) && peers_protocol_version(n, leader) >= peer_since(PEER_PRIORITY))
+        member_health_is_fit_to_lead(n) &&
+        peers_protocol_version(n, leader) >= peer_since(PEER_PRIORITY))
         peers_send(n, leader, &f);
 }
 
@@ -54,7 +55,7 @@ static const struct priority *highest_report(struct node *n)
     return best;
 }
 
-void priority_tick(struct node *n)
+void leader_priority_tick(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop);
     if (n->state.replica->update.role != RAFT_LEADER) {

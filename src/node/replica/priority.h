@@ -29,5 +29,5 @@ struct priorities {
     int64_t not_before_ms;
 };
 
-void priority_record_for_member(struct node *n, uint64_t id, uint64_t value);
-void priority_tick(struct node *n); /* called every second */
+void leader_priority_set_for_member(struct node *n, uint64_t id, uint64_t value);
+void leader_priority_tick(struct node *n); /* called every second */

@@ -42,7 +42,7 @@ static enum err check_admission(struct node *n, const struct request *r, bool as
     if (e == ERR_OK)
         e = check_regions(n, r);
     if (e == ERR_OK)
-        e = space_admit(n, r);
+        e = store_space_admit_write(n, r);
     if (e != ERR_OK)
         return e;
     /* The leader would commit the write, but this member could not apply it and respond. */
@@ -117,7 +117,7 @@ static void try_confirm(struct node *n, struct proposal *p)
 static struct request with_reserve_class(struct node *n, const struct request *r)
 {
     struct request copy = *r;
-    copy.reserve = n->machine.level >= MACHINE_LEVEL_RESERVE ? space_classify(n, r)
+    copy.reserve = n->machine.level >= MACHINE_LEVEL_RESERVE ? store_space_get_reserve_class(n, r)
                                                              : (struct request_reserve){ 0 };
     return copy;
 }
@@ -148,7 +148,7 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
     e = check_command_size(n->state.replica, start);
     if (e != ERR_OK)
         return e;
-    space_charge(n, r);
+    store_space_charge_reserve(n, r);
     if (t) {
         t->waiting++;
         p.note = t->ops->note ? t->ops->note(t, r) : NULL;
@@ -203,7 +203,7 @@ static enum err check_forwarded(struct node *n, struct span command, struct requ
     /* The log does not show which writes are raw, so only the proposing member can classify them,
      * provided that it knows how. */
     r->plain = n->machine.level >= MACHINE_LEVEL_RESERVE;
-    return e == ERR_OK ? space_admit(n, r) : e;
+    return e == ERR_OK ? store_space_admit_write(n, r) : e;
 }
 
 enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p)
@@ -225,7 +225,7 @@ enum err proposer_add_forwarded(struct node *n, struct span command, struct prop
     e = check_command_size(n->state.replica, start);
     if (e != ERR_OK)
         return e;
-    space_charge(n, &r);
+    store_space_charge_reserve(n, &r);
     VEC_PUSH(&n->state.replica->command_ends, &n->alloc, n->state.replica->commands.len);
     VEC_PUSH(&n->state.replica->submitted, &n->alloc, p);
     return ERR_OK;
@@ -296,7 +296,7 @@ void replica_persist_commit_index(struct node *n)
         !n->state.replica->records_number)
         return;
     log_batch_record(&n->state.replica->records, &r);
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
 }
 
 /* A leader may discard uncommitted entries that were read at startup, by a truncation or with a
@@ -590,7 +590,7 @@ static void disk_done(struct job *job)
     }
     n->metrics.batches++;
     n->metrics.log_bytes += d->records.len;
-    space_count_log_bytes(n, d->records.len);
+    store_space_add_log_bytes(n, d->records.len);
     histogram_add(&n->metrics.sync_seconds, d->took_us);
     histogram_add(&n->metrics.fine_sync_seconds, d->took_us);
     struct raft_event event = { .type = RAFT_PERSISTED, .persisted = d->number };
@@ -634,7 +634,7 @@ void proposer_on_checkpoint_installed(struct node *n)
     subsystems_recheck_permissions(n);
     digest_on_entry_applied(n);
     cluster_version_refuse_older_peers(n);
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
 }
 
 /* Starts the disk write before applying, so that the two overlap. Applying may propose more
@@ -667,7 +667,7 @@ void proposer_expire_requests(struct node *n)
         n->metrics.proposals_failed++;
         waiter_deliver_error(n, t, ERR_TIMEOUT);
     }
-    apply_expire_large_delete_waiter(n, before);
+    apply_time_out_large_delete_caller(n, before);
     forward_expire_requests(n);
 }
 
@@ -679,7 +679,7 @@ bool replica_can_skip_read_index(struct node *n)
         return false;
     /* In a cluster of one, no client can have seen the effects of the large delete that is being
      * applied in steps, so the read can be ordered before that delete. */
-    if (machine_at_work(&n->machine) && n->state.replica->counting)
+    if (machine_is_bulk_delete_running(&n->machine) && n->state.replica->counting)
         return true;
     struct raft_event event = { .type = RAFT_READ, .read_id = ++n->state.replica->forward.read_id };
     enum err e = proposer_step_raft_and_update(n, &event);

@@ -272,7 +272,7 @@ const char *reconfigure_explain_refusal(const struct node *n, const struct reque
     if (e != ERR_UNHEALTHY && (e != ERR_MEMBER_NOT_ENOUGH || full))
         return NULL;
     const char *unfit =
-        r->type == REQUEST_MOVE_LEADER ? vitals_why_would_hand_back(n, r->member.id) : NULL;
+        r->type == REQUEST_MOVE_LEADER ? replica_unfit_leader_reason(n, r->member.id) : NULL;
     if (unfit)
         return arena_format(
             arena, "%s: member %llx cannot lead, because %s; repair it or choose another member",
@@ -396,7 +396,7 @@ static enum err check_new_leader(const struct node *n, uint64_t to)
         return ERR_NOT_LEADER;
     if (!m || !(m->votes & RAFT_VOTER))
         return ERR_BAD_TRANSFEREE;
-    return is_alive(n, to) && !vitals_why_would_hand_back(n, to) ? ERR_OK : ERR_UNHEALTHY;
+    return is_alive(n, to) && !replica_unfit_leader_reason(n, to) ? ERR_OK : ERR_UNHEALTHY;
 }
 
 static enum err move_leader(struct node *n, uint64_t to)
@@ -406,7 +406,7 @@ static enum err move_leader(struct node *n, uint64_t to)
     return e == ERR_OK ? proposer_step_raft_and_update(n, &event) : e;
 }
 
-enum err reconfigure_check(struct node *n, const struct request *r)
+enum err reconfigure_validate_request(struct node *n, const struct request *r)
 {
     struct reconfigure x = { .waiter.dry_run = true, .node = n, .request = *r };
     if (r->type == REQUEST_MOVE_LEADER)
@@ -439,7 +439,7 @@ static void on_result(struct reconfigure *x, enum err e)
         x->step = STEP_WAITING;
     else
         record_result(x->node, x, e);
-    node_request_iteration(x->node);
+    node_request_loop_iteration(x->node);
 }
 
 /* True if the membership shows that the change was cancelled. A commit alone does not prove
@@ -516,7 +516,7 @@ static void finish_request(struct reconfigure *x)
 {
     struct reconfigured r = { .type = x->request.type, .err = x->why, .member = x->member };
     if (x->why == ERR_OK)
-        cluster_journal_member_change(x->node, &x->request, x->member, x->name);
+        cluster_record_member_change_event(x->node, &x->request, x->member, x->name);
     r.why = reconfigure_explain_refusal(x->node, &x->request, x->why, &x->arena);
     if (r.why)
         slog(SLOG_WARN, "refused a change of the membership", "error=%s", slog_quote(r.why));

@@ -48,7 +48,7 @@ struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
 void reconfigure_cancel_callback(struct reconfigure *x);
 /* Validates a membership change or leadership transfer as far as this member can, without
  * performing it. */
-enum err reconfigure_check(struct node *n, const struct request *r) MUST_CHECK;
+enum err reconfigure_validate_request(struct node *n, const struct request *r) MUST_CHECK;
 /* Returns an error message that names the voters that are down or the member that cannot lead, and
  * says what to do. Returns NULL if e has a different cause. */
 const char *reconfigure_explain_refusal(const struct node *n, const struct request *r, enum err e,

@@ -15,7 +15,7 @@
 bool replica_in_home_region(const struct node *n)
 {
     const struct regions *r = n->machine.regions;
-    return !r || region_place(r, keys_prefix(KEYS_CONFIG)).may == REGION_WRITABLE;
+    return !r || region_get_key_placement(r, keys_prefix(KEYS_CONFIG)).may == REGION_WRITABLE;
 }
 
 bool replica_is_home_region_leader(const struct node *n)
@@ -156,7 +156,7 @@ static bool on_iteration(struct node *n)
     bool more = upkeep_step(n);
     proposer_process_pending(n);
     cluster_version_try_raise(n);
-    vitals_on_iteration(n);
+    member_health_on_iteration(n);
     reconfigure_advance_requests(n);
     cluster_propose_member_details(n);
     peers_flush(n);
@@ -167,10 +167,10 @@ void replica_flush(struct node *n)
 {
     peers_flush(n);
     if (n->state.replica->has_new_work)
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
 }
 
-void replica_finish_install(struct node *n)
+void replica_finish_checkpoint_install(struct node *n)
 {
     while (transfer_has_received_checkpoint(n)) {
         thread_drain(n->state.replica->writer);
@@ -287,7 +287,7 @@ static void measure_store(struct node *n, struct gauges *g)
     g->keys_total = (double)stats.keys;
     g->current_revision = (double)kv_revision(kv);
     g->compact_revision = (double)kv_compact_revision(kv);
-    g->history_kept_revision = (double)kv_kept_revision(kv);
+    g->history_kept_revision = (double)kv_oldest_retained_revision(kv);
     g->store_versions = (double)stats.versions;
     g->store_compaction_pending = (double)stats.pending;
 }
@@ -296,11 +296,11 @@ static void measure(struct node *n, struct gauges *g)
 {
     const struct machine *m = &n->machine;
     measure_cluster(n, g);
-    g->nospace = space_refuses_writes(n) || replica_is_out_of_space(n);
+    g->nospace = store_space_is_exhausted(n) || replica_is_out_of_space(n);
     g->reserve_used_bytes = (double)n->state.replica->space.reserve_used_bytes;
     g->stalled = replica_is_stalled(n);
     g->lag_entries = (double)replica_lag(n);
-    g->clock_suspect = vitals_clock_is_suspect(n);
+    g->clock_suspect = member_health_clock_is_suspect(n);
     g->disk_free_bytes = (double)storage_available_disk_bytes(n->state.replica->storage);
     if (n->subsystems.loading)
         return;

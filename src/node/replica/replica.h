@@ -73,10 +73,10 @@ bool replica_is_stalled(const struct node *n);
 bool replica_member_is_stalled(const struct node *n, uint64_t id);
 /* True if another member has answered in the last seconds. A frozen process stays connected, but
  * does not answer. */
-bool replica_member_responds(const struct node *n, uint64_t id);
+bool replica_is_member_responsive(const struct node *n, uint64_t id);
 /* On the leader: true if the member has answered a Raft message within the election timeout. When a
- * member starts, this becomes true up to a second earlier than replica_member_responds. */
-bool replica_leader_has_heard(const struct node *n, uint64_t id);
+ * member starts, this becomes true up to a second earlier than replica_is_member_responsive. */
+bool replica_is_follower_recently_active(const struct node *n, uint64_t id);
 /* Returns how many entries the leader has committed that are not applied here. */
 uint64_t replica_lag(const struct node *n);
 /* True once this member has caught up with a leader since it started. */
@@ -178,7 +178,7 @@ void replica_set_author_check(struct node *n, author_check *check);
  * that address and it is not a member yet, the callback starts the membership change and returns a
  * message for the joining server's log. Otherwise it returns NULL. */
 typedef const char *member_admission(struct node *n, struct span peer_url);
-void replica_set_member_admission(struct node *n, member_admission *admission);
+void replica_set_join_admission_hook(struct node *n, member_admission *admission);
 
 /* ---- hooks for replication between regions: called only if regions are configured ---- */
 
@@ -205,7 +205,7 @@ const char *replica_peer_url(const struct node *n); /* the address that other me
 bool replica_is_out_of_space(const struct node *n);
 /* True if this member refuses ordinary writes for lack of space. A follower with a full disk still
  * forwards writes for as long as it can keep up with the log. */
-bool replica_refuses_ordinary_writes(const struct node *n);
+bool replica_is_too_full_for_writes(const struct node *n);
 /* True if the write fits neither within --quota-backend-bytes nor in the reserve that a full store
  * keeps for essential writes. */
 bool replica_is_over_quota(struct node *n, const struct request *r);
@@ -214,7 +214,7 @@ bool replica_compacts_automatically(const struct node *n);
 bool replica_has_pending_entries(const struct node *n); /* true if a proposal waits to be applied */
 /* Blocks until a received checkpoint that is being verified or loaded has replaced the state. Call
  * this before the subsystems end, because they are notified of the replacement. */
-void replica_finish_install(struct node *n);
+void replica_finish_checkpoint_install(struct node *n);
 /* True if a proposal has waited longer than pending-wait-ms. */
 bool replica_is_backlogged(struct node *n);
 

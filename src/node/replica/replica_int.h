@@ -78,7 +78,7 @@ struct age {
 };
 
 struct space {
-    size_t unchecked_bytes; /* see space_count_log_bytes */
+    size_t unchecked_bytes; /* see store_space_add_log_bytes */
     bool store_full;
     bool disk_low;    /* the disk is nearly full, so the log can use only preallocated space */
     bool log_blocked; /* the preallocated log space is used up, and a batch is waiting */
@@ -216,7 +216,7 @@ enum err auto_join_start(struct node *n, const struct raft_member *members, size
                          uint64_t cluster, uint64_t self, char *why) MUST_CHECK;
 /* True if --auto-join is in progress, and every other initial member has replied that the cluster
  * does not exist yet. */
-bool auto_join_all_are_new(const struct node *n);
+bool auto_join_all_peers_are_new(const struct node *n);
 
 /* ---- restored.c ---- */
 
@@ -252,34 +252,36 @@ void replica_check_for_stall(struct node *n);  /* called every second */
 
 /* ---- space.c ---- */
 
-void space_check_store(struct node *n); /* called after entries were applied */
+void store_space_check_size_limit(struct node *n); /* called after entries were applied */
 /* Measures the disk and the store. lacks_segment: no spare log segment could be allocated. */
-void space_update(struct node *n, bool lacks_segment);
+void store_space_update_usage(struct node *n, bool lacks_segment);
 /* Call this after each append to the log. */
-void space_count_log_bytes(struct node *n, size_t bytes);
+void store_space_add_log_bytes(struct node *n, size_t bytes);
 /* True if writes are refused for any space-related reason, including the NOSPACE alarm. */
-bool space_refuses_writes(const struct node *n);
+bool store_space_is_exhausted(const struct node *n);
 /* True if the store exceeds its limit largely because of tombstones that only a later compaction
  * can free (kv_held_deletion_bytes). */
-bool space_is_held_by_deletions(const struct node *n);
-/* Returns the write's class, which decides whether a full store accepts it. Calls reserve_classify
- * unless the request is already classified. */
-struct request_reserve space_classify(struct node *n, const struct request *r);
-enum err space_admit(struct node *n, const struct request *r) MUST_CHECK; /* ERR_NOSPACE */
-void space_charge(struct node *n, const struct request *r); /* call once a write is proposed */
+bool store_is_full_of_deleted_data(const struct node *n);
+/* Returns the write's class, which decides whether a full store accepts it. Calls
+ * space_reserve_classify_write unless the request is already classified. */
+struct request_reserve store_space_get_reserve_class(struct node *n, const struct request *r);
+/* ERR_NOSPACE */
+enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
+/* call once a write is proposed */
+void store_space_charge_reserve(struct node *n, const struct request *r);
 
 /* ---- vitals.c ---- */
 
-void vitals_tick(struct node *n);
-void vitals_on_iteration(struct node *n);
-void vitals_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-bool vitals_clock_is_suspect(const struct node *n);
-bool vitals_is_fit_to_lead(const struct node *n);
+void member_health_tick(struct node *n);
+void member_health_on_iteration(struct node *n);
+void member_health_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+bool member_health_clock_is_suspect(const struct node *n);
+bool member_health_is_fit_to_lead(const struct node *n);
 /* Returns the reason why member `id` would give up leadership again if it were made the leader, or
  * NULL if it would not. */
-const char *vitals_why_would_hand_back(const struct node *n, uint64_t id);
+const char *replica_unfit_leader_reason(const struct node *n, uint64_t id);
 /* True if so many other voters have full disks that the rest cannot form a quorum. */
-bool vitals_quorum_lacks_disk(const struct node *n);
+bool replica_full_disks_prevent_quorum(const struct node *n);
 
 /* ---- apply.c ---- */
 
@@ -289,7 +291,7 @@ void apply_committed_entries(struct node *n);
 void apply_abort_large_delete(struct node *n, enum err e);
 /* Fails the client of the large delete in progress with ERR_TIMEOUT, if it has been waiting since
  * before before_ms. */
-void apply_expire_large_delete_waiter(struct node *n, int64_t before_ms);
+void apply_time_out_large_delete_caller(struct node *n, int64_t before_ms);
 void apply_update_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */

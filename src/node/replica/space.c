@@ -26,7 +26,7 @@ static bool defers_to_leader(const struct node *n)
 /* The leader also refuses writes when too few members have disk space to form a quorum. Otherwise
  * ordinary writes would use up the log space that those members need for deletes and emergency
  * writes. */
-bool replica_refuses_ordinary_writes(const struct node *n)
+bool replica_is_too_full_for_writes(const struct node *n)
 {
     return (replica_is_out_of_space(n) || space_of(n)->quorum_low) && !defers_to_leader(n);
 }
@@ -39,7 +39,7 @@ static int64_t counted_bytes(const struct node *n)
     return (int64_t)kv_used_bytes(n->machine.kv) - (int64_t)kv_held_deletion_bytes(n->machine.kv);
 }
 
-bool space_is_held_by_deletions(const struct node *n)
+bool store_is_full_of_deleted_data(const struct node *n)
 {
     int64_t limit = replica_store_bytes_max(n), quota = n->params.quota_backend_bytes;
     if (quota && quota < limit)
@@ -54,9 +54,9 @@ static bool exceeds_backend_quota(const struct node *n, int64_t cost)
     return quota && cost && counted_bytes(n) + cost >= quota;
 }
 
-bool space_refuses_writes(const struct node *n)
+bool store_space_is_exhausted(const struct node *n)
 {
-    return replica_refuses_ordinary_writes(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
+    return replica_is_too_full_for_writes(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
            exceeds_backend_quota(n, 1);
 }
 
@@ -64,7 +64,7 @@ bool space_refuses_writes(const struct node *n)
 
 static bool needs_reserve(const struct node *n, int64_t cost)
 {
-    return space_refuses_writes(n) || exceeds_backend_quota(n, cost);
+    return store_space_is_exhausted(n) || exceeds_backend_quota(n, cost);
 }
 
 /* Returns how much of the emergency reserve a write uses. Even the smallest write may occupy a
@@ -79,15 +79,15 @@ static int64_t charge_of(const struct node *n, int64_t cost)
     return (cost + LOG_BLOCK) * (times > 1 ? times : 1);
 }
 
-struct request_reserve space_classify(struct node *n, const struct request *r)
+struct request_reserve store_space_get_reserve_class(struct node *n, const struct request *r)
 {
-    return r->reserve.class ? r->reserve : reserve_classify(n->machine.kv, r, &n->turn);
+    return r->reserve.class ? r->reserve : space_reserve_classify_write(n->machine.kv, r, &n->turn);
 }
 
 static bool fits_reserve(struct node *n, const struct request *r, int64_t cost)
 {
     return space_of(n)->reserve_used_bytes + charge_of(n, cost) <=
-           reserve_limit_bytes(space_classify(n, r).class);
+           space_reserve_limit_bytes(store_space_get_reserve_class(n, r).class);
 }
 
 bool replica_is_over_quota(struct node *n, const struct request *r)
@@ -96,16 +96,16 @@ bool replica_is_over_quota(struct node *n, const struct request *r)
     return exceeds_backend_quota(n, cost) && !fits_reserve(n, r, cost);
 }
 
-enum err space_admit(struct node *n, const struct request *r)
+enum err store_space_admit_write(struct node *n, const struct request *r)
 {
     int64_t cost = request_cost(r);
     if (!cost || !needs_reserve(n, cost))
         return ERR_OK;
-    if (space_classify(n, r).class)
+    if (store_space_get_reserve_class(n, r).class)
         return fits_reserve(n, r, cost) ? ERR_OK : ERR_NOSPACE;
     /* The NOSPACE alarm is not checked here. The state machine enforces it, after it has checked
      * permissions. */
-    return replica_refuses_ordinary_writes(n) ? ERR_NOSPACE : ERR_OK;
+    return replica_is_too_full_for_writes(n) ? ERR_NOSPACE : ERR_OK;
 }
 
 /* Credits the emergency reserve with the space that deletes and compaction have freed in the store.
@@ -121,10 +121,10 @@ static void refill_reserve(struct node *n)
         s->reserve_used_bytes = used - s->floor_bytes;
 }
 
-void space_charge(struct node *n, const struct request *r)
+void store_space_charge_reserve(struct node *n, const struct request *r)
 {
     int64_t cost = request_cost(r);
-    if (!cost || !needs_reserve(n, cost) || !space_classify(n, r).class)
+    if (!cost || !needs_reserve(n, cost) || !store_space_get_reserve_class(n, r).class)
         return;
     /* Record the store's size before the first write that uses the reserve. Otherwise the next
      * periodic check would include this write in the baseline size. */
@@ -138,7 +138,7 @@ void space_charge(struct node *n, const struct request *r)
 /* Checks free disk space after every SPACE_CHECK_BYTES of log. Between two periodic checks, a fast
  * writer could otherwise use up the preallocated log space that deletes and emergency writes
  * need. */
-void space_count_log_bytes(struct node *n, size_t bytes)
+void store_space_add_log_bytes(struct node *n, size_t bytes)
 {
     struct space *s = space_of(n);
     s->unchecked_bytes += bytes;
@@ -151,7 +151,7 @@ void space_count_log_bytes(struct node *n, size_t bytes)
 
 /* Checks the store's size after entries were applied, so that a fast writer cannot go far beyond
  * the limit before the next periodic check. */
-void space_check_store(struct node *n)
+void store_space_check_size_limit(struct node *n)
 {
     if (n->machine.applied_index > replica_last_index_at_startup(n) &&
         counted_bytes(n) > replica_store_bytes_max(n))
@@ -159,7 +159,7 @@ void space_check_store(struct node *n)
 }
 
 /* The "disk full" and "store full" states end only once there is some margin (hysteresis). */
-void space_update(struct node *n, bool lacks_segment)
+void store_space_update_usage(struct node *n, bool lacks_segment)
 {
     struct replica *r = n->state.replica;
     struct space *s = &r->space;
@@ -168,7 +168,7 @@ void space_update(struct node *n, bool lacks_segment)
     s->store_full = counted_bytes(n) > limit;
     s->disk_low = s->log_blocked || lacks_segment ||
                   free_bytes < (uint64_t)DISK_RESERVE_BYTES * (s->disk_low ? 2 : 1);
-    s->quorum_low = replica_is_leader(n) && vitals_quorum_lacks_disk(n);
+    s->quorum_low = replica_is_leader(n) && replica_full_disks_prevent_quorum(n);
     if (!transfer_is_loading_snapshot(n))
         refill_reserve(n);
     bool full = replica_is_out_of_space(n) || s->quorum_low;

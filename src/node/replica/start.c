@@ -45,7 +45,7 @@ static void on_refused(struct node *n, uint64_t id, unsigned reason, struct span
     n->state.replica->banned(n);
 }
 
-void replica_set_member_admission(struct node *n, member_admission *admission)
+void replica_set_join_admission_hook(struct node *n, member_admission *admission)
 {
     n->state.replica->admission = admission;
 }
@@ -226,7 +226,7 @@ enum replica_start_result replica_load_or_join(struct node *n)
 bool replica_poll_join(struct node *n)
 {
     peers_flush(n);
-    n->state.replica->all_are_new = auto_join_all_are_new(n);
+    n->state.replica->all_are_new = auto_join_all_peers_are_new(n);
     bool over = n->header.member_id || n->state.replica->all_are_new;
     if (over)
         peers_close(n);

@@ -104,7 +104,7 @@ static void on_chunk_staged(struct node *n, uint64_t offset)
         return;
     }
     r->phase = RECEIVE_DRAINING;
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
 }
 
 static void chunk_done(struct job *job)
@@ -286,7 +286,7 @@ static void begin_load(struct node *n)
     struct receiving *r = &n->state.replica->transfer->receiving;
     subsystems_on_state_dropped(n);
     apply_abort_large_delete(n, ERR_LEADER_FAILED);
-    bool recalled = subsystems_release_key_versions(
+    bool recalled = subsystems_release_kv_references(
         n); /* done in transfer_advance_receiver, and nothing was pinned since */
     CHECK(recalled);
     machine_reset(&n->machine);
@@ -348,7 +348,7 @@ void transfer_advance_receiver(struct node *n)
         abort_receive(n, "there is no room to install a checkpoint", ERR_DISK_FULL);
     if (r->phase != RECEIVE_DRAINING || n->state.replica->disk_busy ||
         n->state.replica->records.len || r->chunks || upkeep_has_disk_work(n) ||
-        transfer_has_send_jobs(n) || !subsystems_release_key_versions(n))
+        transfer_has_send_jobs(n) || !subsystems_release_kv_references(n))
         return;
     if (n->state.replica->update.role != RAFT_FOLLOWER ||
         !raft_wants(n->state.replica->raft, r->offer.index, r->offer.term)) {

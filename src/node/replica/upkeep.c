@@ -241,7 +241,7 @@ static bool can_use_memory(const struct node *n)
     const struct upkeep *u = n->state.replica->upkeep;
     if (u->job.err != ERR_DISK_FULL || u->aside || n->state.stopping || !checkpoint_requested(n))
         return false;
-    int64_t left = process_memory_left();
+    int64_t left = process_available_memory();
     if (left < 0 || (int64_t)n->mem.store->used <= left)
         return true;
     slog(SLOG_WARN, "the disk is full, and there is no memory for a copy of the state",
@@ -475,7 +475,7 @@ static bool compact_step(struct node *n)
 {
     if (!kv_compact_due(n->machine.kv))
         return false;
-    n->state.replica->recalling = !subsystems_release_key_versions(n);
+    n->state.replica->recalling = !subsystems_release_kv_references(n);
     return !n->state.replica->recalling && kv_compact_step(n->machine.kv, COMPACT_STEP);
 }
 
@@ -526,7 +526,7 @@ static void on_space_timer(void *context)
     u->reclaim_due = free_bytes <= needed_bytes || u->lacked_space;
     u->credentials_due =
         free_bytes > needed_bytes + n->mem.store->used && checkpoint_lacks_credentials(n);
-    space_update(n, u->spare_failed);
+    store_space_update_usage(n, u->spare_failed);
     n->state.replica->disk_job.may_retry = true;
     proposer_process_pending(n); /* a batch may be waiting for disk space */
     loop_timer_set(n->loop, &n->state.replica->space_timer, loop_now_ms(n->loop) + SPACE_CHECK_MS);

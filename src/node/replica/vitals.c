@@ -39,12 +39,12 @@ static const struct member_vitals *answer_of(const struct node *n, uint64_t id, 
     return NULL;
 }
 
-bool replica_member_responds(const struct node *n, uint64_t id)
+bool replica_is_member_responsive(const struct node *n, uint64_t id)
 {
     return peers_connected(n, id) && (!can_be_asked(n, id) || answer_of(n, id, FITNESS_VALID_MS));
 }
 
-bool replica_leader_has_heard(const struct node *n, uint64_t id)
+bool replica_is_follower_recently_active(const struct node *n, uint64_t id)
 {
     struct raft_progress p;
     return raft_progress(n->state.replica->raft, id, &p) &&
@@ -56,9 +56,11 @@ bool replica_leader_has_heard(const struct node *n, uint64_t id)
 bool replica_clock_is_trusted(const struct node *n)
 {
     const struct clock_verdict *v = &vitals_of(n)->clock;
-    /* clock_bases_agree detects a jump of the wall clock since the members last compared clocks. */
+    /* clock_times_within_tolerance detects a jump of the wall clock since the members last compared
+     * clocks. */
     return v->state == CLOCK_TRUSTED &&
-           clock_bases_agree(loop_wall_ms(n->loop) - loop_lasting_ms(), v->trusted_base_ms);
+           clock_times_within_tolerance(loop_wall_ms(n->loop) - loop_lasting_ms(),
+                                        v->trusted_base_ms);
 }
 
 enum clock_state replica_clock_state(const struct node *n)
@@ -66,7 +68,7 @@ enum clock_state replica_clock_state(const struct node *n)
     return vitals_of(n)->clock.state;
 }
 
-bool vitals_clock_is_suspect(const struct node *n)
+bool member_health_clock_is_suspect(const struct node *n)
 {
     return replica_clock_state(n) != CLOCK_TRUSTED && replica_clock_state(n) != CLOCK_UNKNOWN;
 }
@@ -110,7 +112,7 @@ static void vote_on_clock(struct node *n)
             bases_ms[poll.n_bases++] = v->clock_base_ms;
         poll.electorate += v || can_be_asked(n, m->id) || n->machine.level >= MACHINE_LEVEL_VITALS;
     }
-    clock_update_verdict(verdict, &poll);
+    clock_update_vote_result(verdict, &poll);
     loop_anchor_wall(n->loop, verdict->majority_base_ms,
                      verdict->has_majority ? CLOCK_TOLERANCE_MS : 0);
     log_clock_state(n, poll.own_base_ms);
@@ -127,10 +129,10 @@ static enum fitness own_fitness(const struct node *n)
         return s->log_blocked ? UNFIT_DISK_FULL : UNFIT_DISK_LOW;
     if (s->store_full)
         return UNFIT_STORE;
-    return vitals_clock_is_suspect(n) ? UNFIT_CLOCK : FIT;
+    return member_health_clock_is_suspect(n) ? UNFIT_CLOCK : FIT;
 }
 
-bool vitals_is_fit_to_lead(const struct node *n)
+bool member_health_is_fit_to_lead(const struct node *n)
 {
     return own_fitness(n) == FIT;
 }
@@ -141,7 +143,7 @@ bool replica_member_is_stalled(const struct node *n, uint64_t id)
     return id == n->header.member_id ? replica_is_stalled(n) : v && v->fitness == UNFIT_STALLED;
 }
 
-bool vitals_quorum_lacks_disk(const struct node *n)
+bool replica_full_disks_prevent_quorum(const struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
     size_t voters = 0, low = 0, down = 0;
@@ -195,7 +197,7 @@ static const char *explain_hand_over(enum fitness own)
                : "the disk is full: another member is to lead";
 }
 
-const char *vitals_why_would_hand_back(const struct node *n, uint64_t id)
+const char *replica_unfit_leader_reason(const struct node *n, uint64_t id)
 {
     const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
     if (!v || v->fitness <= own_fitness(n) || v->fitness == UNFIT_STORE)
@@ -272,7 +274,7 @@ static void record(struct node *n, uint64_t from, const struct peer_vitals *f)
     vote_on_clock(n);
 }
 
-void vitals_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+void member_health_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_VITALS_ASK)
         answer(n, from, f->vitals_ask.asked_ms);
@@ -289,7 +291,7 @@ static void ask_all(struct node *n)
             ask(n, m->id);
 }
 
-void vitals_tick(struct node *n)
+void member_health_tick(struct node *n)
 {
     vote_on_clock(n);
     hand_over_if_unfit(n);
@@ -297,7 +299,7 @@ void vitals_tick(struct node *n)
 }
 
 /* Gets the clock confirmed soon after startup, without waiting for the next tick. */
-void vitals_on_iteration(struct node *n)
+void member_health_on_iteration(struct node *n)
 {
     if (replica_clock_state(n) != CLOCK_UNKNOWN || !replica_leader_id(n) ||
         loop_now_ms(n->loop) - vitals_of(n)->asked_ms < ASK_AGAIN_MS)

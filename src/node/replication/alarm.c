@@ -111,7 +111,7 @@ static void check_health(struct region *r, struct span name, const struct verdic
     const struct regions *regions = r->n->machine.regions;
     /* Raise no health alarm if this region was removed. The alarm's advice says that the problem
      * ends by itself, which a removal does not. */
-    bool removed = regions_removal_reason(regions) && span_equal(name, regions_own_name(regions));
+    bool removed = regions_removal_reason(regions) && span_equal(name, regions_local_name(regions));
     if (v->served && v->standing.health != REGION_IS_UP && !removed)
         alarms_raise(r, TROUBLE_HEALTH, name, "%.*s is %s: %s", SPAN_ARG(name),
                      region_health_name(v->standing.health), v->standing.reason);
@@ -121,7 +121,7 @@ static void check_health(struct region *r, struct span name, const struct verdic
  * decrypt its secrets. */
 static void raise_seal_alarm(struct region *r, const struct remote *x)
 {
-    struct span self = regions_own_name(r->n->machine.regions);
+    struct span self = regions_local_name(r->n->machine.regions);
     if (seal_is_unsealed(r->n))
         alarms_raise(r, TROUBLE_SEAL, x->name, "%s has another seal key", x->channel.name);
     /* A sealed follower cannot tell which region has the wrong key, so it raises no alarm. */
@@ -135,7 +135,7 @@ static void raise_seal_alarm(struct region *r, const struct remote *x)
 static void check_outbound(struct region *r, const struct remote *x)
 {
     const struct channel *c = &x->channel;
-    if (remote_is_alive(r, x) && x->heard_ms - x->reached_ms > ONE_WAY_MS &&
+    if (remote_region_is_alive(r, x) && x->heard_ms - x->reached_ms > ONE_WAY_MS &&
         !(c->up && region_conn_is_mid_frame(c->line)))
         alarms_raise(r, TROUBLE_ONE_WAY, x->name,
                      "%s sends heartbeats, but this region has been unable to connect to it and "
@@ -149,7 +149,7 @@ static void check_remote(struct region *r, struct remote *x)
     struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
     const char *name = x->channel.name;
     int64_t silent_ms = region_now_ms(r) - x->heard_ms;
-    const struct remote *via = forwarded_find_relay(r, x->name, 0);
+    const struct remote *via = region_find_relay_to_target(r, x->name, 0);
     if (region_find(region_active_table(r), x->name) < 0)
         return;
     if (x->refusal && x->refusal != FEED_REFUSED_NOT_READY)
@@ -165,7 +165,7 @@ static void check_remote(struct region *r, struct remote *x)
     else
         check_health(r, x->name, &x->verdict);
     check_outbound(r, x);
-    if (!remote_is_alive(r, x) || x->epoch != region_active_table(r)->epoch)
+    if (!remote_region_is_alive(r, x) || x->epoch != region_active_table(r)->epoch)
         return;
     if (s.forked)
         alarms_raise(r, TROUBLE_FORKED, x->name, "%s has other records under the same numbers",
@@ -202,11 +202,11 @@ static void check_gossip(struct region *r, const struct channel *c)
 static struct span stale_home_of_users(const struct node *n)
 {
     const struct region *r = n->state.region;
-    struct region_place place = region_place(n->machine.regions, SPAN("confman/"));
-    const struct remote *x = remote_find(r, place.home);
+    struct region_place place = region_get_key_placement(n->machine.regions, SPAN("confman/"));
+    const struct remote *x = remote_region_find(r, place.home);
     if (!x)
         return SPAN_NONE;
-    const struct progress *p = remote_find_progress(x, place.group);
+    const struct progress *p = remote_region_find_progress(x, place.group);
     int64_t current_ms = p && p->complete_ms > x->opened_ms ? p->complete_ms : x->opened_ms;
     return region_now_ms(r) - current_ms > n->params.region_trust * 1000 ? place.home : SPAN_NONE;
 }
@@ -221,8 +221,8 @@ static bool is_unreachable(const struct region *r, struct span home, uint32_t gr
 {
     const struct region_table *t = region_active_table(r);
     uint32_t mask = UINT32_C(1) << (region_group_find(t, group) - t->groups);
-    return region_find(t, home) < 0 ||
-           (region_silent_ms(r->n, home) > REGION_AWAY_MS && !forwarded_find_relay(r, home, mask));
+    return region_find(t, home) < 0 || (region_ms_since_heartbeat(r->n, home) > REGION_AWAY_MS &&
+                                        !region_find_relay_to_target(r, home, mask));
 }
 
 static void check_homes(struct region *r, const struct region_table *t)
@@ -233,7 +233,7 @@ static void check_homes(struct region *r, const struct region_table *t)
                      "The copy of the users and roles of %.*s is older than --region-trust",
                      SPAN_ARG(users));
     for (size_t i = 0; i < t->n_rules; i++) {
-        struct span home = region_rule_home(r, &t->rules[i]), prefix = t->rules[i].prefix;
+        struct span home = region_get_prefix_home(r, &t->rules[i]), prefix = t->rules[i].prefix;
         if (t->rules[i].kind == REGION_HOME &&
             region_in_group(t, region_own_name(r), t->rules[i].group) &&
             is_unreachable(r, home, t->rules[i].group))
@@ -256,7 +256,7 @@ static void check_flag_overrides(struct region *r)
 static void check_proposal(struct region *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_unconfirmed_mask(r->n->machine.regions);
+    uint32_t awaited = regions_pending_ack_mask(r->n->machine.regions);
     const struct region_rule *target = &region_active_table(r)->target;
     if ((!awaited && !target->prefix.len) || !r->alarms.proposed_ms)
         r->alarms.proposed_ms = region_now_ms(r);
@@ -275,8 +275,8 @@ static void check_self(struct region *r)
 {
     struct node *n = r->n;
     struct span self = region_own_name(r);
-    size_t tombstones = region_tombstones(n->machine.region);
-    uint64_t repaired = region_counts(n->machine.region).repaired;
+    size_t tombstones = region_count_tombstones(n->machine.region);
+    uint64_t repaired = region_get_stats(n->machine.region).repaired;
     if (repaired > r->repaired) {
         n->metrics.region_repaired += repaired - r->repaired;
         r->alarms.repaired_ms = region_now_ms(r);
@@ -291,7 +291,7 @@ static void check_self(struct region *r)
         alarms_raise(r, TROUBLE_REMOVED, self, "The other regions have removed this one");
     /* Skip this alarm on standby. It advises removing the other regions, which would then split the
      * federation. */
-    if (region_home_lease(n) == REGION_LEASE_LOST && !standby_is_active(r))
+    if (region_home_lease_state(n) == REGION_LEASE_LOST && !standby_mode_is_on(r))
         alarms_raise(r, TROUBLE_FENCED, self,
                      "This home refuses writes, because it cannot reach a majority of regions and "
                      "another region may take over");
@@ -323,7 +323,7 @@ void alarms_check(struct region *r)
         check_homes(r, region_active_table(r));
         check_flag_overrides(r);
         check_proposal(r);
-        if (!standby_is_active(r))
+        if (!standby_mode_is_on(r))
             check_health(r, region_own_name(r), &r->verdict);
         check_self(r);
         standby_raise_alarms(r);

@@ -1,7 +1,7 @@
 /* Manages connections with other regions: the handshake, and dispatching received frames. */
 #include "node/replication/replication_int.h"
 
-void channel_add(struct region *r, struct channel *c, struct span name)
+void region_channel_add(struct region *r, struct channel *c, struct span name)
 {
     snprintf(c->name, sizeof(c->name), "%.*s", SPAN_ARG(name));
     buf_open(&c->word, &r->n->alloc);
@@ -24,7 +24,7 @@ static void channel_down(struct region *r, struct channel *c)
         region_sync_on_disconnect(r->sync, c->remote->name);
 }
 
-void channel_remove(struct region *r, struct channel *c)
+void region_channel_remove(struct region *r, struct channel *c)
 {
     channel_down(r, c);
     if (c->line)
@@ -37,7 +37,7 @@ void channel_remove(struct region *r, struct channel *c)
         mem_free(&r->n->alloc, c, sizeof(*c));
 }
 
-struct channel *channel_find_by_id(const struct region *r, uint64_t id)
+struct channel *region_channel_find_by_id(const struct region *r, uint64_t id)
 {
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i]->id == id)
@@ -47,7 +47,7 @@ struct channel *channel_find_by_id(const struct region *r, uint64_t id)
 
 static void send_on(struct region *r, struct line *l, const struct feed_frame *f)
 {
-    feed_encode(f, &r->frame);
+    feed_encode_frame(f, &r->frame);
     r->n->metrics.region_sent_bytes += r->frame.len;
     region_conn_send(l, buf_all(&r->frame));
     if (f->type == FEED_ANSWER) /* the answer may contain a secret */
@@ -65,33 +65,34 @@ static uint8_t newest_version(const struct region *r)
 static uint8_t oldest_version(const struct region *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    return regions_upgraded(r->n->machine.regions) || (next && next->upgraded)
+    return regions_are_all_upgraded(r->n->machine.regions) || (next && next->upgraded)
                ? FEED_VERSION_UPGRADED
                : FEED_VERSION_MIN;
 }
 
-void channel_check_version(const struct region *r, struct channel *c)
+void region_channel_check_protocol(const struct region *r, struct channel *c)
 {
     if (c->version < oldest_version(r) || c->offered < newest_version(r))
         region_conn_disconnect(c->line, "reconnecting with a newer protocol version");
 }
 
-void channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f)
+void region_channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f)
 {
     if (c->version < oldest_version(r))
-        /* The peer's protocol is too old, so channel_check_version is about to disconnect it. */
+        /* The peer's protocol is too old, so region_channel_check_protocol is about to disconnect
+         * it. */
         return;
     if (region_conn_queued_bytes(c->line) > PEER_FRAME_MAX + PEER_QUEUE_BYTES_MAX)
         region_conn_disconnect(c->line, "it does not read what it is sent");
     send_on(r, c->line, f);
 }
 
-bool channel_is_trusted(const struct region *r, const struct channel *c)
+bool region_channel_is_trusted(const struct region *r, const struct channel *c)
 {
     const struct region_table *t = region_active_table(r);
     return c->member ||
            (t && t->federation == c->federation && region_find(t, span_text(c->name)) >= 0 &&
-            c->origin && !region_find_retired_origin(t, 0, c->origin) && !standby_is_active(r));
+            c->origin && !region_find_retired_writer_id(t, 0, c->origin) && !standby_mode_is_on(r));
 }
 
 /* ---- the handshake ---- */
@@ -102,15 +103,15 @@ static void channel_up(struct region *r, struct channel *c)
     c->up = true;
     c->id = ++r->last_id;
     c->up_ms = c->heard_ms = c->fresh_ms = region_now_ms(r);
-    heartbeat_send(r, c);
+    region_heartbeat_send(r, c);
     r->tick_ms = 0;
 }
 
 static void on_up(struct node *n, struct line *l)
 {
     struct region *r = n->state.region;
-    if (probe_of_line(r, l)) {
-        send_on(r, l, &(struct feed_frame){ FEED_HELLO, .hello = probe_hello() });
+    if (region_ping_find_by_conn(r, l)) {
+        send_on(r, l, &(struct feed_frame){ FEED_HELLO, .hello = region_ping_build_hello_frame() });
         return;
     }
     struct channel *c = l->owner;
@@ -161,7 +162,7 @@ static void on_hello(struct region *r, struct line *l, const struct feed_hello *
     c->line = l;
     c->federation = h->federation;
     c->member = span_equal(h->region, h->wanted) ? h->member : 0;
-    channel_add(r, c, h->region);
+    region_channel_add(r, c, h->region);
     c->offered = newest_version(r);
     c->version = h->version_max < c->offered ? h->version_max : c->offered;
     send_on(r, l, &(struct feed_frame){ FEED_WELCOME, .welcome = { c->version } });
@@ -200,7 +201,7 @@ static bool dispatch_outbound(struct region *r, struct remote *x, const struct f
         receiver_on_records_missing(r, x, f->gone.id);
         return true;
     case FEED_ANSWER:
-        forwarded_on_response(r, x->channel.id, &f->answer);
+        region_on_forwarded_response(r, x->channel.id, &f->answer);
         return true;
     case FEED_VOTE:
         quorum_on_vote(r, x, &f->vote);
@@ -223,15 +224,15 @@ static bool dispatch_inbound(struct region *r, struct channel *c, const struct f
         stream_sender_on_frame(r, c, f);
         return true;
     case FEED_POLL:
-        quorum_on_poll(r, c, &f->poll);
+        quorum_on_vote_request(r, c, &f->poll);
         return true;
     case FEED_TABLE_RELAY:
-        table_relay_on_frame(r, c, &f->table_relay);
+        region_table_relay_on_frame(r, c, &f->table_relay);
         return true;
     case FEED_RELAY:
-        return forwarded_on_relay(r, c, &f->relay);
+        return region_on_relay_frame(r, c, &f->relay);
     case FEED_REQUEST:
-        forwarded_on_request(r, c, &f->request);
+        region_on_forwarded_request(r, c, &f->request);
         return true;
     default:
         return false;
@@ -246,13 +247,13 @@ static bool dispatch(struct region *r, struct channel *c, const struct feed_fram
         return false; /* this cluster has joined another federation since the handshake */
     switch ((int)f->type) {
     case FEED_HEARTBEAT:
-        heartbeat_on_frame(r, c, &f->heartbeat);
+        region_heartbeat_on_frame(r, c, &f->heartbeat);
         return true;
     case FEED_VECTOR:
-        heartbeat_on_vector(r, c, &f->vector);
+        region_on_version_vector_frame(r, c, &f->vector);
         return true;
     case FEED_PROGRESS:
-        heartbeat_on_progress(r, c, &f->progress);
+        region_on_progress_frame(r, c, &f->progress);
         return true;
     case FEED_LEASE:
         home_lease_on_request(r, c, &f->lease);
@@ -273,13 +274,13 @@ static bool dispatch(struct region *r, struct channel *c, const struct feed_fram
 static void on_frame(struct node *n, struct line *l, struct span bytes)
 {
     struct region *r = n->state.region;
-    struct region_probe *probe = probe_of_line(r, l);
+    struct region_probe *probe = region_ping_find_by_conn(r, l);
     struct feed_frame f;
     n->metrics.region_received_bytes += bytes.len;
-    if (feed_decode(bytes, &f) != ERR_OK)
+    if (feed_decode_frame(bytes, &f) != ERR_OK)
         region_conn_disconnect(l, "it sent a frame that cannot be read");
     else if (probe)
-        probe_on_frame(r, probe, &f);
+        region_ping_on_frame(r, probe, &f);
     else if (!l->owner && f.type == FEED_HELLO)
         on_hello(r, l, &f.hello);
     else if (!l->owner || !dispatch(r, l->owner, &f))
@@ -290,16 +291,16 @@ static void on_frame(struct node *n, struct line *l, struct span bytes)
 static void on_down(struct node *n, struct line *l, const char *why)
 {
     struct region *r = n->state.region;
-    struct region_probe *probe = probe_of_line(r, l);
+    struct region_probe *probe = region_ping_find_by_conn(r, l);
     struct channel *c = probe ? NULL : l->owner;
     if (probe) {
-        probe_on_disconnect(probe, why);
+        region_ping_on_disconnect(probe, why);
     } else if (c && c->remote) {
         channel_down(r, c);
-        remote_on_disconnect(r, c->remote, why);
+        remote_region_on_disconnect(r, c->remote, why);
     } else if (c) {
         c->line = NULL;
-        channel_remove(r, c);
+        region_channel_remove(r, c);
     }
 }
 

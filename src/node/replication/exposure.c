@@ -23,19 +23,20 @@ static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint
                                   uint64_t origin)
 {
     const struct region_table *t = region_active_table(r);
-    uint64_t stable = region_vector_get(region_stable_vector(r->n->machine.region, group), origin),
+    uint64_t stable = region_vector_get(region_stable_version_vector(r->n->machine.region, group),
+                                        origin),
              most = 0;
     for (size_t i = 0; i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
-        const struct remote *x = remote_find(r, name);
+        const struct remote *x = remote_region_find(r, name);
         uint64_t has = stable;
         if (span_equal(name, lost) || !region_in_group(t, name, group))
             continue;
         if (span_equal(name, region_own_name(r)))
             has = region_last_applied(r, group, origin);
-        else if (remote_find_progress(x, group) &&
+        else if (remote_region_find_progress(x, group) &&
                  !region_sync_get_peer_status(r->sync, name).forked)
-            has = remote_applied_number(x, group, origin);
+            has = remote_region_last_applied_record(x, group, origin);
         most = has > most ? has : most;
     }
     return most;
@@ -45,20 +46,20 @@ static void count_exposed(struct region *r, struct region_inquiry *q, struct spa
                           uint32_t group)
 {
     bool self = span_equal(lost, region_own_name(r));
-    const struct progress *p = remote_find_progress(remote_find(r, lost), group);
+    const struct progress *p = remote_region_find_progress(remote_region_find(r, lost), group);
     if (!self && !p) {
         q->answer.complete = false; /* no report from that region since this member started */
         return;
     }
     const struct region_vector *has =
-        self ? region_applied_vector(r->n->machine.region, group) : &p->has;
+        self ? region_applied_version_vector(r->n->machine.region, group) : &p->has;
     for (size_t i = 0; i < has->n; i++) {
         struct region_dot d = has->items[i];
         struct unconfirmed u = { group, d.origin, highest_elsewhere(r, lost, group, d.origin) + 1,
                                  d.number };
-        struct span writer = region_origin_name(region_active_table(r), d.origin);
-        bool writer_has_it =
-            !span_equal(writer, lost) && region_find_origin(region_active_table(r), d.origin) >= 0;
+        struct span writer = region_name_for_writer_id(region_active_table(r), d.origin);
+        bool writer_has_it = !span_equal(writer, lost) &&
+                             region_find_by_writer_id(region_active_table(r), d.origin) >= 0;
         if (u.next > u.last || writer_has_it)
             continue;
         q->answer.records += u.last - u.next + 1;
@@ -79,7 +80,7 @@ struct region_inquiry *region_find_unreplicated_writes(struct node *n, struct sp
     *q = (struct region_inquiry){ .writes_max = writes_max, .done = done, .context = context };
     arena_open(&q->arena, &n->alloc);
     q->answer.complete = true;
-    q->answer.age_ms = region_silent_ms(n, region);
+    q->answer.age_ms = region_ms_since_heartbeat(n, region);
     if (!t || region_find(t, region) < 0)
         q->answer.err = t ? ERR_REGION_UNKNOWN : ERR_REGION_NONE;
     for (size_t i = 0; t && i < t->n_groups; i++)
@@ -101,7 +102,7 @@ static struct span key_of(const struct region_op *op)
     if (op->kind == REGION_OP_PUT || op->kind == REGION_OP_DELETE)
         return op->put.key;
     if (op->kind == REGION_OP_PART)
-        return region_crdt_part_key(op->auth.name);
+        return crdt_key_from_part_name(op->auth.name);
     return op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ? op->auth.name : SPAN_NONE;
 }
 
@@ -145,7 +146,7 @@ static void list_next_block(struct region *r, struct region_inquiry *q)
         q->answer.complete = false;
         u->next = outbox_next_record_number(&r->outbox, u->group, from);
     }
-    for (; u->next <= u->last && feed_record_read(&records, &bytes); u->next++) {
+    for (; u->next <= u->last && feed_next_record(&records, &bytes); u->next++) {
         arena_reset(&r->arena);
         if (region_record_decode(bytes, &r->arena, &rec) != ERR_OK || !list_record(r, q, u, &rec)) {
             q->answer.complete = false;

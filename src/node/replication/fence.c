@@ -35,7 +35,7 @@ int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c)
 static bool has_vote(const struct region *r, const struct channel *c)
 {
     return (c->remote || c->member) && c->up && c->clock_ms &&
-           region_now_ms(r) - c->clock_ms <= REGION_AWAY_MS && channel_is_trusted(r, c);
+           region_now_ms(r) - c->clock_ms <= REGION_AWAY_MS && region_channel_is_trusted(r, c);
 }
 
 static void transfer_leadership(struct region *r)

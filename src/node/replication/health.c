@@ -37,7 +37,7 @@ static uint8_t own_fault(struct region *r)
     if (r->overloads != n->metrics.requests_overloaded)
         r->overloaded_until_ms = region_now_ms(r) + NODE_TICK_MS;
     r->overloads = n->metrics.requests_overloaded;
-    if (region_home_lease(n) == REGION_LEASE_LOST)
+    if (region_home_lease_state(n) == REGION_LEASE_LOST)
         return FEED_FENCED;
     if (!replica_is_leader(n))
         return r->leader ? r->leader->channel.fault : FEED_NO_FAULT;
@@ -77,10 +77,10 @@ static struct region_health_status observe_health(const struct region *r, const 
                                                   size_t place)
 {
     const struct region_table *t = region_active_table(r);
-    size_t voters = 1, missing = !remote_is_alive(r, x);
+    size_t voters = 1, missing = !remote_region_is_alive(r, x);
     for (size_t i = 0; i < r->remotes.n; i++) {
         const struct remote *other = r->remotes.items[i];
-        if (other != x && remote_is_alive(r, other) && other->epoch == t->epoch) {
+        if (other != x && remote_region_is_alive(r, other) && other->epoch == t->epoch) {
             voters++;
             missing += other->silences_s[place] >= REGION_AWAY_MS / 1000;
         }
@@ -144,7 +144,7 @@ void region_health_tick(struct region *r)
     r->fault = own_fault(r);
     struct region_health_status s = reported_health(r->state, r->fault);
     if (!r->verdict.served && s.health <= REGION_IS_DEGRADED &&
-        region_home_lease(r->n) != REGION_LEASE_HELD)
+        region_home_lease_state(r->n) != REGION_LEASE_HELD)
         s = (struct region_health_status){ REGION_IS_RECOVERING,
                                            "it is a home and waits for a majority of regions" };
     if (replica_staleness_ms(r->n) > REGION_AWAY_MS)
@@ -152,7 +152,7 @@ void region_health_tick(struct region *r)
     if (!joins_a_prefix(&r->verdict, r->state, s))
         update_and_log(r, &r->verdict, region_own_name(r), s);
     for (size_t i = 0; i < t->n_regions; i++) {
-        struct remote *x = remote_find(r, t->regions[i].name);
+        struct remote *x = remote_region_find(r, t->regions[i].name);
         if (x && !joins_a_prefix(&x->verdict, x->state, s = observe_health(r, x, i)))
             update_and_log(r, &x->verdict, x->name, s);
     }
@@ -161,7 +161,7 @@ void region_health_tick(struct region *r)
 struct region_health_status region_health_status(const struct node *n, struct span name)
 {
     const struct region *r = n->state.region;
-    const struct remote *x = remote_find(r, name);
+    const struct remote *x = remote_region_find(r, name);
     bool listed = x && region_active_table(r) && region_find(region_active_table(r), name) >= 0;
     const struct verdict *v = listed                                 ? &x->verdict
                               : span_equal(name, region_own_name(r)) ? &r->verdict

@@ -11,7 +11,7 @@ enum {
     PREFERRED_MS = 3 * HEARTBEAT_MS,
 };
 
-bool heartbeat_drill_is_active(const struct region *r)
+bool region_partition_drill_is_active(const struct region *r)
 {
     return r->leader ? r->leader->channel.drills && r->leader->channel.up
                      : region_now_ms(r) < r->drill_until_ms;
@@ -19,7 +19,7 @@ bool heartbeat_drill_is_active(const struct region *r)
 
 /* ---- sending ---- */
 
-uint64_t heartbeat_own_age_ms(struct node *n)
+uint64_t region_local_staleness_ms(struct node *n)
 {
     bool replaying = n->machine.applied_index < replica_last_index_at_startup(n);
     return (uint64_t)(replaying ? REGION_NEVER_MS : replica_staleness_ms(n));
@@ -33,7 +33,7 @@ static bool is_behind(const struct region *r)
         const struct remote *x = r->remotes.items[i];
         if (!x->ever_heard && !x->error[0] && region_now_ms(r) - x->heard_ms <= REGION_AWAY_MS)
             return true;
-        for (size_t k = 0; remote_is_alive(r, x) && k < x->groups.n; k++)
+        for (size_t k = 0; remote_region_is_alive(r, x) && k < x->groups.n; k++)
             if (!x->groups.items[k].complete_ms &&
                 region_now_ms(r) - x->groups.items[k].awaited_ms < BEHIND_MS_MAX)
                 return true;
@@ -49,7 +49,7 @@ static enum feed_state own_state(const struct region *r)
         return FEED_JOINING;
     if (regions_removal_reason(m->regions))
         return FEED_OUT;
-    if (regions_renewal_reason(m->regions) || standby_is_active(r))
+    if (regions_writer_id_change_reason(m->regions) || standby_mode_is_on(r))
         return FEED_RECOVERING;
     if (regions_is_drained(m->regions))
         return FEED_DRAINED;
@@ -74,9 +74,10 @@ static void send_vectors(struct region *r, struct channel *c)
             !region_in_group(t, region_own_name(r), group))
             continue;
         buf_reset(&r->scratch);
-        region_vector_encode(region_applied_vector(r->n->machine.region, group), &r->scratch);
-        struct feed_vector v = { group, heartbeat_own_age_ms(r->n), buf_all(&r->scratch) };
-        channel_send_frame(r, c, &(struct feed_frame){ FEED_VECTOR, .vector = v });
+        region_vector_encode(region_applied_version_vector(r->n->machine.region, group),
+                             &r->scratch);
+        struct feed_vector v = { group, region_local_staleness_ms(r->n), buf_all(&r->scratch) };
+        region_channel_send_frame(r, c, &(struct feed_frame){ FEED_VECTOR, .vector = v });
     }
 }
 
@@ -85,14 +86,16 @@ static void send_vectors(struct region *r, struct channel *c)
 static void send_progress_of_others(struct region *r, struct channel *c)
 {
     const struct region_table *t = region_active_table(r);
-    for (size_t i = 0; regions_upgraded(r->n->machine.regions) && i < t->n_regions; i++) {
-        const struct remote *x = c->unheard >> i & 1 ? remote_find(r, t->regions[i].name) : NULL;
-        for (size_t k = 0; remote_is_alive(r, x) && k < x->groups.n; k++) {
+    for (size_t i = 0; regions_are_all_upgraded(r->n->machine.regions) && i < t->n_regions; i++) {
+        const struct remote *x =
+            c->unheard >> i & 1 ? remote_region_find(r, t->regions[i].name) : NULL;
+        for (size_t k = 0; remote_region_is_alive(r, x) && k < x->groups.n; k++) {
             const struct progress *p = &x->groups.items[k];
             struct feed_progress f = { x->name, p->group, (uint64_t)(region_now_ms(r) - p->told_ms),
                                        p->told.origin, p->told.number };
             if (region_in_group(t, span_text(c->name), p->group))
-                channel_send_frame(r, c, &(struct feed_frame){ FEED_PROGRESS, .progress = f });
+                region_channel_send_frame(r, c,
+                                          &(struct feed_frame){ FEED_PROGRESS, .progress = f });
         }
     }
 }
@@ -100,21 +103,22 @@ static void send_progress_of_others(struct region *r, struct channel *c)
 static void send_gossip(struct region *r, struct channel *c)
 {
     const struct regions *table = r->n->machine.regions;
-    if (!regions_own_origin(table) || c->word_sent == regions_version(table) + 1)
+    if (!regions_local_writer_id(table) || c->word_sent == regions_change_counter(table) + 1)
         return;
-    c->word_sent = regions_version(table) + 1;
+    c->word_sent = regions_change_counter(table) + 1;
     buf_reset(&r->scratch);
     regions_gossip_encode(table, span_text(c->name), &r->scratch);
-    channel_send_frame(r, c, &(struct feed_frame){ FEED_TABLE, .table = { buf_all(&r->scratch) } });
+    region_channel_send_frame(
+        r, c, &(struct feed_frame){ FEED_TABLE, .table = { buf_all(&r->scratch) } });
 }
 
-uint64_t heartbeat_count_refused(const struct region *r)
+uint64_t region_count_refused_requests(const struct region *r)
 {
     const struct metrics *m = &r->n->metrics;
     return r->refused + m->region_writes_fenced + m->region_sessions_refused;
 }
 
-void heartbeat_send(struct region *r, struct channel *c)
+void region_heartbeat_send(struct region *r, struct channel *c)
 {
     struct node *n = r->n;
     const struct region_table *t = region_active_table(r);
@@ -122,32 +126,32 @@ void heartbeat_send(struct region *r, struct channel *c)
         .clock_ms = loop_wall_ms(n->loop),
         .sent_ms = (uint64_t)region_now_ms(r),
         .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(region_now_ms(r) - c->heard_ms) : 0,
-        .age_ms = heartbeat_own_age_ms(n),
+        .age_ms = region_local_staleness_ms(n),
         .epoch = t ? t->epoch : 0,
-        .origin = regions_own_origin(n->machine.regions),
+        .origin = regions_local_writer_id(n->machine.regions),
         .state = r->state,
         .fault = r->fault,
-        .drills = heartbeat_drill_is_active(r),
-        .refused = heartbeat_count_refused(r),
+        .drills = region_partition_drill_is_active(r),
+        .refused = region_count_refused_requests(r),
         .takes_homes = n->params.region_failover_seconds != 0,
     };
-    if (!c->member && standby_is_active(r)) {
+    if (!c->member && standby_mode_is_on(r)) {
         h.age_ms = REGION_NEVER_MS;
         h.origin = 0;
-        h.fault = (uint8_t)standby_fault(r);
+        h.fault = (uint8_t)standby_get_fault_code(r);
     }
     bool speaks = !c->member && !h.drills && !c->drills && h.age_ms <= REGION_AWAY_MS;
     if (speaks)
         send_gossip(r, c);
     buf_reset(&r->scratch);
     for (size_t i = 0; t && i < t->n_regions; i++)
-        buf_whole(&r->scratch, region_silent_ms(n, t->regions[i].name) / 1000);
+        buf_whole(&r->scratch, region_ms_since_heartbeat(n, t->regions[i].name) / 1000);
     size_t silences = r->scratch.len;
     if (speaks && t)
-        region_beat_encode(n->machine.region, span_text(c->name), &r->scratch);
+        region_encode_heartbeat(n->machine.region, span_text(c->name), &r->scratch);
     h.silences = span_of(r->scratch.data, silences);
     h.beat = span_from(buf_all(&r->scratch), silences);
-    channel_send_frame(r, c, &(struct feed_frame){ FEED_HEARTBEAT, .heartbeat = h });
+    region_channel_send_frame(r, c, &(struct feed_frame){ FEED_HEARTBEAT, .heartbeat = h });
     if (!speaks)
         return;
     send_vectors(r, c);
@@ -162,7 +166,7 @@ void heartbeat_send(struct region *r, struct channel *c)
  * the states of its members. */
 static struct remote *represented_region(const struct region *r, const struct channel *c)
 {
-    struct remote *x = c->member ? NULL : remote_find(r, span_text(c->name));
+    struct remote *x = c->member ? NULL : remote_region_find(r, span_text(c->name));
     if (x && !c->remote && x->channel.current &&
         region_now_ms(r) - x->channel.heard_ms < PREFERRED_MS)
         return NULL;
@@ -213,15 +217,16 @@ static void on_region_heartbeat(struct region *r, const struct channel *c, struc
                                 const struct feed_heartbeat *h)
 {
     struct span silences = h->silences;
-    if (x->state != h->state || x->epoch != h->epoch || !remote_is_alive(r, x))
+    if (x->state != h->state || x->epoch != h->epoch || !remote_region_is_alive(r, x))
         r->tick_ms = 0;
     x->state = h->state;
     x->epoch = h->epoch;
-    if (h->beat.len && region_sync_on_beat(r->sync, x->name, h->beat, region_now_ms(r)) != ERR_OK)
+    if (h->beat.len &&
+        region_sync_on_heartbeat(r->sync, x->name, h->beat, region_now_ms(r)) != ERR_OK)
         region_conn_disconnect(c->line, "it sent a heartbeat that cannot be read");
     if (!c->current)
         return;
-    if (c->remote || !remote_is_alive(r, x))
+    if (c->remote || !remote_region_is_alive(r, x))
         x->reached_ms = region_now_ms(r);
     x->ever_heard = true;
     x->heard_ms = region_now_ms(r);
@@ -249,7 +254,7 @@ static uint32_t unheard_regions(const struct region_table *t, const struct feed_
     return mask;
 }
 
-void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+void region_heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h)
 {
     const struct region_table *t = region_active_table(r);
     uint64_t delay = h->echo_ms ? (uint64_t)region_now_ms(r) - h->echo_ms : 0;
@@ -263,20 +268,21 @@ void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_h
     standby_on_heartbeat(r, c, h);
     c->unheard = unheard_regions(t, h);
     c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
-    c->current = h->age_ms <= REGION_AWAY_MS && !(t && region_find_retired_origin(t, 0, h->origin));
+    c->current =
+        h->age_ms <= REGION_AWAY_MS && !(t && region_find_retired_writer_id(t, 0, h->origin));
     if (h->age_ms > REGION_AWAY_MS || is_empty_cluster(r, c, h))
         return;
     c->fresh_ms = region_now_ms(r);
     struct remote *x = represented_region(r, c);
-    if (!c->member && (h->drills || heartbeat_drill_is_active(r))) {
+    if (!c->member && (h->drills || region_partition_drill_is_active(r))) {
         c->current = false; /* the connection stays open for the isolation drill's report */
         if (c->remote)
             snprintf(c->remote->error, sizeof(c->remote->error), "a drill is under way");
     } else if (x) {
         on_region_heartbeat(r, c, x, h);
         if (timed && c->current && h->beat.len)
-            region_sync_set_beat_time(r->sync, x->name,
-                                      region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
+            region_sync_set_heartbeat_time(r->sync, x->name,
+                                           region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
     }
 }
 
@@ -287,7 +293,7 @@ static void update_staleness(const struct region *r, struct progress *p)
     if (region_last_applied(r, p->group, last.origin) >= last.number)
         p->complete_ms = p->told_ms;
     else if (region_last_applied(r, p->group, p->awaited.origin) >=
-             region_required_record(s, p->group, p->awaited))
+             region_dependency_record_number(s, p->group, p->awaited))
         p->complete_ms = p->awaited_ms;
     else
         return;
@@ -297,16 +303,17 @@ static void update_staleness(const struct region *r, struct progress *p)
 
 static struct progress *find_or_add_progress(struct region *r, struct remote *x, uint32_t group)
 {
-    if (!remote_find_progress(x, group))
+    if (!remote_region_find_progress(x, group))
         VEC_PUSH(&x->groups, &r->n->alloc, ((struct progress){ .group = group }));
-    return remote_find_progress(x, group);
+    return remote_region_find_progress(x, group);
 }
 
-void heartbeat_on_progress(struct region *r, const struct channel *c, const struct feed_progress *f)
+void region_on_progress_frame(struct region *r, const struct channel *c,
+                              const struct feed_progress *f)
 {
     const struct region_table *t = region_active_table(r);
-    struct remote *x = remote_find(r, f->region);
-    if (!x || !t || !c->current || !c->clock_ms || !channel_is_trusted(r, c) ||
+    struct remote *x = remote_region_find(r, f->region);
+    if (!x || !t || !c->current || !c->clock_ms || !region_channel_is_trusted(r, c) ||
         f->group > UINT32_MAX || f->age_ms >= REGION_NEVER_MS ||
         !region_in_group(t, x->name, (uint32_t)f->group) ||
         t->regions[region_find(t, x->name)].origin != f->origin)
@@ -320,7 +327,8 @@ void heartbeat_on_progress(struct region *r, const struct channel *c, const stru
     update_staleness(r, p);
 }
 
-void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_vector *v)
+void region_on_version_vector_frame(struct region *r, struct channel *c,
+                                    const struct feed_vector *v)
 {
     const struct region_table *t = region_active_table(r);
     struct remote *x = c->current ? represented_region(r, c) : NULL;
@@ -349,13 +357,13 @@ void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_
  * removed or unreachable, or may be a restored cluster at an unlisted address. */
 static void evaluate_gossip(struct region *r, struct channel *c)
 {
-    const struct remote *x = remote_find(r, span_text(c->name));
+    const struct remote *x = remote_region_find(r, span_text(c->name));
     bool news = false;
     c->word_due = false;
     if (!c->word.len)
         return;
     c->word_err =
-        regions_gossip_check(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
+        regions_gossip_validate(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
     if (c->word_err != ERR_OK || !news || !replica_leader_id(r->n))
         return;
     standby_on_gossip(r, c);
@@ -365,14 +373,14 @@ static void evaluate_gossip(struct region *r, struct channel *c)
         region_propose_with_cluster_id(r, word, c->federation, NULL);
 }
 
-void heartbeats_send_due(struct region *r)
+void region_send_due_heartbeats(struct region *r)
 {
     int64_t now = region_now_ms(r);
     bool beats = now >= r->heartbeat_ms, vectors = r->vectors_due && now >= r->vectors_ms;
     if (beats) {
         r->state = (uint8_t)own_state(r);
         r->heartbeat_ms = now + (r->state == FEED_JOINING || is_behind(r) ? TICK_MS : HEARTBEAT_MS);
-        table_relay_send(r);
+        region_table_relay_send(r);
     }
     if (vectors) {
         r->vectors_due = false;
@@ -385,7 +393,7 @@ void heartbeats_send_due(struct region *r)
         if (c->word_due)
             evaluate_gossip(r, c);
         if (c->up && beats)
-            heartbeat_send(r, c);
+            region_heartbeat_send(r, c);
         else if (vectors && !c->remote && !c->member)
             send_vectors(r, c);
     }

@@ -38,7 +38,7 @@ static uint64_t hash_homes(const struct region *r, struct span home, struct span
     uint64_t hash = 0;
     for (size_t i = 0; t && i < t->n_rules; i++) {
         const struct region_rule *rule = &t->rules[i];
-        if (rule->kind == REGION_HOME && span_equal(region_rule_home(r, rule), home) &&
+        if (rule->kind == REGION_HOME && span_equal(region_get_prefix_home(r, rule), home) &&
             region_in_group(t, witness, rule->group) && region_in_group(t, home, rule->group))
             hash = hash_bytes_xxh3(rule->prefix,
                                    hash + regions_get_home(r->n->machine.regions, rule).turn) |
@@ -72,11 +72,11 @@ void home_lease_record_failover(struct region *r)
     struct txn t = { .arena = &r->n->turn };
     struct buf empty;
     buf_open(&empty, &r->n->alloc);
-    if (!regions_upgraded(r->n->machine.regions) || automatic == failover_is_recorded(r))
+    if (!regions_are_all_upgraded(r->n->machine.regions) || automatic == failover_is_recorded(r))
         return;
     for (size_t i = 0; !automatic && i < table->n_regions; i++)
         if (!span_equal(table->regions[i].name, region_own_name(r)) &&
-            !remote_is_alive(r, remote_find(r, table->regions[i].name)))
+            !remote_region_is_alive(r, remote_region_find(r, table->regions[i].name)))
             return;
     if (automatic)
         txn_put(&t, keys_prefix(KEYS_FAILOVER), &empty);
@@ -100,13 +100,13 @@ static bool awaits_rollback_check(struct region *r)
         if (x->saw_no_rollback || region_find(region_active_table(r), x->name) < 0)
             continue;
         x->saw_no_rollback = x->ever_heard && !region_sync_peer_is_ahead(r->sync, x->name);
-        awaits =
-            awaits || (x->ever_heard ? !x->saw_no_rollback && remote_is_alive(r, x) : starting);
+        awaits = awaits ||
+                 (x->ever_heard ? !x->saw_no_rollback && remote_region_is_alive(r, x) : starting);
     }
     /* Do not wait on standby or while the region needs a new writer id. Writes are then refused
      * with a more specific error. */
-    return (awaits || !r->first_tick_ms) && !standby_is_active(r) &&
-           !regions_renewal_reason(r->n->machine.regions) &&
+    return (awaits || !r->first_tick_ms) && !standby_mode_is_on(r) &&
+           !regions_writer_id_change_reason(r->n->machine.regions) &&
            hash_homes(r, region_own_name(r), region_own_name(r));
 }
 
@@ -114,7 +114,7 @@ static bool awaits_rollback_check(struct region *r)
 
 static bool can_be_fenced(const struct region *r)
 {
-    return regions_upgraded(r->n->machine.regions) &&
+    return regions_are_all_upgraded(r->n->machine.regions) &&
            region_active_table(r)->n_regions >= FENCED_REGIONS_MIN &&
            !regions_removal_reason(r->n->machine.regions);
 }
@@ -123,7 +123,7 @@ static bool can_be_fenced(const struct region *r)
 static void follow_homes(struct region *r)
 {
     struct home_lease *l = &r->home_lease;
-    uint64_t version = regions_version(r->n->machine.regions) + 1;
+    uint64_t version = regions_change_counter(r->n->machine.regions) + 1;
     if (l->version == version)
         return;
     uint64_t homes = can_be_fenced(r) ? hash_homes(r, region_own_name(r), region_own_name(r)) : 0;
@@ -163,7 +163,7 @@ static enum region_lease lease_state(struct region *r)
                : REGION_LEASE_LOST;
 }
 
-enum region_lease region_home_lease(const struct node *n)
+enum region_lease region_home_lease_state(const struct node *n)
 {
     struct region *r = n->state.region;
     if (transfer_is_loading_snapshot(n) || !region_active_table(r))
@@ -176,12 +176,12 @@ enum region_lease region_home_lease(const struct node *n)
                : REGION_LEASE_HELD;
 }
 
-bool home_lease_is_out_of_reach(const struct region *r)
+bool home_lease_lacks_quorum(const struct region *r)
 {
     const struct region_table *t = region_active_table(r);
     size_t heard = 1;
     for (size_t i = 0; i < t->n_regions; i++)
-        heard += remote_is_alive(r, remote_find(r, t->regions[i].name));
+        heard += remote_region_is_alive(r, remote_region_find(r, t->regions[i].name));
     return heard <= t->n_regions / 2 && can_be_fenced(r) &&
            (any_region_takes_homes(r) || failover_is_recorded(r));
 }
@@ -190,11 +190,11 @@ void home_lease_tick(struct region *r)
 {
     if (!r->first_tick_ms && region_active_table(r))
         r->first_tick_ms = region_now_ms(r);
-    bool held = region_home_lease(r->n) == REGION_LEASE_HELD;
+    bool held = region_home_lease_state(r->n) == REGION_LEASE_HELD;
     /* Wake the writes that may be waiting for the lease. */
     r->advanced |= !held || r->home_lease.was_missing;
     r->home_lease.was_missing = !held;
-    if (region_home_lease(r->n) == REGION_LEASE_AWAITED)
+    if (region_home_lease_state(r->n) == REGION_LEASE_AWAITED)
         r->heartbeat_ms = 0;
 }
 
@@ -207,25 +207,25 @@ void home_lease_request(struct region *r, struct channel *c)
         return;
     struct feed_lease f = { (uint64_t)loop_lasting_ms(),
                             hash_homes(r, region_own_name(r), span_text(c->name)) };
-    channel_send_frame(r, c, &(struct feed_frame){ FEED_LEASE, .lease = f });
+    region_channel_send_frame(r, c, &(struct feed_frame){ FEED_LEASE, .lease = f });
 }
 
 void home_lease_on_request(struct region *r, struct channel *c, const struct feed_lease *f)
 {
-    struct feed_grant g = { f->sent_ms, heartbeat_own_age_ms(r->n) };
-    if (!c->member && channel_is_trusted(r, c) && !heartbeat_drill_is_active(r) &&
+    struct feed_grant g = { f->sent_ms, region_local_staleness_ms(r->n) };
+    if (!c->member && region_channel_is_trusted(r, c) && !region_partition_drill_is_active(r) &&
         !regions_removal_reason(r->n->machine.regions) && g.age_ms < HOME_LEASE_MS &&
         f->homes == hash_homes(r, span_text(c->name), region_own_name(r)))
-        channel_send_frame(r, c, &(struct feed_frame){ FEED_GRANT, .grant = g });
+        region_channel_send_frame(r, c, &(struct feed_frame){ FEED_GRANT, .grant = g });
 }
 
 void home_lease_on_grant(struct region *r, const struct channel *c, const struct feed_grant *g)
 {
     struct home_lease *l = &r->home_lease;
-    struct remote *x = c->member ? NULL : remote_find(r, span_text(c->name));
+    struct remote *x = c->member ? NULL : remote_region_find(r, span_text(c->name));
     int64_t now = loop_lasting_ms();
     follow_homes(r);
-    if (!x || !x->ever_heard || !l->homes || !channel_is_trusted(r, c) ||
+    if (!x || !x->ever_heard || !l->homes || !region_channel_is_trusted(r, c) ||
         g->age_ms >= HOME_LEASE_MS || g->sent_ms <= (uint64_t)l->since_ms ||
         g->sent_ms > (uint64_t)now)
         return;

@@ -58,7 +58,8 @@ void loss_record(struct region *r, enum loss loss, struct span region, uint64_t 
 
 void loss_detect(struct region *r)
 {
-    bool forked = r->term && regions_renewal_reason(r->n->machine.regions) == REGION_END_FORKED;
+    bool forked =
+        r->term && regions_writer_id_change_reason(r->n->machine.regions) == REGION_END_FORKED;
     if (forked && !r->alarms.forked)
         loss_record(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     r->alarms.forked = forked;
@@ -77,10 +78,11 @@ void loss_detect(struct region *r)
 bool loss_delays_table(struct region *r, struct span gossip)
 {
     const struct region_table *own = region_active_table(r);
-    uint64_t origin = regions_own_origin(r->n->machine.regions);
+    uint64_t origin = regions_local_writer_id(r->n->machine.regions);
     struct region_table t, next;
-    if (!own || !regions_gossip_tables(gossip, &r->n->turn, &t, &next) || t.epoch <= own->epoch ||
-        region_find_origin(&t, origin) >= 0 || !region_sync_would_lose_deletions(r->sync, gossip) ||
+    if (!own || !regions_gossip_decode_tables(gossip, &r->n->turn, &t, &next) ||
+        t.epoch <= own->epoch || region_find_by_writer_id(&t, origin) >= 0 ||
+        !region_sync_would_lose_deletions(r->sync, gossip) ||
         kv_get(r->n->machine.kv, key_of(r, LOSS_FORGOTTEN, region_own_name(r)), 0))
         return false;
     loss_record(r, LOSS_FORGOTTEN, region_own_name(r), 0);
@@ -107,7 +109,7 @@ static bool save(struct region *r, struct unsaved_loss *u)
     buf_whole(&value, loop_wall_ms(n->loop));
     buf_sized(&value, span_text(u->region));
     buf_text(&value, describe(u, &n->turn));
-    txn_if_unchanged(&t, n->machine.kv, key);
+    txn_require_unchanged(&t, n->machine.kv, key);
     txn_put(&t, key, &value);
     (void)!replica_propose_txn(n, &t);
     return false;

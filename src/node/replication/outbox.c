@@ -32,7 +32,7 @@ static struct outbox_stream *find_or_add(struct outbox *o, uint32_t group, uint6
 
 static uint64_t applied(const struct region_state *state, const struct outbox_stream *s)
 {
-    return region_vector_get(region_applied_vector(state, s->group), s->origin);
+    return region_vector_get(region_applied_version_vector(state, s->group), s->origin);
 }
 
 /* ---- recovery and closing ---- */
@@ -85,7 +85,8 @@ void outbox_recover(struct outbox *o, const struct region_state *state)
     VEC_CLOSE(&l.files, o->dir.alloc);
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
-        uint64_t last = spool_last_number(s->chains) < applied(state, s) ? 0 : applied(state, s);
+        uint64_t last =
+            spool_last_entry_number(s->chains) < applied(state, s) ? 0 : applied(state, s);
         spool_truncate(s->records, last);
         spool_truncate(s->chains, last);
     }
@@ -115,7 +116,7 @@ void outbox_append(struct outbox *o, const struct region_written *w, int64_t wal
     spool_append(s->chains, w->number, span_of(chain, sizeof(chain)), wall_ms);
 }
 
-void outbox_rewind(struct outbox *o, const struct region_state *state)
+void outbox_truncate_to_applied(struct outbox *o, const struct region_state *state)
 {
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
@@ -164,7 +165,7 @@ static void trim_stream(const struct outbox_stream *s, uint64_t stable,
            (last <= stable || b->now_ms - wall_ms > b->keep_ms))
         spool_drop_oldest_block(s->records);
     while (spool_get_oldest_block(s->chains, &last, &wall_ms) &&
-           last < spool_last_number(s->chains) &&
+           last < spool_last_entry_number(s->chains) &&
            (spool_bytes(s->chains) > b->group_bytes + SPOOL_BLOCK_BYTES ||
             (last <= stable && b->now_ms - wall_ms > b->keep_ms * OUTBOX_CHAINS_LONGER)))
         spool_drop_oldest_block(s->chains);
@@ -174,7 +175,8 @@ void outbox_trim(struct outbox *o, const struct region_state *state, const struc
 {
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
-        trim_stream(s, region_vector_get(region_stable_vector(state, s->group), s->origin), b);
+        trim_stream(s, region_vector_get(region_stable_version_vector(state, s->group), s->origin),
+                    b);
     }
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
@@ -203,7 +205,7 @@ bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, u
     *chain = 0;
     if (!at.number)
         return true;
-    if (at.number == region_vector_get(region_applied_vector(state, group), at.origin)) {
+    if (at.number == region_vector_get(region_applied_version_vector(state, group), at.origin)) {
         *chain = region_last_chain_hash(state, group, at.origin);
         return true;
     }
@@ -217,7 +219,7 @@ bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, u
 uint64_t outbox_next_record_number(const struct outbox *o, uint32_t group, struct region_dot after)
 {
     const struct outbox_stream *s = find(o, group, after.origin);
-    return s ? spool_next_number(s->records, after.number) : 0;
+    return s ? spool_next_entry_number(s->records, after.number) : 0;
 }
 
 uint64_t outbox_bytes(const struct outbox *o)

@@ -34,7 +34,7 @@ void outbox_close(struct outbox *o); /* syncs, and waits for the worker */
 void outbox_append(struct outbox *o, const struct region_written *w, int64_t wall_ms);
 /* Drops the records that `state` has not applied according to its version vectors, or all records
  * if `state` is NULL. */
-void outbox_rewind(struct outbox *o, const struct region_state *state);
+void outbox_truncate_to_applied(struct outbox *o, const struct region_state *state);
 void outbox_sync(struct outbox *o);
 
 struct outbox_limits {

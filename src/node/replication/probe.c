@@ -16,7 +16,7 @@ struct region_probe {
     bool answered; /* the peer has answered on the current connection */
 };
 
-bool region_probe_address(struct node *n, struct span url)
+bool region_ping_address(struct node *n, struct span url)
 {
     struct region *r = n->state.region;
     struct region_probe *p = NULL;
@@ -36,7 +36,7 @@ bool region_probe_address(struct node *n, struct span url)
     return region_now_ms(r) < p->answered_until_ms;
 }
 
-struct region_probe *probe_of_line(const struct region *r, const struct line *l)
+struct region_probe *region_ping_find_by_conn(const struct region *r, const struct line *l)
 {
     for (size_t i = 0; i < r->probes.n; i++)
         if (r->probes.items[i]->line == l)
@@ -44,7 +44,7 @@ struct region_probe *probe_of_line(const struct region *r, const struct line *l)
     return NULL;
 }
 
-struct feed_hello probe_hello(void)
+struct feed_hello region_ping_build_hello_frame(void)
 {
     return (struct feed_hello){ .version_min = FEED_VERSION_MIN,
                                 .version_max = FEED_VERSION,
@@ -52,7 +52,7 @@ struct feed_hello probe_hello(void)
                                 .wanted = SPAN("probe") };
 }
 
-void probe_on_frame(struct region *r, struct region_probe *p, const struct feed_frame *f)
+void region_ping_on_frame(struct region *r, struct region_probe *p, const struct feed_frame *f)
 {
     p->answered = f->type == FEED_REFUSE && f->refuse.reason == FEED_REFUSED_FEDERATION;
     if (p->answered)
@@ -60,7 +60,7 @@ void probe_on_frame(struct region *r, struct region_probe *p, const struct feed_
     region_conn_disconnect(p->line, "the server is not ready");
 }
 
-void probe_on_disconnect(struct region_probe *p, const char *why)
+void region_ping_on_disconnect(struct region_probe *p, const char *why)
 {
     bool answered = p->answered;
     p->answered = false;
@@ -73,7 +73,7 @@ void probe_on_disconnect(struct region_probe *p, const char *why)
     snprintf(p->error, sizeof(p->error), "%s", why);
 }
 
-void probes_close_unused(struct region *r)
+void region_ping_close_unused(struct region *r)
 {
     for (size_t i = r->probes.n; i-- > 0;) {
         struct region_probe *p = r->probes.items[i];

@@ -27,15 +27,15 @@ struct poll {
 
 static uint64_t connection_id(void *context, struct span region)
 {
-    const struct remote *x = remote_find(context, region);
+    const struct remote *x = remote_region_find(context, region);
     return x && x->channel.current ? x->channel.id : 0;
 }
 
 static void send_poll(void *context, struct span region, const struct region_poll *p)
 {
     struct feed_poll f = { p->id, p->epoch, p->group, p->heads };
-    channel_send_frame(context, &remote_find(context, region)->channel,
-                       &(struct feed_frame){ FEED_POLL, .poll = f });
+    region_channel_send_frame(context, &remote_region_find(context, region)->channel,
+                              &(struct feed_frame){ FEED_POLL, .poll = f });
 }
 
 struct region_rounds *region_quorum_request_open(struct node *n, uint32_t group,
@@ -55,8 +55,8 @@ struct region_rounds *region_quorum_request_open(struct node *n, uint32_t group,
 
 void region_quorum_request_on_executed(struct node *n, struct region_rounds *q)
 {
-    region_quorum_on_executed(q->quorum, !transfer_is_loading_snapshot(n),
-                              region_now_ms(n->state.region));
+    region_quorum_on_request_executed(q->quorum, !transfer_is_loading_snapshot(n),
+                                      region_now_ms(n->state.region));
     region_schedule_work(n->state.region, 0);
 }
 
@@ -98,7 +98,7 @@ static void on_read_index(struct waiter *t, enum err e)
 
 /* Queues another region's quorum poll. In the catch-up round this member votes for its whole
  * region, so it first needs a read index. */
-void quorum_on_poll(struct region *r, const struct channel *c, const struct feed_poll *f)
+void quorum_on_vote_request(struct region *r, const struct channel *c, const struct feed_poll *f)
 {
     static const struct waiter_ops ops = { .read = on_read_index };
     if (r->polls.n >= POLLS_MAX || f->group > REGION_GROUPS_MAX)
@@ -119,16 +119,16 @@ void quorum_on_poll(struct region *r, const struct channel *c, const struct feed
 
 static bool try_finish_poll(struct region *r, const struct poll *p)
 {
-    struct channel *c = channel_find_by_id(r, p->channel);
+    struct channel *c = region_channel_find_by_id(r, p->channel);
     if (!c || region_now_ms(r) >= p->deadline_ms)
         return true;
     struct region_poll asked = { p->id, p->epoch, p->group, buf_all(&p->heads) };
     buf_reset(&r->scratch);
-    if (!channel_is_trusted(r, c) ||
+    if (!region_channel_is_trusted(r, c) ||
         !region_quorum_try_vote(r->sync, span_text(c->name), &asked, &r->scratch))
         return false;
-    channel_send_frame(r, c,
-                       &(struct feed_frame){ FEED_VOTE, .vote = { p->id, buf_all(&r->scratch) } });
+    region_channel_send_frame(
+        r, c, &(struct feed_frame){ FEED_VOTE, .vote = { p->id, buf_all(&r->scratch) } });
     return true;
 }
 

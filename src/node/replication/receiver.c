@@ -58,8 +58,8 @@ static void send_subscribe(struct region *r, const struct stream_receiver *in, i
 {
     struct feed_subscribe s = { in->group, in->origin, in->received, in->id, (uint64_t)credit };
     if (in->source)
-        channel_send_frame(r, &in->source->channel,
-                           &(struct feed_frame){ FEED_SUBSCRIBE, .subscribe = s });
+        region_channel_send_frame(r, &in->source->channel,
+                                  &(struct feed_frame){ FEED_SUBSCRIBE, .subscribe = s });
 }
 
 static void switch_source(struct region *r, struct stream_receiver *in, struct remote *x)
@@ -78,7 +78,7 @@ static void choose_source(struct region *r, struct stream_receiver *in)
     const struct region_table *t = region_active_table(r);
     struct region_offer offers[REGIONS_MAX];
     struct remote *remotes[REGIONS_MAX];
-    int writer = region_find_origin(t, in->origin);
+    int writer = region_find_by_writer_id(t, in->origin);
     struct region_choice c = {
         .hubs = r->n->params.region_hubs,
         .self = region_own_name(r),
@@ -91,15 +91,16 @@ static void choose_source(struct region *r, struct stream_receiver *in)
             queued(in).len || (in->source && region_conn_is_mid_frame(in->source->channel.line)),
     };
     for (size_t i = 0; i < t->n_regions; i++) {
-        struct remote *x = remote_find(r, t->regions[i].name);
+        struct remote *x = remote_region_find(r, t->regions[i].name);
         if (!x)
             continue;
         bool usable = x->channel.current && region_sync_may_receive(r->sync, x->name, in->group);
         c.source = x == in->source ? c.n : c.source;
         remotes[c.n] = x;
         offers[c.n++] =
-            (struct region_offer){ x->name, remote_applied_number(x, in->group, in->origin), usable,
-                                   remote_is_alive(r, x) };
+            (struct region_offer){ x->name,
+                                   remote_region_last_applied_record(x, in->group, in->origin),
+                                   usable, remote_region_is_alive(r, x) };
     }
     int chosen = region_relay_choose_source(&in->relay, &c, region_now_ms(r));
     switch_source(r, in, chosen < 0 ? NULL : remotes[chosen]);
@@ -118,7 +119,7 @@ static void add_receiver(struct region *r, uint32_t group, uint64_t origin, uint
 {
     const struct machine *m = &r->n->machine;
     uint64_t applied = region_last_applied(r, group, origin);
-    if (!origin || origin == regions_own_origin(m->regions) || applied >= last ||
+    if (!origin || origin == regions_local_writer_id(m->regions) || applied >= last ||
         !region_in_group(region_active_table(r), region_own_name(r), group))
         return;
     struct stream_receiver *in = mem_alloc(&r->n->alloc, sizeof(*in));
@@ -188,7 +189,7 @@ void receiver_on_records_missing(struct region *r, struct remote *x, uint64_t id
         return;
     switch_source(r, in, NULL);
     region_relay_on_source_gone(&in->relay, region_now_ms(r));
-    region_sync_on_stream_gone(r->sync, x->name, in->group);
+    region_sync_on_records_unavailable(r->sync, x->name, in->group);
     r->sync_due = true;
 }
 
@@ -215,10 +216,10 @@ void receiver_on_batch(struct region *r, struct remote *x, const struct feed_bat
     }
     in->granted -= (int64_t)records.len;
     region_relay_on_records(&in->relay);
-    for (; feed_record_read(&records, &record); in->received++) {
+    for (; feed_next_record(&records, &record); in->received++) {
         buf_u64(&in->queue, in->chain);
-        feed_record_write(record, &in->queue);
-        in->chain = region_chain_extend(in->chain, record);
+        feed_append_record(record, &in->queue);
+        in->chain = region_extend_hash_chain(in->chain, record);
     }
 }
 
@@ -286,7 +287,7 @@ static bool may_propose(struct region *r, struct stream_receiver *in, uint64_t c
         .proposed = r->intakes.proposer.waiter.waiting ? last_logged : NULL,
         .context = r,
     };
-    switch (region_admit_record(r->n->machine.region, &a)) {
+    switch (region_check_record_admission(r->n->machine.region, &a)) {
     case REGION_PROPOSE:
         return has_space(r) || pause_for(in, TROUBLE_NO_SPACE, 0);
     case REGION_WAIT_RELEASE:
@@ -308,7 +309,7 @@ static bool read_queued_record(struct region *r, struct span *rest, struct regio
                                struct region_record *rec)
 {
     arena_reset(&r->arena);
-    return span_u64(rest, &c->chain) && feed_record_read(rest, &c->bytes) &&
+    return span_u64(rest, &c->chain) && feed_next_record(rest, &c->bytes) &&
            region_record_decode(c->bytes, &r->arena, rec) == ERR_OK;
 }
 
@@ -316,9 +317,9 @@ static bool is_emergency(struct region *r, const struct region_record *rec)
 {
     for (const struct region_op *op = rec->ops; op < rec->ops + rec->n_ops; op++)
         if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ||
-            (op->kind == REGION_OP_DELETE && reserve_is_urgent_delete(op->put.key)) ||
+            (op->kind == REGION_OP_DELETE && space_reserve_is_urgent_delete(op->put.key)) ||
             (op->kind == REGION_OP_PUT &&
-             reserve_is_urgent_put(r->n->machine.kv, op->put.key, op->put.value, &r->arena)))
+             space_reserve_is_urgent_put(r->n->machine.kv, op->put.key, op->put.value, &r->arena)))
             return true;
     return false;
 }
@@ -331,7 +332,7 @@ static void find_emergencies(struct region *r, struct stream_receiver *in)
     if (in->examined >= in->received)
         return;
     for (uint64_t number = in->logged + 1; number <= in->examined; number++)
-        if (!span_u64(&rest, &c.chain) || !feed_record_read(&rest, &skipped))
+        if (!span_u64(&rest, &c.chain) || !feed_next_record(&rest, &skipped))
             return;
     while (read_queued_record(r, &rest, &c, &rec))
         if (is_emergency(r, &rec))
@@ -349,7 +350,7 @@ static bool propose_next(struct region *r, struct stream_receiver *in)
     in->trouble = TROUBLE_NONE;
     if (!read_queued_record(r, &rest, &c, &rec) || rec.number != in->logged + 1) {
         if (in->source) /* anti-entropy can get past the damaged record */
-            region_sync_on_stream_gone(r->sync, in->source->name, in->group);
+            region_sync_on_records_unavailable(r->sync, in->source->name, in->group);
         return pause_for(in, TROUBLE_DAMAGED, 0);
     }
     if (!may_propose(r, in, c.chain, &rec) ||
@@ -384,8 +385,9 @@ static void give_credit(struct region *r, struct stream_receiver *in)
     if (!in->source || more < in->credit / 4)
         return;
     in->granted += more;
-    channel_send_frame(r, &in->source->channel,
-                       &(struct feed_frame){ FEED_CREDIT, .credit = { in->id, (uint64_t)more } });
+    region_channel_send_frame(
+        r, &in->source->channel,
+        &(struct feed_frame){ FEED_CREDIT, .credit = { in->id, (uint64_t)more } });
 }
 
 static bool propose_queued(struct region *r, struct stream_receiver *in)
@@ -418,7 +420,7 @@ void receivers_propose_records(struct region *r)
 
 static void raise_stream_alarm(struct region *r, const struct stream_receiver *in)
 {
-    struct span name = region_origin_name(region_active_table(r), in->origin);
+    struct span name = region_name_for_writer_id(region_active_table(r), in->origin);
     unsigned long long number = in->trouble_number;
     char what[DETAIL_BYTES] = "cannot be read";
     if (in->trouble == TROUBLE_RELEASE)
@@ -449,7 +451,7 @@ size_t receivers_queued_bytes(const struct region *r)
     return bytes;
 }
 
-int64_t receivers_max_skewed_time_ms(struct region *r)
+int64_t receivers_max_future_timestamp_ms(struct region *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {

@@ -33,12 +33,12 @@ enum err region_propose_command(struct region *r, const struct region_command *c
 enum err region_propose_with_cluster_id(struct region *r, struct region_command c,
                                         uint64_t federation, struct waiter *t)
 {
-    if (standby_is_active(r))
+    if (standby_mode_is_on(r))
         return ERR_REGION_STANDBY;
     if (c.kind == REGION_DO_GOSSIP)
-        c.number = region_sync_unverified_groups(r->sync, c.bytes);
+        c.number = region_sync_maybe_diverged_groups(r->sync, c.bytes);
     c.cluster = r->n->header.cluster_id;
-    c.proof = secrets_compute_seal_proof(r->n, federation);
+    c.proof = secrets_seal_key_fingerprint(r->n, federation);
     /* `proof` is a fingerprint of the seal key; 0 means "unknown" and passes every check. A joining
      * cluster without a seal key uses 1 instead, which matches no key, so that regions with a seal
      * key refuse it. */
@@ -73,10 +73,10 @@ static void sync_propose(void *context, const struct region_command *c)
 static void sync_send_request(void *context, struct span region, struct span question)
 {
     struct region *r = context;
-    struct remote *x = remote_find(r, region);
+    struct remote *x = remote_region_find(r, region);
     if (x && x->channel.up)
-        channel_send_frame(r, &x->channel,
-                           &(struct feed_frame){ FEED_QUESTION, .question = { question } });
+        region_channel_send_frame(r, &x->channel,
+                                  &(struct feed_frame){ FEED_QUESTION, .question = { question } });
 }
 
 static bool sync_lookup_chain(void *context, uint32_t group, uint64_t origin, uint64_t number,
@@ -91,7 +91,7 @@ static void update_sync_metrics(struct region *r)
 {
     struct region_sync_status s = region_sync_status(r->sync);
     uint64_t more = s.comparisons + s.repairs - r->synced.comparisons - r->synced.repairs;
-    struct remote *x = more ? remote_find(r, span_text(r->sync_source)) : NULL;
+    struct remote *x = more ? remote_region_find(r, span_text(r->sync_source)) : NULL;
     r->n->metrics.region_comparisons += more;
     if (x)
         x->compared_ms = loop_wall_ms(r->n->loop);
@@ -137,7 +137,7 @@ static void follow_leadership(struct region *r)
 {
     struct node *n = r->n;
     bool leads = replica_is_established_leader(n) && !n->state.stopping &&
-                 region_federation_id(r) && !standby_is_active(r);
+                 region_federation_id(r) && !standby_mode_is_on(r);
     if (!leads || r->term != n->header.term)
         step_down(r);
     if (!leads || r->term || r->sync_proposer.waiter.waiting)
@@ -159,9 +159,9 @@ static void tick(struct region *r)
     r->sync_due = true;
     for (; r->sync_refused; r->sync_refused--)
         region_sync_on_applied(r->sync);
-    remotes_tick(r);
+    remote_regions_tick(r);
     loss_detect(r);
-    probes_close_unused(r);
+    region_ping_close_unused(r);
     standby_tick(r);
     forwarded_requests_tick(r);
     clock_skew_check(r);
@@ -191,11 +191,11 @@ static void on_timer(void *context)
     receivers_propose_records(r);
     for (size_t i = 0; i < r->channels.n; i++)
         stream_sender_send_due(r, r->channels.items[i]);
-    heartbeats_send_due(r);
+    region_send_due_heartbeats(r);
     quorum_requests_advance(r);
     if (r->local_requests)
         forwarded_requests_tick(r);
-    operator_tasks_advance(r);
+    region_admin_tasks_advance(r);
     unreplicated_queries_advance(r);
     if (r->advanced && r->hooks && r->hooks->advanced)
         r->hooks->advanced(r->n);
@@ -226,7 +226,8 @@ static enum err admit_compaction(struct node *n, int64_t revision)
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&
         !replica_is_established_leader(n))
         return ERR_NO_LEADER;
-    bool held = revision > region_compaction_limit(n->machine.region) && !is_low_on_space(n);
+    bool held =
+        revision > region_max_compactable_revision(n->machine.region) && !is_low_on_space(n);
     n->metrics.region_compactions_held += held;
     return held ? ERR_REGION_JOINING : ERR_OK;
 }
@@ -244,14 +245,14 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
         return ERR_OK;
     if (q->type == REQUEST_COMPACT)
         return admit_compaction(n, q->compact.revision);
-    enum err e = machine_region_verdict(&n->machine, q, &v);
+    enum err e = machine_check_region_access(&n->machine, q, &v);
     if (e == ERR_OK && !v.group)
         return ERR_OK;
-    if (standby_is_active(n->state.region))
+    if (standby_mode_is_on(n->state.region))
         return e == ERR_OK ? ERR_REGION_JOINING : e;
     if (clock_skew_blocks_writes(n->state.region))
         return e == ERR_OK ? ERR_REGION_CLOCK_SKEW : e;
-    if (e == ERR_OK && v.needs_home && region_home_lease(n) != REGION_LEASE_HELD) {
+    if (e == ERR_OK && v.needs_home && region_home_lease_state(n) != REGION_LEASE_HELD) {
         n->metrics.region_writes_fenced++;
         return ERR_REGION_FENCED;
     }
@@ -263,7 +264,7 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
 
 static void clock_request(struct node *n, struct request *out)
 {
-    uint64_t cluster = standby_is_active(n->state.region) ? 0 : n->header.cluster_id;
+    uint64_t cluster = standby_mode_is_on(n->state.region) ? 0 : n->header.cluster_id;
     *out = (struct request){
         .type = REQUEST_REGION,
         .region = { .kind = REGION_DO_CLOCK, .cluster = cluster, .proof = n->state.region->proof }
@@ -274,11 +275,11 @@ static void clock_request(struct node *n, struct request *out)
 static void follow_users(struct region *r)
 {
     size_t count;
-    const struct span *users = region_logged_out_users(r->n->machine.region, &count);
+    const struct span *users = region_get_users_to_log_out(r->n->machine.region, &count);
     for (size_t i = 0; i < count; i++)
         subsystems_on_auth_command(
             r->n, &(struct reply){ .type = REQUEST_USER_PASSWORD, .login.user = users[i] });
-    struct span deleted = region_deleted_user(r->n->machine.region);
+    struct span deleted = region_get_just_deleted_user(r->n->machine.region);
     if (deleted.len)
         subsystems_on_auth_command(
             r->n, &(struct reply){ .type = REQUEST_USER_DELETE, .login.user = deleted });
@@ -291,11 +292,11 @@ static void follow_state(struct region *r)
 {
     const struct machine *m = &r->n->machine;
     if (r->jumps == region_vector_reset_count(m->region) &&
-        r->version == regions_version(m->regions))
+        r->version == regions_change_counter(m->regions))
         return;
-    outbox_rewind(&r->outbox, m->region);
+    outbox_truncate_to_applied(&r->outbox, m->region);
     r->jumps = region_vector_reset_count(m->region);
-    r->version = regions_version(m->regions);
+    r->version = regions_change_counter(m->regions);
     r->intakes.stale = true;
     r->tick_ms = r->heartbeat_ms = 0;
     for (size_t i = 0; i < r->channels.n; i++)
@@ -316,7 +317,7 @@ static void on_applied(struct node *n, const struct reply *reply)
     for (size_t i = 0; i < count; i++) {
         outbox_append(&r->outbox, &records[i], loop_wall_ms(n->loop));
         n->metrics.region_records_applied +=
-            records[i].origin != regions_own_origin(n->machine.regions);
+            records[i].origin != regions_local_writer_id(n->machine.regions);
         r->vectors_due = true;
     }
     r->advanced = true;
@@ -395,7 +396,7 @@ static bool begin(struct node *n)
      * of a standby cluster has local keys that the region never had. */
     if (n->machine.region &&
         replica_started_from_backup_of(n, region_cluster_id(n->machine.region)))
-        region_sync_note_backup(r->sync);
+        region_sync_on_backup_restored(r->sync);
     r->running = true;
     installed(n);
     return true;
@@ -404,9 +405,9 @@ static bool begin(struct node *n)
 static void disconnect_all(struct region *r)
 {
     step_down(r);
-    remotes_close(r);
+    remote_regions_close(r);
     while (r->channels.n)
-        channel_remove(r, r->channels.items[0]);
+        region_channel_remove(r, r->channels.items[0]);
 }
 
 /* Called when a checkpoint is about to replace the state. The outbox is emptied, because the
@@ -414,7 +415,7 @@ static void disconnect_all(struct region *r)
 static void dropped(struct node *n)
 {
     disconnect_all(n->state.region);
-    outbox_rewind(&n->state.region->outbox, NULL);
+    outbox_truncate_to_applied(&n->state.region->outbox, NULL);
 }
 
 static void end(struct node *n)
@@ -423,7 +424,7 @@ static void end(struct node *n)
     r->running = false;
     loop_timer_clear(n->loop, &r->timer);
     forwarded_requests_close(r);
-    probes_close_unused(r);
+    region_ping_close_unused(r);
     disconnect_all(r);
     region_conn_set_callbacks(n, NULL);
     replica_set_region_hooks(n, NULL);
@@ -434,7 +435,7 @@ static void close_subsystem(struct node *n)
 {
     struct region *r = n->state.region;
     quorum_requests_close(r);
-    operator_tasks_close(r);
+    region_admin_tasks_close(r);
     unreplicated_queries_close(r);
     region_alarms_clear(r);
     region_sync_close(r->sync);

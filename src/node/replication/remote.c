@@ -11,7 +11,7 @@ enum {
     SILENCE_MS = 10000, /* a silent connection is closed after this, even if TCP is alive */
 };
 
-struct remote *remote_find(const struct region *r, struct span name)
+struct remote *remote_region_find(const struct region *r, struct span name)
 {
     for (size_t i = 0; i < r->remotes.n; i++)
         if (span_equal(r->remotes.items[i]->name, name))
@@ -19,12 +19,12 @@ struct remote *remote_find(const struct region *r, struct span name)
     return NULL;
 }
 
-bool remote_is_alive(const struct region *r, const struct remote *x)
+bool remote_region_is_alive(const struct region *r, const struct remote *x)
 {
     return x && x->ever_heard && region_now_ms(r) - x->heard_ms <= REGION_AWAY_MS;
 }
 
-struct progress *remote_find_progress(const struct remote *x, uint32_t group)
+struct progress *remote_region_find_progress(const struct remote *x, uint32_t group)
 {
     for (size_t i = 0; x && i < x->groups.n; i++)
         if (x->groups.items[i].group == group)
@@ -32,24 +32,25 @@ struct progress *remote_find_progress(const struct remote *x, uint32_t group)
     return NULL;
 }
 
-uint64_t remote_applied_number(const struct remote *x, uint32_t group, uint64_t origin)
+uint64_t remote_region_last_applied_record(const struct remote *x, uint32_t group, uint64_t origin)
 {
-    const struct progress *p = remote_find_progress(x, group);
+    const struct progress *p = remote_region_find_progress(x, group);
     return p ? region_vector_get(&p->has, origin) : 0;
 }
 
 static uint64_t count_unacked(const struct region *r, struct span name, bool only_overdue)
 {
     const struct region_table *t = region_active_table(r);
-    uint64_t origin = regions_own_origin(r->n->machine.regions), count = 0;
+    uint64_t origin = regions_local_writer_id(r->n->machine.regions), count = 0;
     for (size_t i = 0; t && i < t->n_groups; i++) {
         uint32_t group = t->groups[i].id;
         uint64_t stable =
-            region_vector_get(region_stable_vector(r->n->machine.region, group), origin);
-        uint64_t has = remote_applied_number(remote_find(r, name), group, origin);
+            region_vector_get(region_stable_version_vector(r->n->machine.region, group), origin);
+        uint64_t has =
+            remote_region_last_applied_record(remote_region_find(r, name), group, origin);
         uint64_t written = region_last_applied(r, group, origin),
                  confirmed = has > stable ? has : stable;
-        const struct progress *p = remote_find_progress(remote_find(r, name), group);
+        const struct progress *p = remote_region_find_progress(remote_region_find(r, name), group);
         if (only_overdue)
             written = p && p->written_origin == origin ? p->written[0] : 0;
         if (written > confirmed && region_in_group(t, name, group))
@@ -58,19 +59,19 @@ static uint64_t count_unacked(const struct region *r, struct span name, bool onl
     return count;
 }
 
-uint64_t remote_count_unacked_records(const struct region *r, struct span name)
+uint64_t remote_region_count_unacked_records(const struct region *r, struct span name)
 {
     return count_unacked(r, name, false);
 }
 
-uint64_t remote_count_overdue_records(const struct region *r, struct span name)
+uint64_t remote_region_count_overdue_records(const struct region *r, struct span name)
 {
     return count_unacked(r, name, true);
 }
 
 static void sample_written(const struct region *r, struct remote *x)
 {
-    uint64_t origin = regions_own_origin(r->n->machine.regions);
+    uint64_t origin = regions_local_writer_id(r->n->machine.regions);
     for (size_t i = 0; i < x->groups.n; i++) {
         struct progress *p = &x->groups.items[i];
         if (region_now_ms(r) - p->sampled_ms < WRITTEN_SAMPLE_MS)
@@ -117,7 +118,7 @@ static void dial_next_url(struct region *r, struct remote *x)
         dial(r, x, info->urls[x->next_url++ % info->n_urls]);
 }
 
-void remote_on_disconnect(struct region *r, struct remote *x, const char *why)
+void remote_region_on_disconnect(struct region *r, struct remote *x, const char *why)
 {
     if (!x->error[0] && !x->channel.member)
         slog(SLOG_WARN, "no connection to a region", "region=%s url=%s error=%s", x->channel.name,
@@ -132,7 +133,7 @@ static struct remote *remote_open(struct region *r, struct span name)
 {
     struct remote *x = mem_zero(&r->n->alloc, sizeof(*x));
     x->channel.remote = x;
-    channel_add(r, &x->channel, name);
+    region_channel_add(r, &x->channel, name);
     x->name = span_text(x->channel.name);
     x->heard_ms = x->opened_ms = region_now_ms(r);
     /* Start at an address that depends on the member id, to spread our members over the region's
@@ -143,7 +144,7 @@ static struct remote *remote_open(struct region *r, struct span name)
 
 static void remote_close(struct region *r, struct remote *x)
 {
-    channel_remove(r, &x->channel);
+    region_channel_remove(r, &x->channel);
     for (size_t i = 0; i < x->groups.n; i++)
         region_vector_close(&x->groups.items[i].has, &r->n->alloc);
     VEC_CLOSE(&x->groups, &r->n->alloc);
@@ -154,7 +155,7 @@ static void dial_regions_of(struct region *r, const struct region_table *t)
 {
     for (size_t i = 0; t && i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
-        struct remote *x = remote_find(r, name);
+        struct remote *x = remote_region_find(r, name);
         if (span_equal(name, region_own_name(r)))
             continue;
         if (!x) {
@@ -194,7 +195,7 @@ static void check_connection(struct region *r, struct channel *c)
 {
     const struct region_info *info = c->remote && !c->member ? info_of(r, c->remote->name) : NULL;
     bool listed = !info;
-    channel_check_version(r, c);
+    region_channel_check_protocol(r, c);
     for (size_t i = 0; info && i < info->n_urls; i++)
         listed |= span_is(info->urls[i], c->remote->url);
     if (!listed)
@@ -206,7 +207,7 @@ static void check_connection(struct region *r, struct channel *c)
         region_conn_disconnect(c->line, "the member is silent");
 }
 
-void remotes_tick(struct region *r)
+void remote_regions_tick(struct region *r)
 {
     dial_regions_of(r, region_active_table(r));
     dial_regions_of(r, regions_proposed_table(r->n->machine.regions));
@@ -224,7 +225,7 @@ void remotes_tick(struct region *r)
             check_connection(r, r->channels.items[i]);
 }
 
-void remotes_close(struct region *r)
+void remote_regions_close(struct region *r)
 {
     dial_leader(r, 0);
     while (r->remotes.n)
@@ -234,17 +235,17 @@ void remotes_close(struct region *r)
 
 /* ---- for other modules ---- */
 
-int64_t region_silent_ms(const struct node *n, struct span name)
+int64_t region_ms_since_heartbeat(const struct node *n, struct span name)
 {
     const struct region *r = n->state.region;
-    const struct remote *x = remote_find(r, name);
+    const struct remote *x = remote_region_find(r, name);
     return x ? region_now_ms(r) - x->heard_ms : 0;
 }
 
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group)
 {
     const struct region *r = n->state.region;
-    const struct progress *p = remote_find_progress(remote_find(r, name), group);
+    const struct progress *p = remote_region_find_progress(remote_region_find(r, name), group);
     if (span_equal(name, region_own_name(r)))
         return 0;
     return p && p->complete_ms ? region_now_ms(r) - p->complete_ms : REGION_NEVER_MS;
@@ -252,6 +253,6 @@ int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t gro
 
 int64_t region_round_trip_us(const struct node *n, struct span name)
 {
-    const struct remote *x = remote_find(n->state.region, name);
+    const struct remote *x = remote_region_find(n->state.region, name);
     return x && x->channel.up ? region_conn_round_trip_us(x->channel.line) : -1;
 }

@@ -28,7 +28,7 @@ enum { REGION_NEVER_MS = INT32_MAX };
 
 /* Returns the time since the region's last heartbeat, or since this member began connecting to it.
  * Returns 0 for this region. */
-int64_t region_silent_ms(const struct node *n, struct span name);
+int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
 /* Returns how stale this member's copy of a region's writes to a replication group may be. All
  * writes older than the result have been applied here. */
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group);
@@ -43,7 +43,7 @@ bool region_is_on_standby(const struct node *n);
 
 /* True if a server has recently answered at this peer address. The first call starts connecting.
  * Call it every tick to keep the connection attempts going. */
-bool region_probe_address(struct node *n, struct span url);
+bool region_ping_address(struct node *n, struct span url);
 
 /* The health of a region, smoothed so that it does not flap. Only regions that are up or degraded
  * get traffic. */
@@ -70,7 +70,7 @@ enum region_lease {
     REGION_LEASE_AWAITED, /* the lease is not held, but is expected within seconds */
     REGION_LEASE_LOST,    /* the region must refuse writes as a home region */
 };
-enum region_lease region_home_lease(const struct node *n);
+enum region_lease region_home_lease_state(const struct node *n);
 
 /* ---- GLOBAL_QUORUM requests, on any member ---- */
 
@@ -167,17 +167,17 @@ struct region_task_run;
 /* Starts a copy of the task. `done` is called once, never from inside this call. Fails with
  * ERR_NO_LEADER on a follower, unless the task creates a federation. A graceful move of a home must
  * run in the current home region, and a forced move in the new one. */
-struct region_task_run *region_task_start(struct node *n, const struct region_task *task,
-                                          region_task_callback *done, void *context);
+struct region_task_run *region_admin_task_start(struct node *n, const struct region_task *task,
+                                                region_task_callback *done, void *context);
 /* The task's callback will not be called. */
-void region_task_cancel(struct node *n, struct region_task_run *r);
+void region_admin_task_cancel(struct node *n, struct region_task_run *r);
 /* Stops the task before its next step. Its callback runs once its last proposed command has been
  * applied. The result does not show whether the change was made. */
-void region_task_stop(struct node *n, struct region_task_run *r);
+void region_admin_task_stop(struct node *n, struct region_task_run *r);
 /* Predicts the task's error, using only checks that any member can make. `here` is true if this
  * region would run the task. *detail is a sentence for the operator, or NULL. */
-enum err region_task_check(struct node *n, const struct region_task *task, bool here,
-                           struct arena *arena, const char **detail) MUST_CHECK;
+enum err region_admin_task_validate(struct node *n, const struct region_task *task, bool here,
+                                    struct arena *arena, const char **detail) MUST_CHECK;
 
 /* ---- status: available on any member, but only the leader knows why replication is paused ---- */
 

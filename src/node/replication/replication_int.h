@@ -66,7 +66,7 @@ struct channel {
     struct buf word;       /* the last gossip message with the peer's region table */
     enum err word_err;
     bool word_due;      /* the received gossip message has not been evaluated yet */
-    uint64_t word_sent; /* regions_version + 1 when we last sent our gossip */
+    uint64_t word_sent; /* regions_change_counter + 1 when we last sent our gossip */
     VEC(struct stream_sender) supplies;
     struct region_source *source;
     bool source_due;
@@ -162,7 +162,7 @@ struct standby {
 
 /* The lease that lets this region write as a home region. All times are from loop_lasting_ms. */
 struct home_lease {
-    uint64_t version; /* regions_version + 1 when `homes` was computed */
+    uint64_t version; /* regions_change_counter + 1 when `homes` was computed */
     /* Hash of the prefixes that have this region as their home; 0 if it needs no lease. */
     uint64_t homes;
     int64_t since_ms; /* when `homes` last changed */
@@ -257,12 +257,12 @@ static inline const struct region_table *region_active_table(const struct region
 
 static inline struct span region_own_name(const struct region *r)
 {
-    return regions_own_name(r->n->machine.regions);
+    return regions_local_name(r->n->machine.regions);
 }
 
 static inline uint64_t region_last_applied(const struct region *r, uint32_t group, uint64_t origin)
 {
-    return region_vector_get(region_applied_vector(r->n->machine.region, group), origin);
+    return region_vector_get(region_applied_version_vector(r->n->machine.region, group), origin);
 }
 
 /* ---- region.c ---- */
@@ -279,65 +279,67 @@ enum err region_propose_with_cluster_id(struct region *r, struct region_command 
 /* ---- channel.c: the handshake and frame dispatch ---- */
 
 extern const struct lines_events channel_events;
-void channel_add(struct region *r, struct channel *c, struct span name);
-void channel_remove(struct region *r, struct channel *c); /* also frees an inbound channel */
-struct channel *channel_find_by_id(const struct region *r, uint64_t id); /* NULL if it has closed */
-void channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f);
+void region_channel_add(struct region *r, struct channel *c, struct span name);
+void region_channel_remove(struct region *r, struct channel *c); /* also frees an inbound channel */
+/* NULL if it has closed */
+struct channel *region_channel_find_by_id(const struct region *r, uint64_t id);
+void region_channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f);
 /* Disconnects if the protocol version has to be negotiated again after an upgrade. */
-void channel_check_version(const struct region *r, struct channel *c);
+void region_channel_check_protocol(const struct region *r, struct channel *c);
 /* True if the peer is a member of this cluster, or its region is in the region table and its writer
  * id is not retired. */
-bool channel_is_trusted(const struct region *r, const struct channel *c);
+bool region_channel_is_trusted(const struct region *r, const struct channel *c);
 
 /* ---- probe.c: connections to clusters that are not regions yet ---- */
 
 /* Returns the probe that uses this connection, or NULL. */
-struct region_probe *probe_of_line(const struct region *r, const struct line *l);
-struct feed_hello probe_hello(void);
-void probe_on_frame(struct region *r, struct region_probe *p, const struct feed_frame *f);
-void probe_on_disconnect(struct region_probe *p, const char *why);
+struct region_probe *region_ping_find_by_conn(const struct region *r, const struct line *l);
+struct feed_hello region_ping_build_hello_frame(void);
+void region_ping_on_frame(struct region *r, struct region_probe *p, const struct feed_frame *f);
+void region_ping_on_disconnect(struct region_probe *p, const char *why);
 /* Closes the unused probes, or all probes once the subsystem has ended. */
-void probes_close_unused(struct region *r);
+void region_ping_close_unused(struct region *r);
 
 /* ---- remote.c: outbound connections ---- */
 
-void remotes_tick(struct region *r);
-void remotes_close(struct region *r);
-struct remote *remote_find(const struct region *r, struct span name);
-bool remote_is_alive(const struct region *r, const struct remote *x); /* x may be NULL */
-void remote_on_disconnect(struct region *r, struct remote *x, const char *why);
+void remote_regions_tick(struct region *r);
+void remote_regions_close(struct region *r);
+struct remote *remote_region_find(const struct region *r, struct span name);
+bool remote_region_is_alive(const struct region *r, const struct remote *x); /* x may be NULL */
+void remote_region_on_disconnect(struct region *r, struct remote *x, const char *why);
 /* Returns NULL if the region has not reported on the group. */
-struct progress *remote_find_progress(const struct remote *x, uint32_t group);
-uint64_t remote_applied_number(const struct remote *x, uint32_t group, uint64_t origin);
+struct progress *remote_region_find_progress(const struct remote *x, uint32_t group);
+uint64_t remote_region_last_applied_record(const struct remote *x, uint32_t group, uint64_t origin);
 /* Returns how many of our records the region has not confirmed. */
-uint64_t remote_count_unacked_records(const struct region *r, struct span name);
-/* Like remote_count_unacked_records, but counts only records written at least 10 s ago. */
-uint64_t remote_count_overdue_records(const struct region *r, struct span name);
+uint64_t remote_region_count_unacked_records(const struct region *r, struct span name);
+/* Like remote_region_count_unacked_records, but counts only records written at least 10 s ago. */
+uint64_t remote_region_count_overdue_records(const struct region *r, struct span name);
 
 /* ---- heartbeat.c: sending and receiving heartbeats, vectors and tables ---- */
 
-void heartbeat_send(struct region *r, struct channel *c);
-void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h);
-void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_vector *v);
-void heartbeat_on_progress(struct region *r, const struct channel *c,
-                           const struct feed_progress *f);
-void heartbeats_send_due(struct region *r);
-uint64_t heartbeat_own_age_ms(struct node *n); /* how old this member's state may be */
-bool heartbeat_drill_is_active(const struct region *r);
+void region_heartbeat_send(struct region *r, struct channel *c);
+void region_heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h);
+void region_on_version_vector_frame(struct region *r, struct channel *c,
+                                    const struct feed_vector *v);
+void region_on_progress_frame(struct region *r, const struct channel *c,
+                              const struct feed_progress *f);
+void region_send_due_heartbeats(struct region *r);
+uint64_t region_local_staleness_ms(struct node *n); /* how old this member's state may be */
+bool region_partition_drill_is_active(const struct region *r);
 /* Counts the requests that this member has refused for lack of contact with other regions. */
-uint64_t heartbeat_count_refused(const struct region *r);
+uint64_t region_count_refused_requests(const struct region *r);
 
 /* ---- table_relay.c: changing the region table while a link is down ---- */
 
-void table_relay_send(struct region *r); /* call with each round of heartbeats */
-void table_relay_on_frame(struct region *r, const struct channel *c,
-                          const struct feed_table_relay *f);
+void region_table_relay_send(struct region *r); /* call with each round of heartbeats */
+void region_table_relay_on_frame(struct region *r, const struct channel *c,
+                                 const struct feed_table_relay *f);
 /* True if the region is reachable, directly or through a third region. x may be NULL. */
-bool table_relay_hears(const struct region *r, const struct remote *x);
+bool region_is_reachable(const struct region *r, const struct remote *x);
 /* True if the region is reachable well enough for this change of the region table. It must also be
  * able to exchange the records of the affected prefix. */
-bool table_relay_reaches(const struct region *r, const struct remote *x,
-                         const struct region_change *c);
+bool region_can_join_change(const struct region *r, const struct remote *x,
+                            const struct region_change *c);
 
 /* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
 
@@ -345,7 +347,7 @@ void home_lease_tick(struct region *r);
 void home_lease_record_failover(struct region *r); /* on the leader, every second */
 /* True if this region could not write as a home region, because it has no contact with a majority
  * of regions. */
-bool home_lease_is_out_of_reach(const struct region *r);
+bool home_lease_lacks_quorum(const struct region *r);
 void home_lease_request(struct region *r, struct channel *c);
 void home_lease_on_request(struct region *r, struct channel *c, const struct feed_lease *f);
 void home_lease_on_grant(struct region *r, const struct channel *c, const struct feed_grant *g);
@@ -368,7 +370,7 @@ void receiver_on_records_missing(struct region *r, struct remote *x, uint64_t id
 void receivers_raise_alarms(struct region *r);
 size_t receivers_queued_bytes(const struct region *r);
 /* Returns the newest timestamp that is held back for clock skew, or 0. */
-int64_t receivers_max_skewed_time_ms(struct region *r);
+int64_t receivers_max_future_timestamp_ms(struct region *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
@@ -380,15 +382,16 @@ int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c);
 
 /* ---- standby.c: a restored or replaced cluster, which must not act as its region yet ---- */
 
-bool standby_is_active(const struct region *r);
-enum feed_fault standby_fault(const struct region *r); /* FEED_NO_FAULT unless on standby */
+bool standby_mode_is_on(const struct region *r);
+/* FEED_NO_FAULT unless on standby */
+enum feed_fault standby_get_fault_code(const struct region *r);
 /* Call before proposing the region table gossip that was received on this connection. */
 void standby_on_gossip(struct region *r, const struct channel *c);
 void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h);
 void standby_tick(struct region *r);
 /* Returns a region that the takeover from standby must wait for, because it has not yet reported
  * this region as silent. Returns an empty name if there is none. */
-struct span standby_awaited_region(struct region *r);
+struct span standby_region_blocking_takeover(struct region *r);
 enum err standby_take_over(struct region *r, struct waiter *t);
 void standby_raise_alarms(struct region *r);
 
@@ -397,23 +400,25 @@ void standby_raise_alarms(struct region *r);
 void forwarded_requests_tick(struct region *r);
 void forwarded_requests_on_disconnect(struct region *r, const struct channel *c);
 void forwarded_requests_close(struct region *r);
-void forwarded_on_request(struct region *r, struct channel *c, const struct feed_request *q);
+void region_on_forwarded_request(struct region *r, struct channel *c, const struct feed_request *q);
 /* Returns false if the frame is malformed. */
-bool forwarded_on_relay(struct region *r, struct channel *c, const struct feed_relay *f);
+bool region_on_relay_frame(struct region *r, struct channel *c, const struct feed_relay *f);
 /* Returns the nearest region that has contact with `target` and belongs to all replication groups
  * in `groups`, or NULL. */
-struct remote *forwarded_find_relay(const struct region *r, struct span target, uint32_t groups);
-void forwarded_on_response(struct region *r, uint64_t channel, const struct feed_answer *a);
-/* On the leader: proposes to set regions_upgraded once all regions have cluster version 12. */
-void region_try_upgrade(struct region *r);
-void operator_tasks_advance(struct region *r);
-void operator_tasks_close(struct region *r);
+struct remote *region_find_relay_to_target(const struct region *r, struct span target,
+                                           uint32_t groups);
+void region_on_forwarded_response(struct region *r, uint64_t channel, const struct feed_answer *a);
+/* On the leader: proposes to set regions_are_all_upgraded once all regions have cluster version
+ * 12. */
+void region_propose_version_upgrade(struct region *r);
+void region_admin_tasks_advance(struct region *r);
+void region_admin_tasks_close(struct region *r);
 void unreplicated_queries_advance(struct region *r);
 void unreplicated_queries_close(struct region *r);
 
 /* ---- quorum.c, health.c ---- */
 
-void quorum_on_poll(struct region *r, const struct channel *c, const struct feed_poll *f);
+void quorum_on_vote_request(struct region *r, const struct channel *c, const struct feed_poll *f);
 void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_vote *v);
 void quorum_requests_advance(struct region *r);
 void quorum_requests_close(struct region *r);
@@ -426,7 +431,7 @@ void region_health_update(struct verdict *v, struct region_health_status found, 
 void region_run_maintenance(struct region *r);
 int64_t region_conflict_count(const struct region *r);
 /* Returns the rule's home region, or the new home during a handover. */
-struct span region_rule_home(const struct region *r, const struct region_rule *rule);
+struct span region_get_prefix_home(const struct region *r, const struct region_rule *rule);
 /* True if authentication is enabled here but disabled in the named region, which therefore cannot
  * be a home region. */
 bool region_peer_lacks_auth(const struct region *r, struct span name);
@@ -435,18 +440,20 @@ enum err region_propose_home_move(struct region *r, const struct region_move *m,
 /* ---- task_check.c: `detail` has DETAIL_BYTES ---- */
 
 /* Explains why a prefix cannot be shared, if there is more to say than the error's text. */
-void task_explain_rule(struct region *r, struct span prefix, enum err e, char *detail);
+void region_explain_share_prefix_error(struct region *r, struct span prefix, enum err e,
+                                       char *detail);
 /* True, with an explanation, if the region has the only complete copy of a shared prefix. */
-bool task_explain_last_copy(struct region *r, struct span name, char *detail);
+bool region_explain_if_last_replica(struct region *r, struct span name, char *detail);
 /* Returns ERR_OK only if the repair has compared data with every requested region. Returns
  * ERR_REGION_WAITING if a region must first get the same version of the region table. */
-enum err task_check_repair(struct region *r, struct span only, const struct region_result *result,
-                           char *detail);
+enum err region_validate_repair_request(struct region *r, struct span only,
+                                        const struct region_result *result, char *detail);
 /* Explains that a region is silent, and what to do. The text begins with `lead`. */
-void task_explain_silent_region(struct region *r, const char *lead, struct span name, char *detail);
+void region_explain_unreachable(struct region *r, const char *lead, struct span name, char *detail);
 /* True if a change of a prefix's region list needs --force, because the list omits a removed region
  * that stored the prefix. */
-bool task_explain_omitted_region(struct region *r, const struct region_change *c, char *detail);
+bool region_explain_if_change_needs_force(struct region *r, const struct region_change *c,
+                                          char *detail);
 
 /* ---- loss.c ---- */
 

@@ -76,14 +76,15 @@ static bool is_in_groups(const struct region_table *t, struct span name, uint32_
     return region_find(t, name) >= 0;
 }
 
-struct remote *forwarded_find_relay(const struct region *r, struct span target, uint32_t groups)
+struct remote *region_find_relay_to_target(const struct region *r, struct span target,
+                                           uint32_t groups)
 {
     const struct region_table *t = region_active_table(r);
-    int place = regions_upgraded(r->n->machine.regions) ? region_find(t, target) : -1;
+    int place = regions_are_all_upgraded(r->n->machine.regions) ? region_find(t, target) : -1;
     struct remote *best = NULL;
     for (size_t i = 0; place >= 0 && i < r->remotes.n; i++) {
         struct remote *x = r->remotes.items[i];
-        if (span_equal(x->name, target) || !remote_is_alive(r, x) || !x->channel.current ||
+        if (span_equal(x->name, target) || !remote_region_is_alive(r, x) || !x->channel.current ||
             x->epoch != t->epoch || x->silences_s[place] >= RELAY_SILENCE_S ||
             !is_in_groups(t, x->name, groups))
             continue;
@@ -102,7 +103,7 @@ static void send_through(struct region *r, struct region_forwarding *f, struct r
     struct buf wrapped;
     buf_open(&wrapped, &r->n->alloc);
     if (relayed)
-        feed_encode(&(struct feed_frame){ FEED_RELAY, .relay = relay }, &wrapped);
+        feed_encode_frame(&(struct feed_frame){ FEED_RELAY, .relay = relay }, &wrapped);
     struct span bytes = buf_all(relayed ? &wrapped : &f->frame);
     f->channel = x->channel.id;
     r->n->metrics.region_requests_sent++;
@@ -119,10 +120,10 @@ static void try_to_send(struct region *r, struct region_forwarding *f)
 {
     struct span name = span_text(f->region);
     bool to_leader = span_equal(name, region_own_name(r));
-    bool silent = region_silent_ms(r->n, name) > REGION_AWAY_MS;
-    struct remote *x = to_leader ? r->leader : remote_find(r, name), *via = NULL;
+    bool silent = region_ms_since_heartbeat(r->n, name) > REGION_AWAY_MS;
+    struct remote *x = to_leader ? r->leader : remote_region_find(r, name), *via = NULL;
     if (!to_leader && !f->from[0] && (silent || !x || !x->channel.current))
-        via = forwarded_find_relay(r, name, f->groups);
+        via = region_find_relay_to_target(r, name, f->groups);
     x = via ? via : x;
     if ((silent && !via) || region_now_ms(r) - f->begun_ms > CONNECT_MS)
         f->failed = ERR_REGION_UNREACHABLE;
@@ -157,7 +158,7 @@ static struct region_forwarding *begin(struct region *r, struct span region,
         f->failed = fits_in_frame(q) ? ERR_TOO_MANY_REQUESTS : ERR_REQUEST_TOO_LARGE;
     } else {
         frame.request.id = f->id;
-        feed_encode(&frame, &f->frame);
+        feed_encode_frame(&frame, &f->frame);
         if (region.len)
             try_to_send(r, f);
         r->local_requests |= !region.len;
@@ -182,7 +183,7 @@ static void run_here(struct region *r, struct region_forwarding *f)
     struct feed_frame frame;
     buf_open(&f->frame, &r->n->alloc);
     f->channel = THIS_MEMBER;
-    CHECK(feed_decode(buf_all(&bytes), &frame) == ERR_OK);
+    CHECK(feed_decode_frame(buf_all(&bytes), &frame) == ERR_OK);
     r->hooks->request(r->n, (struct region_caller){ THIS_MEMBER, f->id }, region_own_name(r),
                       &frame.request);
     mem_wipe(bytes.data, bytes.len);
@@ -222,7 +223,7 @@ void forwarded_requests_close(struct region *r)
     VEC_CLOSE(&r->forwardings, &r->n->alloc);
 }
 
-void forwarded_on_response(struct region *r, uint64_t channel, const struct feed_answer *a)
+void region_on_forwarded_response(struct region *r, uint64_t channel, const struct feed_answer *a)
 {
     size_t at = index_of(r, a->id);
     struct region_forwarding *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
@@ -238,7 +239,7 @@ void forwarded_on_response(struct region *r, uint64_t channel, const struct feed
 
 static bool accepts_requests(const struct region *r, const struct channel *c)
 {
-    return r->hooks && channel_is_trusted(r, c) && !r->n->state.stopping;
+    return r->hooks && region_channel_is_trusted(r, c) && !r->n->state.stopping;
 }
 
 static void decline(struct region *r, struct region_caller caller)
@@ -246,7 +247,7 @@ static void decline(struct region *r, struct region_caller caller)
     region_send_response(r->n, caller, &(struct feed_answer){ .status = STATUS_NOT_EXECUTED });
 }
 
-void forwarded_on_request(struct region *r, struct channel *c, const struct feed_request *q)
+void region_on_forwarded_request(struct region *r, struct channel *c, const struct feed_request *q)
 {
     struct region_caller caller = { c->id, q->id };
     if (accepts_requests(r, c))
@@ -255,11 +256,11 @@ void forwarded_on_request(struct region *r, struct channel *c, const struct feed
         decline(r, caller);
 }
 
-bool forwarded_on_relay(struct region *r, struct channel *c, const struct feed_relay *f)
+bool region_on_relay_frame(struct region *r, struct channel *c, const struct feed_relay *f)
 {
     struct feed_frame inner;
-    if (feed_decode(f->request, &inner) != ERR_OK || inner.type != FEED_REQUEST || c->member ||
-        !region_name_is_valid(f->from) || !region_name_is_valid(f->to))
+    if (feed_decode_frame(f->request, &inner) != ERR_OK || inner.type != FEED_REQUEST ||
+        c->member || !region_name_is_valid(f->from) || !region_name_is_valid(f->to))
         return false;
     struct region_forwarding how = { .caller = { c->id, inner.request.id } };
     bool accepted = accepts_requests(r, c) && region_find(region_active_table(r), f->from) >= 0 &&
@@ -286,10 +287,10 @@ void region_send_response(struct node *n, struct region_caller caller, const str
         f.answer = (struct feed_answer){ .status = 502,
                                          .body = SPAN("the answer is too large to be forwarded") };
     f.answer.id = caller.id;
-    struct channel *c = channel_find_by_id(r, caller.connection);
+    struct channel *c = region_channel_find_by_id(r, caller.connection);
     if (c)
-        channel_send_frame(r, c, &f);
+        region_channel_send_frame(r, c, &f);
     else if (caller.connection == THIS_MEMBER)
-        forwarded_on_response(r, THIS_MEMBER, &f.answer);
-    node_request_iteration(n);
+        region_on_forwarded_response(r, THIS_MEMBER, &f.answer);
+    node_request_loop_iteration(n);
 }

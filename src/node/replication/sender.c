@@ -52,8 +52,8 @@ void stream_sender_on_frame(struct region *r, struct channel *c, const struct fe
             add_credit(s, f->credit.credit);
     } else {
         if (!c->source)
-            c->source = region_source_open(r->sync, span_text(c->name));
-        region_source_on_request(c->source, f->question.bytes, region_now_ms(r));
+            c->source = anti_entropy_server_open(r->sync, span_text(c->name));
+        anti_entropy_server_on_request(c->source, f->question.bytes, region_now_ms(r));
         c->source_due = true;
     }
 }
@@ -78,7 +78,7 @@ static enum spool_read send_batch(struct region *r, struct channel *c, struct st
     if (!outbox_get_chain_hash(&r->outbox, r->n->machine.region, s->group, last, &f.batch.chain))
         return SPOOL_MISSING;
     feed_batch_compress(records, &f.batch, &r->scratch);
-    channel_send_frame(r, c, &f);
+    region_channel_send_frame(r, c, &f);
     s->sent += count;
     s->credit -= (int64_t)records.len;
     s->sent_ms = region_now_ms(r);
@@ -98,7 +98,8 @@ static bool send_due_batches(struct region *r, struct channel *c, struct stream_
         region_schedule_work(r, s->sent_ms + BATCH_MS - region_now_ms(r));
         return true;
     }
-    if (!channel_is_trusted(r, c) || !region_sync_may_send(r->sync, span_text(c->name), s->group))
+    if (!region_channel_is_trusted(r, c) ||
+        !region_sync_may_send(r->sync, span_text(c->name), s->group))
         return true;
     for (int i = 0; s->sent < last && s->credit > 0; i++) {
         if (i == BATCHES_PER_ITERATION || region_conn_queued_bytes(c->line) > QUEUED_BYTES_MAX) {
@@ -117,11 +118,11 @@ static void step_comparison(struct region *r, struct channel *c)
     buf_reset(&r->scratch);
     loop_spend(r->n->loop, SOURCE_US);
     do
-        c->source_due = region_source_step(c->source, region_now_ms(r), &r->scratch);
+        c->source_due = anti_entropy_server_step(c->source, region_now_ms(r), &r->scratch);
     while (c->source_due && !r->scratch.len && loop_left(r->n->loop));
     if (r->scratch.len)
-        channel_send_frame(r, c,
-                           &(struct feed_frame){ FEED_REPLY, .reply = { buf_all(&r->scratch) } });
+        region_channel_send_frame(
+            r, c, &(struct feed_frame){ FEED_REPLY, .reply = { buf_all(&r->scratch) } });
     if (c->source_due)
         region_schedule_work(r, 0);
 }
@@ -132,7 +133,7 @@ void stream_sender_send_due(struct region *r, struct channel *c)
         struct stream_sender *s = &c->supplies.items[i];
         if (send_due_batches(r, c, s))
             continue;
-        channel_send_frame(r, c, &(struct feed_frame){ FEED_GONE, .gone = { s->id } });
+        region_channel_send_frame(r, c, &(struct feed_frame){ FEED_GONE, .gone = { s->id } });
         *s = c->supplies.items[--c->supplies.n];
     }
     if (c->source && c->source_due)
@@ -143,6 +144,6 @@ void stream_sender_close(struct region *r, struct channel *c)
 {
     VEC_CLOSE(&c->supplies, &r->n->alloc);
     if (c->source)
-        region_source_close(c->source);
+        anti_entropy_server_close(c->source);
     c->source = NULL;
 }

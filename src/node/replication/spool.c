@@ -353,7 +353,7 @@ void spool_recover_segment(struct spool *s, uint64_t segment)
 /* Files are never rewritten; an empty block records the truncation for spool_recover_segment. */
 void spool_truncate(struct spool *s, uint64_t last)
 {
-    if (last >= spool_last_number(s))
+    if (last >= spool_last_entry_number(s))
         return;
     store_open_block(s);
     cut_index(s, last);
@@ -461,13 +461,13 @@ enum spool_read spool_read(struct spool *s, uint64_t number, struct span *entrie
     return SPOOL_READY;
 }
 
-uint64_t spool_last_number(const struct spool *s)
+uint64_t spool_last_entry_number(const struct spool *s)
 {
     const struct block *b = newest(s);
     return b ? b->first + b->count - 1 : 0;
 }
 
-uint64_t spool_next_number(const struct spool *s, uint64_t number)
+uint64_t spool_next_entry_number(const struct spool *s, uint64_t number)
 {
     for (size_t at = index_of(s, number + 1); at < s->blocks.n; at++)
         if (s->blocks.items[at].state != BLOCK_LOST)

@@ -51,9 +51,9 @@ enum spool_read spool_read(struct spool *s, uint64_t number, struct span *entrie
 /* Loads the entry's block synchronously if it is not in memory. */
 void spool_load_block_now(struct spool *s, uint64_t number);
 
-uint64_t spool_last_number(const struct spool *s); /* 0 if the spool is empty */
+uint64_t spool_last_entry_number(const struct spool *s); /* 0 if the spool is empty */
 /* Returns the first stored number after `number`, or 0. */
-uint64_t spool_next_number(const struct spool *s, uint64_t number);
+uint64_t spool_next_entry_number(const struct spool *s, uint64_t number);
 uint64_t spool_bytes(const struct spool *s);
 /* Gets the oldest block's last number and append time. Returns false if the spool is empty. */
 bool spool_get_oldest_block(const struct spool *s, uint64_t *last, int64_t *wall_ms);

@@ -26,22 +26,23 @@ static bool is_restored(const struct region *r)
     return cluster && cluster != r->n->header.cluster_id;
 }
 
-bool standby_is_active(const struct region *r)
+bool standby_mode_is_on(const struct region *r)
 {
     return region_active_table(r) &&
-           (is_restored(r) || r->standby.replaced == regions_own_origin(r->n->machine.regions));
+           (is_restored(r) ||
+            r->standby.replaced == regions_local_writer_id(r->n->machine.regions));
 }
 
 bool region_is_on_standby(const struct node *n)
 {
-    return standby_is_active(n->state.region);
+    return standby_mode_is_on(n->state.region);
 }
 
 static bool read_tables(struct region *r, const struct channel *c, struct region_table *now,
                         struct region_table *next)
 {
     return c->word.len && c->word_err == ERR_OK &&
-           regions_gossip_tables(buf_all(&c->word), &r->n->turn, now, next);
+           regions_gossip_decode_tables(buf_all(&c->word), &r->n->turn, now, next);
 }
 
 static void found_rival(struct region *r, const struct channel *c)
@@ -94,9 +95,9 @@ static void store_witness(struct region *r)
 void standby_on_gossip(struct region *r, const struct channel *c)
 {
     const struct region_table *own = region_active_table(r);
-    uint64_t origin = regions_own_origin(r->n->machine.regions);
+    uint64_t origin = regions_local_writer_id(r->n->machine.regions);
     struct region_table t, next;
-    if (!own || standby_is_active(r) || !read_tables(r, c, &t, &next) || t.epoch <= own->epoch)
+    if (!own || standby_mode_is_on(r) || !read_tables(r, c, &t, &next) || t.epoch <= own->epoch)
         return;
     int place = region_find(&t, region_own_name(r));
     if (place < 0 || t.regions[place].origin == origin)
@@ -133,7 +134,7 @@ static int64_t reported_silence_s(struct region *r, const struct channel *c,
 
 void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h)
 {
-    int64_t silence_s = standby_is_active(r) && !c->member ? reported_silence_s(r, c, h) : -1;
+    int64_t silence_s = standby_mode_is_on(r) && !c->member ? reported_silence_s(r, c, h) : -1;
     c->misses_us = silence_s >= REGION_AWAY_MS / 1000;
     if (silence_s < 0 || c->misses_us)
         c->hears_us_ms = 0;
@@ -175,7 +176,7 @@ static bool has_no_objection(struct region *r, struct span name)
     return false;
 }
 
-struct span standby_awaited_region(struct region *r)
+struct span standby_region_blocking_takeover(struct region *r)
 {
     const struct region_table *t = region_active_table(r);
     for (size_t i = 0; i < r->channels.n; i++)
@@ -194,13 +195,13 @@ enum err standby_take_over(struct region *r, struct waiter *t)
 {
     const struct channel *c = find_newest_table(r);
     struct region_command command = { .kind = REGION_DO_CLOCK, .cluster = r->n->header.cluster_id };
-    CHECK(standby_is_active(r));
+    CHECK(standby_mode_is_on(r));
     if (!c && !is_restored(r))
         return ERR_REGION_UNREACHABLE;
     if (c) {
         command.kind = REGION_DO_GOSSIP;
         command.bytes = buf_all(&c->word);
-        command.number = region_sync_unverified_groups(r->sync, command.bytes);
+        command.number = region_sync_maybe_diverged_groups(r->sync, command.bytes);
     }
     return region_propose_command(r, &command, t);
 }
@@ -208,7 +209,7 @@ enum err standby_take_over(struct region *r, struct waiter *t)
 void standby_tick(struct region *r)
 {
     struct standby *s = &r->standby;
-    if (!standby_is_active(r)) {
+    if (!standby_mode_is_on(r)) {
         *s = (struct standby){ 0 };
         return;
     }
@@ -219,7 +220,7 @@ void standby_tick(struct region *r)
         store_witness(r);
         return;
     }
-    if (!replica_is_established_leader(r->n) || standby_awaited_region(r).len)
+    if (!replica_is_established_leader(r->n) || standby_region_blocking_takeover(r).len)
         return;
     s->retry_ms = region_now_ms(r) + NODE_TICK_MS;
     if (standby_take_over(r, NULL) == ERR_OK)
@@ -239,9 +240,9 @@ void standby_raise_alarms(struct region *r)
                          "Two clusters run as %s. One is on standby and refuses shared writes",
                          c->name);
     }
-    if (!standby_is_active(r) || !replica_is_caught_up(r->n))
+    if (!standby_mode_is_on(r) || !replica_is_caught_up(r->n))
         return;
-    struct span awaited = standby_awaited_region(r), witness = find_witness(r);
+    struct span awaited = standby_region_blocking_takeover(r), witness = find_witness(r);
     if (witness.len)
         alarms_raise(r, TROUBLE_DUPLICATE, self,
                      "Two clusters run as %.*s, and %.*s has heard the other. This one is on "
@@ -254,9 +255,9 @@ void standby_raise_alarms(struct region *r)
                      SPAN_ARG(awaited), SPAN_ARG(self));
 }
 
-enum feed_fault standby_fault(const struct region *r)
+enum feed_fault standby_get_fault_code(const struct region *r)
 {
-    return !standby_is_active(r) ? FEED_NO_FAULT
-           : find_witness(r).len ? FEED_DUPLICATE
-                                 : FEED_STANDBY;
+    return !standby_mode_is_on(r) ? FEED_NO_FAULT
+           : find_witness(r).len  ? FEED_DUPLICATE
+                                  : FEED_STANDBY;
 }

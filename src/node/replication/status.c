@@ -23,7 +23,7 @@ static void add_lag(const struct region *r, const struct remote *x, struct regio
         o->behind += written - applied;
         o->lag_ms = lag_ms > o->lag_ms ? lag_ms : o->lag_ms;
     }
-    if (!remote_is_alive(r, x) && o->silent_ms > o->lag_ms)
+    if (!remote_region_is_alive(r, x) && o->silent_ms > o->lag_ms)
         o->lag_ms = o->silent_ms;
 }
 
@@ -31,7 +31,7 @@ static struct region_overview overview(const struct region *r, struct span name,
                                        struct arena *arena)
 {
     const struct region_table *t = region_active_table(r);
-    const struct remote *x = remote_find(r, name);
+    const struct remote *x = remote_region_find(r, name);
     struct region_overview o = { .name = arena_copy(arena, name), .state = "away", .error = "" };
     o.standing = region_health_status(r->n, name);
     if (span_equal(name, region_own_name(r))) {
@@ -46,15 +46,15 @@ static struct region_overview overview(const struct region *r, struct span name,
         return o;
     if (!t || region_find(t, name) < 0)
         o.state = "proposed";
-    else if (remote_is_alive(r, x))
+    else if (remote_region_is_alive(r, x))
         o.state = state_name(x->state);
     o.connected = x->channel.up;
     o.error = arena_text(arena, span_text(x->error));
-    o.silent_ms = region_silent_ms(r->n, name);
+    o.silent_ms = region_ms_since_heartbeat(r->n, name);
     o.clock_offset_ms = clock_skew_to_peer_ms(r, &x->channel);
     o.epoch = x->epoch;
-    o.unconfirmed = remote_count_unacked_records(r, name);
-    o.overdue = remote_count_overdue_records(r, name);
+    o.unconfirmed = remote_region_count_unacked_records(r, name);
+    o.overdue = remote_region_count_overdue_records(r, name);
     o.compared_ms = x->compared_ms;
     add_lag(r, x, &o);
     return o;
@@ -81,7 +81,7 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
     out->regions = list;
     out->alarms = alarms_list(r, arena, &out->n_alarms);
     out->outbox_bytes = outbox_bytes(&r->outbox);
-    out->tombstones = region_tombstones(n->machine.region);
+    out->tombstones = region_count_tombstones(n->machine.region);
 }
 
 void region_update_gauges(struct node *n, struct gauges *g)
@@ -90,10 +90,10 @@ void region_update_gauges(struct node *n, struct gauges *g)
     if (transfer_is_loading_snapshot(n) || !region_active_table(r))
         return;
     g->region_epoch = (double)region_active_table(r)->epoch;
-    g->region_fenced = region_home_lease(n) == REGION_LEASE_LOST;
+    g->region_fenced = region_home_lease_state(n) == REGION_LEASE_LOST;
     g->region_outbox_bytes = (double)outbox_bytes(&r->outbox);
     g->region_waiting_bytes = (double)receivers_queued_bytes(r);
-    g->region_tombstones = (double)region_tombstones(n->machine.region);
+    g->region_tombstones = (double)region_count_tombstones(n->machine.region);
     g->region_conflicts = (double)region_conflict_count(r);
 }
 
@@ -125,8 +125,8 @@ void region_write_peer_metrics(struct node *n, struct buf *out)
     for (size_t k = 0; k < sizeof(series) / sizeof(*series); k++) {
         metric_write_header(out, series[k][0], series[k][1], "gauge");
         for (const struct region_overview *o = s.regions; o && o < s.regions + s.n_regions; o++) {
-            double values[] = { remote_is_alive(n->state.region,
-                                                remote_find(n->state.region, o->name)),
+            double values[] = { remote_region_is_alive(
+                                    n->state.region, remote_region_find(n->state.region, o->name)),
                                 (double)o->lag_ms / 1e3,
                                 (double)o->behind,
                                 (double)o->unconfirmed,

@@ -15,23 +15,25 @@ static bool can_relay(const struct remote *x)
 static void send_to(struct region *r, struct remote *x, const struct feed_table_relay *f)
 {
     if (can_relay(x) && region_conn_queued_bytes(x->channel.line) < PEER_QUEUE_BYTES_MAX)
-        channel_send_frame(r, &x->channel,
-                           &(struct feed_frame){ FEED_TABLE_RELAY, .table_relay = *f });
+        region_channel_send_frame(r, &x->channel,
+                                  &(struct feed_frame){ FEED_TABLE_RELAY, .table_relay = *f });
 }
 
-void table_relay_send(struct region *r)
+void region_table_relay_send(struct region *r)
 {
-    if (!r->term || heartbeat_drill_is_active(r) || heartbeat_own_age_ms(r->n) > REGION_AWAY_MS)
+    if (!r->term || region_partition_drill_is_active(r) ||
+        region_local_staleness_ms(r->n) > REGION_AWAY_MS)
         return;
     for (size_t i = 0; i < r->remotes.n; i++) {
         const struct remote *x = r->remotes.items[i];
-        struct remote *via = remote_is_alive(r, x) ? NULL : forwarded_find_relay(r, x->name, 0);
+        struct remote *via =
+            remote_region_is_alive(r, x) ? NULL : region_find_relay_to_target(r, x->name, 0);
         if (!via)
             continue;
         buf_reset(&r->scratch);
         regions_gossip_encode(r->n->machine.regions, x->name, &r->scratch);
         size_t len = r->scratch.len;
-        region_beat_encode(r->n->machine.region, x->name, &r->scratch);
+        region_encode_heartbeat(r->n->machine.region, x->name, &r->scratch);
         send_to(r, via,
                 &(struct feed_table_relay){ region_own_name(r), x->name, r->state,
                                             span_of(r->scratch.data, len),
@@ -42,15 +44,15 @@ void table_relay_send(struct region *r)
 static void receive(struct region *r, const struct feed_table_relay *f)
 {
     const struct regions *regions = r->n->machine.regions;
-    struct remote *x = remote_find(r, f->from);
+    struct remote *x = remote_region_find(r, f->from);
     struct region_table now, next;
     bool news;
-    if (!x || remote_is_alive(r, x) ||
-        !regions_gossip_tables(f->gossip, &r->n->turn, &now, &next) ||
+    if (!x || remote_region_is_alive(r, x) ||
+        !regions_gossip_decode_tables(f->gossip, &r->n->turn, &now, &next) ||
         now.epoch != region_active_table(r)->epoch ||
-        region_find_origin(&now, regions_own_origin(regions)) < 0 ||
-        regions_gossip_check(regions, f->gossip, &r->n->turn, &news) != ERR_OK ||
-        region_sync_on_relayed_beat(r->sync, x->name, f->beat, region_now_ms(r)) != ERR_OK)
+        region_find_by_writer_id(&now, regions_local_writer_id(regions)) < 0 ||
+        regions_gossip_validate(regions, f->gossip, &r->n->turn, &news) != ERR_OK ||
+        region_sync_on_relayed_heartbeat(r->sync, x->name, f->beat, region_now_ms(r)) != ERR_OK)
         return;
     x->relayed_ms = region_now_ms(r);
     x->epoch = now.epoch;
@@ -60,11 +62,11 @@ static void receive(struct region *r, const struct feed_table_relay *f)
         region_propose_with_cluster_id(r, gossip, region_federation_id(r), NULL);
 }
 
-void table_relay_on_frame(struct region *r, const struct channel *c,
-                          const struct feed_table_relay *f)
+void region_table_relay_on_frame(struct region *r, const struct channel *c,
+                                 const struct feed_table_relay *f)
 {
-    if (!region_active_table(r) || !c->current || !channel_is_trusted(r, c) ||
-        heartbeat_drill_is_active(r))
+    if (!region_active_table(r) || !c->current || !region_channel_is_trusted(r, c) ||
+        region_partition_drill_is_active(r))
         return;
     bool arrived = span_equal(f->to, region_own_name(r));
     if (arrived && r->term)
@@ -72,17 +74,17 @@ void table_relay_on_frame(struct region *r, const struct channel *c,
     else if (arrived && !c->member)
         send_to(r, r->leader, f);
     else if (!c->member && span_is(f->from, c->name))
-        send_to(r, remote_find(r, f->to), f);
+        send_to(r, remote_region_find(r, f->to), f);
 }
 
-bool table_relay_hears(const struct region *r, const struct remote *x)
+bool region_is_reachable(const struct region *r, const struct remote *x)
 {
-    if (!x || remote_is_alive(r, x))
+    if (!x || remote_region_is_alive(r, x))
         return x != NULL;
     /* Only the leader receives relayed frames. A follower, which gets here in a dry run, just
      * checks that a relay is available. */
     if (!r->term)
-        return can_relay(forwarded_find_relay(r, x->name, 0));
+        return can_relay(region_find_relay_to_target(r, x->name, 0));
     return x->relayed_ms && region_now_ms(r) - x->relayed_ms <= REGION_AWAY_MS;
 }
 
@@ -94,16 +96,16 @@ static bool is_listed(const struct region_change *c, struct span name)
     return !c->n_names;
 }
 
-bool table_relay_reaches(const struct region *r, const struct remote *x,
-                         const struct region_change *c)
+bool region_can_join_change(const struct region *r, const struct remote *x,
+                            const struct region_change *c)
 {
     const struct region_table *t = region_active_table(r);
-    if (remote_is_alive(r, x) || !table_relay_hears(r, x) || !c->prefix.len)
-        return table_relay_hears(r, x);
-    const struct region_rule *rule = region_find_rule(t, c->prefix);
+    if (remote_region_is_alive(r, x) || !region_is_reachable(r, x) || !c->prefix.len)
+        return region_is_reachable(r, x);
+    const struct region_rule *rule = region_get_prefix_rule(t, c->prefix);
     uint32_t groups = 0;
     if (rule && region_in_group(t, x->name, rule->group))
         groups = UINT32_C(1) << (region_group_find(t, rule->group) - t->groups);
-    const struct remote *via = forwarded_find_relay(r, x->name, groups);
+    const struct remote *via = region_find_relay_to_target(r, x->name, groups);
     return via && (is_listed(c, via->name) || !is_listed(c, x->name));
 }

@@ -67,12 +67,13 @@ static bool awaits_new_home(const struct region *r)
 {
     const struct region_table *table = region_active_table(r);
     for (size_t i = 0; table && i < table->n_rules; i++) {
-        struct region_place place = region_place(r->n->machine.regions, table->rules[i].prefix);
+        struct region_place place =
+            region_get_key_placement(r->n->machine.regions, table->rules[i].prefix);
         if (place.may == REGION_MOVING ||
             (place.may == REGION_ELSEWHERE && region_find(table, place.home) < 0))
             return true;
     }
-    return region_home_lease(r->n) == REGION_LEASE_AWAITED;
+    return region_home_lease_state(r->n) == REGION_LEASE_AWAITED;
 }
 
 /* Waits until all regions have the table change, so that the operator's next command sees it in any
@@ -82,8 +83,8 @@ static void await_adoption(struct region *r, struct region_task_run *t)
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE;
     bool settled = r->state != FEED_JOINING && !(removes && awaits_new_home(r));
     for (size_t i = 0; region_active_table(r) && i < region_active_table(r)->n_regions; i++) {
-        const struct remote *x = remote_find(r, region_active_table(r)->regions[i].name);
-        if (table_relay_hears(r, x) && (x->epoch < epoch_of(r) || x->state == FEED_JOINING)) {
+        const struct remote *x = remote_region_find(r, region_active_table(r)->regions[i].name);
+        if (region_is_reachable(r, x) && (x->epoch < epoch_of(r) || x->state == FEED_JOINING)) {
             EXPLAIN(t, "%s is still catching up", x->channel.name);
             settled = false;
         }
@@ -110,20 +111,20 @@ static enum err propose_change(struct region *r, const struct region_change *c, 
 static bool others_can_upgrade(const struct region *r, const struct region_table *table)
 {
     for (size_t i = 0; i < table->n_regions; i++) {
-        const struct remote *x = remote_find(r, table->regions[i].name);
+        const struct remote *x = remote_region_find(r, table->regions[i].name);
         if (!span_equal(table->regions[i].name, region_own_name(r)) &&
-            !(remote_is_alive(r, x) && x->channel.up &&
+            !(remote_region_is_alive(r, x) && x->channel.up &&
               x->channel.version >= FEED_VERSION_UPGRADED))
             return false;
     }
     return true;
 }
 
-void region_try_upgrade(struct region *r)
+void region_propose_version_upgrade(struct region *r)
 {
     const struct regions *regions = r->n->machine.regions;
     const struct region_table *next = regions_proposed_table(regions);
-    if (regions_upgraded(regions) || r->n->machine.level < MACHINE_LEVEL_REGIONS ||
+    if (regions_are_all_upgraded(regions) || r->n->machine.level < MACHINE_LEVEL_REGIONS ||
         !regions_is_first_in_group(regions, 1))
         return;
     bool ready = others_can_upgrade(r, region_active_table(r));
@@ -155,7 +156,7 @@ static bool has_regions(const struct region_table *table, uint32_t group,
 static bool in_force(const struct region *r, const struct region_change *c)
 {
     const struct region_table *table = region_active_table(r);
-    const struct region_rule *rule = region_find_rule(table, c->prefix);
+    const struct region_rule *rule = region_get_prefix_rule(table, c->prefix);
     int place = region_find(table, c->name);
     switch (c->kind) {
     case REGION_CHANGE_ADD:
@@ -198,9 +199,10 @@ static void change_too_old(struct region *r, struct region_task_run *t)
 static void explain_awaited_region(struct region *r, struct region_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_unconfirmed_mask(r->n->machine.regions);
+    uint32_t awaited = regions_pending_ack_mask(r->n->machine.regions);
     for (size_t i = 0; next && i < next->n_regions; i++) {
-        const struct remote *x = awaited >> i & 1 ? remote_find(r, next->regions[i].name) : NULL;
+        const struct remote *x =
+            awaited >> i & 1 ? remote_region_find(r, next->regions[i].name) : NULL;
         if (!x)
             continue;
         EXPLAIN(t, "the change waits for %s%s%s", x->channel.name, x->error[0] ? ": " : "",
@@ -221,9 +223,9 @@ static const struct remote *find_absent_confirmer(const struct region *r,
                                                   const struct region_table *table)
 {
     for (size_t i = 0; table && i < table->n_regions; i++) {
-        const struct remote *x = remote_find(r, table->regions[i].name);
-        bool heard = t->step == change_begin ? table_relay_reaches(r, x, &t->task.change)
-                                             : table_relay_hears(r, x);
+        const struct remote *x = remote_region_find(r, table->regions[i].name);
+        bool heard = t->step == change_begin ? region_can_join_change(r, x, &t->task.change)
+                                             : region_is_reachable(r, x);
         if (x && awaited >> i & 1 && !heard && !span_equal(x->name, t->task.change.name))
             return x;
     }
@@ -234,7 +236,7 @@ static const struct remote *find_absent_confirmer(const struct region *r,
 static void report_stuck_proposal(struct region *r, struct region_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
-    const struct remote *x = find_absent_confirmer(r, t, regions_unconfirmed_mask(regions),
+    const struct remote *x = find_absent_confirmer(r, t, regions_pending_ack_mask(regions),
                                                    regions_proposed_table(regions));
     if (!x || region_now_ms(r) - t->step_ms < RETRY_MS)
         return;
@@ -273,7 +275,7 @@ static void change_confirm(struct region *r, struct region_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
     struct span by = SPAN_NONE;
-    enum err refused = regions_last_refusal(table, &by);
+    enum err refused = regions_last_proposal_rejection(table, &by);
     if (is_target(r, &t->task.change)) {
         set_step(r, t, change_switch);
     } else if (epoch_of(r) > t->epoch && in_force(r, &t->task.change)) {
@@ -298,7 +300,7 @@ static bool is_a_home(const struct region *r)
     const struct region_table *table = region_active_table(r);
     for (size_t i = 0; i < table->n_rules; i++)
         if (table->rules[i].kind == REGION_HOME &&
-            span_equal(region_rule_home(r, &table->rules[i]), region_own_name(r)))
+            span_equal(region_get_prefix_home(r, &table->rules[i]), region_own_name(r)))
             return true;
     return false;
 }
@@ -320,7 +322,7 @@ static void change_logged(struct region *r, struct region_task_run *t)
     bool early = region_now_ms(r) - t->begun_ms < RETRY_MS;
     t->proposed = ERR_OK;
     if (e == ERR_OK && (t->task.change.kind != REGION_CHANGE_WITHDRAW ||
-                        regions_unconfirmed_mask(r->n->machine.regions))) {
+                        regions_pending_ack_mask(r->n->machine.regions))) {
         set_step(r, t, change_confirm);
     } else if (e == ERR_REGION_SELF && is_a_home(r) && !t->task.change.force) {
         end_task(t, ERR_REGION_HOME);
@@ -335,14 +337,14 @@ static void change_logged(struct region *r, struct region_task_run *t)
             explain_repeated_removal(r, t);
         if (e == ERR_REGION_PENDING && t->task.change.kind == REGION_CHANGE_WITHDRAW)
             EXPLAIN(t, "another region has proposed this change; run the command there");
-        task_explain_rule(r, t->task.change.prefix, e, t->detail);
+        region_explain_share_prefix_error(r, t->task.change.prefix, e, t->detail);
         end_task(t, e);
     }
 }
 
 static bool refuse_last_copy(struct region *r, struct region_task_run *t, struct span name)
 {
-    bool refused = !t->task.force && task_explain_last_copy(r, name, t->detail);
+    bool refused = !t->task.force && region_explain_if_last_replica(r, name, t->detail);
     if (refused)
         end_task(t, ERR_REGION_LAST_COPY);
     return refused;
@@ -358,7 +360,7 @@ static void keep_pending_removals(struct region *r, struct region_task_run *t)
     struct span *names = ARENA_ARRAY(&t->arena, struct span, REGIONS_MAX);
     c->names = names;
     c->n_names = 0;
-    if (!regions_unconfirmed_mask(r->n->machine.regions) || span_equal(c->name, region_own_name(r)))
+    if (!regions_pending_ack_mask(r->n->machine.regions) || span_equal(c->name, region_own_name(r)))
         return;
     for (const struct region_info *x = table->regions; x < table->regions + table->n_regions; x++)
         if (region_find(next, x->name) < 0 && !span_equal(x->name, c->name) &&
@@ -382,12 +384,12 @@ static bool refuse_change(struct region *r, struct region_task_run *t)
     const struct region_change *c = &t->task.change;
     const struct region_table *table = region_active_table(r);
     bool removes = c->kind == REGION_CHANGE_REMOVE;
-    if (table && affects_other_regions(r, c) && region_sync_lacks_auth(r->sync, 1)) {
+    if (table && affects_other_regions(r, c) && region_auth_is_off_unlike_peers(r->sync, 1)) {
         end_task(t, ERR_REGION_AUTH_OFF);
     } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
-        task_explain_rule(r, t->task.change.prefix, ERR_LEVEL, t->detail);
+        region_explain_share_prefix_error(r, t->task.change.prefix, ERR_LEVEL, t->detail);
         end_task(t, ERR_LEVEL);
-    } else if (task_explain_omitted_region(r, c, t->detail)) {
+    } else if (region_explain_if_change_needs_force(r, c, t->detail)) {
         end_task(t, ERR_REGION_INSIDE);
     }
     return !t->step || (removes && refuse_last_copy(r, t, c->name));
@@ -404,7 +406,7 @@ static bool awaits_absent_region(struct region *r, struct region_task_run *t)
         c->kind == REGION_CHANGE_REJOIN || c->kind == REGION_CHANGE_URLS ||
         regions_removal_reason(r->n->machine.regions))
         return false;
-    task_explain_silent_region(r, "nothing was changed: every region must confirm this, and ",
+    region_explain_unreachable(r, "nothing was changed: every region must confirm this, and ",
                                x->name, t->detail);
     if (waited_ms >= RETRY_MS || waited_ms >= t->task.timeout_ms)
         end_task(t, ERR_REGION_UNREACHABLE);
@@ -433,7 +435,7 @@ static void describe_add(struct region *r, struct region_task_run *t,
 static bool preview_add(struct region *r, struct region_task_run *t)
 {
     struct region_table next;
-    enum err e = regions_preview_add(r->n->machine.regions, &t->task.change, &t->arena, &next);
+    enum err e = regions_dry_run_add(r->n->machine.regions, &t->task.change, &t->arena, &next);
     if (e == ERR_OK)
         describe_add(r, t, &next);
     if (!t->task.dry_run)
@@ -509,7 +511,7 @@ static void change_check(struct region *r, struct region_task_run *t)
 static void drain_wait(struct region *r, struct region_task_run *t)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
-        uint64_t missing = remote_count_unacked_records(r, r->remotes.items[i]->name);
+        uint64_t missing = remote_region_count_unacked_records(r, r->remotes.items[i]->name);
         if (missing) {
             EXPLAIN(t, "%s has yet to confirm %llu records", r->remotes.items[i]->channel.name,
                     (unsigned long long)missing);
@@ -543,8 +545,8 @@ static bool may_be_removed(const struct region *r)
 {
     const struct region_table *table = region_active_table(r);
     for (size_t i = 0; i < table->n_regions; i++) {
-        const struct remote *x = remote_find(r, table->regions[i].name);
-        if (remote_is_alive(r, x) && x->epoch <= table->epoch)
+        const struct remote *x = remote_region_find(r, table->regions[i].name);
+        if (remote_region_is_alive(r, x) && x->epoch <= table->epoch)
             return false;
     }
     return table->n_regions > 1;
@@ -567,7 +569,7 @@ static void rejoin_propose(struct region *r, struct region_task_run *t)
 static void rejoin_begin(struct region *r, struct region_task_run *t)
 {
     const struct channel *c = find_split_channel(r, t->task.region);
-    if (t->task.region.len && !c && !remote_find(r, t->task.region)) {
+    if (t->task.region.len && !c && !remote_region_find(r, t->task.region)) {
         end_task(t, ERR_REGION_UNKNOWN);
         return;
     }
@@ -581,7 +583,7 @@ static void rejoin_begin(struct region *r, struct region_task_run *t)
         return;
     }
     if (t->task.region.len)
-        region_sync_trust_source(r->sync, t->task.region);
+        region_sync_allow_catch_up_from(r->sync, t->task.region);
     if (c) {
         struct region_command word = { .kind = REGION_DO_GOSSIP,
                                        .flag = true,
@@ -593,7 +595,7 @@ static void rejoin_begin(struct region *r, struct region_task_run *t)
 
 static void takeover_wait(struct region *r, struct region_task_run *t)
 {
-    if (r->term && !regions_renewal_reason(r->n->machine.regions))
+    if (r->term && !regions_writer_id_change_reason(r->n->machine.regions))
         set_step(r, t, rejoin_propose);
     else
         explain_awaited_region(r, t);
@@ -608,9 +610,9 @@ static void begin_on_standby(struct region *r, struct region_task_run *t)
 {
     bool rejoins = t->task.kind == REGION_TASK_REJOIN && t->task.force;
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE && t->task.change.force &&
-                   span_equal(t->task.change.name, standby_awaited_region(r)) &&
-                   !remote_is_alive(r, remote_find(r, t->task.change.name));
-    if (!rejoins && standby_fault(r) == FEED_DUPLICATE) {
+                   span_equal(t->task.change.name, standby_region_blocking_takeover(r)) &&
+                   !remote_region_is_alive(r, remote_region_find(r, t->task.change.name));
+    if (!rejoins && standby_get_fault_code(r) == FEED_DUPLICATE) {
         end_task(t, ERR_REGION_STANDBY);
     } else if (rejoins || removes) {
         t->proposed = standby_take_over(r, &t->proposer.waiter);
@@ -622,7 +624,7 @@ static void begin_on_standby(struct region *r, struct region_task_run *t)
 
 static void accept_begin(struct region *r, struct region_task_run *t)
 {
-    int64_t held_ms = receivers_max_skewed_time_ms(r);
+    int64_t held_ms = receivers_max_future_timestamp_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
     if (!region_skew_wait_ms(r->n->machine.region, region_hlc(ms), loop_wall_ms(r->n->loop))) {
@@ -640,7 +642,7 @@ static void restamp_wait(struct region *r, struct region_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
     const struct region_state *s = r->n->machine.region;
-    if (regions_own_origin(table) == t->origin || regions_renewal_reason(table)) {
+    if (regions_local_writer_id(table) == t->origin || regions_writer_id_change_reason(table)) {
         explain_awaited_region(r, t);
     } else if (region_skew_wait_ms(s, region_last_hlc(s),
                                    loop_wall_ms(r->n->loop) + REGION_AHEAD_MS)) {
@@ -658,7 +660,7 @@ static const struct remote *find_slower_clock(const struct region *r)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
         const struct remote *x = r->remotes.items[i];
-        if (remote_is_alive(r, x) && x->channel.up &&
+        if (remote_region_is_alive(r, x) && x->channel.up &&
             clock_skew_to_peer_ms(r, &x->channel) < -REGION_AHEAD_MS)
             return x;
     }
@@ -669,16 +671,17 @@ static void restamp_begin(struct region *r, struct region_task_run *t)
 {
     /* Wait for a fresh heartbeat from each reachable region, to learn what it has applied. */
     for (size_t i = 0; i < r->remotes.n; i++)
-        if (remote_is_alive(r, r->remotes.items[i]) && r->remotes.items[i]->heard_ms <= t->step_ms)
+        if (remote_region_is_alive(r, r->remotes.items[i]) &&
+            r->remotes.items[i]->heard_ms <= t->step_ms)
             return;
-    t->origin = regions_own_origin(r->n->machine.regions);
+    t->origin = regions_local_writer_id(r->n->machine.regions);
     const struct remote *slower = find_slower_clock(r);
     if (slower)
         EXPLAIN(t, "the clock here is still ahead of the clock in %s: correct the wrong one first",
                 slower->channel.name);
     if (slower || clock_skew_blocks_writes(r))
         end_task(t, ERR_REGION_CLOCK_SKEW);
-    else if (region_skew_wait_ms(r->n->machine.region, region_sync_restamp_floor(r->sync),
+    else if (region_skew_wait_ms(r->n->machine.region, region_sync_max_replicated_hlc(r->sync),
                                  loop_wall_ms(r->n->loop)))
         end_task(t, ERR_REGION_STAMPS_APPLIED);
     else
@@ -689,7 +692,7 @@ static void restamp_begin(struct region *r, struct region_task_run *t)
 
 static void home_wait(struct region *r, struct region_task_run *t)
 {
-    const struct region_rule *rule = region_find_rule(region_active_table(r), t->task.prefix);
+    const struct region_rule *rule = region_get_prefix_rule(region_active_table(r), t->task.prefix);
     if (!rule) {
         end_task(t, ERR_REGION_RULE);
         return;
@@ -705,8 +708,8 @@ static void home_begin(struct region *r, struct region_task_run *t)
 {
     bool here = span_equal(t->task.region, region_own_name(r));
     struct region_move m = { REGION_MOVE_HAND, t->task.prefix, t->task.region };
-    const struct remote *x = remote_find(r, t->task.region);
-    const struct region_rule *rule = region_find_rule(region_active_table(r), t->task.prefix);
+    const struct remote *x = remote_region_find(r, t->task.region);
+    const struct region_rule *rule = region_get_prefix_rule(region_active_table(r), t->task.prefix);
     if (!rule || region_find(region_active_table(r), t->task.region) < 0) {
         end_task(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
         return;
@@ -719,10 +722,10 @@ static void home_begin(struct region *r, struct region_task_run *t)
     }
     /* Refuse to move the home to an unreachable or drained region, since no region could write
      * afterwards. */
-    bool reached = table_relay_reaches(r, x, &(struct region_change){ .prefix = rule->prefix });
+    bool reached = region_can_join_change(r, x, &(struct region_change){ .prefix = rule->prefix });
     if (!here && (!reached || x->state == FEED_DRAINED)) {
         if (!reached)
-            task_explain_silent_region(r, "", t->task.region, t->detail);
+            region_explain_unreachable(r, "", t->task.region, t->detail);
         end_task(t, reached ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
         return;
     }
@@ -730,7 +733,7 @@ static void home_begin(struct region *r, struct region_task_run *t)
         end_task(t, ERR_REGION_AUTH_OFF);
         return;
     }
-    if (here && t->task.force && home_lease_is_out_of_reach(r)) {
+    if (here && t->task.force && home_lease_lacks_quorum(r)) {
         EXPLAIN(t, "nothing was changed: with automatic failover a home needs a majority of "
                    "regions. If the others are lost, remove each with: confman region remove NAME "
                    "--force");
@@ -751,7 +754,7 @@ static const struct remote *find_differing_region(const struct region *r, struct
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
         const struct remote *x = r->remotes.items[i];
-        if ((!only.len || span_equal(only, x->name)) && remote_is_alive(r, x) &&
+        if ((!only.len || span_equal(only, x->name)) && remote_region_is_alive(r, x) &&
             region_sync_get_peer_status(r->sync, x->name).differs)
             return x;
     }
@@ -762,7 +765,7 @@ static void repair_wait(struct region *r, struct region_task_run *t)
 {
     struct region_sync_status s = region_sync_status(r->sync);
     t->result.compared = s.repairs - t->repairs;
-    t->result.mended = region_counts(r->n->machine.region).repaired - t->repaired;
+    t->result.mended = region_get_stats(r->n->machine.region).repaired - t->repaired;
     const struct remote *x = find_differing_region(r, t->task.region);
     if (x)
         EXPLAIN(t, "%s still has other data; run confman region repair there", x->channel.name);
@@ -773,7 +776,7 @@ static void repair_wait(struct region *r, struct region_task_run *t)
     else if (!s.repairing && x)
         end_task(t, ERR_REGION_WAITING);
     else if (!s.repairing) {
-        enum err e = task_check_repair(r, t->task.region, &t->result, t->detail);
+        enum err e = region_validate_repair_request(r, t->task.region, &t->result, t->detail);
         if (e != ERR_REGION_WAITING)
             end_task(t, e);
     }
@@ -781,13 +784,13 @@ static void repair_wait(struct region *r, struct region_task_run *t)
 
 static void repair_begin(struct region *r, struct region_task_run *t)
 {
-    const struct remote *x = remote_find(r, t->task.region);
-    if (t->task.region.len && !remote_is_alive(r, x)) {
+    const struct remote *x = remote_region_find(r, t->task.region);
+    if (t->task.region.len && !remote_region_is_alive(r, x)) {
         end_task(t, x ? ERR_REGION_UNREACHABLE : ERR_REGION_UNKNOWN);
         return;
     }
     t->repairs = region_sync_status(r->sync).repairs;
-    t->repaired = region_counts(r->n->machine.region).repaired;
+    t->repaired = region_get_stats(r->n->machine.region).repaired;
     region_sync_schedule_repair(r->sync, t->task.region);
     r->sync_due = true;
     set_step(r, t, repair_wait);
@@ -800,7 +803,7 @@ static uint64_t count_own_records(const struct region *r)
     uint64_t count = 0;
     for (size_t i = 0; i < region_active_table(r)->n_groups; i++)
         count += region_last_applied(r, region_active_table(r)->groups[i].id,
-                                     regions_own_origin(r->n->machine.regions));
+                                     regions_local_writer_id(r->n->machine.regions));
     return count;
 }
 
@@ -811,7 +814,7 @@ static void list_homes(const struct region *r, const char *label, bool own, stru
     size_t count = 0;
     for (const struct region_rule *x = table->rules; x < table->rules + table->n_rules; x++)
         if (x->kind == REGION_HOME && region_in_group(table, region_own_name(r), x->group) &&
-            span_equal(region_rule_home(r, x), region_own_name(r)) == own && count++ < SHOWN)
+            span_equal(region_get_prefix_home(r, x), region_own_name(r)) == own && count++ < SHOWN)
             buf_format(out, "%s %.*s", count == 1 ? label : "",
                        x->prefix.len < PREFIX_SHOWN ? (int)x->prefix.len : PREFIX_SHOWN,
                        (const char *)x->prefix.data);
@@ -851,8 +854,9 @@ static void drill_report(struct region *r, struct region_task_run *t)
             "requests that it refused: %llu; new conflicts: %llu%.*s",
             SPAN_ARG(region_own_name(r)), (long long)t->task.drill_ms / 1000, outcome,
             (unsigned long long)t->exposed,
-            (unsigned long long)(heartbeat_count_refused(r) + r->refused_by_followers - t->refused),
-            (unsigned long long)(region_counts(r->n->machine.region).conflicts - t->conflicts),
+            (unsigned long long)(region_count_refused_requests(r) + r->refused_by_followers -
+                                 t->refused),
+            (unsigned long long)(region_get_stats(r->n->machine.region).conflicts - t->conflicts),
             SPAN_ARG(t->homes));
     slog(SLOG_INFO, "the drill is over", "report=%s", slog_quote(t->detail));
     end_task(t, ERR_OK);
@@ -882,8 +886,8 @@ static void drill_begin(struct region *r, struct region_task_run *t)
     list_homes(r, "; the other regions could not write", true, &r->scratch);
     t->homes = arena_copy(&t->arena, buf_all(&r->scratch));
     t->exposed = count_own_records(r);
-    t->refused = heartbeat_count_refused(r) + r->refused_by_followers;
-    t->conflicts = region_counts(r->n->machine.region).conflicts;
+    t->refused = region_count_refused_requests(r) + r->refused_by_followers;
+    t->conflicts = region_get_stats(r->n->machine.region).conflicts;
     r->drill_until_ms = region_now_ms(r) + t->task.drill_ms;
     r->heartbeat_ms = 0;
     slog(SLOG_WARN, "a drill cuts this region off", "ms=%lld", (long long)t->task.drill_ms);
@@ -907,12 +911,12 @@ static void begin_task(struct region *r, struct region_task_run *t)
         end_task(t, ERR_REGION_NONE);
     else if (!replica_is_leader(r->n))
         end_task(t, ERR_NO_LEADER);
-    else if (standby_is_active(r) && replica_is_established_leader(r->n))
+    else if (standby_mode_is_on(r) && replica_is_established_leader(r->n))
         begin_on_standby(r, t);
 }
 
-struct region_task_run *region_task_start(struct node *n, const struct region_task *task,
-                                          region_task_callback *done, void *context)
+struct region_task_run *region_admin_task_start(struct node *n, const struct region_task *task,
+                                                region_task_callback *done, void *context)
 {
     static const struct waiter_ops ops = { .replied = replied };
     struct region *r = n->state.region;
@@ -938,7 +942,7 @@ struct region_task_run *region_task_start(struct node *n, const struct region_ta
     return t;
 }
 
-void region_task_cancel(struct node *n, struct region_task_run *t)
+void region_admin_task_cancel(struct node *n, struct region_task_run *t)
 {
     t->done = NULL;
     region_schedule_work(n->state.region, 0);
@@ -950,7 +954,7 @@ static void stop_task(struct region *r, struct region_task_run *t)
     end_task(t, ERR_OK);
 }
 
-void region_task_stop(struct node *n, struct region_task_run *t)
+void region_admin_task_stop(struct node *n, struct region_task_run *t)
 {
     if (t->step)
         set_step(n->state.region, t, stop_task);
@@ -976,7 +980,7 @@ static void task_free(struct region *r, struct region_task_run *t)
     mem_free(&r->n->alloc, t, sizeof(*t));
 }
 
-void operator_tasks_advance(struct region *r)
+void region_admin_tasks_advance(struct region *r)
 {
     for (size_t i = r->tasks.n; i-- > 0;) {
         struct region_task_run *t = r->tasks.items[i];
@@ -994,7 +998,7 @@ void operator_tasks_advance(struct region *r)
     }
 }
 
-void operator_tasks_close(struct region *r)
+void region_admin_tasks_close(struct region *r)
 {
     for (size_t i = 0; i < r->tasks.n; i++)
         task_free(r, r->tasks.items[i]);

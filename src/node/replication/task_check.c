@@ -32,7 +32,8 @@ static const char *how_to_change(const struct region_table *table, const struct 
            "regions. To end the sharing: confman region unshare";
 }
 
-void task_explain_rule(struct region *r, struct span prefix, enum err e, char *detail)
+void region_explain_share_prefix_error(struct region *r, struct span prefix, enum err e,
+                                       char *detail)
 {
     const struct region_table *table = region_active_table(r);
     if (e == ERR_REGION_TYPE_KEYS)
@@ -53,19 +54,19 @@ void task_explain_rule(struct region *r, struct span prefix, enum err e, char *d
     }
 }
 
-bool task_explain_last_copy(struct region *r, struct span name, char *detail)
+bool region_explain_if_last_replica(struct region *r, struct span name, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     int at = region_find(table, name);
     uint32_t joining = 0;
     for (size_t i = 0; i < table->n_regions; i++) {
-        const struct remote *x = remote_find(r, table->regions[i].name);
-        joining |= (uint32_t)(table_relay_hears(r, x) && x->state == FEED_JOINING) << i;
+        const struct remote *x = remote_region_find(r, table->regions[i].name);
+        joining |= (uint32_t)(region_is_reachable(r, x) && x->state == FEED_JOINING) << i;
     }
     const struct region_rule *rule =
         at < 0 || table->n_regions == 1
             ? NULL
-            : region_find_orphaned_rule(table, UINT32_C(1) << at, joining);
+            : region_find_prefix_without_replica(table, UINT32_C(1) << at, joining);
     if (!rule)
         return false;
     EXPLAIN("%.*s has the only complete copy of %.*s. Add another region to its list with confman "
@@ -84,12 +85,13 @@ static bool has_left(const struct region_table *table, struct span name)
     return false;
 }
 
-bool task_explain_omitted_region(struct region *r, const struct region_change *c, char *detail)
+bool region_explain_if_change_needs_force(struct region *r, const struct region_change *c,
+                                          char *detail)
 {
     const struct region_table *table = region_active_table(r);
     if (!table || !table->upgraded || c->kind != REGION_CHANGE_RULE || c->force || !c->n_names)
         return false;
-    const struct region_rule *rule = region_find_rule(table, c->prefix);
+    const struct region_rule *rule = region_get_prefix_rule(table, c->prefix);
     for (size_t i = 0; rule && rule->group > 1 && i < table->n_ended; i++) {
         struct span name = table->ended[i].name;
         if (table->ended[i].group == rule->group && region_find(table, name) < 0 &&
@@ -103,9 +105,9 @@ bool task_explain_omitted_region(struct region *r, const struct region_change *c
     return false;
 }
 
-void task_explain_silent_region(struct region *r, const char *lead, struct span name, char *detail)
+void region_explain_unreachable(struct region *r, const char *lead, struct span name, char *detail)
 {
-    const struct remote *via = forwarded_find_relay(r, name, 0);
+    const struct remote *via = region_find_relay_to_target(r, name, 0);
     if (via)
         EXPLAIN("%s%.*s is reachable only through %s, which cannot relay this. "
                 "Repair the direct link",
@@ -116,15 +118,15 @@ void task_explain_silent_region(struct region *r, const char *lead, struct span 
                 lead, SPAN_ARG(name), SPAN_ARG(name));
 }
 
-enum err task_check_repair(struct region *r, struct span only, const struct region_result *result,
-                           char *detail)
+enum err region_validate_repair_request(struct region *r, struct span only,
+                                        const struct region_result *result, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     for (size_t i = 0; table && i < table->n_regions; i++) {
-        const struct remote *x = remote_find(r, table->regions[i].name);
+        const struct remote *x = remote_region_find(r, table->regions[i].name);
         if (!x || (only.len && !span_equal(only, x->name)))
             continue;
-        if (!remote_is_alive(r, x)) {
+        if (!remote_region_is_alive(r, x)) {
             EXPLAIN("%s was not compared, because this region cannot reach it directly "
                     "(comparisons: %llu, entries repaired: %llu)",
                     x->channel.name, (unsigned long long)result->compared,
@@ -148,10 +150,10 @@ enum err task_check_repair(struct region *r, struct span only, const struct regi
 static enum err check_reachable(struct region *r, struct span name, const struct region_change *c,
                                 char *detail)
 {
-    if (region_silent_ms(r->n, name) <= REGION_AWAY_MS ||
-        (c && table_relay_reaches(r, remote_find(r, name), c)))
+    if (region_ms_since_heartbeat(r->n, name) <= REGION_AWAY_MS ||
+        (c && region_can_join_change(r, remote_region_find(r, name), c)))
         return ERR_OK;
-    task_explain_silent_region(r, "", name, detail);
+    region_explain_unreachable(r, "", name, detail);
     return ERR_REGION_UNREACHABLE;
 }
 
@@ -171,26 +173,26 @@ static enum err check_removal(struct region *r, struct span name, char *detail)
         check_all_reachable(r, &(struct region_change){ .kind = REGION_CHANGE_REMOVE }, detail);
     if (e != ERR_OK)
         return e;
-    if (task_explain_last_copy(r, name, detail))
+    if (region_explain_if_last_replica(r, name, detail))
         return ERR_REGION_LAST_COPY;
     for (const struct region_rule *x = table->rules; x < table->rules + table->n_rules; x++)
-        if (x->kind == REGION_HOME && span_equal(region_rule_home(r, x), name))
+        if (x->kind == REGION_HOME && span_equal(region_get_prefix_home(r, x), name))
             return ERR_REGION_HOME;
     return ERR_OK;
 }
 
 static enum err check_rule(struct region *r, const struct region_change *c, bool here, char *detail)
 {
-    if (task_explain_omitted_region(r, c, detail))
+    if (region_explain_if_change_needs_force(r, c, detail))
         return ERR_REGION_INSIDE;
     enum err e = here ? check_all_reachable(r, c, detail) : ERR_OK;
     if (e != ERR_OK)
         return e;
-    e = region_check_rule_change(r->n->machine.region, c, &r->n->turn);
+    e = region_validate_prefix_rule_change(r->n->machine.region, c, &r->n->turn);
     if (!here && (e == ERR_REGION_ABSENT || e == ERR_REGION_HOME || e == ERR_REGION_JOINING))
         /* Ignore these errors: they concern this region, but another region would run the task. */
         return ERR_OK;
-    task_explain_rule(r, c->prefix, e, detail);
+    region_explain_share_prefix_error(r, c->prefix, e, detail);
     return e;
 }
 
@@ -211,7 +213,7 @@ static enum err check_home(struct region *r, const struct region_task *task, boo
                            char *detail)
 {
     const struct region_table *table = region_active_table(r);
-    const struct region_rule *rule = region_find_rule(table, task->prefix);
+    const struct region_rule *rule = region_get_prefix_rule(table, task->prefix);
     if (!rule || rule->kind != REGION_HOME)
         return ERR_REGION_RULE;
     if (!region_in_group(table, task->region, rule->group))
@@ -231,17 +233,18 @@ static enum err check_task(struct region *r, const struct region_task *task, boo
     if (task->kind == REGION_TASK_HOME)
         return check_home(r, task, here, detail);
     if (task->kind == REGION_TASK_DRAIN && !task->force)
-        return task_explain_last_copy(r, task->region, detail) ? ERR_REGION_LAST_COPY : ERR_OK;
+        return region_explain_if_last_replica(r, task->region, detail) ? ERR_REGION_LAST_COPY
+                                                                       : ERR_OK;
     if (task->kind == REGION_TASK_DRILL && here)
         return check_all_reachable(r, NULL, detail);
     if (task->kind != REGION_TASK_REPAIR || !task->region.len)
         return ERR_OK;
-    return remote_find(r, task->region) ? check_reachable(r, task->region, NULL, detail)
-                                        : ERR_REGION_UNKNOWN;
+    return remote_region_find(r, task->region) ? check_reachable(r, task->region, NULL, detail)
+                                               : ERR_REGION_UNKNOWN;
 }
 
-enum err region_task_check(struct node *n, const struct region_task *task, bool here,
-                           struct arena *arena, const char **detail)
+enum err region_admin_task_validate(struct node *n, const struct region_task *task, bool here,
+                                    struct arena *arena, const char **detail)
 {
     struct region *r = n->state.region;
     char *text = ARENA_ARRAY(arena, char, DETAIL_BYTES);

@@ -10,7 +10,7 @@ enum { CONFLICTS_STEP = 4000, CONFLICTS_STEPS = 16, SCRUB_STEP = 500, HOUR_MS = 
 
 /* ---- homes ---- */
 
-struct span region_rule_home(const struct region *r, const struct region_rule *rule)
+struct span region_get_prefix_home(const struct region *r, const struct region_rule *rule)
 {
     struct region_home home = regions_get_home(r->n->machine.regions, rule);
     return home.handed.len ? home.handed : home.region;
@@ -20,8 +20,8 @@ enum err region_propose_home_move(struct region *r, const struct region_move *m,
 {
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
-    uint32_t group = region_place(r->n->machine.regions, m->prefix).group;
-    if (m->kind == REGION_MOVE_FORCE && group && region_sync_lacks_auth(r->sync, group))
+    uint32_t group = region_get_key_placement(r->n->machine.regions, m->prefix).group;
+    if (m->kind == REGION_MOVE_FORCE && group && region_auth_is_off_unlike_peers(r->sync, group))
         return ERR_REGION_AUTH_OFF;
     buf_reset(&r->scratch);
     region_home_move_encode(m, &r->scratch);
@@ -40,11 +40,11 @@ static bool majority_lost_contact(const struct region *r, const struct region_ta
     size_t missing = 1;
     if (seconds && seconds < REGION_AWAY_MS / 1000)
         seconds = REGION_AWAY_MS / 1000;
-    if (!seconds || region_silent_ms(r->n, t->regions[place].name) <= seconds * 1000)
+    if (!seconds || region_ms_since_heartbeat(r->n, t->regions[place].name) <= seconds * 1000)
         return false;
     for (size_t i = 0; i < t->n_regions; i++) {
-        const struct remote *x = remote_find(r, t->regions[i].name);
-        missing += remote_is_alive(r, x) && x->epoch == t->epoch &&
+        const struct remote *x = remote_region_find(r, t->regions[i].name);
+        missing += remote_region_is_alive(r, x) && x->epoch == t->epoch &&
                    x->silences_s[place] >= (uint64_t)seconds;
     }
     return missing > t->n_regions / 2;
@@ -58,7 +58,7 @@ static bool is_successor(const struct region *r, uint32_t group, uint64_t old, b
     const struct region_table *t = region_active_table(r);
     int self = region_find(t, region_own_name(r));
     for (size_t i = 0; i < t->n_regions; i++) {
-        const struct remote *x = remote_find(r, t->regions[i].name);
+        const struct remote *x = remote_region_find(r, t->regions[i].name);
         if (!x || !region_in_group(t, x->name, group) ||
             region_now_ms(r) - x->heard_ms > REGION_AWAY_MS)
             continue;
@@ -66,7 +66,7 @@ static bool is_successor(const struct region *r, uint32_t group, uint64_t old, b
                         !region_peer_lacks_auth(r, x->name);
         if (((int)i < self && eligible) ||
             region_staleness_ms(r->n, x->name, group) > REGION_AWAY_MS ||
-            remote_applied_number(x, group, old) > region_last_applied(r, group, old))
+            remote_region_last_applied_record(x, group, old) > region_last_applied(r, group, old))
             return false;
     }
     return region_in_group(t, region_own_name(r), group);
@@ -76,7 +76,7 @@ static void take_over_lost_homes(struct region *r, const struct region_table *t)
 {
     for (size_t i = 0; i < t->n_rules; i++) {
         const struct region_rule *rule = &t->rules[i];
-        struct span home = region_rule_home(r, rule);
+        struct span home = region_get_prefix_home(r, rule);
         int place = region_find(t, home);
         if (rule->kind != REGION_HOME || (place >= 0 && !majority_lost_contact(r, t, place)) ||
             !is_successor(r, rule->group, place < 0 ? 0 : t->regions[place].origin, place < 0))
@@ -119,7 +119,7 @@ static size_t trim_to_conflict_limit(struct node *n, struct span prefix)
 
 static struct span resolved_prefix(struct node *n)
 {
-    return ARENA_JOIN(&n->turn, keys_prefix(KEYS_RESOLVED), regions_own_name(n->machine.regions),
+    return ARENA_JOIN(&n->turn, keys_prefix(KEYS_RESOLVED), regions_local_name(n->machine.regions),
                       SPAN("/"));
 }
 
@@ -131,7 +131,7 @@ static struct span resolved_key(struct node *n, struct span conflict)
 
 static bool may_write_resolved(struct node *n)
 {
-    struct region_place place = region_place(n->machine.regions, resolved_prefix(n));
+    struct region_place place = region_get_key_placement(n->machine.regions, resolved_prefix(n));
     return n->machine.level >= MACHINE_LEVEL_CONFLICTS && place.group &&
            place.may == REGION_WRITABLE;
 }
@@ -161,7 +161,7 @@ static bool drop_if_resolved(struct node *n, const struct kv_version *v)
         c.won.hlc != winner)
         return false;
     struct txn t = { .arena = &n->turn };
-    txn_if_revision(&t, kv_key(v), v->mod_revision);
+    txn_require_mod_revision(&t, kv_key(v), v->mod_revision);
     txn_delete(&t, kv_key(v), SPAN_NONE);
     return replica_propose_txn(n, &t) == ERR_OK;
 }
@@ -178,13 +178,13 @@ static void scrub_conflict(struct node *n, const struct kv_version *v)
         region_conflict_decode(bytes, &n->turn, &c) != ERR_OK)
         return;
     struct span value =
-        region_restorable_value(n->machine.region, &c, kv_create_revision(v), &n->turn);
+        region_conflict_value_to_restore(n->machine.region, &c, kv_create_revision(v), &n->turn);
     if (value.len == c.value.len)
         return;
     buf_open(&b, &n->alloc);
     buf_span(&b, span_of(bytes.data, bytes.len - c.value.len));
     buf_span(&b, value);
-    txn_if_revision(&t, kv_key(v), v->mod_revision);
+    txn_require_mod_revision(&t, kv_key(v), v->mod_revision);
     txn_put(&t, kv_key(v), &b);
     (void)!replica_propose_txn(n, &t); /* the next pass tries again */
 }
@@ -215,7 +215,7 @@ static void store_backup_note(struct region *r)
     struct buf value;
     buf_open(&value, &r->n->alloc);
     if (node_is_copy(r->n) || !replica_leader_id(r->n) ||
-        !region_sync_unsaved_backup(r->sync, &value))
+        !region_sync_encode_restore_marker(r->sync, &value))
         return;
     txn_put(&t, SPAN(REGION_BACKUP_KEY), &value);
     /* Ignore errors: the proposal is repeated every second until it is applied. */
@@ -224,14 +224,14 @@ static void store_backup_note(struct region *r)
 
 static void leader_upkeep(struct region *r, const struct region_table *t)
 {
-    uint64_t proof = secrets_compute_seal_proof(r->n, t->federation);
+    uint64_t proof = secrets_seal_key_fingerprint(r->n, t->federation);
     struct region_command clock = { .kind = REGION_DO_CLOCK };
     if (proof != r->proof &&
         region_propose_with_cluster_id(r, clock, t->federation, NULL) == ERR_OK)
         r->proof = proof;
     if (r->state == FEED_UP || r->state == FEED_JOINING)
         take_over_lost_homes(r, t);
-    region_try_upgrade(r);
+    region_propose_version_upgrade(r);
     home_lease_record_failover(r);
     r->n->metrics.region_conflicts_dropped +=
         trim_to_conflict_limit(r->n, keys_prefix(KEYS_CONFLICT));

@@ -79,7 +79,7 @@ static struct catalog_address lowest_found(const struct resolver *r)
 {
     struct catalog_address a, best = { .host = CATALOG_HOST_NAME };
     for (size_t i = 0; i < r->n_found; i++)
-        if (catalog_address_read(span_text(r->found[i].host), &a) &&
+        if (catalog_parse_address(span_text(r->found[i].host), &a) &&
             (best.host == CATALOG_HOST_NAME || a.host < best.host ||
              (a.host == best.host && memcmp(a.bytes, best.bytes, sizeof(a.bytes)) < 0)))
             best = a;
@@ -128,7 +128,7 @@ static void drop(struct resolver *r, struct entry *e)
 enum resolver_status resolver_find_address(struct resolver *r, enum resolver_user user,
                                            struct span name, struct catalog_address *out)
 {
-    if (catalog_address_read(span_is(name, "localhost") ? SPAN("127.0.0.1") : name, out))
+    if (catalog_parse_address(span_is(name, "localhost") ? SPAN("127.0.0.1") : name, out))
         return RESOLVER_FOUND;
     struct entry *e = map_get(&r->by_name, hash_bytes(name, 0));
     if (!name.len || name.len >= sizeof(r->question.host) || memchr(name.data, 0, name.len) ||

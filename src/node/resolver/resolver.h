@@ -33,7 +33,7 @@ struct subsystem;
 struct resolver;
 
 extern const struct subsystem resolver_subsystem; /* must be listed before its users */
-struct resolver *resolver_of(const struct node *n);
+struct resolver *node_get_resolver(const struct node *n);
 
 /* A blocking name lookup, normally tcp_resolve. It runs on the resolver's thread. */
 typedef size_t resolver_lookup(const struct tcp_address *name, struct tcp_address *out, size_t max,

@@ -2,7 +2,7 @@
 #include "node/host/host.h"
 #include "node/resolver/resolver.h"
 
-struct resolver *resolver_of(const struct node *n)
+struct resolver *node_get_resolver(const struct node *n)
 {
     return n->state.resolver;
 }

@@ -144,7 +144,7 @@ static void on_goal_reached(struct call *call, enum err e)
 
 static void committed(struct call_request *request, const struct reply *reply)
 {
-    call_leave(request);
+    call_detach_request(request);
     call_answer(request->call, reply);
 }
 

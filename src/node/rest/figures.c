@@ -94,7 +94,7 @@ static void handle_request(struct call_request *request)
     call_answer_http(call, &a);
 }
 
-void figures_handle_rest(struct call *call)
+void time_series_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = handle_request };
     static const struct call_resource any_user = { .verb = CALL_USER };

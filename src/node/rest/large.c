@@ -129,7 +129,7 @@ static void submit(struct large *x, void (*run)(struct job *job), void (*done)(s
 static bool finish_job(struct large *x)
 {
     x->busy = false;
-    node_request_iteration(x->node);
+    node_request_loop_iteration(x->node);
     if (call_release_hold(x->call))
         return true;
     close_large(x);
@@ -267,7 +267,7 @@ static void validate_some(struct large *x)
 
 static bool propose(struct large *x, struct kv_txn *txn)
 {
-    enum err e = call_commit_step((struct call_request *)x->work.below, txn);
+    enum err e = call_commit_pipelined_txn((struct call_request *)x->work.below, txn);
     if (e != ERR_OK) {
         refuse(x, e, NULL);
         return false;
@@ -295,7 +295,7 @@ static void begin_store(struct large *x)
     x->batch.without_now = n->machine.level >= MACHINE_LEVEL_GUARDS && !c->consent->now;
     x->phase = STORING;
     x->revision = 0;
-    batch_build_put_head_txn(&x->batch, &n->turn, &txn);
+    batch_build_put_header_txn(&x->batch, &n->turn, &txn);
     (void)propose(x, &txn);
 }
 
@@ -309,8 +309,8 @@ static bool store(struct large *x)
     if (!x->revision || x->told || x->stores >= STORES_MAX)
         return false;
     if (x->at < c->n) {
-        x->at += batch_build_store_step_txn(&x->batch, x->revision, x->steps++, c->items + x->at,
-                                            c->n - x->at, &n->turn, &txn);
+        x->at += batch_build_save_step_txn(&x->batch, x->revision, x->steps++, c->items + x->at,
+                                           c->n - x->at, &n->turn, &txn);
         return propose(x, &txn);
     }
     struct batch now;
@@ -323,7 +323,7 @@ static bool store(struct large *x)
     x->told = true;
     x->batch.state = BATCH_RUNNING;
     x->batch.head = now.head;
-    batch_build_put_head_txn(&x->batch, &n->turn, &txn);
+    batch_build_put_header_txn(&x->batch, &n->turn, &txn);
     return propose(x, &txn);
 }
 
@@ -345,7 +345,7 @@ static void on_replied(struct call *call, const struct reply *reply)
 {
     struct large *x = (struct large *)call->work;
     x->stores--;
-    node_request_iteration(x->node);
+    node_request_loop_iteration(x->node);
     if (reply->err != ERR_OK) {
         refuse(x, reply->err, NULL);
     } else if (!reply->txn.succeeded && !x->revision) {
@@ -423,23 +423,23 @@ static bool share_of_batches_is_used_up(struct node *n, struct span user)
         total += unfinished;
         own += unfinished && span_equal(kv_author(n->machine.kv, all[i].head), user);
     }
-    return share_is_used_up(own, total, BATCHES_RUNNING_MAX);
+    return user_quota_is_exhausted(own, total, BATCHES_RUNNING_MAX);
 }
 
 void large_change_begin(struct call *call)
 {
     struct node *n = call->node;
     struct change_set *c = call->rest->change;
-    pace_exclude_call_from_load(n);
+    throttle_exclude_call_from_load(n);
     if (!c->dry_run && n->machine.level < MACHINE_LEVEL_BATCHES) {
         call_refuse_http(call, ERR_LEVEL,
                          "more changes than one transaction takes want a cluster "
                          "whose members all run this release");
         return;
     }
-    struct span user = share_limited_user(call->rest->world);
-    if (share_is_used_up(count_of_user(n->state.larges, user), n->state.larges->items.n,
-                         LARGE_MAX)) {
+    struct span user = user_quota_get_username(call->rest->world);
+    if (user_quota_is_exhausted(count_of_user(n->state.larges, user), n->state.larges->items.n,
+                                LARGE_MAX)) {
         call_refuse_http(call, ERR_TOO_MANY_REQUESTS,
                          "too many large imports and rollbacks are in progress on this member, or "
                          "the remaining slots are kept for other users: try again later");
@@ -462,7 +462,7 @@ void large_change_begin(struct call *call)
     work_push(call, &x->work, &large_work);
     n->metrics.larges++;
     c->n = c->cap = c->n_faults = 0;
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
     if (c->import) {
         buf_span(&x->file, call->http.body);
         submit(x, read_run, read_done);
@@ -548,14 +548,14 @@ static bool step(struct node *n)
     all->changed = false;
     if (all->rest.place)
         return false;
-    loop_spend(n->loop, pace_should_pause_bulk_write(n) ? YIELD_US : STEP_US);
+    loop_spend(n->loop, throttle_should_pause_bulk_write(n) ? YIELD_US : STEP_US);
     while (idle < all->items.n && (!any || loop_left(n->loop))) {
         bool goes_on = advance(all->items.items[all->turn++ % all->items.n]);
         any = any || goes_on;
         idle = goes_on ? 0 : idle + 1;
     }
     if (any)
-        pace_pause_if_busy(n, &all->rest, PAUSE_MS);
+        throttle_pause_if_busy(n, &all->rest, PAUSE_MS);
     return any;
 }
 
@@ -569,7 +569,7 @@ static bool may_see(const struct call_request *request, const struct batch *b)
     enum call_verb verb = call->rest->batch->verb == BATCHES_RESUME ? CALL_PUT : CALL_READ;
     return (request->user.len &&
             span_equal(request->user, kv_author(call->node->machine.kv, b->head))) ||
-           call_allows(request, call_key(verb, kv_key(b->head)));
+           call_is_item_allowed(request, call_key_resource(verb, kv_key(b->head)));
 }
 
 /* A caller who may not read batch keys must not learn whether the batch exists. */
@@ -592,14 +592,14 @@ static void resume(struct call_request *request, const struct batch *b)
                          .auth_revision = REQUEST_BY_NODE };
     next.state = BATCH_RUNNING;
     next.why = SPAN_NONE;
-    batch_build_put_head_txn(&next, &call->arena, &r.txn);
+    batch_build_put_header_txn(&next, &call->arena, &r.txn);
     request->keeps_author = true;
     call_commit(request, &r);
 }
 
 static void on_resumed(struct call_request *request, const struct reply *reply)
 {
-    call_leave(request);
+    call_detach_request(request);
     call_answer(request->call, reply);
 }
 
@@ -636,7 +636,7 @@ void batches_handle_rest(struct call *call)
     static const struct call_resource any_user = { .verb = CALL_USER };
     bool resumes = call->rest->batch->verb == BATCHES_RESUME;
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
-    pace_exclude_call_from_load(call->node);
+    throttle_exclude_call_from_load(call->node);
     *request = (struct call_request){ .ops = &ops,
                                       .resources = &any_user,
                                       .n_resources = 1,

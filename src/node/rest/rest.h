@@ -19,7 +19,7 @@ extern const struct subsystem large_subsystem; /* changes that need more than on
 void batches_handle_rest(struct call *call);
 
 extern const struct subsystem figures_subsystem; /* the web UI's time series */
-void figures_handle_rest(struct call *call);
+void time_series_handle_rest(struct call *call);
 
 extern const struct subsystem timeline_subsystem; /* the history of changes */
 void timeline_handle_rest(struct call *call);

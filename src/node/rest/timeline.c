@@ -22,13 +22,13 @@ struct looks {
 static bool may_read_key(void *context, struct span key)
 {
     const struct timeline_scan *x = context;
-    return call_allows(&x->request, call_key(CALL_READ, key));
+    return call_is_item_allowed(&x->request, call_key_resource(CALL_READ, key));
 }
 
 static bool may_read_range(const void *context, struct span key, struct span end)
 {
     const struct timeline_scan *x = context;
-    return call_allows(&x->request, (struct call_resource){ CALL_READ, key, end });
+    return call_is_item_allowed(&x->request, (struct call_resource){ CALL_READ, key, end });
 }
 
 static void on_call_ended(struct call_request *request)
@@ -48,10 +48,10 @@ static void respond(struct timeline_scan *x)
     struct call *call = x->request.call;
     struct http_answer a;
     if (may_read_key(x, keys_prefix(KEYS_AUDIT)))
-        timeline_add_journal(x->timeline, call->node->machine.journal);
+        timeline_add_journal_entries(x->timeline, call->node->machine.journal);
     rest_respond_timeline(call->rest->timeline, x->timeline, &call->arena, &a);
     call->tells_age = true;
-    call_leave(&x->request);
+    call_detach_request(&x->request);
     call_answer_http(call, &a);
 }
 
@@ -67,13 +67,13 @@ static void run(struct call_request *request)
     } else {
         x->timeline = timeline_open(&n->alloc, request->call->rest->timeline);
         VEC_PUSH(&n->state.looks->items, &n->alloc, x);
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
     }
 }
 
 static void refused(struct call_request *request, enum err e)
 {
-    call_leave(request);
+    call_detach_request(request);
     call_end(request->call, e);
 }
 
@@ -101,7 +101,7 @@ static bool step(struct node *n)
         const struct timeline_callbacks sight = { .may = may_read_key,
                                                   .may_read_range = may_read_range,
                                                   .context = x,
-                                                  .why = change_log_of_version };
+                                                  .why = change_log_for_version };
         bool more = timeline_scan_step(x->timeline, n->machine.kv, &sight, &n->apply);
         arena_reset(&n->apply);
         if (!more)

@@ -12,13 +12,13 @@ static enum err authorize_write(struct call_request *request, struct request *r)
 {
     struct call *call = request->call;
     const struct transaction *t = request->context;
-    enum err e = rest_author(call->rest, request->user);
+    enum err e = rest_validate_author(call->rest, request->user);
     r->author = request->user;
     if (e == ERR_OK)
         e = request_check(r, &call->node->turn);
     if (e == ERR_OK)
-        e = call_authorize_store(call, r);
-    return e == ERR_OK ? call_admit_write(request, &t->read, r) : e;
+        e = call_authorize_kv_request(call, r);
+    return e == ERR_OK ? call_rate_limit_write(request, &t->read, r) : e;
 }
 
 static void plan(struct call_request *request)

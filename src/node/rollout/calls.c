@@ -29,7 +29,7 @@ static void on_call_gone(struct call_request *request)
     for (size_t i = 0; i < s->n_calls; i++)
         if (s->calls[i] == request)
             s->calls[i] = s->calls[--s->n_calls];
-    census_close(&a->census);
+    client_census_close(&a->census);
     for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
         rollout_gate_cancel_query(&a->gates[i]);
 }
@@ -39,7 +39,7 @@ static void on_call_gone(struct call_request *request)
 static void respond(struct request_state *a, const struct http_answer *out)
 {
     a->call->node->metrics.requests_refused += out->status >= 400;
-    call_leave(&a->request);
+    call_detach_request(&a->request);
     call_answer_http(a->call, out);
 }
 
@@ -53,7 +53,7 @@ static bool reject(struct request_state *a, enum err e, const char *detail)
 
 static void refused(struct call_request *request, enum err e)
 {
-    call_leave(request);
+    call_detach_request(request);
     call_refuse_http(request->call, e, NULL);
 }
 
@@ -82,8 +82,8 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
     struct rollout_live_status told = { .status = status };
     struct http_answer out;
     if (a->census && r->state.phase < ROLLOUT_DONE) {
-        told.census = census_get_clients(a->census);
-        told.report = census_get_gate_status(a->census);
+        told.census = client_census_get_clients(a->census);
+        told.report = client_census_get_gate_status(a->census);
         told.n_regions =
             rollout_load_region_reports(call->node, r->id, &call->arena, &told.regions);
     }
@@ -109,7 +109,8 @@ static struct span gate_permission_key(const struct rollout_gate *g, struct aren
 static bool may_use_gate(const struct request_state *a, const struct rollout_gate *g)
 {
     return g->kind == ROLLOUT_PERSON ||
-           call_allows(&a->request, call_key(CALL_READ, gate_permission_key(g, &a->call->arena)));
+           call_is_item_allowed(
+               &a->request, call_key_resource(CALL_READ, gate_permission_key(g, &a->call->arena)));
 }
 
 /* Authorizes the gates that the caller has specified. Gates that a guard requires need no
@@ -156,7 +157,7 @@ static bool validate_start(struct request_state *a)
     struct span text = rollout_plan_encode(&s->rollout.plan, &call->arena);
     if (a->asked.len && !span_equal(a->asked, text))
         return reject(a, ERR_CONFLICT, "a key or its guard was changed meanwhile: try again");
-    if (!a->asked.len && !rollout_plan_read(text, &call->arena, &a->settled))
+    if (!a->asked.len && !rollout_plan_decode(text, &call->arena, &a->settled))
         return reject(a, ERR_ROLLOUT_INVALID, "the plan has more than 64 KiB");
     a->asked = text;
     return true;
@@ -182,7 +183,7 @@ static void write_start(struct request_state *a)
         rollout_build_start_txn(&a->ask->start, n->machine.kv, &call->arena, &request.txn);
     enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
     if (e == ERR_OK)
-        e = call_admit_write(&a->request, NULL, &request);
+        e = call_rate_limit_write(&a->request, NULL, &request);
     request.auth_revision = REQUEST_BY_NODE;
     a->ask->id = r->id;
     if (e != ERR_OK)
@@ -206,7 +207,7 @@ static void on_gate_trial(struct rollout_gate_query *g, struct rollout_gate_resu
 {
     struct request_state *a = g->context;
     const struct rollout_gate *gate = &a->settled.gates[g - a->gates];
-    bool lenient = gate->kind == ROLLOUT_HOOK || rollout_query_uses_host_vars(gate->text);
+    bool lenient = gate->kind == ROLLOUT_HOOK || rollout_promql_uses_host_vars(gate->text);
     if (said.understood && said.verdict == ROLLOUT_BREAKS && !may_use_gate(a, gate))
         said = (struct rollout_gate_result){ .verdict = ROLLOUT_BREAKS,
                                              .understood = true,
@@ -229,11 +230,12 @@ static void try_gates(void *context)
             continue;
         *g = (struct rollout_gate_query){ .heard = on_gate_trial, .context = a };
         struct rollout_gate_result said =
-            !rollout_plan_has_change_kind(&r->plan, false) &&
-                    rollout_query_uses_host_vars(r->plan.gates[i].text)
-                ? rollout_gate_result(ROLLOUT_HOLDS,
-                                      "flags go by users, so $in and $out have no hosts")
-                : rollout_gate_query(a->call->node, g, r, i, census_get_clients(a->census), true);
+            !rollout_plan_has_flags_or_configs(&r->plan, false) &&
+                    rollout_promql_uses_host_vars(r->plan.gates[i].text)
+                ? rollout_make_gate_result(ROLLOUT_HOLDS,
+                                           "flags go by users, so $in and $out have no hosts")
+                : rollout_gate_query(a->call->node, g, r, i, client_census_get_clients(a->census),
+                                     true);
         if (!g->job) {
             on_gate_trial(g, said);
             return;
@@ -249,16 +251,16 @@ static void fix_waves(void *context)
     struct request_state *a = context;
     struct call *call = a->call;
     const char *why;
-    enum err e = rollout_waves_expand(&a->settled, census_get_clients(a->census),
+    enum err e = rollout_waves_expand(&a->settled, client_census_get_clients(a->census),
                                       rollout_list_region_names(call->node, &call->arena),
                                       &call->arena, &why);
     if (e != ERR_OK) {
         reject(a, e, why);
         return;
     }
-    census_close(&a->census);
-    a->census =
-        census_open(call->node, 0, rollout_plan_encode(&a->settled, &call->arena), try_gates, a);
+    client_census_close(&a->census);
+    a->census = client_census_open(call->node, 0, rollout_plan_encode(&a->settled, &call->arena),
+                                   try_gates, a);
 }
 
 static void start(struct request_state *a)
@@ -269,7 +271,7 @@ static void start(struct request_state *a)
     else if (a->request.user.len > CONFIG_AUTHOR_MAX)
         reject(a, ERR_AUTHOR_LONG, NULL);
     else if (validate_start(a))
-        a->census = census_open(a->call->node, 0, a->asked, fix_waves, a);
+        a->census = client_census_open(a->call->node, 0, a->asked, fix_waves, a);
 }
 
 /* ---- existing rollouts ---- */
@@ -290,7 +292,7 @@ static void run_command(struct request_state *a)
         return;
     const struct kv *kv = call->node->machine.kv;
     const char *denial;
-    r = rollout_drop_lapsed_approvals(
+    r = rollout_drop_unauthorized_approvals(
         r, config_make_user_callbacks(call->node, r->author, &call->arena), kv, &call->arena);
     enum err e =
         rollout_authorize_command(r, ask->verb, call->rest->world, kv, &call->arena, &denial);
@@ -317,7 +319,7 @@ static void show_rollout(struct request_state *a)
     if (e != ERR_OK)
         reject(a, e, NULL);
     else if (!a->census && r->state.phase < ROLLOUT_DONE)
-        a->census = census_open(a->call->node, r->id, r->text, resume, a);
+        a->census = client_census_open(a->call->node, r->id, r->text, resume, a);
     else
         respond_rollout(a, r, 200);
 }
@@ -340,11 +342,11 @@ static bool admit(struct request_state *a)
     struct rollouts *s = a->call->node->state.rollouts;
     if (a->admitted || a->ask->what == ROLLOUTS_COMMAND)
         return true;
-    struct span user = share_limited_user(a->call->rest->world);
+    struct span user = user_quota_get_username(a->call->rest->world);
     size_t own = 0;
     for (size_t i = 0; i < s->n_calls && user.len; i++)
         own += span_equal(s->calls[i]->user, user);
-    if (share_is_used_up(own, s->n_calls, ROLLOUT_CALLS_MAX))
+    if (user_quota_is_exhausted(own, s->n_calls, ROLLOUT_CALLS_MAX))
         return false;
     s->calls[s->n_calls++] = &a->request;
     a->admitted = true;
@@ -381,7 +383,8 @@ static const struct call_ops ops = {
 static bool needs_leader(struct node *n, const struct rollout_rest_request *ask)
 {
     return ask->what >= ROLLOUTS_START ||
-           (ask->id && !kv_get(n->machine.kv, rollout_key(KEYS_ROLLOUT, ask->id, "", &n->turn), 0));
+           (ask->id && !kv_get(n->machine.kv,
+                               rollout_build_store_key(KEYS_ROLLOUT, ask->id, "", &n->turn), 0));
 }
 
 /* Permissions on the keys of a rollout are checked when it has been loaded or planned. */

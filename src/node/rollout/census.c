@@ -50,7 +50,7 @@ static void count_own(struct census *c)
     }
     buf_open(&page, &n->alloc);
     rollout_encode_clients_page(n, c->rollout, c->plan, &c->cursor, &page);
-    CHECK(rollout_census_add_clients(&c->clients, buf_all(&page), &c->arena));
+    CHECK(rollout_decode_and_add_clients(&c->clients, buf_all(&page), &c->arena));
     buf_close(&page);
     c->own_done = !c->cursor.len;
 }
@@ -64,7 +64,7 @@ static void finish(struct census *c)
     }
     if (replica_is_leader(c->node))
         c->report = rollout_driver_format_status(c->node, c->rollout, &c->arena);
-    rollout_census_sort(&c->clients, &c->arena);
+    rollout_sort_and_dedup_clients(&c->clients, &c->arena);
     c->done(c->context);
 }
 
@@ -86,8 +86,8 @@ static void on_timer(void *context)
         finish(c);
 }
 
-struct census *census_open(struct node *n, int64_t id, struct span plan,
-                           void (*done)(void *context), void *context)
+struct census *client_census_open(struct node *n, int64_t id, struct span plan,
+                                  void (*done)(void *context), void *context)
 {
     struct rollouts *all = n->state.rollouts;
     const struct cluster *cluster = replica_cluster(n);
@@ -119,7 +119,7 @@ struct census *census_open(struct node *n, int64_t id, struct span plan,
     return c;
 }
 
-void census_close(struct census **owner)
+void client_census_close(struct census **owner)
 {
     struct census *c = *owner;
     if (!c)
@@ -135,12 +135,12 @@ void census_close(struct census **owner)
     mem_free(&c->node->alloc, c, sizeof(*c));
 }
 
-const struct rollout_census *census_get_clients(const struct census *c)
+const struct rollout_census *client_census_get_clients(const struct census *c)
 {
     return &c->clients;
 }
 
-struct span census_get_gate_status(const struct census *c)
+struct span client_census_get_gate_status(const struct census *c)
 {
     return c->report;
 }
@@ -166,7 +166,7 @@ static void send_page(struct node *n, uint64_t to, const struct peer_census *q)
 
 static void on_page(struct census *c, struct asked *m, const struct peer_counted *page)
 {
-    bool good = rollout_census_add_clients(&c->clients, page->clients, &c->arena);
+    bool good = rollout_decode_and_add_clients(&c->clients, page->clients, &c->arena);
     m->awaited = false;
     m->complete = good && !page->next.len;
     if (page->report.len)
@@ -177,7 +177,7 @@ static void on_page(struct census *c, struct asked *m, const struct peer_counted
     loop_timer_set(c->node->loop, &c->timer, c->heard_ms);
 }
 
-bool census_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+bool client_census_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_CENSUS && has_state(n))
         send_page(n, from, &f->census);

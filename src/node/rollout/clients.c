@@ -41,7 +41,7 @@ static const struct rollout_state *state_at(struct client_scan *x, int64_t revis
     if (s || !v)
         return s;
     s = ARENA_NEW(&x->arena, struct rollout_state);
-    if (!rollout_state_read(kv_value(v), &x->arena, s) || s->n_waves > x->plan.n_waves)
+    if (!rollout_state_decode(kv_value(v), &x->arena, s) || s->n_waves > x->plan.n_waves)
         s->n_waves = 0;
     map_set(&x->states, (uint64_t)v->mod_revision, s);
     return s;
@@ -51,12 +51,12 @@ static bool had_new_values(struct client_scan *x, bool flags, int64_t revision)
 {
     const struct rollout_state *s = x->rollout && revision ? state_at(x, revision) : NULL;
     return s && (flags ? rollout_flag_waves_started(&x->plan, s)
-                       : rollout_first_wave_reaching(s, x->client.place) > 0);
+                       : rollout_first_wave_for_client(s, x->client.place) > 0);
 }
 
 static bool may_read(const struct client_scan *x, struct span user, struct span key)
 {
-    return call_authorize_user(x->node, user, call_key(CALL_READ, key)) == ERR_OK;
+    return authorize_user_for_resource(x->node, user, call_key_resource(CALL_READ, key)) == ERR_OK;
 }
 
 /* Returns a copy of the plan with only the changes that the subscription's user may read, either in
@@ -99,7 +99,7 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
         struct arena scratch;
         arena_open(&scratch, &x->node->alloc);
         const struct rollout_plan *p = readable_plan(x, row, &scratch);
-        known = &answers[p->n_changes && rollout_affects_reader(p, &reader, x->kv, &scratch)];
+        known = &answers[p->n_changes && rollout_affects_client(p, &reader, x->kv, &scratch)];
         arena_close(&scratch);
         map_set(&x->scopes, key, known);
     }
@@ -114,7 +114,7 @@ static bool may_report_health(void *context, struct span user)
 {
     const struct client_scan *x = context;
     struct call_resource admin = { .verb = CALL_ADMIN };
-    if (call_authorize_user(x->node, user, admin) == ERR_OK)
+    if (authorize_user_for_resource(x->node, user, admin) == ERR_OK)
         return true;
     if (x->plan.reporters)
         return rollout_accepts_reports_from(&x->plan, user);
@@ -150,7 +150,7 @@ static void evaluate_health(struct client_scan *x)
     const struct kv_version *v = rollout_find_registration(config_get_rollout_index(n), x->kv,
                                                            c->client, c->instance, &trusted);
     struct catalog_key_parts place;
-    if (!v || !catalog_key_read(kv_key(v), CATALOG_SERVICES, &place))
+    if (!v || !catalog_parse_key(kv_key(v), CATALOG_SERVICES, &place))
         return;
     const struct catalog_instance *i = catalog ? catalog_find_by_key(catalog, &place) : NULL;
     if (x->tracks && i && i->n_checks && i->own != CATALOG_CRITICAL)
@@ -214,7 +214,7 @@ static void finish_client(struct client_scan *x)
     else if (acked)
         c->flags |= ROLLOUT_ACKED;
     if (!gone || c->flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL) || is_recent_departure(x))
-        rollout_encode_census_client(c, x->out);
+        rollout_encode_client_status(c, x->out);
 }
 
 static void identify_process(struct client_scan *x, const struct delivery_row *row)
@@ -251,7 +251,7 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
         .user = row->user,
         .host = rollout_get_label(row->waves, SPAN("host")),
         .zone = rollout_get_label(row->waves, rollout_zone_label(&x->plan)),
-        .place = rollout_place(&x->plan, row->waves, x->region),
+        .place = rollout_compute_client_bucket(&x->plan, row->waves, x->region),
         .flags = (row->connected || x->polls ? 0U : ROLLOUT_IS_GONE) |
                  (restarts ? ROLLOUT_RESTARTS : 0U) |
                  (rollout_accepts_reports_from(&x->plan, row->user) ? 0U : ROLLOUT_UNCOUNTED) |
@@ -270,7 +270,7 @@ static bool note_environment(struct client_scan *x, const struct delivery_scope 
 {
     struct rollout_client *c = &x->client;
     for (size_t i = 0; i < s->n_levels && c->flags & ROLLOUT_UNGUARDED; i++)
-        if (rollout_plan_lists_environment(&x->plan, s->levels[i])) {
+        if (rollout_plan_has_environment(&x->plan, s->levels[i])) {
             c->flags = (c->flags & ~(uint32_t)ROLLOUT_UNGUARDED) | ROLLOUT_HAS_ENVIRONMENT;
             c->environment = (uint32_t)hash_bytes(s->environment, 0) | 1;
         }
@@ -284,7 +284,7 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
         return row->error;
     struct span root = keys_prefix(s->kind == DELIVERY_FLAGS ? KEYS_FLAG : KEYS_CONFIG);
     struct span key = ARENA_JOIN(&x->arena, root, s->environment, SPAN("/"), s->text);
-    return client_error_tag(row->error, key, s->kind != DELIVERY_KEY, &x->arena);
+    return client_error_tag_with_key(row->error, key, s->kind != DELIVERY_KEY, &x->arena);
 }
 
 /* True if this user's clients are included in the count. Before a rollout starts, that includes
@@ -329,7 +329,7 @@ void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, s
 {
     const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
     struct client_scan x = {
-        .node = n, .kv = n->machine.kv, .region = regions_own_name(n->machine.regions), .out = out
+        .node = n, .kv = n->machine.kv, .region = regions_local_name(n->machine.regions), .out = out
     };
     x.now_ms = loop_wall_ms(n->loop);
     x.tracks = n->machine.level >= MACHINE_LEVEL_ROSTER;
@@ -342,8 +342,8 @@ void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, s
     map_open(&x.states, &n->alloc);
     map_open(&x.scopes, &n->alloc);
     x.rollout = rollout_set_find(set, id);
-    x.state_key = rollout_key(KEYS_ROLLOUT_STATE, id, "", &x.arena);
-    bool valid = rollout_plan_read(x.rollout ? x.rollout->text : plan, &x.arena, &x.plan);
+    x.state_key = rollout_build_store_key(KEYS_ROLLOUT_STATE, id, "", &x.arena);
+    bool valid = rollout_plan_decode(x.rollout ? x.rollout->text : plan, &x.arena, &x.plan);
     bool more = valid && !x.polls &&
                 delivery_rows(subscription_get_delivery_table(n), &at, CENSUS_PAGE, visit, &x);
     finish_client(&x);

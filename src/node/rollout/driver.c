@@ -74,7 +74,8 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
     n->metrics.rollouts_undone += next->phase == ROLLOUT_UNDONE;
     slog(bad ? SLOG_WARN : SLOG_INFO, "a rollout takes a step", "id=%lld state=%s wave=%zu why=%s",
          (long long)r->id, rollout_phase_name(next->phase), next->n_waves,
-         slog_quote(arena_text(&n->turn, client_error_filter(next->why, NULL, NULL, &n->turn))));
+         slog_quote(
+             arena_text(&n->turn, client_error_redact_if_denied(next->why, NULL, NULL, &n->turn))));
 }
 
 /* A client's error text may quote a config value, so it is kept out of the audit log. */
@@ -82,7 +83,7 @@ void rollout_audit_step(struct node *n, const struct request *request, const str
                         const struct rollout_census *census)
 {
     static const char *const names[] = { "reporter", "client", "instance" };
-    struct rollout_counts k = rollout_count_units(&r->state, census);
+    struct rollout_counts k = rollout_count_client_groups(&r->state, census);
     const struct rollout_client *c = k.failed > r->plan.errors_max ? k.a_failed : NULL;
     if (c)
         audit_log_internal_write_with_fields(n, request, "rollout", names,
@@ -109,7 +110,7 @@ static void propose(struct driver *d, const struct rollout *r, struct rollout_st
     }
     if (replica_propose(n, &request, NULL, 0) != ERR_OK)
         return;
-    rollout_audit_step(n, &request, r, census_get_clients(d->census));
+    rollout_audit_step(n, &request, r, client_census_get_clients(d->census));
     d->proposed_on = r->state_revision;
     d->proposed_ms = now;
     if (!again)
@@ -164,17 +165,17 @@ static void on_census_done(void *context)
     struct driver *d = context;
     struct node *n = d->node;
     const struct rollout *r = rollout_of(d);
-    struct rollout_inputs f = { .census = census_get_clients(d->census),
+    struct rollout_inputs f = { .census = client_census_get_clients(d->census),
                                 .now_ms = loop_now_ms(n->loop),
                                 .wall_ms = loop_wall_ms(n->loop),
                                 .tracks = n->machine.level >= MACHINE_LEVEL_ROSTER,
-                                .region = regions_own_name(n->machine.regions) };
+                                .region = regions_local_name(n->machine.regions) };
     if (r && !d->home) {
         rollout_write_region_report(n, r, &d->memory, &f);
     } else if (r) {
         struct rollout_state next;
-        r = rollout_drop_lapsed_approvals(r, config_make_user_callbacks(n, r->author, &n->turn),
-                                          n->machine.kv, &n->turn);
+        r = rollout_drop_unauthorized_approvals(
+            r, config_make_user_callbacks(n, r->author, &n->turn), n->machine.kv, &n->turn);
         f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);
         f.ahead = rollout_find_blocker_id(rollout_active_set(config_get_rollout_index(n)), r);
         if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next) &&
@@ -185,7 +186,7 @@ static void on_census_done(void *context)
     }
     loop_timer_set(n->loop, &d->timer,
                    f.now_ms + n->params.rollout_step_ms + (int64_t)f.census->n / CLIENTS_PER_MS);
-    census_close(&d->census);
+    client_census_close(&d->census);
 }
 
 static void on_timer(void *context)
@@ -193,7 +194,7 @@ static void on_timer(void *context)
     struct driver *d = context;
     const struct rollout *r = rollout_of(d);
     if (r)
-        d->census = census_open(d->node, d->id, r->text, on_census_done, d);
+        d->census = client_census_open(d->node, d->id, r->text, on_census_done, d);
     else
         rollout_drivers_reconcile(d->node);
 }
@@ -212,7 +213,7 @@ static void drop(struct driver **at)
 {
     struct driver *d = *at;
     *at = d->next;
-    census_close(&d->census);
+    client_census_close(&d->census);
     for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
         rollout_gate_cancel_query(&d->asks[i]);
     loop_timer_clear(d->node->loop, &d->timer);

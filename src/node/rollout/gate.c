@@ -136,7 +136,8 @@ static void run_job(struct job *job)
         return;
     const char *why = j->headers_file ? load_headers(j->headers_file, &j->fetch, &j->arena) : NULL;
     if (why) {
-        j->answer = rollout_gate_result(ROLLOUT_HOLDS, "rollout-metrics-headers-file: %s", why);
+        j->answer =
+            rollout_make_gate_result(ROLLOUT_HOLDS, "rollout-metrics-headers-file: %s", why);
         return;
     }
     buf_open(&body, &j->alloc);
@@ -144,7 +145,7 @@ static void run_job(struct job *job)
     j->answer =
         fetch_do(&j->fetch) == ERR_OK
             ? rollout_gate_parse_response(&j->gate, j->fetch.status, buf_all(&body), &j->arena)
-            : rollout_gate_result(ROLLOUT_HOLDS, "no answer: %s", j->fetch.why);
+            : rollout_make_gate_result(ROLLOUT_HOLDS, "no answer: %s", j->fetch.why);
     j->fetch.body = NULL;
     buf_close(&body);
 }
@@ -173,7 +174,7 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     struct buf query, form;
     buf_open(&query, &j->alloc);
     buf_open(&form, &j->alloc);
-    bool hosts = rollout_query_expand_hosts(g->text, clients, &query);
+    bool hosts = rollout_promql_expand_host_vars(g->text, clients, &query);
     buf_text(&form, "query=");
     percent_encode(buf_all(&query), "~", &form);
     j->fetch.url = arena_format(&j->arena, "%.*s/api/v1/query", SPAN_ARG(url));
@@ -195,17 +196,18 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
 static struct rollout_gate_result without_hosts(const struct rollout *r,
                                                 const struct rollout_census *clients)
 {
-    struct rollout_counts k = rollout_count_units(&r->state, clients);
+    struct rollout_counts k = rollout_count_client_groups(&r->state, clients);
     bool named = !k.units;
     for (size_t i = 0; i < clients->n && !named; i++)
         named = clients->clients[i].host.len > 0;
     if (named && k.in && k.in == k.units && r->state.n_waves == 1)
-        return rollout_gate_result(ROLLOUT_HOLDS,
-                                   "the query cannot be evaluated, because the first "
-                                   "wave has left no hosts for $out");
+        return rollout_make_gate_result(ROLLOUT_HOLDS,
+                                        "the query cannot be evaluated, because the first "
+                                        "wave has left no hosts for $out");
     if (named && (!k.in || k.in == k.units))
-        return rollout_gate_result(ROLLOUT_UNUSED, "%s has no hosts now", k.in ? "$out" : "$in");
-    return rollout_gate_result(ROLLOUT_HOLDS, "no client has told a host for $in or $out");
+        return rollout_make_gate_result(ROLLOUT_UNUSED, "%s has no hosts now",
+                                        k.in ? "$out" : "$in");
+    return rollout_make_gate_result(ROLLOUT_HOLDS, "no client has told a host for $in or $out");
 }
 
 struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gate_query *a,
@@ -217,9 +219,10 @@ struct rollout_gate_result rollout_gate_query(struct node *n, struct rollout_gat
     CHECK(!a->job);
     a->asked_ms = loop_now_ms(n->loop);
     if (!url.len)
-        return rollout_gate_result(ROLLOUT_HOLDS, "member %s has %s", n->params.name,
-                                   g->kind == ROLLOUT_QUERY ? "no parameter rollout-metrics"
-                                                            : "no such name in its rollout-hooks");
+        return rollout_make_gate_result(ROLLOUT_HOLDS, "member %s has %s", n->params.name,
+                                        g->kind == ROLLOUT_QUERY
+                                            ? "no parameter rollout-metrics"
+                                            : "no such name in its rollout-hooks");
     struct gate_job *j = mem_zero(&n->alloc, sizeof(*j));
     j->job = (struct job){ .run = run_job, .done = on_job_done };
     j->node = n;

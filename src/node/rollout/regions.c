@@ -10,16 +10,16 @@ size_t rollout_load_region_reports(struct node *n, int64_t id, struct arena *are
                                    const struct rollout_region_report **out)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
-    uint32_t group = region_place(n->machine.regions, keys_prefix(KEYS_ROLLOUT)).group;
+    uint32_t group = region_get_key_placement(n->machine.regions, keys_prefix(KEYS_ROLLOUT)).group;
     struct rollout_region_report *all =
         t ? ARENA_ARRAY(arena, struct rollout_region_report, t->n_regions) : NULL;
     size_t count = 0;
     for (size_t i = 0; t && i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
-        if (span_equal(name, regions_own_name(n->machine.regions)))
+        if (span_equal(name, regions_local_name(n->machine.regions)))
             continue;
         all[count] = rollout_region_report_load(n->machine.kv, name, id, 0, arena);
-        all[count++].silent = region_silent_ms(n, name) > REGION_AWAY_MS ||
+        all[count++].silent = region_ms_since_heartbeat(n, name) > REGION_AWAY_MS ||
                               region_staleness_ms(n, name, group) > REPORTS_STALE_MS;
     }
     *out = all;
@@ -31,7 +31,7 @@ struct rollout_regions rollout_list_region_names(struct node *n, struct arena *a
     const struct rollout_region_report *others;
     size_t count = rollout_load_region_reports(n, 0, arena, &others);
     struct span *names = ARENA_ARRAY(arena, struct span, count + 1);
-    names[0] = regions_own_name(n->machine.regions);
+    names[0] = regions_local_name(n->machine.regions);
     for (size_t i = 0; i < count; i++)
         names[i + 1] = others[i].tally.name;
     return (struct rollout_regions){ names, names[0].len ? count + 1 : 0 };
@@ -56,7 +56,7 @@ static void write_own(struct node *n, const struct txn *t, const struct rollout 
 void rollout_write_region_report(struct node *n, const struct rollout *r,
                                  struct rollout_leader_state *m, const struct rollout_inputs *f)
 {
-    struct span self = regions_own_name(n->machine.regions),
+    struct span self = regions_local_name(n->machine.regions),
                 key = rollout_region_report_key(self, r->id, &n->turn);
     struct rollout_region_report own =
         rollout_region_report_load(n->machine.kv, self, r->id, 0, &n->turn);
@@ -69,7 +69,7 @@ void rollout_write_region_report(struct node *n, const struct rollout *r,
         return;
     buf_open(&value, &n->alloc);
     buf_span(&value, text);
-    txn_if_revision(&t, key, own.revision);
+    txn_require_mod_revision(&t, key, own.revision);
     txn_put(&t, key, &value);
     write_own(n, &t, m->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_BREAKS ? r : NULL, f->census);
 }
@@ -78,7 +78,7 @@ void rollout_write_region_report(struct node *n, const struct rollout *r,
 void rollout_remove_old_reports(struct node *n)
 {
     const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
-    struct span self = regions_own_name(n->machine.regions),
+    struct span self = regions_local_name(n->machine.regions),
                 from = rollout_region_report_key(self, 0, &n->turn);
     struct span end =
         rollout_region_report_key(self, set->n ? set->items[0]->id : INT64_MAX, &n->turn);

@@ -43,13 +43,13 @@ void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, s
 
 /* Starts a census, which collects the rollout's clients from all members. The callback is called
  * once, in a later loop iteration, unless the census is closed first. */
-struct census *census_open(struct node *n, int64_t id, struct span plan,
-                           void (*done)(void *context), void *context);
-void census_close(struct census **c); /* accepts a NULL *c; sets *c to NULL */
-const struct rollout_census *census_get_clients(const struct census *c);
+struct census *client_census_open(struct node *n, int64_t id, struct span plan,
+                                  void (*done)(void *context), void *context);
+void client_census_close(struct census **c); /* accepts a NULL *c; sets *c to NULL */
+const struct rollout_census *client_census_get_clients(const struct census *c);
 /* Returns the leader's gate status as JSON; empty if none arrived. */
-struct span census_get_gate_status(const struct census *c);
-bool census_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+struct span client_census_get_gate_status(const struct census *c);
+bool client_census_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* ---- gate.c ---- */
 

@@ -26,7 +26,7 @@ static void close(struct node *n)
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     (void)d;
-    if (rollout_previous_set(config_get_rollout_index(n)) !=
+    if (rollout_previous_active_set(config_get_rollout_index(n)) !=
         rollout_active_set(config_get_rollout_index(n)))
         rollout_drivers_reconcile(n);
 }
@@ -48,7 +48,7 @@ static void remove_old(struct node *n)
 
 static void on_tick(struct node *n)
 {
-    if (!rollout_unchanged_since(config_get_rollout_index(n)))
+    if (!rollout_active_set_mod_revision(config_get_rollout_index(n)))
         return; /* no rollout has ever existed */
     rollout_drivers_reconcile(n);
     if (!replica_is_established_leader(n) || transfer_is_loading_snapshot(n))
@@ -77,5 +77,5 @@ const struct subsystem rollouts_subsystem = { .name = "rollouts",
                                               .ours_alone = true,
                                               .dropped = rollout_drivers_close,
                                               .tick = on_tick,
-                                              .frame = census_on_peer_frame,
+                                              .frame = client_census_on_peer_frame,
                                               .measure = measure };

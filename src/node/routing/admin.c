@@ -54,7 +54,7 @@ static void on_task_done(void *context, const struct region_result *result)
 static void on_call_gone(struct call *call)
 {
     audit(call, ERR_REGION_WAITING);
-    region_task_cancel(call->node, ((struct task *)call->work)->running);
+    region_admin_task_cancel(call->node, ((struct task *)call->work)->running);
 }
 
 static const struct work_ops running = { .gone = on_call_gone };
@@ -113,7 +113,7 @@ static void run_task(struct call *call)
     struct region_task task = task_of(call);
     struct task *t = ARENA_NEW(&call->arena, struct task);
     t->call = call;
-    t->running = region_task_start(call->node, &task, on_task_done, t);
+    t->running = region_admin_task_start(call->node, &task, on_task_done, t);
     call_expect_wait(call);
     work_push(call, &t->work, &running);
 }
@@ -124,7 +124,7 @@ static void run_here(struct call *call)
     if (verb == REGIONS_STATUS)
         regions_respond_status(call);
     else if (verb == REGIONS_WHAT_IF_LOST)
-        regions_respond_what_if_lost(call);
+        regions_respond_data_loss_preview(call);
     else
         run_task(call);
 }
@@ -132,7 +132,7 @@ static void run_here(struct call *call)
 static void on_forward_response(struct regional *x)
 {
     bool known_here = x->call->rest->regions->verb == REGIONS_WHAT_IF_LOST ||
-                      span_equal(x->target, regions_own_name(x->call->node->machine.regions));
+                      span_equal(x->target, regions_local_name(x->call->node->machine.regions));
     if (x->reads && known_here && (!x->answer || x->answer->status >= 500)) {
         x->answerer = SPAN_NONE;
         run_here(x->call);
@@ -156,7 +156,7 @@ static struct span changer_of(const struct regions *regions, const struct region
                               const struct region_rest_request *a)
 {
     const struct region_table *t = regions_current_table(regions);
-    struct span self = regions_own_name(regions), home = regions_get_home(regions, rule).region;
+    struct span self = regions_local_name(regions), home = regions_get_home(regions, rule).region;
     bool holds = region_in_group(t, self, rule->group);
     if (holds && rule->kind == REGION_HOME && region_find(t, home) >= 0 && is_listed(a, home))
         return home;
@@ -174,14 +174,14 @@ static struct span actor_of(const struct regions *regions, const struct region_r
         (a->verb == REGIONS_STATUS && a->name.len) || (a->verb == REGIONS_REMOVE && !a->force) ||
         (a->verb == REGIONS_HOME && a->force))
         return a->name;
-    const struct region_rule *rule = t->upgraded ? region_find_rule(t, a->prefix) : NULL;
+    const struct region_rule *rule = t->upgraded ? region_get_prefix_rule(t, a->prefix) : NULL;
     if (rule &&
         (a->verb == REGIONS_UNSHARE || (a->verb == REGIONS_SHARE && (a->n_list || a->force))))
         return changer_of(regions, rule, a);
     for (size_t i = 0; a->verb == REGIONS_HOME && i < t->n_rules; i++)
         if (span_equal(t->rules[i].prefix, a->prefix) && t->rules[i].kind == REGION_HOME)
             return regions_get_home(regions, &t->rules[i]).region;
-    return regions_own_name(regions);
+    return regions_local_name(regions);
 }
 
 static void answer_dry_run(struct call *call, bool here)
@@ -200,7 +200,7 @@ static void answer_dry_run(struct call *call, bool here)
             routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(a->name));
         return;
     }
-    enum err e = region_task_check(call->node, &task, here, &call->arena, &detail);
+    enum err e = region_admin_task_validate(call->node, &task, here, &call->arena, &detail);
     if (e != ERR_OK)
         call_refuse_http(call, e, detail);
     else if (a->verb == REGIONS_ACCEPT_CLOCK || a->verb == REGIONS_RESTAMP)
@@ -215,7 +215,7 @@ static void dispatch(struct call *call)
     struct node *n = call->node;
     struct regional *x = routing_get_call_state(call);
     struct span actor = actor_of(n->machine.regions, a);
-    bool here = span_equal(actor, regions_own_name(n->machine.regions));
+    bool here = span_equal(actor, regions_local_name(n->machine.regions));
     if (!here && region_find(regions_current_table(n->machine.regions), actor) < 0)
         routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(actor));
     else if (call->waiter.dry_run)
@@ -243,13 +243,13 @@ static void run(struct call_request *request)
     struct call *call = request->call;
     enum region_verb verb = call->rest->regions->verb;
     /* Leave the pipeline, because forwarding and operator tasks manage their own waits. */
-    call_leave(request);
+    call_detach_request(request);
     if (!has_valid_peers(call))
         call_end(call, ERR_REGION_URLS);
-    else if (!merging_webhook_is_allowed(call->rest->regions->webhook, &call->arena))
+    else if (!merge_webhook_url_is_allowed(call->rest->regions->webhook, &call->arena))
         call_refuse_http(call, ERR_BAD_REQUEST, "/webhook: must be https, or http to this machine");
     else if (verb == REGIONS_EXPLAIN && call->node->machine.regions)
-        traffic_handle_explain(call);
+        traffic_handle_geodns_explain(call);
     else if (verb >= REGIONS_CONFLICTS && verb <= REGIONS_DISCARD)
         conflicts_handle_request(call);
     else if (regions_current_table(call->node->machine.regions))

@@ -11,7 +11,7 @@ struct barrier {
     void (*resume)(struct call *call);
 };
 
-void read_barrier_note_if_caught_up(struct node *n)
+void read_barrier_update_caught_up(struct node *n)
 {
     struct federation *f = n->state.federation;
     f->caught_up = f->caught_up || (!transfer_is_loading_snapshot(n) && replica_is_caught_up(n));
@@ -27,39 +27,41 @@ void read_barrier_on_state_dropped(struct node *n)
  * (call_apply_consistency). */
 static bool bounded_needs_leader(struct call *call)
 {
-    return call->bounded && !call_state_is_fresh(call) && replica_leader_id(call->node);
+    return call->bounded && !call_is_within_max_staleness(call) && replica_leader_id(call->node);
 }
 
 bool read_barrier_may_be_needed(const struct call *call)
 {
     if (call->regional && call->regional->past_barrier)
         return false;
-    return !call->node->state.federation->caught_up || session_level(call) >= CONSISTENCY_HOME ||
-           call->bounded || session_has_newer_table(call);
+    return !call->node->state.federation->caught_up ||
+           session_consistency_level(call) >= CONSISTENCY_HOME || call->bounded ||
+           session_has_newer_region_table(call);
 }
 
 static bool barrier_needed(const struct regional *probe)
 {
     struct call *call = probe->call;
     struct node *n = call->node;
-    enum consistency level = session_level(call);
+    enum consistency level = session_consistency_level(call);
     bool forwarded =
-        probe->forwardable && region_place(n->machine.regions, probe->key).may == REGION_ELSEWHERE;
+        probe->forwardable &&
+        region_get_key_placement(n->machine.regions, probe->key).may == REGION_ELSEWHERE;
     if (forwarded || (call->regional && call->regional->from_here))
         return false;
     /* A read needs the current region table here, as the key's home region may have moved or its
      * group may have gained regions. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
-    read_barrier_note_if_caught_up(n);
+    read_barrier_update_caught_up(n);
     bool starting = !n->state.federation->caught_up;
     /* For a shared key, an outdated region table is mostly harmless: a global quorum is confirmed
      * after the request has run, using the table at that time. */
     if (probe->key.len)
         return (starting && level == CONSISTENCY_GLOBAL) ||
-               (probe->arriving && session_has_newer_table(call));
+               (probe->arriving && session_has_newer_region_table(call));
     /* The key looks local, but its prefix may be shared by now. */
-    return level >= CONSISTENCY_HOME || session_has_newer_table(call) ||
+    return level >= CONSISTENCY_HOME || session_has_newer_region_table(call) ||
            (starting && (!probe->reads || level == CONSISTENCY_SESSION));
 }
 

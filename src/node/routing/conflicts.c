@@ -33,11 +33,11 @@ static enum err authorize(struct call *call, const struct region_conflict *c, bo
 {
     enum call_verb verb = writes ? CALL_PUT : CALL_READ;
     if (c->space != REGION_KEY)
-        return call_authorize(call, call_key(CALL_ADMIN, c->key));
+        return call_authorize(call, call_key_resource(CALL_ADMIN, c->key));
     enum err e = ERR_OK;
-    if (keys_raw_protection(c->key, SPAN_NONE) == KEYS_RAW_HIDDEN)
-        e = call_authorize(call, call_prefix(CALL_READ, KEYS_RESERVED, &call->arena));
-    return e == ERR_OK ? call_authorize(call, call_key(verb, c->key)) : e;
+    if (keys_get_raw_access_protection(c->key, SPAN_NONE) == KEYS_RAW_HIDDEN)
+        e = call_authorize(call, call_prefix_resource(CALL_READ, KEYS_RESERVED, &call->arena));
+    return e == ERR_OK ? call_authorize(call, call_key_resource(verb, c->key)) : e;
 }
 
 /* Sends this region's response, or combines it with the responses of the other regions. */
@@ -48,7 +48,7 @@ static void respond(struct call *call, struct json_answer *a)
         return;
     }
     jsonw_object_end(&a->w);
-    conflicts_ask_other_regions(call, arena_take(&call->arena, &a->body));
+    conflicts_query_other_regions(call, arena_take(&call->arena, &a->body));
 }
 
 /* True if the key still holds the write that won the conflict. Two special cases count as well. If
@@ -56,14 +56,14 @@ static void respond(struct call *call, struct json_answer *a)
  * back, it has replicated the write again with a new record number but the same timestamp. */
 static bool winner_is_current(const struct machine *m, const struct region_conflict *c)
 {
-    struct region_entry now = region_entry(m->region, c->key);
+    struct region_entry now = region_get_key_entry(m->region, c->key);
     if (!now.version)
         return c->won.deleted || !c->won.number;
     if (now.origin == c->won.origin)
         return now.number == c->won.number;
     const struct region_table *t = regions_current_table(m->regions);
     return t && now.hlc == c->won.hlc &&
-           span_equal(region_origin_name(t, now.origin), c->won.region);
+           span_equal(region_name_for_writer_id(t, now.origin), c->won.region);
 }
 
 /* ---- reading ---- */
@@ -196,7 +196,7 @@ static void run_discard(struct call_request *request)
 {
     const struct conflict *c = request->context;
     struct txn t = { .arena = &request->call->arena };
-    if (!conflict_keep_keys(request->call, &c->of, &t))
+    if (!conflict_archive_encryption_keys(request->call, &c->of, &t))
         return;
     txn_delete(&t, c->name, SPAN_NONE);
     struct request r = txn_to_request(&t, true);
@@ -207,7 +207,7 @@ static void on_discarded(struct call_request *request, const struct reply *reply
 {
     const struct conflict *c = request->context;
     struct json_answer a;
-    call_leave(request);
+    call_detach_request(request);
     region_note_resolved_conflict(request->call->node, c->name, &c->of);
     struct jsonw *w = json_response_begin(request->call, &a);
     jsonw_put_text(w, "key", c->of.key);
@@ -332,8 +332,8 @@ static const char *mount_restore_refusal(struct call *call, const struct region_
         return NULL;
     struct mount_table table = mount_table_read(call->node->machine.kv, &call->arena);
     const struct mount *lost = mount_decode(c->key, c->value, &call->arena);
-    const struct mount *other =
-        c->lost.deleted ? mount_at(&table, span_text(lost->path)) : mount_in_the_way(&table, lost);
+    const struct mount *other = c->lost.deleted ? mount_find_by_path(&table, span_text(lost->path))
+                                                : mount_find_conflicting(&table, lost);
     return other ? arena_format(&call->arena,
                                 "restoring this write would displace the mount %s/: make the "
                                 "change with Vault's API if you want it, and discard the conflict",
@@ -365,13 +365,14 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
 {
     const struct mount *m = mount_decode(c->key, c->value, &call->arena);
     struct span store = ARENA_JOIN(&call->arena, SPAN(MOUNT_STORES), span_text(m->store));
-    txn_if_unchanged(t, call->node->machine.kv, SPAN(MOUNT_TABLE_VERSION));
+    txn_require_unchanged(t, call->node->machine.kv, SPAN(MOUNT_TABLE_VERSION));
     t->ops[t->n_ops++] =
         (struct kv_op){ .type = KV_OP_PUT,
                         .put = { .key = SPAN(MOUNT_TABLE_VERSION), .value = c->key } };
     t->ops[t->n_ops++] =
         (struct kv_op){ .type = KV_OP_PUT, .put = { .key = store, .value = span_text(m->path) } };
-    if (mount_is_auth(m->path)) /* An auth method's tokens are valid only while this key exists. */
+    if (mount_is_auth_path(
+            m->path)) /* An auth method's tokens are valid only while this key exists. */
         t->ops[t->n_ops++] = (struct kv_op){ .type = KV_OP_PUT,
                                              .put = { .key = mount_accessor_key(m, &call->arena),
                                                       .value = span_text(m->store) } };
@@ -380,7 +381,7 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
 /* True if the conflict's key is one that restoring a mount's record writes, or has written. */
 static bool is_restored_with_mount(const struct kv *kv, const struct region_conflict *c)
 {
-    return mount_key_is_bookkeeping(c->key) ||
+    return mount_key_is_internal(c->key) ||
            (mount_key_is_accessor(c->key) && !c->lost.deleted && kv_get(kv, c->key, 0));
 }
 
@@ -388,13 +389,13 @@ static void write_loser(struct call *call, const struct region_conflict *c)
 {
     const struct kv *kv = call->node->machine.kv;
     const struct kv_version *stored = kv_get(kv, ((struct conflict *)call->work)->name, 0);
-    struct span value =
-        region_restorable_value(call->node->machine.region, c,
-                                stored ? kv_create_revision(stored) : INT64_MAX, &call->arena);
+    struct span value = region_conflict_value_to_restore(
+        call->node->machine.region, c, stored ? kv_create_revision(stored) : INT64_MAX,
+        &call->arena);
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
     t->arena = &call->arena;
-    txn_if_unchanged(t, kv, c->key);
-    conflict_keep_replaced_keys(call, c, t);
+    txn_require_unchanged(t, kv, c->key);
+    conflict_archive_replaced_keyring(call, c, t);
     if (c->lost.deleted)
         txn_delete(t, c->key, SPAN_NONE);
     else
@@ -412,13 +413,14 @@ static void write_loser(struct call *call, const struct region_conflict *c)
 static struct span remote_writer(const struct node *n, struct span key)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
-    struct region_place place = region_place(n->machine.regions, key);
+    struct region_place place = region_get_key_placement(n->machine.regions, key);
     struct span best = SPAN_NONE;
     if (place.may != REGION_ABSENT || regions_removal_reason(n->machine.regions))
         return place.may == REGION_ELSEWHERE ? place.home : SPAN_NONE;
     for (const struct region_info *x = t->regions; x < t->regions + t->n_regions; x++)
         if (region_in_group(t, x->name, place.group) &&
-            (!best.len || region_silent_ms(n, x->name) < region_silent_ms(n, best)))
+            (!best.len ||
+             region_ms_since_heartbeat(n, x->name) < region_ms_since_heartbeat(n, best)))
             best = x->name;
     return best;
 }
@@ -442,8 +444,8 @@ static void restore(struct call *call, const struct region_conflict *c)
     } else if (writer.len) {
         session_track_key(routing_get_call_state(call), c->key, SPAN_NONE);
         forward_call(routing_get_call_state(call), writer, FORWARD_MS, on_restored_at_home);
-    } else if (conflict_is_of_live_ring(call, c)) {
-        if (conflict_ring_can_merge(call, c))
+    } else if (conflict_is_on_active_keyring(call, c)) {
+        if (conflict_can_merge_keyring(call, c))
             discard(call, (struct conflict *)call->work);
     } else if (refusal) {
         call_refuse_http(call, ERR_PRECONDITION, refusal);
@@ -474,7 +476,7 @@ void conflicts_handle_request(struct call *call)
             call_answer_dry_run(call, "whether another region has the conflict; this one has not",
                                 NULL);
         else
-            conflicts_ask_other_regions(call, SPAN_NONE);
+            conflicts_query_other_regions(call, SPAN_NONE);
         return;
     }
     if (!bytes.len || region_conflict_decode(bytes, &call->arena, &c->of) != ERR_OK) {

@@ -40,7 +40,7 @@ static void copy_fields(struct call *call, struct jsonw *w, json_t *object)
     json_object_foreach(object, name, value)
     {
         buf_reset(&text);
-        jsonr_write_exact(value, &text);
+        jsonr_write_lossless(value, &text);
         jsonw_name(w, name);
         jsonw_raw(w, buf_all(&text));
     }
@@ -77,7 +77,7 @@ static void cursor_seek(struct cursor *c, size_t at, struct arena *arena)
                                 : json_object_get(c->page, "next_page_token");
     buf_open(&text, arena->alloc);
     if (json_is_string(id))
-        jsonr_plain(id, &text);
+        jsonr_append_unquoted(id, &text);
     c->id = arena_take(arena, &text);
 }
 
@@ -108,7 +108,8 @@ static bool is_restored(const json_t *item)
  * value. */
 static bool stores_key(const struct node *n, struct span region, const json_t *item)
 {
-    uint32_t group = region_place(n->machine.regions, jsonr_get_text(item, "key")).group;
+    uint32_t group =
+        region_get_key_placement(n->machine.regions, jsonr_get_text(item, "key")).group;
     return !group || region_in_group(regions_current_table(n->machine.regions), region, group);
 }
 
@@ -230,7 +231,7 @@ static void on_response(struct regional *x)
     ask_next(call, s);
 }
 
-void conflicts_ask_other_regions(struct call *call, struct span body)
+void conflicts_query_other_regions(struct call *call, struct span body)
 {
     static const struct work_ops surveying = { 0 };
     const struct regions *regions = call->node->machine.regions;
@@ -238,7 +239,7 @@ void conflicts_ask_other_regions(struct call *call, struct span body)
     struct survey *s = ARENA_NEW(&call->arena, struct survey);
     struct span unused;
     s->method = call->http.method;
-    s->names[0] = t ? arena_copy(&call->arena, regions_own_name(regions)) : SPAN_NONE;
+    s->names[0] = t ? arena_copy(&call->arena, regions_local_name(regions)) : SPAN_NONE;
     s->bodies[0] = body;
     s->result = call->rest->regions->verb == REGIONS_CONFLICTS ? SPAN_NONE : body;
     s->n = s->asked = 1;

@@ -7,7 +7,7 @@
 
 static bool is_of_revoked_key(const struct region_conflict *c)
 {
-    return keyring_is_transit(c->key) &&
+    return keyring_is_transit_key(c->key) &&
            (span_is(c->why, "revoked") || (c->won.deleted && c->won.number));
 }
 
@@ -25,7 +25,7 @@ static int64_t min_available_version(const struct secret_keys *keys)
 static bool was_trimmed(struct call *call, const struct region_conflict *c, struct span current)
 {
     struct secret_keys lost, now;
-    return keyring_is_transit(c->key) &&
+    return keyring_is_transit_key(c->key) &&
            secret_keys_read(c->value, &call->arena, &lost) == ERR_OK &&
            secret_keys_read(current, &call->arena, &now) == ERR_OK &&
            lost.items[0].number < min_available_version(&now);
@@ -36,38 +36,40 @@ static struct keyring_loss loss_of(struct call *call, const struct region_confli
     const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
     if (c->space != REGION_KEY || c->lost.deleted || is_of_revoked_key(c))
         return (struct keyring_loss){ 0 };
-    return keyring_loss(c->key, c->value, now ? kv_value(now) : SPAN_NONE, !now && c->won.number,
-                        &call->arena);
+    return keyring_find_keys_lost_in_conflict(c->key, c->value, now ? kv_value(now) : SPAN_NONE,
+                                              !now && c->won.number, &call->arena);
 }
 
-bool conflict_is_of_live_ring(struct call *call, const struct region_conflict *c)
+bool conflict_is_on_active_keyring(struct call *call, const struct region_conflict *c)
 {
     const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
-    if (c->space != REGION_KEY || !keyring_is_ring(c->key) || !now)
+    if (c->space != REGION_KEY || !keyring_is_stored_at_key(c->key) || !now)
         return false;
     return !call->rest->regions->force || c->lost.deleted ||
-           !regions_upgraded(call->node->machine.regions) ||
+           !regions_are_all_upgraded(call->node->machine.regions) ||
            !(is_of_revoked_key(c) || was_trimmed(call, c, kv_value(now)));
 }
 
-void conflict_keep_replaced_keys(struct call *call, const struct region_conflict *c, struct txn *t)
+void conflict_archive_replaced_keyring(struct call *call, const struct region_conflict *c,
+                                       struct txn *t)
 {
     const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
     if (!now)
         return;
     struct keyring_entry keep =
-        keyring_loss(c->key, kv_value(now), c->value, false, &call->arena).keep;
+        keyring_find_keys_lost_in_conflict(c->key, kv_value(now), c->value, false, &call->arena)
+            .keep;
     if (!keep.name.len)
         return;
     t->ops[t->n_ops++] =
         (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keep.name, .value = keep.value } };
     /* Clear the ring's deletion markers, because the key versions being saved may have been deleted
      * and restored earlier. */
-    struct span deletions = keyring_prefix(KEYRING_DELETED, c->key, &call->arena);
+    struct span deletions = keyring_entry_key_prefix(KEYRING_DELETED, c->key, &call->arena);
     txn_delete(t, deletions, kv_prefix_end(deletions, &call->arena));
 }
 
-bool conflict_ring_can_merge(struct call *call, const struct region_conflict *c)
+bool conflict_can_merge_keyring(struct call *call, const struct region_conflict *c)
 {
     if (loss_of(call, c).only_keys)
         return true;
@@ -78,12 +80,13 @@ bool conflict_ring_can_merge(struct call *call, const struct region_conflict *c)
     return false;
 }
 
-bool conflict_keep_keys(struct call *call, const struct region_conflict *c, struct txn *t)
+bool conflict_archive_encryption_keys(struct call *call, const struct region_conflict *c,
+                                      struct txn *t)
 {
     struct keyring_entry keep = loss_of(call, c).keep;
     if (!keep.name.len)
         return true;
-    if (!regions_upgraded(call->node->machine.regions)) {
+    if (!regions_are_all_upgraded(call->node->machine.regions)) {
         call_refuse_http(call, ERR_LEVEL,
                          "this conflict holds encryption keys, which can be merged once all "
                          "regions have cluster version 12");

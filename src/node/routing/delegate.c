@@ -44,7 +44,7 @@ static struct request split_txn(struct call *call, struct request r, bool remote
     r.txn = (struct kv_txn){ .compares = compares, .success = ops };
     for (size_t i = 0; i < all.n_compares; i++) {
         struct kv_compare c = all.compares[i];
-        if ((region_place(m->regions, c.key).may == REGION_ELSEWHERE) == remote)
+        if ((region_get_key_placement(m->regions, c.key).may == REGION_ELSEWHERE) == remote)
             compares[r.txn.n_compares++] = remote ? by_value(m->kv, c) : c;
     }
     for (size_t i = 0; i < all.n_success; i++) {
@@ -52,7 +52,7 @@ static struct request split_txn(struct call *call, struct request r, bool remote
         struct span key = op->type == KV_OP_PUT      ? op->put.key
                           : op->type == KV_OP_DELETE ? op->del.key
                                                      : SPAN_NONE;
-        if ((region_place(m->regions, key).may == REGION_ELSEWHERE) == remote)
+        if ((region_get_key_placement(m->regions, key).may == REGION_ELSEWHERE) == remote)
             ops[r.txn.n_success++] = *op;
     }
     return r;
@@ -93,7 +93,7 @@ static void on_home_response(struct regional *x)
 
 bool delegate_write_to_home(struct call *call, const struct request *r)
 {
-    struct region_place place = region_place(call->node->machine.regions, HOME_KEY);
+    struct region_place place = region_get_key_placement(call->node->machine.regions, HOME_KEY);
     bool splits = r->type == REQUEST_TXN && call_vault(call) &&
                   (!call->rest->secret || rest_needs_home_region(call->rest));
     bool makes_user =

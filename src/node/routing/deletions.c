@@ -45,7 +45,7 @@ static int64_t count_below(struct node *n, struct span prefix)
 static int64_t group_size(struct node *n, uint32_t group)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
-    bool ours = region_place(n->machine.regions, HOME_KEY).group == group;
+    bool ours = region_get_key_placement(n->machine.regions, HOME_KEY).group == group;
     int64_t keys = 0;
     for (size_t i = 0; i < t->n_rules; i++)
         keys += t->rules[i].group == group ? count_below(n, t->rules[i].prefix) : 0;
@@ -54,7 +54,7 @@ static int64_t group_size(struct node *n, uint32_t group)
     return keys;
 }
 
-bool deletion_guard_allows(struct regional *x, struct span user, const struct region_verdict *v)
+bool mass_delete_guard_allows(struct regional *x, struct span user, const struct region_verdict *v)
 {
     struct node *n = x->call->node;
     int64_t count = (int64_t)v->deletions, recent = 0;
@@ -84,7 +84,7 @@ bool deletion_guard_allows(struct regional *x, struct span user, const struct re
     return false;
 }
 
-void deletion_guard_close(struct node *n)
+void mass_delete_guard_close(struct node *n)
 {
     struct federation *f = n->state.federation;
     if (f->deleters)

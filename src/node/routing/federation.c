@@ -125,21 +125,21 @@ static bool open(struct node *n)
 
 static void tick(struct node *n)
 {
-    read_barrier_note_if_caught_up(n);
+    read_barrier_update_caught_up(n);
     flag_overrides_tick(n);
 }
 
 static void end(struct node *n)
 {
     forward_abort_all_incoming(n);
-    flag_overrides_end(n);
+    flag_overrides_close(n);
 }
 
 static void close(struct node *n)
 {
     struct federation *f = n->state.federation;
     CHECK(!f->waiting.n && !f->incoming && !f->n_forwarded);
-    deletion_guard_close(n);
+    mass_delete_guard_close(n);
     buf_close(&f->push_token);
     VEC_CLOSE(&f->waiting, &n->alloc);
     mem_free(&n->alloc, f, sizeof(*f));

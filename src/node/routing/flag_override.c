@@ -47,7 +47,8 @@ static const struct kv_version *served_override(struct node *n, struct span key)
     const struct flagset *set = flagsets_get(config_get_flag_cache(n), kv, environment);
     for (size_t i = 0; i < flagset_levels(set); i++) {
         struct span flag = flagset_key(&n->turn, flagset_level(set, i), name);
-        const struct kv_version *override = kv_get(kv, rollout_pending_key(flag, &buffer), 0);
+        const struct kv_version *override =
+            kv_get(kv, rollout_override_key_for_flag(flag, &buffer), 0);
         if (override || kv_get(kv, flag, 0))
             return override;
     }
@@ -60,22 +61,24 @@ static const struct kv_version *served_override(struct node *n, struct span key)
 static bool stays_off(struct span definition, const struct kv_version *override,
                       struct arena *arena)
 {
-    return flagset_is_inert(kv_value(override), arena) ? flagset_is_inert(definition, arena)
-                                                       : flagset_kills(definition, arena);
+    return flagset_is_off_and_false(kv_value(override), arena)
+               ? flagset_is_off_and_false(definition, arena)
+               : flagset_is_flag_switched_off(definition, arena);
 }
 
 /* ---- storing an override ---- */
 
-bool flag_override_begin(struct regional *x)
+bool flag_override_try_local_kill_switch(struct regional *x)
 {
     struct call *call = x->call;
     struct node *n = call->node;
     struct rest_call *rest = call->rest;
     if (!rest || !x->go_on || x->reads || call->from->relayed || quorum_is_requested(call) ||
         rest->consistency == CONSISTENCY_HOME || call->consistency == CONSISTENCY_HOME ||
-        n->machine.level < MACHINE_LEVEL_REGIONS || !rest_switches_flags_off(rest, &n->turn))
+        n->machine.level < MACHINE_LEVEL_REGIONS ||
+        !rest_request_only_disables_flags(rest, &n->turn))
         return false;
-    rest->override_region = arena_copy(&call->arena, regions_own_name(n->machine.regions));
+    rest->override_region = arena_copy(&call->arena, regions_local_name(n->machine.regions));
     rest->home_was_silent = x->err == ERR_HOME_SILENT;
     /* Write the override even if the flag is already off here, because the home region may have
      * switched it on meanwhile. */
@@ -97,7 +100,7 @@ static enum err refusal(const struct call *call, enum err e)
     return call->regional->err == ERR_HOME_SILENT ? ERR_HOME_SILENT : e;
 }
 
-enum err flag_override_check(struct call *call, const struct request *r)
+enum err flag_override_validate_write(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     struct keys_buffer buffer;
@@ -109,12 +112,12 @@ enum err flag_override_check(struct call *call, const struct request *r)
             continue;
         const struct kv_version *v =
             is_put_below(op, KEYS_FLAG) ? stored_flag(n, op->put.key) : NULL;
-        if (!v || !flagset_only_kills(kv_value(v), op->put.value, &n->turn))
+        if (!v || !flagset_change_only_switches_off(kv_value(v), op->put.value, &n->turn))
             return refusal(call, ERR_FLAG_OVERRIDE);
         const struct kv_version *earlier = served_override(n, op->put.key);
         if (earlier && !stays_off(op->put.value, earlier, &n->turn))
             return refusal(call, ERR_FLAG_OVERRIDE);
-        count += !kv_get(n->machine.kv, rollout_pending_key(op->put.key, &buffer), 0);
+        count += !kv_get(n->machine.kv, rollout_override_key_for_flag(op->put.key, &buffer), 0);
     }
     return count > FLAG_OVERRIDES_MAX ? refusal(call, ERR_FLAG_OVERRIDES_FULL) : ERR_OK;
 }
@@ -136,7 +139,7 @@ static enum err require_unchanged_overrides(struct call *call, struct kv_txn *tx
     bool serves = false;
     for (const struct kv_op *op = txn->success; op < txn->success + txn->n_success; op++)
         serves = serves || (is_put_below(op, KEYS_FLAG) &&
-                            !flagset_is_inert(op->put.value, &call->node->turn));
+                            !flagset_is_off_and_false(op->put.value, &call->node->turn));
     if (!serves)
         return ERR_OK;
     if (txn->n_compares >= KV_OPS_MAX)
@@ -151,12 +154,12 @@ static enum err require_unchanged_overrides(struct call *call, struct kv_txn *tx
     return ERR_OK;
 }
 
-enum err flag_override_redirect(struct call *call, struct request *r)
+enum err flag_override_rewrite_as_local(struct call *call, struct request *r)
 {
     struct keys_buffer buffer;
-    enum err e = call_reauthorize_store(call, r);
+    enum err e = call_reauthorize_kv_request(call, r);
     if (e == ERR_OK)
-        e = flag_override_check(call, r);
+        e = flag_override_validate_write(call, r);
     if (e == ERR_OK)
         e = require_unchanged_overrides(call, &r->txn);
     if (e != ERR_OK)
@@ -167,7 +170,8 @@ enum err flag_override_redirect(struct call *call, struct request *r)
         if (!is_put_below(op, KEYS_FLAG) && !is_put_below(op, KEYS_LOG))
             continue;
         ops[count] = *op;
-        ops[count++].put.key = arena_copy(&call->arena, rollout_pending_key(op->put.key, &buffer));
+        ops[count++].put.key =
+            arena_copy(&call->arena, rollout_override_key_for_flag(op->put.key, &buffer));
     }
     r->txn.success = ops;
     r->txn.n_success = count;
@@ -193,7 +197,7 @@ static struct span reason_key(struct span flag, struct arena *arena)
 {
     struct keys_buffer buffer;
     struct span log = ARENA_JOIN(arena, keys_prefix(KEYS_LOG), span_from(flag, KEYS_RESERVED.len));
-    return arena_copy(arena, rollout_pending_key(log, &buffer));
+    return arena_copy(arena, rollout_override_key_for_flag(log, &buffer));
 }
 
 /* True if the flag is off for all users. A flag that is stored as off is on for some users while a
@@ -228,7 +232,7 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     struct span pending = arena_copy(&n->turn, kv_key(override));
     struct buf empty;
     buf_open(&empty, &n->alloc);
-    txn_if_revision(&t, pending, override->mod_revision);
+    txn_require_mod_revision(&t, pending, override->mod_revision);
     txn_delete(&t, pending, SPAN_NONE);
     txn_delete(&t, reason_key(key, &n->turn), SPAN_NONE);
     txn_put(&t, keys_prefix(KEYS_PENDING), &empty); /* see rollout_index_reset */
@@ -247,9 +251,9 @@ static struct span build_change(struct node *n, const struct kv_version *overrid
     struct buf body;
     struct jsonw w;
     CHECK(now && flagset_key_split(key, &environment, &name));
-    struct span off = flagset_apply_switch(kv_value(now), kv_value(override), &n->turn);
+    struct span off = flagset_apply_kill_switch(kv_value(now), kv_value(override), &n->turn);
     if (!stays_off(off, override, &n->turn))
-        off = flagset_apply_switch(kv_value(now), SPAN("{\"state\":\"DISABLED\"}"), &n->turn);
+        off = flagset_apply_kill_switch(kv_value(now), SPAN("{\"state\":\"DISABLED\"}"), &n->turn);
     buf_open(&body, &n->alloc);
     jsonw_open(&w, &body);
     jsonw_object(&w);
@@ -258,13 +262,14 @@ static struct span build_change(struct node *n, const struct kv_version *overrid
                        ? kv_value(reason)
                        : arena_format_span(&n->turn,
                                            "switched off in region %.*s while the home was away",
-                                           SPAN_ARG(regions_own_name(n->machine.regions))));
+                                           SPAN_ARG(regions_local_name(n->machine.regions))));
     jsonw_put_array(&w, "changes");
     jsonw_object(&w);
     jsonw_put_string(&w, "kind", "flag");
     jsonw_put_text(&w, "environment", environment);
     jsonw_put_text(&w, "key", name);
-    jsonw_put_number(&w, "if_version", span_equal(kv_key(now), key) ? kv_number(now) : 0);
+    jsonw_put_number(&w, "if_version",
+                     span_equal(kv_key(now), key) ? kv_cumulative_version(now) : 0);
     jsonw_name(&w, "value");
     jsonw_raw(&w, off);
     jsonw_object_end(&w);
@@ -305,10 +310,10 @@ static void deliver(struct node *n, const struct kv_version *override, struct sp
     struct feed_request q = { .user = kv_author(n->machine.kv, override),
                               .method = SPAN("POST"),
                               .path = SPAN("/v1/txn"),
-                              .headers = forward_own_request_headers(n, &n->turn),
+                              .headers = forward_build_internal_headers(n, &n->turn),
                               .body = build_change(n, override, key) };
     d->node = n;
-    rollout_overridden_key(kv_key(override), &d->flag);
+    rollout_flag_key_for_override(kv_key(override), &d->flag);
     VEC_PUSH(&f->deliveries, &n->alloc, d);
     d->forwarding = region_forward_request(n, home, 0, &q, FORWARD_MS, on_delivered, d);
 }
@@ -328,7 +333,7 @@ static void forget_delivery(struct node *n, size_t at)
 static bool home_is_back(struct node *n, struct region_place place)
 {
     if (place.may == REGION_WRITABLE)
-        return region_home_lease(n) == REGION_LEASE_HELD;
+        return region_home_lease_state(n) == REGION_LEASE_HELD;
     return place.may == REGION_ELSEWHERE &&
            region_staleness_ms(n, place.home, place.group) < REGION_AWAY_MS;
 }
@@ -353,11 +358,11 @@ void flag_overrides_tick(struct node *n)
     if (!replica_is_established_leader(n) || !cluster_can_serve_reads(n) || n->state.stopping ||
         !n->machine.regions || n->machine.level < MACHINE_LEVEL_REGIONS)
         return;
-    struct region_place place = region_place(n->machine.regions, HOME_KEY);
+    struct region_place place = region_get_key_placement(n->machine.regions, HOME_KEY);
     struct kv_range_result all = rollout_list_overrides(n->machine.kv, 0, &n->turn);
     for (size_t i = 0; i < all.n && home_is_back(n, place); i++) {
         const struct kv_version *v = all.items[i];
-        struct span key = arena_copy(&n->turn, rollout_overridden_key(kv_key(v), &buffer));
+        struct span key = arena_copy(&n->turn, rollout_flag_key_for_override(kv_key(v), &buffer));
         if (!key.len || !copy_is_newer(n, place, v))
             continue;
         if (is_obsolete(n, v, key))
@@ -367,7 +372,7 @@ void flag_overrides_tick(struct node *n)
     }
 }
 
-void flag_overrides_end(struct node *n)
+void flag_overrides_close(struct node *n)
 {
     struct federation *f = n->state.federation;
     while (f->deliveries.n)

@@ -69,7 +69,7 @@ static void on_answer(void *context, enum err e, const struct feed_answer *a)
     x->answer = NULL;
     if (a)
         copy_response(x, a);
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
     x->answered(x);
 }
 
@@ -81,7 +81,7 @@ static void cancel(struct call *call)
 
 static const struct work_ops forwarded = { .gone = cancel };
 
-struct span forward_own_request_headers(struct node *n, struct arena *arena)
+struct span forward_build_internal_headers(struct node *n, struct arena *arena)
 {
     struct buf headers;
     buf_open(&headers, &n->alloc);
@@ -232,7 +232,7 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
     if (e == ERR_OK && call->node->state.federation->n_forwarded >= CONSUL_CALLS_MAX)
         e = ERR_TOO_MANY_REQUESTS;
     if (e == ERR_OK)
-        e = call_admit_forwarded(call);
+        e = call_rate_limit_forwarded(call);
     if (e != ERR_OK) {
         call_end(call, e);
         return;
@@ -376,7 +376,7 @@ void forward_handle_incoming(struct node *n, struct region_caller caller, struct
 {
     struct federation *f = n->state.federation;
     struct incoming *in = mem_alloc(&n->alloc, sizeof(*in));
-    struct call *call = relay_create_call(n, &in->relay, r->user);
+    struct call *call = relay_create_forwarded_call(n, &in->relay, r->user);
     struct regional *x = routing_get_call_state(call);
     *in = (struct incoming){ { send_response }, call, caller, f->incoming, &f->incoming };
     if (in->next)
@@ -390,7 +390,7 @@ void forward_handle_incoming(struct node *n, struct region_caller caller, struct
         call->http.method = SPAN("POST");
         call->http.body = SPAN_NONE;
     }
-    x->from_here = span_equal(from, regions_own_name(n->machine.regions));
+    x->from_here = span_equal(from, regions_local_name(n->machine.regions));
     x->has_id = r->key.len == sizeof(x->id);
     if (x->has_id)
         memcpy(x->id, r->key.data, sizeof(x->id));
@@ -400,8 +400,8 @@ void forward_handle_incoming(struct node *n, struct region_caller caller, struct
     else if (span_starts(r->method, SPAN(METHOD_CONSUL)))
         run_consul_call(call, e);
     else
-        relay_run_call(call, e);
-    node_request_iteration(n);
+        relay_run_forwarded_call(call, e);
+    node_request_loop_iteration(n);
 }
 
 void forward_abort_all_incoming(struct node *n)

@@ -23,19 +23,20 @@ struct local_read {
 
 static bool demands_consistency(const struct call *call)
 {
-    return session_is_present(call) || call->bounded || session_level(call) >= CONSISTENCY_HOME;
+    return session_is_present(call) || call->bounded ||
+           session_consistency_level(call) >= CONSISTENCY_HOME;
 }
 
 static bool awaits_copy(const struct call *call, struct span key)
 {
-    return region_awaits_copy(call->node->machine.region, key);
+    return region_key_awaits_initial_sync(call->node->machine.region, key);
 }
 
 /* True if this region has been removed from the federation. It has then deleted its copy of the
  * shared data or, if it was expelled, receives no more changes. */
 static bool is_removed(const struct call *call)
 {
-    return region_place(call->node->machine.regions, HOME_KEY).may == REGION_ABSENT;
+    return region_get_key_placement(call->node->machine.regions, HOME_KEY).may == REGION_ABSENT;
 }
 
 /* Records the replication groups that a key range belongs to. x->key stays empty, because the call
@@ -56,14 +57,14 @@ static void classify(struct regional *x, struct span key, struct span range_end)
  * member has not applied. */
 static bool table_is_outdated(const struct regional *x)
 {
-    return x->arriving || (!x->groups && !x->absent && session_has_newer_table(x->call));
+    return x->arriving || (!x->groups && !x->absent && session_has_newer_region_table(x->call));
 }
 
 static bool awaits_home(const struct regional *x)
 {
-    return session_level(x->call) == CONSISTENCY_HOME &&
+    return session_consistency_level(x->call) == CONSISTENCY_HOME &&
            (x->home_in_transit ||
-            (x->homed_here && region_home_lease(x->call->node) == REGION_LEASE_AWAITED));
+            (x->homed_here && region_home_lease_state(x->call->node) == REGION_LEASE_AWAITED));
 }
 
 static bool is_ready(struct regional *x)
@@ -76,7 +77,7 @@ static bool check(struct regional *x)
 {
     if (table_is_outdated(x))
         call_end(x->call, x->arriving ? ERR_REGION_JOINING : ERR_SESSION_NOT_READY);
-    else if (session_level(x->call) == CONSISTENCY_GLOBAL && (x->groups || x->absent))
+    else if (session_consistency_level(x->call) == CONSISTENCY_GLOBAL && (x->groups || x->absent))
         routing_reject_call(x->call, ERR_BAD_REQUEST,
                             "GLOBAL_QUORUM is not available for watches, xDS and flagd's API");
     else if (x->home_in_transit && awaits_home(x))
@@ -113,7 +114,7 @@ static void check_and_resume(struct regional *x)
     x->local_read->go_on(x->call);
 }
 
-bool local_read_of_own_keys(struct call *call, void (*go_on)(struct call *call))
+bool routing_defer_read_if_stale(struct call *call, void (*go_on)(struct call *call))
 {
     enum err e = call->method ? ERR_OK : federation_hooks.head(call, &call->http);
     if (e != ERR_OK) {
@@ -135,7 +136,7 @@ bool local_read_of_own_keys(struct call *call, void (*go_on)(struct call *call))
 }
 
 /* xDS clients reconnect by themselves, so a stream does not wait for the region to catch up. */
-bool local_read_check_stream(struct call *call)
+bool routing_check_stream_freshness(struct call *call)
 {
     if (!demands_consistency(call) || !routing_is_authenticated(call))
         return true;
@@ -183,11 +184,11 @@ static void resume_unchecked(struct regional *x)
     x->local_read->go_on(x->call);
 }
 
-bool local_read_of_rest(struct call *call, void (*go_on)(struct call *call))
+bool routing_defer_rest_read_if_stale(struct call *call, void (*go_on)(struct call *call))
 {
     int route = call->rest->route;
-    bool streams = rest_streams_events(call->rest) || route == ROUTE_SNAPSHOT;
-    enum consistency level = session_level(call);
+    bool streams = rest_is_event_stream(call->rest) || route == ROUTE_SNAPSHOT;
+    enum consistency level = session_consistency_level(call);
     /* Leave these requests to the normal routing code, which rejects them. */
     if (level == CONSISTENCY_GLOBAL ||
         (streams && (level == CONSISTENCY_HOME || call->from->relayed)))
@@ -211,7 +212,7 @@ bool local_read_of_rest(struct call *call, void (*go_on)(struct call *call))
     return true;
 }
 
-bool local_read_check_posted_subscription(struct call *call)
+bool routing_check_subscribe_freshness(struct call *call)
 {
     struct regional *x = call->regional;
     if (!x || !x->local_read)
@@ -243,7 +244,7 @@ static void replay_messages(struct regional *x)
         call_decode_and_dispatch(x->call, m->bytes);
 }
 
-bool local_read_of_watch(struct call *call, const struct request *r, struct span message)
+bool routing_defer_watch_if_stale(struct call *call, const struct request *r, struct span message)
 {
     bool waiting = call->regional && call->regional->local_read;
     bool lacks_copy = r->type == REQUEST_WATCH_ADD && awaits_copy(call, r->watch.key);

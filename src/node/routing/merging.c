@@ -33,7 +33,7 @@ struct merging {
     enum err err;
 };
 
-bool merging_webhook_is_allowed(struct span webhook, struct arena *arena)
+bool merge_webhook_url_is_allowed(struct span webhook, struct arena *arena)
 {
     return !webhook.len || fetch_allows(arena_text(arena, webhook));
 }
@@ -64,7 +64,7 @@ static const char *propose_merged_value(struct merging *m)
         jdoc_write(jdoc_member(&m->siblings->items[i], SPAN("id")), &b);
     }
     buf_text(&b, "]}");
-    txn_if_revision(&t, m->key, m->revision);
+    txn_require_mod_revision(&t, m->key, m->revision);
     txn_put(&t, m->key, &b);
     enum err e = replica_propose_txn(m->node, &t);
     return e ? err_native_text(e) : NULL;
@@ -114,7 +114,7 @@ static void submit(struct merging *m, struct span url)
 static bool should_merge(const struct node *n, const struct region_rule *rule)
 {
     return rule->webhook.len && regions_is_first_in_group(n->machine.regions, rule->group) &&
-           region_place(n->machine.regions, rule->prefix).may == REGION_WRITABLE &&
+           region_get_key_placement(n->machine.regions, rule->prefix).may == REGION_WRITABLE &&
            !region_is_catching_up(n->machine.region, rule->group);
 }
 

@@ -25,7 +25,7 @@ static bool concerns_users_or_roles(const struct request *r)
            (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST);
 }
 
-bool quorum_applies_to(const struct request *r)
+bool quorum_applies_to_request(const struct request *r)
 {
     return r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
            r->type == REQUEST_TXN || concerns_users_or_roles(r);
@@ -37,7 +37,8 @@ static struct region_need need_of(const struct regional *x, const struct request
     const struct machine *m = &x->call->node->machine;
     struct kv_op op = { .type = KV_OP_NONE };
     if (!r || concerns_users_or_roles(r)) {
-        bool ours = !x->reads && region_place(m->regions, HOME_KEY).may == REGION_WRITABLE;
+        bool ours =
+            !x->reads && region_get_key_placement(m->regions, HOME_KEY).may == REGION_WRITABLE;
         return (struct region_need){ .kind = ours ? REGION_NEEDS_HOME : REGION_NEEDS_ALL };
     }
     if (r->type == REQUEST_RANGE)
@@ -82,7 +83,7 @@ static bool repeats_lost_write(const struct regional *x)
     int repeated =
         call->rest ? err_http(ERR_REGION_REPEATED) : RELAY_GRPC_OK + err_grpc(ERR_REGION_REPEATED);
     return x->has_id && x->answer->status == repeated &&
-           region_request_may_have_lost(call->node->machine.region, x->id, &call->node->turn);
+           region_request_may_have_conflicted(call->node->machine.region, x->id, &call->node->turn);
 }
 
 /* True if the call's prefix has left the replication group, here or possibly in other regions. A
@@ -90,7 +91,7 @@ static bool repeats_lost_write(const struct regional *x)
 static bool prefix_left_group(const struct regional *x, uint32_t group)
 {
     const struct regions *r = x->call->node->machine.regions;
-    struct region_place place = region_place(r, x->key);
+    struct region_place place = region_get_key_placement(r, x->key);
     return x->key.len && (place.group != group ||
                           (regions_proposed_table(r) &&
                            span_equal(regions_current_table(r)->target.prefix, place.rule)));

@@ -6,7 +6,7 @@
 
 static struct region_place place_of(const struct regional *x)
 {
-    return region_place(x->call->node->machine.regions, x->key);
+    return region_get_key_placement(x->call->node->machine.regions, x->key);
 }
 
 /* ---- errors that name regions ---- */
@@ -15,7 +15,7 @@ static void refuse_absent(struct call *call, struct span key)
 {
     const struct regions *regions = call->node->machine.regions;
     const struct region_table *t = regions_current_table(regions);
-    struct region_place place = region_place(regions, key.len ? key : HOME_KEY);
+    struct region_place place = region_get_key_placement(regions, key.len ? key : HOME_KEY);
     struct buf names;
     buf_open(&names, &call->node->alloc);
     for (size_t i = 0; i < t->n_regions; i++)
@@ -35,7 +35,7 @@ static const char *kind_text(const struct call *call, struct span key)
     static const char *const texts[] = { [REGION_LOCAL] = "is local",
                                          [REGION_HOME] = "has its home in ",
                                          [REGION_REPLICATED] = "is replicated" };
-    return texts[region_place(call->node->machine.regions, key).kind];
+    return texts[region_get_key_placement(call->node->machine.regions, key).kind];
 }
 
 static void reject_with_verdict(struct call *call, const struct region_verdict *v)
@@ -78,7 +78,7 @@ static void run_here(struct regional *x)
  * read it back. */
 static void on_home_response(struct regional *x)
 {
-    if ((!x->answer || x->answer->status == 503) && flag_override_begin(x))
+    if ((!x->answer || x->answer->status == 503) && flag_override_try_local_kill_switch(x))
         return;
     routing_wait_until(x, session_is_caught_up, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
                        forward_send_response);
@@ -96,7 +96,7 @@ static enum region_lease lease_for(const struct regional *x)
     struct region_place place = place_of(x);
     bool serves = place.may == REGION_WRITABLE || (place.may == REGION_DRAINED && x->reads);
     bool at_home = x->forwardable && place.kind == REGION_HOME && serves;
-    return at_home ? region_home_lease(x->call->node) : REGION_LEASE_HELD;
+    return at_home ? region_home_lease_state(x->call->node) : REGION_LEASE_HELD;
 }
 
 static bool home_settled(struct regional *x)
@@ -106,7 +106,8 @@ static bool home_settled(struct regional *x)
 
 static void on_fenced(struct regional *x)
 {
-    if (flag_override_begin(x) || routing_reject_on_standby(x->call, ERR_REGION_FENCED))
+    if (flag_override_try_local_kill_switch(x) ||
+        routing_reject_on_standby(x->call, ERR_REGION_FENCED))
         return;
     x->call->node->metrics.region_writes_fenced += !x->reads;
     call_end(x->call, ERR_REGION_FENCED);
@@ -118,13 +119,13 @@ static void on_fenced(struct regional *x)
 static void on_no_home(struct regional *x, struct region_place place)
 {
     enum err e = place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING;
-    if (!flag_override_begin(x) && !routing_reject_on_standby(x->call, e))
+    if (!flag_override_try_local_kill_switch(x) && !routing_reject_on_standby(x->call, e))
         call_end(x->call, e);
 }
 
 static void forward_home(struct regional *x, struct span home, int64_t timeout_ms)
 {
-    enum err e = call_admit_forwarded(x->call);
+    enum err e = call_rate_limit_forwarded(x->call);
     if (e == ERR_OK)
         forward_call(x, home, timeout_ms, on_home_response);
     else
@@ -154,7 +155,7 @@ static void route(struct regional *x)
 
 bool routing_is_authenticated(struct call *call)
 {
-    return call_authorize_store(call, &(struct request){ .type = REQUEST_TXN }) == ERR_OK;
+    return call_authorize_kv_request(call, &(struct request){ .type = REQUEST_TXN }) == ERR_OK;
 }
 
 /* ---- the hooks ---- */
@@ -213,7 +214,8 @@ static bool shed(struct call *call)
 {
     struct node *n = call->node;
     if (n->params.region_never_shed ||
-        region_health_status(n, regions_own_name(n->machine.regions)).health != REGION_IS_DEGRADED)
+        region_health_status(n, regions_local_name(n->machine.regions)).health !=
+            REGION_IS_DEGRADED)
         return false;
     if (!rest_should_shed_request(call->rest))
         return false;
@@ -261,12 +263,12 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
 {
     const struct rest_call *c = call->rest;
     if (session_is_present(call) && (rest_needs_home_region(c) || rest_accesses_plain_keys(c)) &&
-        session_reject_outside_federation(call))
+        session_reject_if_not_federated(call))
         return true;
     if (!call->node->machine.regions)
         return false;
     struct regional *x = routing_get_call_state(call);
-    bool streams = rest_streams_events(c) || c->route == ROUTE_SNAPSHOT;
+    bool streams = rest_is_event_stream(c) || c->route == ROUTE_SNAPSHOT;
     if (streams && (wants_home(call) || call->from->relayed)) {
         call_refuse_http(call, ERR_BAD_REQUEST, "streams are not forwarded");
         return true;
@@ -301,7 +303,7 @@ static bool on_rest_request(struct call *call, void (*go_on)(struct call *call))
         call_refuse_http(call, e, NULL);
         return true;
     }
-    if (local_read_of_rest(call, go_on))
+    if (routing_defer_rest_read_if_stale(call, go_on))
         return true;
     if (read_barrier_may_be_needed(call) &&
         (rest_needs_home_region(call->rest) || rest_accesses_plain_keys(call->rest) ||
@@ -332,7 +334,7 @@ static void classify_message(struct regional *x, const struct request *r)
     if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
         return;
     /* The written keys determine the home region, and must all have the same one. */
-    enum err e = machine_region_verdict(&call->node->machine, r, &v);
+    enum err e = machine_check_region_access(&call->node->machine, r, &v);
     x->forwardable = e != ERR_REGION_MIXED && v.home.len;
     if (x->forwardable && !request_of_auth(r->type))
         x->key = arena_copy(&call->arena, v.key);
@@ -351,7 +353,7 @@ static bool needs_routing(const struct call *call, const struct request *r)
 {
     if (call->regional && call->regional->go_on) /* already routed */
         return false;
-    return (quorum_applies_to(r) || wants_global_lock(call, r)) &&
+    return (quorum_applies_to_request(r) || wants_global_lock(call, r)) &&
            (call->node->machine.regions || session_is_present(call) ||
             read_barrier_may_be_needed(call));
 }
@@ -371,7 +373,7 @@ static bool route_message(struct call *call, struct request *r, struct span byte
         routing_get_call_state(call)->message = arena_copy(&call->arena, bytes);
         return true;
     }
-    if (session_reject_outside_federation(call) || refuse_arriving(&probe))
+    if (session_reject_if_not_federated(call) || refuse_arriving(&probe))
         return true;
     bool global = quorum_is_requested(call) && call->node->machine.regions;
     if ((!(probe.groups | probe.absent) && !probe.key.len && !global) ||
@@ -399,7 +401,8 @@ static bool route_message(struct call *call, struct request *r, struct span byte
 
 static bool on_message(struct call *call, struct request *r, struct span bytes)
 {
-    return call->watch ? local_read_of_watch(call, r, bytes) : route_message(call, r, bytes);
+    return call->watch ? routing_defer_watch_if_stale(call, r, bytes)
+                       : route_message(call, r, bytes);
 }
 
 /* Restarts the call in the key's home region, if the call began here but the home turned out to be
@@ -431,7 +434,7 @@ static size_t count_range(struct call *call, const struct kv_delete *d)
 
 static bool on_propose_override(struct call *call, struct request *r)
 {
-    enum err e = flag_override_redirect(call, r);
+    enum err e = flag_override_rewrite_as_local(call, r);
     if (e == ERR_OK)
         return false;
     audit_log_rejected_request(call, r, e);
@@ -441,7 +444,7 @@ static bool on_propose_override(struct call *call, struct request *r)
 
 static bool lease_is_decided(struct regional *x)
 {
-    return region_home_lease(x->call->node) != REGION_LEASE_AWAITED;
+    return region_home_lease_state(x->call->node) != REGION_LEASE_AWAITED;
 }
 
 static void propose_held_write(struct regional *x)
@@ -480,7 +483,7 @@ static bool on_propose_shared(struct call *call, struct request *r)
 {
     const struct machine *m = &call->node->machine;
     struct region_verdict v;
-    enum err e = machine_region_verdict(m, r, &v);
+    enum err e = machine_check_region_access(m, r, &v);
     if (e == ERR_OK && !v.group)
         return false;
     struct regional *x = routing_get_call_state(call);
@@ -489,13 +492,13 @@ static bool on_propose_shared(struct call *call, struct request *r)
     if (call_vault(call)) /* Vault clients can confirm deletions only with a header */
         on_head(call, &call->http);
     session_track_key(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
-    if ((e != ERR_OK || v.deletions) && call_reauthorize_store(call, r) != ERR_OK)
+    if ((e != ERR_OK || v.deletions) && call_reauthorize_kv_request(call, r) != ERR_OK)
         return false; /* the state machine will deny the request without revealing the key count */
     /* A range that is too large for one replication record is deleted in steps, but the
      * mass-deletion limit applies to its total key count. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
     v.deletions = steps ? count_range(call, &r->del) : v.deletions;
-    if ((e == ERR_OK || steps) && !deletion_guard_allows(x, r->author, &v))
+    if ((e == ERR_OK || steps) && !mass_delete_guard_allows(x, r->author, &v))
         return true;
     if (e != ERR_OK) {
         if (!delegate_write_to_home(call, r) && !on_home_moved(call, e))
@@ -518,26 +521,27 @@ static bool on_propose(struct call *call, struct request *r)
 
 static bool reject_mass_deletion(struct call *call, size_t count)
 {
-    struct region_verdict v = { .group = region_place(call->node->machine.regions, HOME_KEY).group,
-                                .deletions = count };
+    struct region_verdict v = {
+        .group = region_get_key_placement(call->node->machine.regions, HOME_KEY).group,
+        .deletions = count
+    };
     struct request who = { .type = REQUEST_TXN };
     return v.group && login_set_request_author(call, &who) == ERR_OK &&
-           !deletion_guard_allows(routing_get_call_state(call), who.author, &v);
+           !mass_delete_guard_allows(routing_get_call_state(call), who.author, &v);
 }
 
 const struct regional_hooks federation_hooks = { .head = on_head,
                                                  .rest = on_rest_request,
                                                  .message = on_message,
-                                                 .local_read = local_read_of_own_keys,
-                                                 .may_subscribe =
-                                                     local_read_check_posted_subscription,
-                                                 .may_stream = local_read_check_stream,
+                                                 .local_read = routing_defer_read_if_stale,
+                                                 .may_subscribe = routing_check_subscribe_freshness,
+                                                 .may_stream = routing_check_stream_freshness,
                                                  .push_token = session_token_for_push,
                                                  .propose = on_propose,
                                                  .moved = on_home_moved,
                                                  .deletes = reject_mass_deletion,
                                                  .delegate = delegate_write_to_home,
-                                                 .overrides = flag_override_check,
+                                                 .overrides = flag_override_validate_write,
                                                  .consul = forward_consul_call,
                                                  .distrusts = region_auth_is_stale,
                                                  .headers = session_build_headers };

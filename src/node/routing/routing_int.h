@@ -56,9 +56,10 @@ struct regional {
     uint32_t absent;
     /* One of the request's keys that is replicated between regions; empty if there is none. */
     struct span key;
-    bool arriving;        /* the call accesses a prefix that another region is about to share */
-    bool unopened;        /* the call accesses a prefix whose existing keys have not all arrived */
-    bool incomplete;      /* the call accesses a prefix for which region_awaits_copy was true */
+    bool arriving; /* the call accesses a prefix that another region is about to share */
+    bool unopened; /* the call accesses a prefix whose existing keys have not all arrived */
+    /* the call accesses a prefix for which region_key_awaits_initial_sync was true */
+    bool incomplete;
     bool homed_elsewhere; /* the call accesses a key whose home is another region */
     bool homed_here;      /* the call accesses a key whose home is this region */
     /* The call accesses a key whose home is moving, or whose home is this region and is still
@@ -134,11 +135,11 @@ bool routing_reject_on_standby(struct call *call, enum err e);
 
 /* ---- local_read.c: the functions that take over a call return true if they did ---- */
 
-bool local_read_of_own_keys(struct call *call, void (*go_on)(struct call *call));
-bool local_read_of_rest(struct call *call, void (*go_on)(struct call *call));
-bool local_read_of_watch(struct call *call, const struct request *r, struct span message);
-bool local_read_check_posted_subscription(struct call *call); /* false if it rejected the call */
-bool local_read_check_stream(struct call *call);              /* likewise */
+bool routing_defer_read_if_stale(struct call *call, void (*go_on)(struct call *call));
+bool routing_defer_rest_read_if_stale(struct call *call, void (*go_on)(struct call *call));
+bool routing_defer_watch_if_stale(struct call *call, const struct request *r, struct span message);
+bool routing_check_subscribe_freshness(struct call *call); /* false if it rejected the call */
+bool routing_check_stream_freshness(struct call *call);    /* likewise */
 
 /* ---- barrier.c ---- */
 
@@ -149,18 +150,18 @@ bool read_barrier_may_be_needed(
  * `resume` will route it again once this member has applied the read index. */
 bool read_barrier_wait_if_needed(const struct regional *routing, void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
-void read_barrier_note_if_caught_up(struct node *n);
+void read_barrier_update_caught_up(struct node *n);
 void read_barrier_on_state_dropped(struct node *n);
 
 /* ---- session.c ---- */
 
-enum consistency session_level(const struct call *call);
+enum consistency session_consistency_level(const struct call *call);
 bool session_is_present(const struct call *call); /* true if the call has a session token */
 /* True if the call's session token refers to a newer region table than this member has applied. */
-bool session_has_newer_table(const struct call *call);
+bool session_has_newer_region_table(const struct call *call);
 /* Rejects a call with a session token if this cluster is not a region, and returns true if it did.
  * The cluster may be a region's empty replacement, and cannot tell which keys are shared. */
-bool session_reject_outside_federation(struct call *call);
+bool session_reject_if_not_federated(struct call *call);
 /* Returns a session token that covers this member's current configs and flags. The span is valid
  * until the state changes. */
 struct span session_token_for_push(struct node *n);
@@ -187,7 +188,7 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
 void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
                          void (*done)(struct call *call, enum err e, const struct http_answer *a));
 /* The encoded headers for a request that this member sends without a call. */
-struct span forward_own_request_headers(struct node *n, struct arena *arena);
+struct span forward_build_internal_headers(struct node *n, struct arena *arena);
 void forward_send_response(struct regional *x); /* sends the response or the error to the client */
 void forward_handle_incoming(struct node *n, struct region_caller caller, struct span from,
                              const struct feed_request *r);
@@ -196,7 +197,8 @@ void forward_abort_all_incoming(struct node *n);
 /* ---- quorum.c ---- */
 
 bool quorum_is_requested(const struct call *call);
-bool quorum_applies_to(const struct request *r); /* true for requests on keys, users or roles */
+/* true for requests on keys, users or roles */
+bool quorum_applies_to_request(const struct request *r);
 void quorum_classify_request(struct regional *x,
                              const struct request *r); /* r is NULL for a REST call */
 void quorum_begin_request(struct regional *x);
@@ -212,29 +214,29 @@ struct span delegate_encode_write(struct call *call, const struct request *r);
 
 /* Called when a call's home region is unavailable. If the call switches flags off, runs it in this
  * region and returns true. */
-bool flag_override_begin(struct regional *x);
-enum err flag_override_check(struct call *call, const struct request *r) MUST_CHECK;
-/* Authorizes and validates the write of a call that flag_override_begin has accepted, and changes
- * it to write region-local flag overrides. */
-enum err flag_override_redirect(struct call *call, struct request *r) MUST_CHECK;
+bool flag_override_try_local_kill_switch(struct regional *x);
+enum err flag_override_validate_write(struct call *call, const struct request *r) MUST_CHECK;
+/* Authorizes and validates the write of a call that flag_override_try_local_kill_switch has
+ * accepted, and changes it to write region-local flag overrides. */
+enum err flag_override_rewrite_as_local(struct call *call, struct request *r) MUST_CHECK;
 void flag_overrides_tick(struct node *n);
-void flag_overrides_end(struct node *n);
+void flag_overrides_close(struct node *n);
 
 /* ---- merging.c ---- */
 
 /* True if the merge webhook's URL is empty, or is https, or is http to this machine. */
-bool merging_webhook_is_allowed(struct span webhook, struct arena *arena);
+bool merge_webhook_url_is_allowed(struct span webhook, struct arena *arena);
 
 /* ---- deletions.c ---- */
 
-bool deletion_guard_allows(struct regional *x, struct span user, const struct region_verdict *v);
-void deletion_guard_close(struct node *n);
+bool mass_delete_guard_allows(struct regional *x, struct span user, const struct region_verdict *v);
+void mass_delete_guard_close(struct node *n);
 
 /* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
 
 void regions_respond_status(struct call *call);
-void regions_respond_what_if_lost(struct call *call);
-void traffic_handle_explain(struct call *call);
+void regions_respond_data_loss_preview(struct call *call);
+void traffic_handle_geodns_explain(struct call *call);
 void traffic_handle_health_check(struct call *call);
 void conflicts_handle_request(struct call *call);
 
@@ -243,16 +245,18 @@ void conflicts_handle_request(struct call *call);
 struct txn;
 /* True if the conflict's store key currently holds a key ring (a set of encryption keys), which
  * restoring the conflict must not overwrite. */
-bool conflict_is_of_live_ring(struct call *call, const struct region_conflict *c);
+bool conflict_is_on_active_keyring(struct call *call, const struct region_conflict *c);
 /* Adds to t a write that saves the encryption keys which would be lost by restoring the conflict's
  * losing write. */
-void conflict_keep_replaced_keys(struct call *call, const struct region_conflict *c, struct txn *t);
+void conflict_archive_replaced_keyring(struct call *call, const struct region_conflict *c,
+                                       struct txn *t);
 /* True if the conflict's losing write can be fully restored just by saving its encryption keys.
  * Otherwise refuses the call and returns false. */
-bool conflict_ring_can_merge(struct call *call, const struct region_conflict *c);
+bool conflict_can_merge_keyring(struct call *call, const struct region_conflict *c);
 /* Adds to t a write that keeps the encryption keys of a conflict, if it has any. Returns false if
  * it has refused the call. */
-bool conflict_keep_keys(struct call *call, const struct region_conflict *c, struct txn *t);
+bool conflict_archive_encryption_keys(struct call *call, const struct region_conflict *c,
+                                      struct txn *t);
 
 /* ---- conflicts_all.c ---- */
 
@@ -260,4 +264,4 @@ bool conflict_keep_keys(struct call *call, const struct region_conflict *c, stru
 enum { CONFLICTS_PAGE_BYTES_MAX = 4 << 20 };
 /* Continues a request in the other regions, and responds. `body` is this region's response, or
  * empty if it does not have the conflict. */
-void conflicts_ask_other_regions(struct call *call, struct span body);
+void conflicts_query_other_regions(struct call *call, struct span body);

@@ -10,7 +10,7 @@ static const struct region_table *table_of(const struct regional *x)
     return regions_current_table(x->call->node->machine.regions);
 }
 
-enum consistency session_level(const struct call *call)
+enum consistency session_consistency_level(const struct call *call)
 {
     return call->rest && call->rest->consistency > call->consistency ? call->rest->consistency
                                                                      : call->consistency;
@@ -21,7 +21,7 @@ bool session_is_present(const struct call *call)
     return call->regional && call->regional->session.n;
 }
 
-bool session_has_newer_table(const struct call *call)
+bool session_has_newer_region_table(const struct call *call)
 {
     const struct region_table *t = regions_current_table(call->node->machine.regions);
     for (size_t i = 0; call->regional && i < call->regional->session.n; i++)
@@ -30,7 +30,7 @@ bool session_has_newer_table(const struct call *call)
     return false;
 }
 
-bool session_reject_outside_federation(struct call *call)
+bool session_reject_if_not_federated(struct call *call)
 {
     if (!session_is_present(call) || regions_current_table(call->node->machine.regions) ||
         !routing_is_authenticated(call))
@@ -90,16 +90,16 @@ static bool may_have_changed_group(const struct regional *x, struct region_place
 static bool track_one_key(struct regional *x, struct span key)
 {
     const struct machine *m = &x->call->node->machine;
-    struct region_place place = region_place(m->regions, key);
+    struct region_place place = region_get_key_placement(m->regions, key);
     if (place.kind == REGION_LOCAL) {
-        x->arriving |= region_key_will_be_shared(m->region, key);
+        x->arriving |= region_key_will_be_replicated(m->region, key);
         return false;
     }
     *(place.may == REGION_ABSENT ? &x->absent : &x->groups) |= bit_of(x, place.group);
     if (x->reads && place.may != REGION_ABSENT && session_is_present(x->call))
         x->arriving |= may_have_changed_group(x, place);
     x->unopened |= session_is_present(x->call) && awaits_existing_keys(x, place);
-    x->incomplete |= region_awaits_copy(m->region, key);
+    x->incomplete |= region_key_awaits_initial_sync(m->region, key);
     x->homed_elsewhere |= place.may == REGION_ELSEWHERE;
     if (place.kind == REGION_HOME) {
         x->homed_here |= place.may == REGION_WRITABLE || place.may == REGION_DRAINED;
@@ -172,7 +172,7 @@ static bool awaits_copy(const struct regional *x)
     const struct region_table *t = table_of(x);
     for (size_t i = 0; x->incomplete && t && i < t->n_rules; i++)
         if (touches(x, t->rules[i].group) &&
-            region_awaits_copy(x->call->node->machine.region, t->rules[i].prefix))
+            region_key_awaits_initial_sync(x->call->node->machine.region, t->rules[i].prefix))
             return true;
     return false;
 }
@@ -186,14 +186,15 @@ static enum err coverage(const struct regional *x)
         const struct session_token *t = &x->session.items[i];
         if (!touches(x, t->group))
             continue;
-        if (!region_in_group(table_of(x), regions_own_name(x->call->node->machine.regions),
+        if (!region_in_group(table_of(x), regions_local_name(x->call->node->machine.regions),
                              t->group))
             return ERR_REGION_ABSENT;
         if (region_is_catching_up(s, t->group) || (x->reads && x->unopened))
             return ERR_REGION_JOINING;
         for (size_t k = 0; k < t->seen.n; k++)
-            if (region_vector_get(region_applied_vector(s, t->group), t->seen.items[k].origin) <
-                region_required_record(s, t->group, t->seen.items[k]))
+            if (region_vector_get(region_applied_version_vector(s, t->group),
+                                  t->seen.items[k].origin) <
+                region_dependency_record_number(s, t->group, t->seen.items[k]))
                 return ERR_SESSION_NOT_READY;
     }
     return ERR_OK;
@@ -229,7 +230,8 @@ static uint64_t drop_lost(struct regional *x)
  * a disk rollback, it may lack writes that the region has acknowledged. */
 static int64_t own_staleness_ms(const struct node *n, uint32_t group)
 {
-    bool incomplete = region_is_on_standby(n) || regions_renewal_reason(n->machine.regions) ||
+    bool incomplete = region_is_on_standby(n) ||
+                      regions_writer_id_change_reason(n->machine.regions) ||
                       regions_is_joining(n->machine.regions, group);
     return incomplete ? REGION_NEVER_MS : 0;
 }
@@ -244,7 +246,7 @@ static int64_t staleness_ms(const struct regional *x, struct span only, struct s
     for (size_t g = 0; t && g < t->n_groups; g++)
         for (size_t i = 0; x->groups >> g & 1 && i < t->n_regions; i++) {
             struct span name = t->regions[i].name;
-            bool own = span_equal(name, regions_own_name(n->machine.regions));
+            bool own = span_equal(name, regions_local_name(n->machine.regions));
             if (!(t->groups[g].regions >> i & 1) || (!own && only.len && !span_equal(only, name)))
                 continue;
             int64_t ms = own ? own_staleness_ms(n, t->groups[g].id)
@@ -260,26 +262,26 @@ static int64_t staleness_ms(const struct regional *x, struct span only, struct s
  * copy. */
 static bool has_abandoned_copy(const struct regional *x, bool bounded)
 {
-    return x->absent && (bounded || session_level(x->call) == CONSISTENCY_HOME) &&
+    return x->absent && (bounded || session_consistency_level(x->call) == CONSISTENCY_HOME) &&
            regions_removal_reason(x->call->node->machine.regions);
 }
 
 static bool misses_home(const struct regional *x)
 {
-    return x->reads && x->homed_elsewhere && session_level(x->call) == CONSISTENCY_HOME;
+    return x->reads && x->homed_elsewhere && session_consistency_level(x->call) == CONSISTENCY_HOME;
 }
 
 /* True if another region may have taken over the home of the call's keys. */
 static bool home_is_fenced(const struct regional *x)
 {
-    return x->homed_here && region_home_lease(x->call->node) != REGION_LEASE_HELD;
+    return x->homed_here && region_home_lease_state(x->call->node) != REGION_LEASE_HELD;
 }
 
 /* Rejects a read, and returns true, if this cluster is not entitled to answer for its region or as
  * the keys' home region. */
 static bool reject_without_authority(struct regional *x, bool bounded)
 {
-    bool home = x->reads && session_level(x->call) == CONSISTENCY_HOME;
+    bool home = x->reads && session_consistency_level(x->call) == CONSISTENCY_HOME;
     if (x->groups && (home || bounded) &&
         routing_reject_on_standby(x->call, home ? ERR_REGION_JOINING : ERR_REGION_STALE))
         return true;
@@ -323,9 +325,9 @@ bool session_check_freshness(struct regional *x)
 static struct session_token current_token(const struct machine *m, uint32_t group,
                                           struct arena *arena)
 {
-    return (struct session_token){ regions_own_name(m->regions), (uint64_t)kv_revision(m->kv),
+    return (struct session_token){ regions_local_name(m->regions), (uint64_t)kv_revision(m->kv),
                                    regions_current_table(m->regions)->epoch, group,
-                                   region_visible_vector(m->region, group, arena) };
+                                   region_visible_version_vector(m->region, group, arena) };
 }
 
 static struct span token_of(struct regional *x)
@@ -344,7 +346,7 @@ static struct span token_of(struct regional *x)
 struct span session_token_for_push(struct node *n)
 {
     struct federation *f = n->state.federation;
-    struct region_place place = region_place(n->machine.regions, HOME_KEY);
+    struct region_place place = region_get_key_placement(n->machine.regions, HOME_KEY);
     if (place.kind == REGION_LOCAL || place.may == REGION_ABSENT)
         return SPAN_NONE;
     if (f->push_token_revision != kv_revision(n->machine.kv)) {
@@ -364,11 +366,12 @@ size_t session_build_headers(struct call *call, struct http_header *out)
 {
     struct regional *x = call->regional;
     const struct regions *regions = call->node->machine.regions;
-    struct span region = x->answerer.len ? x->answerer : regions_own_name(regions),
+    struct span region = x->answerer.len ? x->answerer : regions_local_name(regions),
                 worst = SPAN_NONE;
     struct span token = x->groups && !x->anonymous ? token_of(x) : SPAN_NONE;
     bool copy = x->reads && x->groups && !x->answerer.len;
-    struct span home = copy && !home_is_fenced(x) ? region_place(regions, x->key).home : SPAN_NONE;
+    struct span home =
+        copy && !home_is_fenced(x) ? region_get_key_placement(regions, x->key).home : SPAN_NONE;
     int64_t age = copy ? staleness_ms(x, home, &worst) : 0;
     int64_t own = call->tells_age ? replica_staleness_ms(call->node) : 0;
     char text[24];

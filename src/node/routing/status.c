@@ -40,7 +40,7 @@ static void write_prefix(struct jsonw *w, const struct regions *regions,
 {
     const struct region_table *t = regions_current_table(regions);
     struct region_home home = regions_get_home(regions, rule);
-    uint8_t may = region_place(regions, rule->prefix).may;
+    uint8_t may = region_get_key_placement(regions, rule->prefix).may;
     jsonw_object(w);
     jsonw_put_text(w, "prefix", rule->prefix);
     jsonw_put_text(w, "policy",
@@ -106,10 +106,10 @@ void regions_respond_status(struct call *call)
     if (t->epoch)
         region_status(call->node, &call->arena, &s);
     struct jsonw *w = json_response_begin(call, &a);
-    jsonw_put_text(w, "self", regions_own_name(m->regions));
+    jsonw_put_text(w, "self", regions_local_name(m->regions));
     jsonw_put_number(w, "epoch", (int64_t)t->epoch);
     jsonw_put_bool(w, "pending", regions_proposed_table(m->regions) != NULL);
-    jsonw_put_bool(w, "upgraded", regions_upgraded(m->regions));
+    jsonw_put_bool(w, "upgraded", regions_are_all_upgraded(m->regions));
     jsonw_put_number(w, "conflicts",
                      kv_count(m->kv, conflicts, kv_prefix_end(conflicts, &call->arena)));
     jsonw_put_number(w, "tombstones", (int64_t)s.tombstones);
@@ -122,7 +122,7 @@ void regions_respond_status(struct call *call)
         write_prefix(w, m->regions, &t->rules[i]);
     next_list(w, "groups");
     for (size_t i = 0; i < t->n_groups; i++)
-        write_group(w, t->groups[i].id, region_applied_vector(m->region, t->groups[i].id));
+        write_group(w, t->groups[i].id, region_applied_version_vector(m->region, t->groups[i].id));
     next_list(w, "alarms");
     for (size_t i = 0; i < s.n_alarms; i++)
         write_alarm(w, &s.alarms[i]);
@@ -180,7 +180,7 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
     jsonw_put_text(w, "region", q->call->rest->regions->name);
     jsonw_put_number(w, "records", (int64_t)x->records);
     /* Conflicts and overrides are local keys, so only the region itself can count them. */
-    if (span_equal(q->call->rest->regions->name, regions_own_name(m->regions))) {
+    if (span_equal(q->call->rest->regions->name, regions_local_name(m->regions))) {
         jsonw_put_number(
             w, "conflicts",
             kv_count(m->kv, keys_prefix(KEYS_CONFLICT), keys_prefix_end(KEYS_CONFLICT)));
@@ -204,7 +204,7 @@ static void on_call_gone(struct call *call)
 
 static const struct work_ops inquiring = { .gone = on_call_gone };
 
-void regions_respond_what_if_lost(struct call *call)
+void regions_respond_data_loss_preview(struct call *call)
 {
     const struct region_rest_request *a = call->rest->regions;
     struct inquiry *q = ARENA_NEW(&call->arena, struct inquiry);

@@ -11,10 +11,10 @@ static enum err may_read(struct call *call, struct span service)
                                         catalog_escape_name(service, &call->arena), SPAN(""),
                                         SPAN(""), &call->arena);
     key.len--; /* drop the slash that follows the empty agent name */
-    return call_authorize(call, call_prefix(CALL_READ, key, &call->arena));
+    return call_authorize(call, call_prefix_resource(CALL_READ, key, &call->arena));
 }
 
-void traffic_handle_explain(struct call *call)
+void traffic_handle_geodns_explain(struct call *call)
 {
     static const char *const reasons[] = {
         [CATALOG_FIT] = "serving",
@@ -25,14 +25,14 @@ void traffic_handle_explain(struct call *call)
         [CATALOG_FIT_UNKNOWN] = "there is no region of this name",
     };
     const struct region_rest_request *ask = call->rest->regions;
-    const struct geo *map = dns_geo_map(call->node);
+    const struct geo *map = dns_get_geo_map(call->node);
     struct catalog_region_query wish = { registry_catalog(call->node),
                                          registry_remote_catalogs(call->node), ask->service,
                                          SPAN_NONE };
     enum err e = ask->service.len ? may_read(call, ask->service) : ERR_OK;
     uint8_t address[16];
     struct json_answer a;
-    if (!map || !geo_address_read(ask->address, address)) {
+    if (!map || !geo_parse_address(ask->address, address)) {
         call_refuse_http(call, map ? ERR_BAD_REQUEST : ERR_NOT_FOUND,
                          map ? "address must be an IP address" : "this member has no geo-map");
         return;
@@ -45,7 +45,7 @@ void traffic_handle_explain(struct call *call)
     struct catalog_choice best = catalog_choose_region(&wish, found.regions, found.n);
     struct jsonw *w = json_response_begin(call, &a);
     jsonw_put_text(w, "region", best.fit < CATALOG_FIT_EMPTY ? best.region : SPAN_NONE);
-    jsonw_put_number(w, "line", geo_find_source_line(map, address));
+    jsonw_put_number(w, "line", geo_find_map_line_number(map, address));
     jsonw_put_number(w, "scope", found.bits - (geo_is_ipv4(address) ? GEO_IPV4_BITS : 0));
     jsonw_put_array(w, "candidates");
     for (size_t i = 0; i < found.n; i++) {

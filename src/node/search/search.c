@@ -179,14 +179,14 @@ static void visit_key(struct search *s, const struct kv_version *v, struct span 
     item.scope = span_cut(&item.name, '/');
     bool matches = contains(s, item.name);
     if (!item.name.len || (!matches && s->kind != SEARCH_FLAG) ||
-        !call_allows(&s->request, call_key(CALL_READ, kv_key(v))))
+        !call_is_item_allowed(&s->request, call_key_resource(CALL_READ, kv_key(v))))
         return;
     if (s->kind == SEARCH_FLAG)
         matches = read_flag(s, kv_value(v), &item) || matches;
     if (s->kind == SEARCH_SECRET) {
         read_secret(s, v, scratch, &item);
     } else {
-        item.version = kv_number(v);
+        item.version = kv_cumulative_version(v);
         item.updated_ms = kv_updated_ms(v);
         item.by = kv_author(s->request.call->node->machine.kv, v);
     }
@@ -269,7 +269,7 @@ static struct span address_of(struct search *s, const struct catalog_instance *i
         spend_bytes(s, i->record->value_size + (i->health ? i->health->value_size : 0));
         host = r.address.len ? r.address : i->agent->text;
     } else {
-        host = span_of(text, catalog_address_text(&i->address, text));
+        host = span_of(text, catalog_format_address(&i->address, text));
     }
     if (!i->port)
         return arena_copy(s->turn, host);
@@ -376,11 +376,11 @@ static void run(struct call_request *request)
         }
     }
     /* Reserve memory for the results, their positions and the response body. */
-    enum err e = call_charge(call, 3 * s->result_bytes);
+    enum err e = call_reserve_response_memory(call, 3 * s->result_bytes);
     if (e != ERR_OK) {
         call_refuse(request, e);
     } else if (!s->full && s->kind <= s->query->last) {
-        call_wait(request, PAUSE_MS);
+        call_suspend(request, PAUSE_MS);
     } else {
         struct http_answer a;
         search_encode_page(s->results, s->n_results, s->last_kind,

@@ -3,7 +3,7 @@
 #include "base/text.h"
 #include "node/secrets/secret_int.h"
 
-struct span seal_describe(struct node *n)
+struct span seal_encode_join_info(struct node *n)
 {
     const struct kv_version *config = seal_find_config(n);
     struct secret_keys roots;
@@ -29,7 +29,7 @@ static const char *try_key_service(struct node *n, const struct secret_seal *con
     return matches ? NULL : "the key service returned another key";
 }
 
-const char *seal_try_description(struct node *n, struct span description)
+const char *seal_verify_join_info(struct node *n, struct span description)
 {
     const struct seal *s = seal_of(n);
     struct secret_seal config;
@@ -68,11 +68,11 @@ static struct kv_range_result list(struct node *n, struct span from, struct span
     return found;
 }
 
-bool secrets_namespace_lacks_keys(struct node *n, struct span name)
+bool secrets_namespace_lacks_keyring(struct node *n, struct span name)
 {
     struct span at = secret_seal_key(name, &n->turn);
     struct secret s;
-    if (secrets_store_get(n, at) || keyring_read(n, at).n)
+    if (secrets_store_get(n, at) || key_archive_read(n, at).n)
         return false;
     struct span prefix = ARENA_JOIN(&n->turn, SPAN(SECRET_ROOT), name, SPAN("/"));
     struct kv_range_result found = list(n, prefix, prefix, SECRET_LIST_MAX);
@@ -86,7 +86,7 @@ bool secrets_namespace_lacks_keys(struct node *n, struct span name)
     return false;
 }
 
-struct span secrets_find_missing_ring(struct node *n)
+struct span secrets_find_missing_keyring(struct node *n)
 {
     const struct span root = SPAN(SECRET_ROOT);
     struct span from = root;
@@ -101,7 +101,7 @@ struct span secrets_find_missing_ring(struct node *n)
             continue;
         }
         name.len = (size_t)(slash - name.data);
-        if (secrets_namespace_lacks_keys(n, name))
+        if (secrets_namespace_lacks_keyring(n, name))
             return secret_seal_key(name, &n->turn);
         from = kv_prefix_end(span_of(key.data, root.len + name.len + 1), &n->turn);
     }

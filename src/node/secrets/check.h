@@ -6,15 +6,15 @@
 struct node;
 
 /* Returns the seal key's ID and the seal's stored settings in base64, for a joining machine. */
-struct span seal_describe(struct node *n);
-/* Tries to unseal with this node's settings, given the output of seal_describe. Returns the reason
- * for a failure, or NULL. May block on a transit server or KMS. */
-const char *seal_try_description(struct node *n, struct span description);
+struct span seal_encode_join_info(struct node *n);
+/* Tries to unseal with this node's settings, given the output of seal_encode_join_info. Returns the
+ * reason for a failure, or NULL. May block on a transit server or KMS. */
+const char *seal_verify_join_info(struct node *n, struct span description);
 /* True if the node is sealed, and is trying to get the key from a transit server or a KMS. */
 bool seal_awaits_key_service(struct node *n);
 
 /* True if the namespace has encrypted secrets, but its encryption keys are missing. */
-bool secrets_namespace_lacks_keys(struct node *n, struct span name);
+bool secrets_namespace_lacks_keyring(struct node *n, struct span name);
 /* Returns the store key of the first missing key ring whose namespace still has encrypted secrets,
  * or an empty span. */
-struct span secrets_find_missing_ring(struct node *n);
+struct span secrets_find_missing_keyring(struct node *n);

@@ -9,14 +9,14 @@
 
 enum { PUBLISH_MS = 100, PUBLISH_MAX = 8 };
 
-bool keyring_has_regions(const struct node *n)
+bool key_archive_is_multi_region(const struct node *n)
 {
     return regions_current_table(n->machine.regions) != NULL;
 }
 
-bool keyring_is_enabled(const struct node *n)
+bool key_archive_is_enabled(const struct node *n)
 {
-    return keyring_has_regions(n) && regions_upgraded(n->machine.regions);
+    return key_archive_is_multi_region(n) && regions_are_all_upgraded(n->machine.regions);
 }
 
 /* True if the cluster has saved copies of encryption keys from a time when it was a region. An
@@ -30,7 +30,7 @@ static bool has_inherited_keys(const struct node *n)
 
 static bool keeps_keys(const struct node *n)
 {
-    return keyring_is_enabled(n) || has_inherited_keys(n);
+    return key_archive_is_enabled(n) || has_inherited_keys(n);
 }
 
 static struct kv_range_result entries_below(struct node *n, struct span prefix, int64_t limit)
@@ -48,7 +48,7 @@ static struct kv_range_result entries_below(struct node *n, struct span prefix, 
 
 static bool was_deleted(const struct kv_range_result *deletions, const struct secret_key *k)
 {
-    uint64_t wanted = deletions->n ? keyring_fingerprint(k) : 0, fingerprint;
+    uint64_t wanted = deletions->n ? keyring_key_fingerprint(k) : 0, fingerprint;
     for (size_t i = 0; i < deletions->n; i++)
         for (struct span rest = kv_value(deletions->items[i]); span_u64(&rest, &fingerprint);)
             if (fingerprint == wanted)
@@ -61,7 +61,7 @@ static bool was_deleted(const struct kv_range_result *deletions, const struct se
 static void drop_deleted(struct node *n, struct span at, struct kept_rings *kept)
 {
     struct kv_range_result deletions =
-        entries_below(n, keyring_prefix(KEYRING_DELETED, at, &n->turn), 0);
+        entries_below(n, keyring_entry_key_prefix(KEYRING_DELETED, at, &n->turn), 0);
     size_t rings = 0;
     for (size_t i = 0; i < kept->n; i++) {
         struct secret_keys ring = kept->items[i];
@@ -75,14 +75,14 @@ static void drop_deleted(struct node *n, struct span at, struct kept_rings *kept
     kept->n = rings;
 }
 
-struct kept_rings keyring_read(struct node *n, struct span at)
+struct kept_rings key_archive_read(struct node *n, struct span at)
 {
     struct kept_rings out = { 0 };
     if (!n->machine.regions && !has_inherited_keys(n))
         return out;
     const struct kv_range_result found[] = {
-        entries_below(n, keyring_prefix(KEYRING_KEPT, at, &n->turn), 0),
-        entries_below(n, keyring_prefix(KEYRING_NEW, at, &n->turn), 0)
+        entries_below(n, keyring_entry_key_prefix(KEYRING_KEPT, at, &n->turn), 0),
+        entries_below(n, keyring_entry_key_prefix(KEYRING_NEW, at, &n->turn), 0)
     };
     out.items = ARENA_ARRAY(&n->turn, struct secret_keys, found[0].n + found[1].n + 1);
     for (size_t k = 0; k < 2; k++)
@@ -118,7 +118,7 @@ static bool open_with(struct node *n, const struct seal_keys *all, enum secret_p
 static struct seal_keys all_seal_keys(struct node *n, const uint8_t *only)
 {
     const struct seal *s = seal_of(n);
-    struct kept_rings older = keyring_read(n, SPAN(SECRET_SEAL_CONFIG));
+    struct kept_rings older = key_archive_read(n, SPAN(SECRET_SEAL_CONFIG));
     struct seal_keys all = { 0 };
     all.items = arena_zero(&n->turn, (SEAL_KEYS + older.n) * sizeof(*all.items));
     for (size_t i = 0; i < s->n_keys; i++) {
@@ -140,9 +140,9 @@ static struct seal_keys all_seal_keys(struct node *n, const uint8_t *only)
     return all;
 }
 
-enum err keyring_find_root_key(struct node *n, const uint8_t *id, uint8_t root[CIPHER_KEY])
+enum err key_archive_find_root_key(struct node *n, const uint8_t *id, uint8_t root[CIPHER_KEY])
 {
-    struct kept_rings kept = keyring_read(n, SPAN(SECRET_SEAL));
+    struct kept_rings kept = key_archive_read(n, SPAN(SECRET_SEAL));
     struct seal_keys seals = all_seal_keys(n, NULL);
     bool found = false;
     for (const struct secret_keys *r = kept.items; !found && kept.n; r++, kept.n--)
@@ -188,11 +188,11 @@ static bool is_reachable(const struct kept_rings *kept, const struct seal_keys *
     return found;
 }
 
-bool keyring_needs_lost_seal(struct node *n, const uint8_t *id)
+bool key_archive_needs_other_seal_key(struct node *n, const uint8_t *id)
 {
     struct secret_keys roots;
     bool missing = false, helps = !id;
-    struct kept_rings kept = keyring_read(n, SPAN(SECRET_SEAL));
+    struct kept_rings kept = key_archive_read(n, SPAN(SECRET_SEAL));
     if (!kept.n || !seal_is_unsealed(n) || seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK ||
         !roots.n)
         return false;
@@ -202,7 +202,7 @@ bool keyring_needs_lost_seal(struct node *n, const uint8_t *id)
             missing = missing || (!is_reachable(&kept, &seals, k) && !has_root(&roots, &seals, k));
             helps = helps || memcmp(k->by, id, CIPHER_ID) == 0;
         }
-    struct kept_rings older = keyring_read(n, SPAN(SECRET_SEAL_CONFIG));
+    struct kept_rings older = key_archive_read(n, SPAN(SECRET_SEAL_CONFIG));
     for (size_t i = 0; !helps && i < older.n; i++)
         helps = memcmp(older.items[i].items[0].by, id, CIPHER_ID) == 0;
     helps = helps && !(id && has_seal(&seals, id));
@@ -220,11 +220,12 @@ static void put(struct txn *t, struct span key, struct span value)
     txn_put(t, key, &b);
 }
 
-void keyring_keep(struct node *n, struct txn *t, struct span at, const struct secret_keys *keys)
+void key_archive_add_keys(struct node *n, struct txn *t, struct span at,
+                          const struct secret_keys *keys)
 {
     if (!keeps_keys(n) || !keys->n)
         return;
-    struct keyring_entry e = keyring_entry(KEYRING_KEPT, at, keys, t->arena);
+    struct keyring_entry e = keyring_encode_entry(KEYRING_KEPT, at, keys, t->arena);
     put(t, e.name, e.value);
 }
 
@@ -235,7 +236,8 @@ static void keep_seal_key(struct node *n, struct txn *t, const uint8_t old[CIPHE
     struct span aad = seal_build_aad(n, SECRET_OF_SEAL, SPAN_NONE, SPAN_NONE, k.number);
     cipher_id(by, k.by);
     k.box = seal_encrypt(n, by, aad, span_of(old, CIPHER_KEY));
-    keyring_keep(n, t, SPAN(SECRET_SEAL_CONFIG), &(struct secret_keys){ .items = &k, .n = 1 });
+    key_archive_add_keys(n, t, SPAN(SECRET_SEAL_CONFIG),
+                         &(struct secret_keys){ .items = &k, .n = 1 });
 }
 
 /* Returns this node's seal key with that id, or NULL. */
@@ -248,38 +250,38 @@ static const uint8_t *find_seal_key(const struct node *n, const uint8_t *id)
     return NULL;
 }
 
-void keyring_keep_seal_key(struct node *n, struct txn *t, const uint8_t *old_id,
-                           const uint8_t by[CIPHER_KEY])
+void key_archive_add_old_seal_key(struct node *n, struct txn *t, const uint8_t *old_id,
+                                  const uint8_t by[CIPHER_KEY])
 {
     const uint8_t *old = find_seal_key(n, old_id);
     if (old && keeps_keys(n))
         keep_seal_key(n, t, old, by);
 }
 
-enum err keyring_keep_lost_seal(struct node *n, const uint8_t key[CIPHER_KEY])
+enum err key_archive_add_other_seal_key(struct node *n, const uint8_t key[CIPHER_KEY])
 {
     struct txn t = { .arena = &n->turn };
     struct secret_keys roots;
     uint8_t id[CIPHER_ID];
     cipher_id(key, id);
-    if (!keyring_is_enabled(n) || !keyring_needs_lost_seal(n, id) ||
+    if (!key_archive_is_enabled(n) || !key_archive_needs_other_seal_key(n, id) ||
         seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK)
         return ERR_NOT_FOUND;
-    if (region_place(n->machine.regions, SPAN(KEYRING_KEPT)).may != REGION_WRITABLE)
+    if (region_get_key_placement(n->machine.regions, SPAN(KEYRING_KEPT)).may != REGION_WRITABLE)
         return ERR_REGION_JOINING;
     const uint8_t *current = find_seal_key(n, roots.items[roots.n - 1].by);
     CHECK(current);
-    txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL));
+    txn_require_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL));
     keep_seal_key(n, &t, key, current);
     return replica_propose_txn(n, &t);
 }
 
-int64_t keyring_count(struct node *n)
+int64_t key_archive_count(struct node *n)
 {
     return kv_count(n->machine.kv, SPAN(KEYRING_KEPT), keys_prefix_end(KEYS_KEYRING));
 }
 
-void keyring_destroy(struct node *n, struct txn *t, struct span from, struct span end)
+void key_archive_delete_range(struct node *n, struct txn *t, struct span from, struct span end)
 {
     if (keeps_keys(n) && kv_count(n->machine.kv, from, end))
         txn_delete(t, from, end);
@@ -287,34 +289,35 @@ void keyring_destroy(struct node *n, struct txn *t, struct span from, struct spa
 
 /* The marker is written only after a forced move of the home region. Otherwise no other region can
  * have its own copy of the key to deliver later. */
-void keyring_record_deletion(struct node *n, struct txn *t, struct span at)
+void key_archive_record_deletion(struct node *n, struct txn *t, struct span at)
 {
     struct secret_keys ring;
     struct buf b;
-    if (!regions_version_era(n->machine.regions, at) || seal_read_ring(n, at, &ring) != ERR_OK ||
-        !ring.n)
+    if (!regions_get_key_failover_epoch(n->machine.regions, at) ||
+        seal_read_ring(n, at, &ring) != ERR_OK || !ring.n)
         return;
-    struct kept_rings kept = keyring_read(n, at);
+    struct kept_rings kept = key_archive_read(n, at);
     buf_open(&b, t->arena->alloc);
     for (size_t i = 0; i <= kept.n; i++) {
         const struct secret_keys *keys = i < kept.n ? &kept.items[i] : &ring;
         for (size_t k = 0; k < keys->n; k++)
-            buf_u64(&b, keyring_fingerprint(&keys->items[k]));
+            buf_u64(&b, keyring_key_fingerprint(&keys->items[k]));
     }
     uint64_t hash = siphash((struct siphash_key){ 0, 0 }, buf_all(&b), SPAN_NONE);
     struct span id = arena_format_span(t->arena, "%016" PRIx64, hash);
-    txn_put(t, ARENA_JOIN(t->arena, keyring_prefix(KEYRING_DELETED, at, t->arena), id), &b);
+    txn_put(t, ARENA_JOIN(t->arena, keyring_entry_key_prefix(KEYRING_DELETED, at, t->arena), id),
+            &b);
 }
 
 /* Replicates to the other regions the encryption keys that the state machine has saved locally
  * under KEYRING_NEW. */
-void keyring_publish(struct node *n)
+void key_archive_replicate_new_keys(struct node *n)
 {
     struct secrets *s = n->state.secrets;
-    if (!keyring_is_enabled(n) || !replica_is_leader(n) || loop_now_ms(n->loop) < s->publish_ms)
+    if (!key_archive_is_enabled(n) || !replica_is_leader(n) || loop_now_ms(n->loop) < s->publish_ms)
         return;
     s->publish_ms = loop_now_ms(n->loop) + PUBLISH_MS;
-    if (region_place(n->machine.regions, SPAN(KEYRING_KEPT)).may != REGION_WRITABLE)
+    if (region_get_key_placement(n->machine.regions, SPAN(KEYRING_KEPT)).may != REGION_WRITABLE)
         return;
     struct kv_range_result found = entries_below(n, SPAN(KEYRING_NEW), PUBLISH_MAX);
     for (size_t i = 0; i < found.n; i++) {
@@ -322,8 +325,8 @@ void keyring_publish(struct node *n)
         struct span kept =
             ARENA_JOIN(&n->turn, SPAN(KEYRING_KEPT), span_from(key, strlen(KEYRING_NEW)));
         struct txn t = { .arena = &n->turn };
-        txn_if_unchanged(&t, n->machine.kv, key);
-        txn_if_unchanged(&t, n->machine.kv, kept);
+        txn_require_unchanged(&t, n->machine.kv, key);
+        txn_require_unchanged(&t, n->machine.kv, kept);
         if (!secrets_store_get(n, kept))
             put(&t, kept, kv_value(found.items[i]));
         txn_delete(&t, key, SPAN_NONE);

@@ -8,7 +8,7 @@ static struct ring mesh_ring(void)
                           .name = SPAN("authority") };
 }
 
-bool lockbox_ensure_key(struct call *call, enum err *e)
+bool secrets_ensure_ca_wrapping_key(struct call *call, enum err *e)
 {
     struct ring ring = mesh_ring();
     if (seal_ensure_root_key(call, e))
@@ -19,7 +19,8 @@ bool lockbox_ensure_key(struct call *call, enum err *e)
     return *e == ERR_OK;
 }
 
-enum err lockbox_encrypt(struct node *n, struct span bound, struct span plain, struct buf *out)
+enum err secrets_encrypt_ca_key(struct node *n, struct span bound, struct span plain,
+                                struct buf *out)
 {
     struct ring ring = mesh_ring();
     uint8_t key[CIPHER_KEY];
@@ -52,7 +53,7 @@ static bool try_keys(struct node *n, const struct secret_keys *keys, struct span
 
 /* The ciphertext does not record its key version, so this tries every version, including the saved
  * copies (core/secret/keyring.h). */
-enum err lockbox_decrypt(struct node *n, struct span bound, struct span box, struct buf *out)
+enum err secrets_decrypt_ca_key(struct node *n, struct span bound, struct span box, struct buf *out)
 {
     struct ring ring = mesh_ring();
     struct secret_keys keys;
@@ -60,7 +61,7 @@ enum err lockbox_decrypt(struct node *n, struct span bound, struct span box, str
     if (e == ERR_OK ||
         (seal_read_ring(n, ring.at, &keys) == ERR_OK && try_keys(n, &keys, bound, box, out)))
         return ERR_OK;
-    struct kept_rings kept = keyring_read(n, ring.at);
+    struct kept_rings kept = key_archive_read(n, ring.at);
     for (size_t i = 0; i < kept.n; i++)
         if (try_keys(n, &kept.items[i], bound, box, out))
             return ERR_OK;

@@ -8,9 +8,10 @@
  * concurrent write is never lost.
  *
  * Older keys are deleted after a full pass has found nothing that uses them. No new use can appear
- * behind the pass: a write of a new version is conditional on the namespace's keys (write_record),
- * and any other write keeps the wrapped keys of the record it read. Another region may still hold
- * or deliver such a use, so with regions the deleted keys are kept (core/secret/keyring.h). */
+ * behind the pass: a write of a new version is conditional on the namespace's keys
+ * (region_write_record), and any other write keeps the wrapped keys of the record it read. Another
+ * region may still hold or deliver such a use, so with regions the deleted keys are kept
+ * (core/secret/keyring.h). */
 #include "base/format.h"
 #include "core/region/region.h"
 #include "core/region/table.h"
@@ -56,7 +57,7 @@ static void each_ring(struct rewrap_pass *p,
     struct secret_keys roots;
     /* Another home may deliver a ring that a kept root key encrypts. */
     bool rotated = (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1) ||
-                   keyring_read(n, SPAN(SECRET_SEAL)).n;
+                   key_archive_read(n, SPAN(SECRET_SEAL)).n;
     for (size_t k = 0; k < (rotated ? 3u : 1u); k++) {
         struct span root = span_text(kinds[k].root);
         struct kv_range range = { .key = root, .range_end = kv_prefix_end(root, &n->turn) };
@@ -122,8 +123,8 @@ static void rewrap_ring(struct rewrap_pass *p, const struct ring *r, const struc
         buf_close(&b);
         return;
     }
-    txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL));
-    txn_if_unchanged(&t, n->machine.kv, r->at);
+    txn_require_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL));
+    txn_require_unchanged(&t, n->machine.kv, r->at);
     txn_put(&t, r->at, &b);
     if (replica_propose_txn(n, &t) == ERR_OK)
         n->metrics.secrets_rewrapped++;
@@ -162,11 +163,11 @@ static struct span rewrap_author(struct node *n, const struct kv_version *v, str
 {
     const struct machine *m = &n->machine;
     struct span user = kv_author(m->kv, v), prefix = ARENA_JOIN(&n->turn, server, SPAN(" for "));
-    struct region_entry e = region_entry(m->region, kv_key(v));
+    struct region_entry e = region_get_key_entry(m->region, kv_key(v));
     if (!e.number || span_equal(user, server))
         return server;
-    uint32_t group = region_place(m->regions, kv_key(v)).group;
-    if (e.number <= region_vector_get(region_stable_vector(m->region, group), e.origin))
+    uint32_t group = region_get_key_placement(m->regions, kv_key(v)).group;
+    if (e.number <= region_vector_get(region_stable_version_vector(m->region, group), e.origin))
         return server;
     return ARENA_JOIN(&n->turn, span_starts(user, prefix) ? SPAN_NONE : prefix,
                       user.len ? user : SPAN("anonymous"));
@@ -195,8 +196,8 @@ static bool rewrap_secret(struct rewrap_pass *p, const struct ring *ring,
     p->bytes += v->value_size;
     buf_open(&b, n->turn.alloc);
     secret_write(&s, &b);
-    txn_if_revision(&t, key, v->mod_revision);
-    txn_if_unchanged(&t, n->machine.kv, ring->at);
+    txn_require_mod_revision(&t, key, v->mod_revision);
+    txn_require_unchanged(&t, n->machine.kv, ring->at);
     txn_put(&t, key, &b);
     struct request r = txn_to_request(&t, true);
     r.author = rewrap_author(n, v, r.author);
@@ -210,12 +211,13 @@ static void drop_older_keys(struct node *n, struct span at, const struct secret_
     struct secret_keys last = { &keys->items[keys->n - 1], 1, keys->deletable, keys->settings };
     struct txn t = { .arena = &n->turn };
     struct buf b;
-    if (keyring_has_regions(n) && !keyring_is_enabled(n))
+    if (key_archive_is_multi_region(n) && !key_archive_is_enabled(n))
         return; /* an older region would not find the kept keys */
-    keyring_keep(n, &t, at, &(struct secret_keys){ .items = keys->items, .n = keys->n - 1 });
+    key_archive_add_keys(n, &t, at,
+                         &(struct secret_keys){ .items = keys->items, .n = keys->n - 1 });
     buf_open(&b, n->turn.alloc);
     secret_keys_write(&last, &b);
-    txn_if_unchanged(&t, n->machine.kv, at);
+    txn_require_unchanged(&t, n->machine.kv, at);
     txn_put(&t, at, &b);
     if (replica_propose_txn(n, &t) == ERR_OK)
         slog(SLOG_INFO, "keys of before are taken away: nothing is sealed by them any more",

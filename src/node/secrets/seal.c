@@ -110,9 +110,9 @@ enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHE
         if (e != ERR_OK || !by || key_has_id(root, by))
             return e;
     }
-    if (by && keyring_find_root_key(n, by, root) == ERR_OK)
+    if (by && key_archive_find_root_key(n, by, root) == ERR_OK)
         return ERR_OK;
-    if (keyring_needs_lost_seal(n, NULL))
+    if (key_archive_needs_other_seal_key(n, NULL))
         return ERR_SEALED;
     return keys.n ? ERR_CORRUPT : ERR_NOT_FOUND;
 }
@@ -161,7 +161,7 @@ enum err ring_decrypt(struct node *n, const struct ring *r, int64_t number, stru
     uint8_t key[CIPHER_KEY];
     enum err e = ring_get_key(n, r, &number, key);
     bool opened = e == ERR_OK && cipher_open(key, aad, box, out);
-    struct kept_rings kept = opened ? (struct kept_rings){ 0 } : keyring_read(n, r->at);
+    struct kept_rings kept = opened ? (struct kept_rings){ 0 } : key_archive_read(n, r->at);
     for (size_t i = 0; i < kept.n && !opened; i++) {
         const struct secret_key *k = find_key(&kept.items[i], number);
         opened = k && open_key(n, r, k, key) == ERR_OK && cipher_open(key, aad, box, out);
@@ -169,7 +169,7 @@ enum err ring_decrypt(struct node *n, const struct ring *r, int64_t number, stru
     cipher_wipe(key, sizeof(key));
     if (opened)
         return ERR_OK;
-    if (keyring_needs_lost_seal(n, NULL))
+    if (key_archive_needs_other_seal_key(n, NULL))
         return ERR_SEALED;
     return e == ERR_OK || e == ERR_NOT_FOUND ? ERR_CORRUPT : e;
 }
@@ -268,8 +268,8 @@ enum err seal_put_root_keys(struct node *n, struct txn *t, const uint8_t by[CIPH
     if (e != ERR_OK)
         return e;
     if (before.n)
-        keyring_keep_seal_key(n, t, before.items[before.n - 1].by, by);
-    txn_if_unchanged(t, n->machine.kv, roots.at);
+        key_archive_add_old_seal_key(n, t, before.items[before.n - 1].by, by);
+    txn_require_unchanged(t, n->machine.kv, roots.at);
     keys_put(n, t, roots.at, &keys);
     return ERR_OK;
 }
@@ -283,7 +283,7 @@ void seal_commit_txn(struct call *call, const struct txn *t, bool by_node)
 /* With regions, the change also writes kept keys, for which the caller needs no permission. */
 void seal_commit_change(struct call *call, const struct txn *t)
 {
-    seal_commit_txn(call, t, keyring_is_enabled(call->node));
+    seal_commit_txn(call, t, key_archive_is_enabled(call->node));
 }
 
 /* With regions, a new key file takes effect only with a rotation. Another write could come before
@@ -291,7 +291,7 @@ void seal_commit_change(struct call *call, const struct txn *t)
 static bool may_follow_key_file(const struct call *call)
 {
     const struct secret_ask *a = call->rest ? call->rest->secret : NULL;
-    return !keyring_has_regions(call->node) ||
+    return !key_archive_is_multi_region(call->node) ||
            (replica_in_home_region(call->node) && a && a->verb == SECRET_ROTATE);
 }
 
@@ -318,7 +318,7 @@ bool seal_ensure_root_key(struct call *call, enum err *e)
     if (*e != ERR_OK)
         return false;
     if (!missing)
-        seal_share_config(n, &t, s->ids[0], SPAN_NONE);
+        seal_replicate_config(n, &t, s->ids[0], SPAN_NONE);
     seal_commit_txn(call, &t, true);
     return true;
 }
@@ -342,7 +342,7 @@ enum err seal_rotate_root_key(struct call *call)
         keys = keys_copy(n, &before, 1);
         cipher_random(root, sizeof(root));
         keys_add(n, &keys, &roots, root, s->keys[by]);
-        txn_if_unchanged(&t, n->machine.kv, roots.at);
+        txn_require_unchanged(&t, n->machine.kv, roots.at);
         keys_put(n, &t, roots.at, &keys);
         seal_commit_txn(call, &t, false);
     }
@@ -358,7 +358,7 @@ static void rotate_ca_ring(struct node *n, const struct ring *r, struct secret_k
     uint8_t key[CIPHER_KEY];
     bool full = keys->n >= SECRET_KEYS_MAX;
     if (full || n->machine.level < MACHINE_LEVEL_CA_RING ||
-        !machine_regions_upgraded(&n->machine)) {
+        !machine_are_regions_upgraded(&n->machine)) {
         slog(SLOG_WARN, "the key that encrypts CA keys was not rotated", "reason=%s",
              slog_quote(full ? "too many versions" : "the upgrade is not complete"));
         return;
@@ -402,7 +402,7 @@ enum err ring_add_key(struct call *call, const struct ring *r, bool by_node)
     struct txn t = { .arena = &n->turn };
     uint8_t root[CIPHER_KEY], key[CIPHER_KEY];
     enum err e = seal_read_ring(n, r->at, &keys);
-    if (r->purpose == SECRET_OF_NAMESPACE && secrets_namespace_lacks_keys(n, r->name))
+    if (r->purpose == SECRET_OF_NAMESPACE && secrets_namespace_lacks_keyring(n, r->name))
         e = ERR_CORRUPT; /* a new key would hide the deletion, and reuse a deleted key's number */
     if (e == ERR_OK && keys.n == SECRET_KEYS_MAX)
         e = ERR_SECRET_FULL;
@@ -413,9 +413,9 @@ enum err ring_add_key(struct call *call, const struct ring *r, bool by_node)
         cipher_random(key, sizeof(key));
         keys_add(n, &out, r, key, root);
         cipher_wipe(key, sizeof(key));
-        txn_if_unchanged(&t, n->machine.kv,
-                         SPAN(SECRET_SEAL)); /* fails if the root keys have changed */
-        txn_if_unchanged(&t, n->machine.kv, r->at);
+        txn_require_unchanged(&t, n->machine.kv,
+                              SPAN(SECRET_SEAL)); /* fails if the root keys have changed */
+        txn_require_unchanged(&t, n->machine.kv, r->at);
         keys_put(n, &t, r->at, &out);
         seal_commit_txn(call, &t, by_node);
     }

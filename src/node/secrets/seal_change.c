@@ -7,8 +7,8 @@
 /* The root keys are checked too, because seal_commit_change may write as the node. */
 enum err seal_authorize_change(struct call *call)
 {
-    enum err e = call_authorize(call, call_key(CALL_PUT, SPAN(SECRET_SEAL_CONFIG)));
-    return e == ERR_OK ? call_authorize(call, call_key(CALL_PUT, SPAN(SECRET_SEAL))) : e;
+    enum err e = call_authorize(call, call_key_resource(CALL_PUT, SPAN(SECRET_SEAL_CONFIG)));
+    return e == ERR_OK ? call_authorize(call, call_key_resource(CALL_PUT, SPAN(SECRET_SEAL))) : e;
 }
 
 static enum err migrate_to_file(struct call *call, const char **detail)
@@ -33,8 +33,8 @@ static enum err migrate_to_file(struct call *call, const char **detail)
     cipher_wipe(key, sizeof(key));
     if (e != ERR_OK)
         return e;
-    seal_share_config(n, &t, id, SPAN_NONE);
-    txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
+    seal_replicate_config(n, &t, id, SPAN_NONE);
+    txn_require_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
     txn_delete(&t, SPAN(SECRET_SEAL_CONFIG), SPAN_NONE);
     seal_commit_change(call, &t);
     return ERR_OK;
@@ -105,7 +105,7 @@ static enum err put_seal(struct call *call, const struct seal_job *j)
     if (e != ERR_OK)
         return e;
     if (call->rest->secret->verb == SECRET_MIGRATE) {
-        if (!seal_has_spread(n, SECRET_MIGRATE))
+        if (!seal_is_replicated_to_all_regions(n, SECRET_MIGRATE))
             return ERR_SEAL_MOVED;
         e = seal_put_root_keys(n, &t, j->key);
         if (e != ERR_OK)

@@ -60,7 +60,7 @@ static enum err run_command(struct seal_job *j, const char *verb, struct buf *te
                                 .output_max = SECRET_SEALED_MAX,
                                 .timeout_ms = KMS_TIMEOUT_MS,
                                 .stop = &seal_of(j->node)->transit->stop };
-    enum err e = process_filter(&f);
+    enum err e = process_run_and_capture_output(&f);
     while (out.len && strchr(" \r\n", out.data[out.len - 1]))
         out.len--;
     buf_close(text);

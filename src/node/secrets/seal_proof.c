@@ -4,7 +4,7 @@
 #include <openssl/hmac.h>
 #include "node/secrets/secret_int.h"
 
-uint64_t secrets_compute_seal_proof(struct node *n, uint64_t federation)
+uint64_t secrets_seal_key_fingerprint(struct node *n, uint64_t federation)
 {
     const struct seal *s = seal_of(n);
     struct secret_keys roots;

@@ -38,9 +38,9 @@ const struct kv_version *seal_find_config(struct node *n)
 {
     const struct kv_version *own = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
     const uint8_t *id = current_seal_id(n);
-    /* Call keyring_count last, because it is slow and this code runs after every batch of
+    /* Call key_archive_count last, because it is slow and this code runs after every batch of
      * writes. */
-    if (!id || describes(own, id) || (!n->machine.regions && !keyring_count(n)))
+    if (!id || describes(own, id) || (!n->machine.regions && !key_archive_count(n)))
         return own;
     const struct kv_version *shared = secrets_store_get(n, shared_config_key(n, id));
     if (!shared)
@@ -48,10 +48,10 @@ const struct kv_version *seal_find_config(struct node *n)
     return kv_value(shared).len ? shared : NULL;
 }
 
-void seal_share_config(struct node *n, struct txn *t, const uint8_t *id, struct span config)
+void seal_replicate_config(struct node *n, struct txn *t, const uint8_t *id, struct span config)
 {
     struct buf b;
-    if (!keyring_is_enabled(n) || !replica_in_home_region(n))
+    if (!key_archive_is_enabled(n) || !replica_in_home_region(n))
         return;
     buf_open(&b, &n->alloc);
     buf_span(&b, config);
@@ -63,22 +63,22 @@ void seal_put_config(struct node *n, struct txn *t, const struct secret_seal *co
     struct buf b;
     buf_open(&b, &n->alloc);
     secret_seal_write(config, &b);
-    seal_share_config(n, t, config->id, buf_all(&b));
-    txn_if_unchanged(t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
+    seal_replicate_config(n, t, config->id, buf_all(&b));
+    txn_require_unchanged(t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
     txn_put(t, SPAN(SECRET_SEAL_CONFIG), &b);
 }
 
-void seal_share_existing_config(struct node *n)
+void seal_replicate_existing_config(struct node *n)
 {
     const struct kv_version *own = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
-    if (!own || !keyring_is_enabled(n) || !replica_is_home_region_leader(n))
+    if (!own || !key_archive_is_enabled(n) || !replica_is_home_region_leader(n))
         return;
     const uint8_t *id = current_seal_id(n);
     struct txn t = { .arena = &n->turn };
     if (!id || !describes(own, id) || secrets_store_get(n, shared_config_key(n, id)))
         return;
-    txn_if_revision(&t, shared_config_key(n, id), 0);
-    seal_share_config(n, &t, id, kv_value(own));
+    txn_require_mod_revision(&t, shared_config_key(n, id), 0);
+    seal_replicate_config(n, &t, id, kv_value(own));
     (void)!replica_propose_txn(n, &t); /* the next tick tries again */
 }
 
@@ -86,22 +86,23 @@ void seal_share_existing_config(struct node *n)
 
 static bool all_regions_have(const struct node *n, struct span key)
 {
-    struct region_entry e = region_entry(n->machine.region, key);
-    uint32_t group = region_place(n->machine.regions, key).group;
+    struct region_entry e = region_get_key_entry(n->machine.region, key);
+    uint32_t group = region_get_key_placement(n->machine.regions, key).group;
     return regions_current_table(n->machine.regions)->n_regions == 1 ||
-           e.number <= region_vector_get(region_stable_vector(n->machine.region, group), e.origin);
+           e.number <=
+               region_vector_get(region_stable_version_vector(n->machine.region, group), e.origin);
 }
 
 /* True if earlier changes have replicated far enough to allow `verb`. The seal may change only when
  * all regions have the root keys. A root key may be added only when all regions have the last seal
  * change. Otherwise a root key could exist only under a seal key that another home region does not
  * know. */
-bool seal_has_spread(struct node *n, enum secret_verb verb)
+bool seal_is_replicated_to_all_regions(struct node *n, enum secret_verb verb)
 {
-    struct span prefix = keyring_prefix(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);
+    struct span prefix = keyring_entry_key_prefix(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);
     struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
     struct kv_range_result changes;
-    if (!keyring_has_regions(n))
+    if (!key_archive_is_multi_region(n))
         return true;
     if (verb != SECRET_ROTATE_ROOT)
         return all_regions_have(n, SPAN(SECRET_SEAL));
@@ -113,28 +114,28 @@ bool seal_has_spread(struct node *n, enum secret_verb verb)
     return true;
 }
 
-bool seal_admit_change(struct call *call, unsigned *polls)
+bool seal_check_regions_allow_change(struct call *call, unsigned *polls)
 {
     struct node *n = call->node;
     const struct secret_ask *a = call->rest->secret;
     bool rotates = a->verb == SECRET_ROTATE_ROOT;
-    if (!keyring_has_regions(n) || a->verb == SECRET_REWRAP)
+    if (!key_archive_is_multi_region(n) || a->verb == SECRET_REWRAP)
         return true;
-    struct region_place place = region_place(n->machine.regions, SPAN(SECRET_SEAL));
+    struct region_place place = region_get_key_placement(n->machine.regions, SPAN(SECRET_SEAL));
     if (!rotates && place.may == REGION_ELSEWHERE)
         secrets_refuse(call, ERR_REGION_ELSEWHERE,
                        arena_format(&call->arena,
                                     "the seal is changed in the home region: run this command "
                                     "against a member of %.*s",
                                     SPAN_ARG(place.home)));
-    else if (!rotates && !keyring_is_enabled(n) && secrets_store_get(n, SPAN(SECRET_SEAL)))
+    else if (!rotates && !key_archive_is_enabled(n) && secrets_store_get(n, SPAN(SECRET_SEAL)))
         secrets_refuse(call, ERR_LEVEL,
                        "a region below cluster version 12 would be locked out by a new seal: "
                        "upgrade all regions first");
-    else if (seal_has_spread(n, a->verb))
+    else if (seal_is_replicated_to_all_regions(n, a->verb))
         return true;
     else if ((*polls)++ < SPREAD_POLLS_MAX)
-        call_wait((struct call_request *)call->work, SPREAD_POLL_MS);
+        call_suspend((struct call_request *)call->work, SPREAD_POLL_MS);
     else
         secrets_refuse(call, ERR_SEAL_MOVED,
                        "the last change of the seal or the root key has not reached all regions: "
@@ -168,7 +169,7 @@ static bool delete_unused_roots(struct node *n, struct txn *t)
         struct span end = kv_prefix_end(roots[i], &n->turn);
         if (kv_count(n->machine.kv, roots[i], end))
             return false;
-        txn_if_revision(t, roots[i], 0);
+        txn_require_mod_revision(t, roots[i], 0);
         t->compares[t->n_compares - 1].range_end = end;
     }
     txn_delete(t, SPAN(SECRET_SEAL), SPAN_NONE);
@@ -189,12 +190,12 @@ enum err seal_import(struct call *call, struct span text, const char **detail)
     }
     const uint8_t *id = current_seal_id(n);
     bool same = id && memcmp(id, config.id, CIPHER_ID) == 0;
-    if (!same && (keyring_has_regions(n) || !delete_unused_roots(n, &t))) {
+    if (!same && (key_archive_is_multi_region(n) || !delete_unused_roots(n, &t))) {
         *detail = "this cluster has encryption keys under another seal, or is a region already: "
                   "import the seal into an empty cluster, before confman region add";
         return ERR_SEAL_THERE;
     }
-    txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL));
+    txn_require_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL));
     seal_put_config(n, &t, &config);
     seal_commit_txn(call, &t, true);
     return ERR_OK;

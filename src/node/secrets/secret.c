@@ -17,7 +17,7 @@ struct secret_work {
     int64_t mod_revision; /* revision of the record that was read; 0 if it did not exist */
     struct secret_version added;
     uint8_t made[CIPHER_KEY]; /* INIT, MIGRATE: the new seal key */
-    unsigned polls;           /* waits of seal_admit_change */
+    unsigned polls;           /* waits of seal_check_regions_allow_change */
 };
 
 /* ---- responses ---- */
@@ -156,7 +156,7 @@ static enum err read_newest(struct call *call, const struct secret_ask *ask,
     struct node *n = call->node;
     struct secret *s = ARENA_NEW(&n->turn, struct secret);
     struct span key = secret_store_key(ask->name_space, ask->path, &n->turn);
-    enum err e = call_authorize(call, call_key(CALL_READ, key));
+    enum err e = call_authorize(call, call_key_resource(CALL_READ, key));
     const struct kv_version *v = secrets_store_get(n, key);
     struct secret_settings settings;
     if (e == ERR_OK)
@@ -221,7 +221,7 @@ static int64_t next_number(struct node *n, const struct secret_ask *a, const str
 {
     struct span key = secret_store_key(a->name_space, a->path, &n->turn);
     const struct kv_version *record = kv_get(n->machine.kv, key, 0);
-    int64_t era = regions_version_era(n->machine.regions, key);
+    int64_t era = regions_get_key_failover_epoch(n->machine.regions, key);
     int64_t writes = record ? kv_version(record) - era * KV_ERA_VERSIONS : 0;
     return secret_next_number(s, era, writes > 0 ? writes : 0);
 }
@@ -256,10 +256,10 @@ static void write_record(struct call *call, struct secret_work *w)
     /* Copy the metadata for the response; the store may have freed its bytes by then. */
     w->secret.custom =
         call->secret_responder ? arena_copy(&call->arena, w->secret.custom) : SPAN_NONE;
-    txn_if_revision(&t, call->rest->request.range.key, w->mod_revision);
+    txn_require_mod_revision(&t, call->rest->request.range.key, w->mod_revision);
     if (w->added.number)
-        txn_if_unchanged(&t, n->machine.kv,
-                         secret_seal_key(call->rest->secret->name_space, &n->turn));
+        txn_require_unchanged(&t, n->machine.kv,
+                              secret_seal_key(call->rest->secret->name_space, &n->turn));
     txn_put(&t, call->rest->request.range.key, &b);
     seal_commit_txn(call, &t, false);
 }
@@ -394,7 +394,7 @@ static void change_secret(struct call *call, struct secret_work *w)
         return;
     } else if (a->verb == SECRET_REMOVE) {
         w->step = STEP_WRITE;
-        txn_if_revision(&t, call->rest->request.range.key, w->mod_revision);
+        txn_require_mod_revision(&t, call->rest->request.range.key, w->mod_revision);
         txn_delete(&t, call->rest->request.range.key, SPAN_NONE);
         seal_commit_txn(call, &t, false);
     } else {
@@ -432,7 +432,7 @@ static void put_settings(struct call *call, struct secret_work *w)
     w->step = STEP_WRITE;
     buf_open(&b, n->turn.alloc);
     secret_settings_write(s, &b);
-    txn_if_unchanged(&t, n->machine.kv, at);
+    txn_require_unchanged(&t, n->machine.kv, at);
     txn_put(&t, at, &b);
     seal_commit_txn(call, &t, false);
 }
@@ -455,7 +455,7 @@ static void seal_node(struct call *call)
 {
     struct node *n = call->node;
     struct request r = { .type = REQUEST_PUT, .put = { .key = SPAN(SECRET_SEAL) } };
-    enum err e = call_authorize_store(call, &r);
+    enum err e = call_authorize_kv_request(call, &r);
     if (e != ERR_OK) {
         fail_request(call, e);
         return;
@@ -473,7 +473,7 @@ static void change_seal(struct call *call, struct secret_work *w)
     const struct secret_ask *a = call->rest->secret;
     const char *detail = NULL;
     w->step = STEP_WRITE;
-    if (!seal_admit_change(call, &w->polls))
+    if (!seal_check_regions_allow_change(call, &w->polls))
         return;
     enum err e = a->verb == SECRET_INIT      ? seal_init(call, a, w->made)
                  : a->verb == SECRET_MIGRATE ? seal_migrate(call, a, w->made, &detail)
@@ -668,8 +668,8 @@ static void submit_write(struct call *call)
     struct span key = call->rest->request.range.key;
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
     struct call_resource *resources = ARENA_ARRAY(&call->arena, struct call_resource, 2);
-    resources[0] = call_key(CALL_READ, key);
-    resources[1] = call_key(verb == SECRET_REMOVE ? CALL_DELETE : CALL_PUT, key);
+    resources[0] = call_key_resource(CALL_READ, key);
+    resources[1] = call_key_resource(verb == SECRET_REMOVE ? CALL_DELETE : CALL_PUT, key);
     *request = (struct call_request){ .ops = &write_ops,
                                       .resources = resources,
                                       .n_resources = 2,

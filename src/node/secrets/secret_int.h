@@ -45,7 +45,7 @@ struct rewrap {
 struct secrets {
     struct seal *seal;
     struct rewrap rewrap;
-    int64_t publish_ms;            /* when keyring_publish next looks for keys */
+    int64_t publish_ms;            /* when key_archive_replicate_new_keys next looks for keys */
     struct prng prng;              /* jitter for retries */
     struct worker *transit_worker; /* exists while the seal has a struct transit */
 };
@@ -89,23 +89,24 @@ enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_k
 
 /* ---- keyring.c ---- */
 
-bool keyring_has_regions(const struct node *n);
-bool keyring_is_enabled(const struct node *n); /* true if there are regions, and all are upgraded */
+bool key_archive_is_multi_region(const struct node *n);
+/* true if there are regions, and all are upgraded */
+bool key_archive_is_enabled(const struct node *n);
 /* Decrypts the kept root key with this id. Returns ERR_CORRUPT if there is none. */
-enum err keyring_find_root_key(struct node *n, const uint8_t *id,
-                               uint8_t root[CIPHER_KEY]) MUST_CHECK;
+enum err key_archive_find_root_key(struct node *n, const uint8_t *id,
+                                   uint8_t root[CIPHER_KEY]) MUST_CHECK;
 /* Adds to t a write of the seal key with this id, encrypted with its successor `by`. Kept root keys
  * need it, and so do those that another home may still deliver. */
-void keyring_keep_seal_key(struct node *n, struct txn *t, const uint8_t *old_id,
-                           const uint8_t by[CIPHER_KEY]);
+void key_archive_add_old_seal_key(struct node *n, struct txn *t, const uint8_t *old_id,
+                                  const uint8_t by[CIPHER_KEY]);
 /* True if the current seal cannot decrypt a kept root key, because a seal that lost a conflict
  * encrypts it. With an id, the seal key with that id must also be such a one. */
-bool keyring_needs_lost_seal(struct node *n, const uint8_t *id);
+bool key_archive_needs_other_seal_key(struct node *n, const uint8_t *id);
 /* Proposes to keep the key of such a seal, encrypted with the current one. Returns ERR_NOT_FOUND if
  * the key is not needed. */
-enum err keyring_keep_lost_seal(struct node *n, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
-int64_t keyring_count(struct node *n);
-void keyring_publish(struct node *n);
+enum err key_archive_add_other_seal_key(struct node *n, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
+int64_t key_archive_count(struct node *n);
+void key_archive_replicate_new_keys(struct node *n);
 
 /* ---- seal_regions.c: one seal for all regions ---- */
 
@@ -114,14 +115,14 @@ const struct kv_version *seal_find_config(struct node *n);
 /* Adds to t a write of the configuration, for this cluster and for the other regions. */
 void seal_put_config(struct node *n, struct txn *t, const struct secret_seal *config);
 /* Adds only the write for the other regions. An empty configuration means a key file. */
-void seal_share_config(struct node *n, struct txn *t, const uint8_t *id, struct span config);
+void seal_replicate_config(struct node *n, struct txn *t, const uint8_t *id, struct span config);
 /* Shares the configuration of a seal that is older than the regions or their upgrade. */
-void seal_share_existing_config(struct node *n);
+void seal_replicate_existing_config(struct node *n);
 /* True if all regions have the earlier changes that this change of the seal relies on. */
-bool seal_has_spread(struct node *n, enum secret_verb verb);
+bool seal_is_replicated_to_all_regions(struct node *n, enum secret_verb verb);
 /* Returns true if the regions allow the call's change of the seal now. Otherwise the call has been
  * refused, or waits and runs again. *polls counts those waits, and starts at 0. */
-bool seal_admit_change(struct call *call, unsigned *polls);
+bool seal_check_regions_allow_change(struct call *call, unsigned *polls);
 enum err seal_import(struct call *call, struct span text, const char **detail) MUST_CHECK;
 
 /* ---- unseal.c: how this node obtains the seal key ---- */

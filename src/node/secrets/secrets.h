@@ -27,7 +27,7 @@ extern const struct subsystem secrets_subsystem;
 
 /* Returns a value that proves to other regions that this region has the same seal key, without
  * revealing the key. Returns 0 if the node has no seal key. */
-uint64_t secrets_compute_seal_proof(struct node *n, uint64_t federation);
+uint64_t secrets_seal_key_fingerprint(struct node *n, uint64_t federation);
 
 /* Decrypts the newest version of a secret to resolve a reference in a config. Checks the caller's
  * read permission and writes an audit record. *data is in the per-iteration arena, and the caller
@@ -58,13 +58,13 @@ enum err seal_export(struct node *n, struct span *out, const char **detail) MUST
 /* Creates the key that encrypts the mesh CA's private keys, if it is missing. Returns true if it
  * has started a write for that; the caller must call again once the write is applied. Otherwise
  * sets *e to ERR_OK or ERR_SEALED. */
-bool lockbox_ensure_key(struct call *call, enum err *e);
+bool secrets_ensure_ca_wrapping_key(struct call *call, enum err *e);
 /* Both functions append their result to `out`. `aad` is the associated data, which must be
  * identical for encryption and decryption. They fail with ERR_SEALED or ERR_CORRUPT. */
-enum err lockbox_encrypt(struct node *n, struct span aad, struct span plain,
-                         struct buf *out) MUST_CHECK;
-enum err lockbox_decrypt(struct node *n, struct span aad, struct span ciphertext,
-                         struct buf *out) MUST_CHECK;
+enum err secrets_encrypt_ca_key(struct node *n, struct span aad, struct span plain,
+                                struct buf *out) MUST_CHECK;
+enum err secrets_decrypt_ca_key(struct node *n, struct span aad, struct span ciphertext,
+                                struct buf *out) MUST_CHECK;
 
 /* ---- keys and encryption, also for the engines of node/vault ---- */
 
@@ -119,15 +119,17 @@ struct kept_rings {
     struct secret_keys *items; /* in the per-iteration arena */
     size_t n;
 };
-struct kept_rings keyring_read(struct node *n, struct span at);
+struct kept_rings key_archive_read(struct node *n, struct span at);
 /* Adds to t a write that saves these keys of the ring `at` in a separate entry, which another
  * region's write cannot overwrite (core/secret/keyring.h). Does nothing without regions. */
-void keyring_keep(struct node *n, struct txn *t, struct span at, const struct secret_keys *keys);
+void key_archive_add_keys(struct node *n, struct txn *t, struct span at,
+                          const struct secret_keys *keys);
 /* Adds to t a deletion marker for the versions of this transit key, so that saved copies which
  * arrive later from another region are ignored. */
-void keyring_record_deletion(struct node *n, struct txn *t, struct span at);
-/* Adds to t the deletion of any encryption keys that keyring_keep has saved in the range. */
-void keyring_destroy(struct node *n, struct txn *t, struct span from, struct span end);
+void key_archive_record_deletion(struct node *n, struct txn *t, struct span at);
+/* Adds to t the deletion of any encryption keys that key_archive_add_keys has saved in the
+ * range. */
+void key_archive_delete_range(struct node *n, struct txn *t, struct span from, struct span end);
 
 /* ---- verify.c: checking a backup, on a node that is not running ---- */
 

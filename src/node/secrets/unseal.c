@@ -165,7 +165,7 @@ static bool on_iteration(struct node *n)
     int64_t revision = kv_revision(n->machine.kv);
     if (n->state.stopping || transfer_is_loading_snapshot(n))
         return false;
-    keyring_publish(n);
+    key_archive_replicate_new_keys(n);
     if (revision == s->looked && !s->look)
         return false;
     s->looked = revision;
@@ -190,9 +190,10 @@ static void on_tick(struct node *n)
     rewrap_tick(n);
     if (transfer_is_loading_snapshot(n))
         return;
-    seal_share_existing_config(n);
+    seal_replicate_existing_config(n);
     for (size_t i = 0; seal_of(n)->n_keys > 1 && i < seal_of(n)->n_keys; i++)
-        (void)!keyring_keep_lost_seal(n, seal_of(n)->keys[i]); /* the next tick tries again */
+        (void)!key_archive_add_other_seal_key(n,
+                                              seal_of(n)->keys[i]); /* the next tick tries again */
 }
 
 /* ---- status ---- */
@@ -251,7 +252,7 @@ static struct span wait_description(struct node *n)
     struct buf b;
     buf_open(&b, &n->alloc);
     seal_describe_why_sealed(n, &b);
-    if (keyring_needs_lost_seal(n, NULL))
+    if (key_archive_needs_other_seal_key(n, NULL))
         buf_text(&b, "the key of a seal that lost a conflict, which some secrets need: give its "
                      "shares to confman seal unseal, or its file as --seal-key-file-previous");
     struct span out = arena_copy(&n->turn, buf_all(&b));
@@ -385,7 +386,7 @@ static enum err add_lost_share(struct node *n, struct span text)
     for (size_t i = s->n_lost_shares; e == ERR_NOT_FOUND && i-- > 0;) {
         secret_join((const uint8_t(*)[SECRET_SHARE_BYTES])s->lost_shares + i, s->n_lost_shares - i,
                     key);
-        e = keyring_keep_lost_seal(n, key);
+        e = key_archive_add_other_seal_key(n, key);
     }
     cipher_wipe(share, sizeof(share));
     cipher_wipe(key, sizeof(key));
@@ -401,7 +402,7 @@ enum err seal_unseal(struct node *n, const struct secret_ask *a)
     enum err e = seal_read_config(n, &config);
     if (a->reset)
         forget_shares(seal_of(n));
-    if (a->data.len && keyring_needs_lost_seal(n, NULL))
+    if (a->data.len && key_archive_needs_other_seal_key(n, NULL))
         return add_lost_share(n, a->data);
     seal_get_status(n, &now);
     if (e == ERR_NOT_FOUND && n->params.seal_key_file[0] && now.sealed) {
@@ -447,7 +448,7 @@ enum err seal_init(struct call *call, const struct secret_ask *a, uint8_t made[C
         return ERR_SEAL_THERE;
     cipher_random(made, CIPHER_KEY);
     cipher_id(made, config.id);
-    enum err e = keyring_is_enabled(n) ? seal_authorize_change(call) : ERR_OK;
+    enum err e = key_archive_is_enabled(n) ? seal_authorize_change(call) : ERR_OK;
     if (e == ERR_OK)
         e = seal_put_root_keys(n, &t, made);
     if (e != ERR_OK)
@@ -503,7 +504,7 @@ static void end(struct node *n)
 static void measure(struct node *n, struct gauges *g)
 {
     g->secrets_rewrap_waiting = (double)rewrap_waiting(n);
-    g->keyring_entries = (double)keyring_count(n);
+    g->keyring_entries = (double)key_archive_count(n);
     g->sealed = n->state.secrets->seal->sealed;
     g->seal_transit_status = seal_transit_status(n);
     g->seal_transit_token_seconds = (double)seal_token_ttl_s(n);

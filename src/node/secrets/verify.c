@@ -119,7 +119,7 @@ static bool verify_ring(struct node *n, const char *prefix, enum secret_purpose 
     struct secret_keys current;
     if (secret_keys_read(value, &n->turn, &current) != ERR_OK)
         return false;
-    struct kept_rings kept = keyring_read(n, ARENA_JOIN(&n->turn, span_text(prefix), name));
+    struct kept_rings kept = key_archive_read(n, ARENA_JOIN(&n->turn, span_text(prefix), name));
     for (size_t i = 0; i <= kept.n; i++) {
         const struct secret_keys *keys = i < kept.n ? &kept.items[i] : &current;
         for (size_t k = 0; k < keys->n; k++, ++*opened)

@@ -88,7 +88,7 @@ static bool check_seal(struct node *n)
 {
     char text[PROCESS_INPUT_MAX];
     size_t len = fread(text, 1, sizeof(text), stdin);
-    const char *why = len ? seal_try_description(n, span_of(text, len)) : NULL;
+    const char *why = len ? seal_verify_join_info(n, span_of(text, len)) : NULL;
     return !why || slog_failure("this member could not open the cluster's seal", why);
 }
 
@@ -103,7 +103,7 @@ static bool allows_managed_certificates(const struct params *p)
            slog_failure("peer-cert-allowed-cn", "it must include " TLS_MEMBER_NAME);
 }
 
-bool server_rehearse_start(struct params *p)
+bool server_dry_run_startup(struct params *p)
 {
     char cert[PARAM_TEXT_MAX], key[PARAM_TEXT_MAX], why[TLS_WHY_MAX + SLOG_WHY_MAX];
     const char *host = "localhost";

@@ -20,10 +20,8 @@
 
 const struct http_api server_http_apis[] = {
     { vault_takes, vault_handle_native_request }, /* mounts, policies and AppRoles */
-    { eureka_handles_path, eureka_handle_request },
-    { mcp_handles_path, call_accept_mcp },
-    { rest_takes, call_accept_rest },
-    { NULL, NULL },
+    { eureka_handles_path, eureka_handle_request }, { mcp_handles_path, call_accept_mcp },
+    { rest_handles_path, call_accept_rest },        { NULL, NULL },
 };
 
 /* The handlers named in api/rest/route.def. call_send_rest_to_store authorizes and executes the
@@ -31,14 +29,14 @@ const struct http_api server_http_apis[] = {
 /* clang-format off */
 static const struct rest_handler
     on_store       = { .start = call_send_rest_to_store, .catches_up = true,
-                       .answering = pollers_on_rest_answer },
+                       .answering = polling_clients_on_rest_response },
     on_transaction = { .start = call_send_rest_to_store, .replied = transaction_on_rest_reply },
     on_secrets     = { .start = call_send_rest_to_store, .replied = secrets_on_rest_reply },
     on_audit       = { .start = call_send_rest_to_store, .replied = audit_on_rest_reply },
     on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },
     on_batches     = { .start = batches_handle_rest },
     on_document    = { .start = document_handle_rest },
-    on_figures     = { .start = figures_handle_rest },
+    on_figures     = { .start = time_series_handle_rest },
     on_openapi     = { .start = openapi_handle_rest },
     on_doctor      = { .start = doctor_handle_rest },
     on_enroll      = { .start = enroll_handle_rest },

@@ -147,7 +147,7 @@ static bool on_iteration(void *context)
 
 static void close_subsystems(struct node *n)
 {
-    replica_finish_install(n);
+    replica_finish_checkpoint_install(n);
     subsystems_shut_down(n);
     subsystems_close(n);
     arena_close(&n->turn);
@@ -198,7 +198,7 @@ static void isolate_if_joined_copy(struct params *p)
 {
     char why[SLOG_WHY_MAX];
     p->n_warnings = 0; /* these have been logged */
-    if (!copy_isolate_joined_member(p))
+    if (!test_copy_isolate_joined_member(p))
         return;
     CHECK(slog_open(p->log_format, p->log_outputs, why)); /* opens no file */
     log_setting_warnings(p);
@@ -292,7 +292,7 @@ static bool set_log_level(const struct params *p, char *why)
 
 static bool open_log(struct params *p, char *why)
 {
-    copy_isolate_settings(p); /* before any file is opened for writing */
+    test_copy_isolate_from_production(p); /* before any file is opened for writing */
     return set_log_level(p, why) && slog_open(p->log_format, p->log_outputs, why);
 }
 
@@ -300,7 +300,7 @@ static void on_held_signal(void *context, int fd, int events)
 {
     struct node *n = context;
     (void)events;
-    for (int number; (number = process_held_signal(fd)) != 0;) {
+    for (int number; (number = process_read_signalfd(fd)) != 0;) {
         if (number != SIGHUP) {
             slog(SLOG_INFO, "ignoring a signal", "signal=%d", number);
             continue;
@@ -314,10 +314,11 @@ static void on_held_signal(void *context, int fd, int events)
 static int run(struct params *p)
 {
     process_keep_memory();
-    int signals = process_held_signals_open(); /* stays open until the process exits */
-    if (!takeover_prepare_data_dir(p))
+    int signals = process_open_signalfd(); /* stays open until the process exits */
+    if (!data_dir_convert_for_startup(p))
         return 1;
-    copy_isolate_settings(p); /* a crash may have left the directory without an identity till now */
+    /* a crash may have left the directory without an identity till now */
+    test_copy_isolate_from_production(p);
     struct node *n = node_open(p, LOG_SEGMENT_BYTES);
     if (!n)
         return 1;
@@ -352,7 +353,7 @@ int node_run(int argc, char **argv)
 {
     static struct params params;
     char why[PARAM_WHY_MAX];
-    process_hold_signals();
+    process_block_signals();
     if (print_help(argc, argv))
         return 0;
     bool good = param_read(&params, argc, argv, why) == ERR_OK && open_log(&params, why);
@@ -391,7 +392,7 @@ int node_check_settings(int argc, char **argv)
     if (param_read(&params, argc, argv, why) == ERR_OK && set_log_level(&params, why) &&
         slog_open(params.log_format, "stderr", why) && check_tls_settings(&params, why) &&
         check_metrics(&params, why))
-        _exit(server_rehearse_start(&params) ? 0 : 2); /* an unstarted node cannot be closed */
+        _exit(server_dry_run_startup(&params) ? 0 : 2); /* an unstarted node cannot be closed */
     redact_urls(why);
     fprintf(stderr, "%s\n", why);
     return 2;
@@ -427,7 +428,7 @@ int node_run_etcd(int argc, char **argv)
     struct etcd_given given;
     char why[SLOG_WHY_MAX];
     int status;
-    process_hold_signals();
+    process_block_signals();
     CHECK(slog_open("json", "stderr", why));
     if (argc > 0 && (strcmp(argv[0], "gateway") == 0 || strcmp(argv[0], "grpc-proxy") == 0)) {
         fprintf(stderr, "etcd %s: there is no proxy here; clients take several endpoints\n",

@@ -31,4 +31,4 @@ void server_shutdown_tick(struct node *n); /* called every second during shutdow
 /* Creates a node that has neither data nor sockets. Logs an invalid setting, and returns NULL. */
 struct node *server_open_subsystems(const struct params *p);
 /* Returns false if the member would not start or unseal. The process must exit afterwards. */
-bool server_rehearse_start(struct params *p);
+bool server_dry_run_startup(struct params *p);

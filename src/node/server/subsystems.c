@@ -41,7 +41,7 @@ static bool server_on_iteration(struct node *n)
         slabs_stop_prefaulting(&n->state.server->slabs);
     ready_announce_once(n);
     replica_flush(n);
-    return conn_any_sent(n) && streams_have_lagging_watchers(n);
+    return conn_last_flush_sent_output(n) && streams_have_lagging_watchers(n);
 }
 
 static void server_measure(struct node *n, struct gauges *g)
@@ -129,11 +129,11 @@ static const struct hooks hooks = {
     .regions = &federation_hooks,
     .rest = server_rest_handlers,
     .apis = server_http_apis,
-    .vault_token_has_deny = vault_token_has_deny,
+    .vault_token_has_deny = vault_token_has_deny_rule,
     .vault_record_user_roles = vault_record_user_roles,
     .secret_lend = secrets_read_for_reference,
     .secret_for_stream = secrets_read_for_stream,
-    .provided_for_stream = provider_read_for_stream,
+    .provided_for_stream = provider_read_secret_nonblocking,
     .provides = provider_is_configured,
     .provided = provider_resolve_reference,
     .watch_open = watch_stream_open,

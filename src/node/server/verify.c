@@ -63,7 +63,7 @@ static int verify_secrets(struct node *n, const char *file, struct span shares)
                  tally.failed);
         return fail(DAMAGED, file, text);
     }
-    const char *rejected = enroll_try_stored_ca(n);
+    const char *rejected = enroll_validate_stored_ca(n);
     if (rejected) {
         snprintf(text, sizeof(text),
                  "restores, but TLS does not work with its cluster CA (%s); see "

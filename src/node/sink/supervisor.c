@@ -34,7 +34,7 @@ static void reap(struct child *c)
 {
     struct node *n = c->node;
     CHECK(c->id > 0);
-    int status = process_ask_over(c->id);
+    int status = process_script_kill_and_wait(c->id);
     loop_unwatch(n->loop, c->output);
     tcp_close(c->output);
     c->id = 0;
@@ -62,7 +62,7 @@ static void on_output(void *context, int fd, int events)
 {
     struct child *c = context;
     char bytes[LINE_BYTES];
-    long got = process_ask_read(fd, bytes, sizeof(bytes));
+    long got = process_script_read_output(fd, bytes, sizeof(bytes));
     (void)events;
     for (long i = 0; i < got; i++) {
         if (bytes[i] == '\n')
@@ -85,7 +85,7 @@ static void start_child(struct child *c)
     CHECK(!c->id && c->listed);
     c->started_ms = loop_now_ms(n->loop);
     c->ending = 0;
-    if (process_child(argv, &c->id, &talk, &c->output, why) != ERR_OK) {
+    if (process_spawn_self(argv, &c->id, &talk, &c->output, why) != ERR_OK) {
         slog(SLOG_ERROR, "a sink cannot be started", "sink=%s error=%s", c->name, slog_quote(why));
         c->id = 0;
         c->delay_ms = RESTART_MAX_MS;

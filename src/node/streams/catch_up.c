@@ -34,11 +34,11 @@ static bool resume_waiting(struct node *n, struct catch_up *c)
     if (n->state.room)
         c->idle = 0;
     for (int i = 0; i < EXAMINED_PER_PASS && c->idle < (size_t)stats.waiting; i++) {
-        struct watcher *w = watch_next_behind(c->hub);
+        struct watcher *w = watch_next_unsynced(c->hub);
         if (!w)
             return false;
         c->idle++;
-        if (!c->has_room(w) || (watch_is_range(w) && !watch_go_on(c->hub, w)))
+        if (!c->has_room(w) || (watch_is_range(w) && !watch_resume_catch_up(c->hub, w)))
             continue;
         c->idle = 0;
         if (watch_is_range(w))
@@ -53,7 +53,7 @@ static bool resume_waiting(struct node *n, struct catch_up *c)
 static bool read_ranges(struct node *n, struct catch_up *c)
 {
     struct watch_news news;
-    if (!watch_read(c->hub, n->machine.kv, &n->apply, &news))
+    if (!watch_read_history_step(c->hub, n->machine.kv, &n->apply, &news))
         return false;
     for (size_t i = 0; i < news.n; i++)
         c->tell(n, &news.batches[i]);

@@ -18,8 +18,8 @@ static struct config_poll *poll_of(struct call_request *request)
 static struct rollout_view rollouts_of(const struct config_poll *p)
 {
     const struct node *n = p->request.call->node;
-    return rollout_view(rollout_active_set(config_get_rollout_index(n)), n->machine.kv,
-                        kv_revision(n->machine.kv), p->labels);
+    return rollout_make_client_view(rollout_active_set(config_get_rollout_index(n)), n->machine.kv,
+                                    kv_revision(n->machine.kv), p->labels);
 }
 
 static struct delivery_scope scope_of(const struct config_poll *p)
@@ -41,11 +41,11 @@ static struct span find_effective_key(struct config_poll *p, const struct kv *kv
 {
     struct rollout_view rollouts = rollouts_of(p);
     for (size_t i = 0; i < p->n_levels; i++) {
-        struct span key = config_key(&p->arena, p->levels[i], p->text);
+        struct span key = config_build_store_key(&p->arena, p->levels[i], p->text);
         if (rollout_select_version(&rollouts, key, kv_get(kv, key, 0)))
             return key;
     }
-    return config_key(&p->arena, p->environment, p->text);
+    return config_build_store_key(&p->arena, p->environment, p->text);
 }
 
 /* Requires the same permissions as GET /v1/config/KEY, or as listing configs with `resolve`. */
@@ -54,17 +54,18 @@ static enum err describe(struct call_request *request)
     struct config_poll *p = poll_of(request);
     const struct node *n = request->call->node;
     arena_reset(&p->arena);
-    p->n_levels = environment_load_chain(n->machine.kv, p->environment, 0, &p->arena, p->levels);
+    p->n_levels = environment_load_ancestry(n->machine.kv, p->environment, 0, &p->arena, p->levels);
     struct call_resource *all = ARENA_ARRAY(&p->arena, struct call_resource, p->n_levels);
     request->resources = all;
     request->n_resources = p->exact ? 1 : p->n_levels;
     for (size_t i = 0; i < request->n_resources; i++)
-        all[i] = p->exact ? call_key(CALL_READ, find_effective_key(p, n->machine.kv))
-                          : call_prefix(CALL_READ, config_key(&p->arena, p->levels[i], p->text),
-                                        &p->arena);
+        all[i] = p->exact ? call_key_resource(CALL_READ, find_effective_key(p, n->machine.kv))
+                          : call_prefix_resource(
+                                CALL_READ, config_build_store_key(&p->arena, p->levels[i], p->text),
+                                &p->arena);
     if (replica_is_stalled(n) && !request->call->bounded)
         return ERR_UNHEALTHY;
-    return region_check_config_copy(n->machine.region);
+    return region_check_configs_complete(n->machine.region);
 }
 
 /* ---- results ---- */
@@ -120,9 +121,10 @@ static struct config_poll_result result_of(struct resolved_read *r, bool expired
     return result;
 }
 
-void config_poll_audit(const struct config_poll *p, const struct config_poll_result *result)
+void config_poll_audit_secret_reads(const struct config_poll *p,
+                                    const struct config_poll_result *result)
 {
-    resolved_read_audit_all(result->read, p->request.call);
+    resolved_view_audit_all_secrets(result->read, p->request.call);
 }
 
 static int64_t newer(int64_t revision, const struct kv *kv, struct push_range range)
@@ -131,17 +133,18 @@ static int64_t newer(int64_t revision, const struct kv *kv, struct push_range ra
     return written > revision ? written : revision;
 }
 
-/* Deletions count as changes. The result is at least kv_kept_revision, because the store has no
- * record of older deletions. */
-int64_t config_poll_unchanged_since(const struct config_poll *p,
-                                    const struct config_poll_result *result)
+/* Deletions count as changes. The result is at least kv_oldest_retained_revision, because the store
+ * has no record of older deletions. */
+int64_t config_poll_last_change_revision(const struct config_poll *p,
+                                         const struct config_poll_result *result)
 {
     struct node *n = p->request.call->node;
     const struct kv *kv = n->machine.kv;
     struct delivery_scope scope = scope_of(p);
     struct push_range ranges[PUSH_RANGES_MAX];
-    int64_t rollouts = rollout_unchanged_since(config_get_rollout_index(n));
-    int64_t revision = rollouts > kv_kept_revision(kv) ? rollouts : kv_kept_revision(kv);
+    int64_t rollouts = rollout_active_set_mod_revision(config_get_rollout_index(n));
+    int64_t revision =
+        rollouts > kv_oldest_retained_revision(kv) ? rollouts : kv_oldest_retained_revision(kv);
     CHECK(p->without_secrets);
     for (size_t i = push_list_key_ranges(&scope, &result->read->arena, ranges); i-- > 0;)
         revision = newer(revision, kv, ranges[i]);
@@ -155,7 +158,7 @@ int64_t config_poll_unchanged_since(const struct config_poll *p,
 static void stop_waiting(struct config_poll *p)
 {
     if (p->waiting)
-        resolved_end_wait(p->request.call->node, p->waiting);
+        resolved_views_end_long_poll(p->request.call->node, p->waiting);
     p->waiting = NULL;
 }
 
@@ -168,10 +171,10 @@ static void respond_or_wait(struct config_poll *p, struct resolved_read *r,
     if (p->respond(p, &result))
         return;
     CHECK(result.err == ERR_OK && !result.expired);
-    p->waiting = resolved_begin_wait(&p->request, r, scope);
+    p->waiting = resolved_views_begin_long_poll(&p->request, r, scope);
     call->current = call->current && !result.has_secrets;
     call_mark_long_lived(call);
-    call_wait(&p->request, left_ms);
+    call_suspend(&p->request, left_ms);
 }
 
 /* Requires a read barrier before secrets are returned, because a lagging member may not know that
@@ -198,15 +201,15 @@ static void run(struct call_request *request)
                                     .without_secrets = p->without_secrets };
     struct resolved_read r;
     stop_waiting(p);
-    resolved_read_open(&r, &query, resolved_get_keys(request->call->node));
+    resolved_view_reader_open(&r, &query, resolved_views_get_hash_keys(request->call->node));
     if (r.pending && query.waited_ms < PENDING_MAX_MS) {
         p->pending_since_ms = now_ms - query.waited_ms;
-        call_wait(request, PENDING_RETRY_MS);
+        call_suspend(request, PENDING_RETRY_MS);
     } else if (!r.secrets.n || may_reveal_secrets(p)) {
         p->pending_since_ms = 0;
         respond_or_wait(p, &r, &scope);
     }
-    resolved_read_close(&r);
+    resolved_view_reader_close(&r);
 }
 
 static void gone(struct call_request *request)

@@ -50,8 +50,9 @@ struct config_poll {
 void config_poll_submit(struct call *call, struct config_poll *poll);
 /* Writes audit records for the secrets that the read used. Call it before sending the result or its
  * error. */
-void config_poll_audit(const struct config_poll *poll, const struct config_poll_result *result);
+void config_poll_audit_secret_reads(const struct config_poll *poll,
+                                    const struct config_poll_result *result);
 /* For a poll without secrets: returns a revision since which its result has not changed. It is not
  * raised by writes to other configs. */
-int64_t config_poll_unchanged_since(const struct config_poll *poll,
-                                    const struct config_poll_result *result);
+int64_t config_poll_last_change_revision(const struct config_poll *poll,
+                                         const struct config_poll_result *result);

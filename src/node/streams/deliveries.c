@@ -32,7 +32,7 @@ static void hide_unreadable_error(struct gathering *g, struct delivery_item *ite
     if (!item->error.len)
         return;
     struct push_range keys = deliveries_get_key_range(&own, &g->call->arena);
-    if (!call_allows(&g->request, (struct call_resource){ CALL_READ, keys.key, keys.end }))
+    if (!call_is_item_allowed(&g->request, (struct call_resource){ CALL_READ, keys.key, keys.end }))
         item->error = SPAN(CLIENT_ERROR_HIDDEN);
 }
 
@@ -51,7 +51,7 @@ static void respond(struct gathering *g)
         for (size_t k = 0; k < page.entries[i].n; k++)
             hide_unreadable_error(g, &page.entries[i].items[k]);
     rest_respond_deliveries(&page, g->members, g->n, kv_revision(n->machine.kv), &call->arena, &a);
-    call_leave(&g->request);
+    call_detach_request(&g->request);
     call_answer_http(call, &a);
 }
 
@@ -143,7 +143,7 @@ static void end_gathering(struct call_request *request)
 
 static void refused(struct call_request *request, enum err e)
 {
-    call_leave(request);
+    call_detach_request(request);
     call_end(request->call, e);
 }
 

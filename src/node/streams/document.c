@@ -18,7 +18,7 @@ static void build_response(struct call *call, const struct config_poll_result *r
     const char *detail = r->detail;
     enum err e = r->err == ERR_OK ? document_write(&d, &call->arena, body, &detail) : r->err;
     if (e == ERR_OK)
-        e = call_charge(call, body->len);
+        e = call_reserve_response_memory(call, body->len);
     if (e != ERR_OK) {
         call->node->metrics.requests_refused++;
         http_build_error(e, detail, &call->arena, out);
@@ -41,19 +41,19 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     call->rest->request.author = p->request.user;
     if (unchanged && !r->expired) {
         /* Record the client now, so that rollouts count it during the long poll. */
-        pollers_on_rest_answer(call, &a);
+        polling_clients_on_rest_response(call, &a);
         return false;
     }
     buf_open(&body, &call->node->alloc);
     if (!unchanged) {
-        config_poll_audit(p, r);
+        config_poll_audit_secret_reads(p, r);
         build_response(call, r, &body, &a);
     }
     if (a.status < 400)
         http_answer_add_header(&a, "etag", tag);
     http_answer_add_header(&a, "cache-control",
                            r->has_secrets ? SPAN("no-store") : SPAN("no-cache"));
-    pollers_on_rest_answer(call, &a);
+    polling_clients_on_rest_response(call, &a);
     call_answer_http(call, &a);
     if (r->has_secrets && body.len)
         mem_wipe(body.data, body.len);

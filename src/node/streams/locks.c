@@ -135,7 +135,7 @@ static enum err authorize_prefix_read(struct call *call, struct span name, struc
     struct node *n = call->node;
     *range = (struct request){ .type = REQUEST_RANGE, .plain = true };
     prefix_range(name, &n->turn, &range->range);
-    enum err e = call_authorize_store(call, range);
+    enum err e = call_authorize_kv_request(call, range);
     return e == ERR_OK ? request_barred(&n->machine.alarms, range) : e;
 }
 
@@ -561,12 +561,12 @@ void locks_on_keys_changed(struct node *n, const struct machine_done *d)
     size_t n_batches;
     if (!n->state.streams->locks.n)
         return;
-    watch_match_runs(n->state.streams->locks.hub, d->changes, d->n_changes, d->runs, d->n_runs,
-                     &n->apply, &batches, &n_batches);
+    watch_match_sorted_changes(n->state.streams->locks.hub, d->changes, d->n_changes, d->runs,
+                               d->n_runs, &n->apply, &batches, &n_batches);
     for (size_t i = 0; i < n_batches; i++)
         set_due(batches[i].watcher->owner);
     if (n_batches)
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
 }
 
 /* A contender that is denied leaves the queue when it is due, and one that is still writing its key
@@ -580,10 +580,10 @@ void locks_reauthorize(struct node *n)
         if (l->step == STEP_LAST || !l->call->conn || l->call->ended || l->denied != ERR_OK)
             continue;
         prefix_range(buf_all(&l->name), &n->apply, &all.range);
-        l->denied = call_authorize_store_user(n, stream_get_user(l->call, &l->user), &all);
+        l->denied = authorize_user_kv_request(n, stream_get_user(l->call, &l->user), &all);
         if (l->denied != ERR_OK && (l->step == STEP_WAIT || l->step == STEP_OBSERVE)) {
             set_due(l);
-            node_request_iteration(n);
+            node_request_loop_iteration(n);
         }
     }
 }

@@ -80,15 +80,15 @@ static void record_call(struct call *call, bool failed)
     if (rest->route != ROUTE_CONFIG && rest->route != ROUTE_CONFIG_LIST &&
         rest->route != ROUTE_DOCUMENT)
         return;
-    size_t count =
-        rest->own ? 1
-                  : environment_load_chain(n->machine.kv, rest->environment, 0, &n->turn, levels);
+    size_t count = rest->own ? 1
+                             : environment_load_ancestry(n->machine.kv, rest->environment, 0,
+                                                         &n->turn, levels);
     bool one = rest->route == ROUTE_CONFIG;
     record(&p, one ? DELIVERY_KEY : DELIVERY_PREFIX, rest->own, rest->environment,
            one ? rest->key : rest->prefix, levels, count);
 }
 
-void pollers_on_rest_answer(struct call *call, const struct http_answer *answer)
+void polling_clients_on_rest_response(struct call *call, const struct http_answer *answer)
 {
     const struct rest_call *rest = call->rest;
     /* "Config not found" counts as a successful read, because a rollout may delete a config. */

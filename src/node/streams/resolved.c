@@ -180,7 +180,7 @@ static void mark_due(struct resolved_views *x, struct resolved_subscriber *v)
 {
     if (ring_is_alone(&v->queue) && !v->failed)
         ring_move_to_end(&x->due, &v->queue);
-    node_request_iteration(x->node);
+    node_request_loop_iteration(x->node);
 }
 
 static void snapshot_outdate(struct resolved_views *x, struct snapshot *s)
@@ -212,7 +212,7 @@ static void evict(struct resolved_views *x, struct cached_read *c)
     if (!c->key.len)
         return;
     buf_reset(&c->key);
-    resolved_read_close(&c->read);
+    resolved_view_reader_close(&c->read);
     snapshot_release(x, c->snapshot);
     c->snapshot = NULL;
 }
@@ -256,7 +256,7 @@ static struct cached_read *read_configs(struct resolved_views *x, struct resolve
                                         .scope = scope,
                                         .rollouts = rollouts,
                                         .waited_ms = waited_ms };
-        resolved_read_open(&c->read, &query, &x->keys);
+        resolved_view_reader_open(&c->read, &query, &x->keys);
         c->snapshot = c->read.err == ERR_OK ? snapshot_of(x, &c->read, scope) : NULL;
     }
     buf_close(&key);
@@ -311,9 +311,9 @@ static void send_owed_progress(struct resolved_subscriber *v)
 /* True if the environment has neither a record nor configs, so that its name may be mistyped. */
 static bool is_unknown_environment(struct node *n, struct span name)
 {
-    struct span found, from = config_key(&n->turn, name, SPAN_NONE);
+    struct span found, from = config_build_store_key(&n->turn, name, SPAN_NONE);
     return !span_is(name, "default") &&
-           !kv_get(n->machine.kv, environment_key(&n->turn, name), 0) &&
+           !kv_get(n->machine.kv, environment_record_key(&n->turn, name), 0) &&
            !(environment_iterate_names(n->machine.kv, &from, &n->turn, &found) &&
              span_equal(found, name));
 }
@@ -387,7 +387,8 @@ static bool send_difference(struct resolved_views *x, struct resolved_subscriber
     if (fits && (configs->len || v->forced || needs_newer_revision(v, waves))) {
         x->messages++;
         for (size_t i = 0; i < n_sent; i++)
-            resolved_read_audit(&c->read, sent[i], v->subscription->stream->call, x->messages);
+            resolved_view_audit_item_secrets(&c->read, sent[i], v->subscription->stream->call,
+                                             x->messages);
         send_view(v, configs);
         v->waves = waves;
         v->forced = false;
@@ -444,7 +445,7 @@ static void retry_or_fail(struct resolved_views *x, struct resolved_subscriber *
 static enum err authorize(struct subscription *u, struct span *user)
 {
     struct request r = call_resource_to_request((struct call_resource){ .verb = CALL_ANYONE });
-    enum err e = call_authorize_store(u->stream->call, &r);
+    enum err e = call_authorize_kv_request(u->stream->call, &r);
     *user = r.author;
     return e == ERR_OK ? subscription_check_permission(u->stream, u->view->scope) : e;
 }
@@ -482,8 +483,8 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
         return;
     }
     struct rollout_view rollouts =
-        rollout_view(rollout_active_set(config_get_rollout_index(n)), n->machine.kv,
-                     kv_revision(n->machine.kv), u->stream->labels);
+        rollout_make_client_view(rollout_active_set(config_get_rollout_index(n)), n->machine.kv,
+                                 kv_revision(n->machine.kv), u->stream->labels);
     struct cached_read *c = read_configs(x, v, user, &rollouts);
     if (needs_quorum(n, v, &c->read))
         fail(x, v, ERR_NO_LEADER, NULL);
@@ -514,7 +515,7 @@ static void resume_waiting(struct resolved_views *x)
     }
 }
 
-bool resolved_send_due(struct node *n)
+bool resolved_views_send_due(struct node *n)
 {
     struct resolved_views *x = views_of(n);
     if (!x->n_subscribers && !x->n_requests)
@@ -561,14 +562,14 @@ static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *se
     return is;
 }
 
-void resolved_on_changes(struct node *n, const struct kv_change *changes, size_t count)
+void resolved_views_on_changes(struct node *n, const struct kv_change *changes, size_t count)
 {
     struct resolved_views *x = views_of(n);
     struct watch_batch *batches;
     size_t total;
     if (!x->n_subscribers && !x->n_requests)
         return;
-    watch_match(x->hub, changes, count, &n->apply, &batches, &total);
+    watch_match_changes(x->hub, changes, count, &n->apply, &batches, &total);
     /* Collect the affected snapshots first, because marking a snapshot as outdated frees all its
      * watchers. */
     struct snapshot **changed = ARENA_ARRAY(&n->apply, struct snapshot *, total + 1);
@@ -576,7 +577,7 @@ void resolved_on_changes(struct node *n, const struct kv_change *changes, size_t
         changed[i] = batches[i].watcher->owner;
     for (size_t i = 0; i < total; i++)
         snapshot_outdate(x, changed[i]);
-    const struct rollout_set *before = rollout_previous_set(config_get_rollout_index(n));
+    const struct rollout_set *before = rollout_previous_active_set(config_get_rollout_index(n));
     const struct rollout_set *after = rollout_active_set(config_get_rollout_index(n));
     if (before == after)
         return;
@@ -589,7 +590,7 @@ void resolved_on_changes(struct node *n, const struct kv_change *changes, size_t
     }
 }
 
-void resolved_on_permissions_changed(struct node *n)
+void resolved_views_on_permissions_changed(struct node *n)
 {
     struct resolved_views *x = views_of(n);
     /* Users and roles are unchanged; this call only rechecks credentials. */
@@ -618,7 +619,7 @@ static void fail_leaderless(struct resolved_views *x)
     }
 }
 
-void resolved_tick(struct node *n)
+void resolved_views_tick(struct node *n)
 {
     struct resolved_views *x = views_of(n);
     if (cluster_is_leaderless(n))
@@ -631,13 +632,13 @@ void resolved_tick(struct node *n)
     }
 }
 
-void resolved_force_view(struct subscription *u)
+void resolved_views_force_send(struct subscription *u)
 {
     u->resolved->forced = true;
     mark_due(views_of(u->stream->call->node), u->resolved);
 }
 
-void resolved_on_flags_sent(struct push_stream *s)
+void resolved_views_on_flags_sent(struct push_stream *s)
 {
     for (struct subscription *u = s->first; u; u = u->sibling) {
         if (!u->resolved)
@@ -647,17 +648,17 @@ void resolved_on_flags_sent(struct push_stream *s)
     }
 }
 
-bool resolved_is_due(const struct subscription *u)
+bool resolved_views_is_update_due(const struct subscription *u)
 {
     return u->resolved && !ring_is_alone(&u->resolved->queue);
 }
 
-bool resolved_any_waits(const struct node *n)
+bool resolved_views_has_waiting_clients(const struct node *n)
 {
     return !ring_is_alone(&views_of(n)->waiting);
 }
 
-void resolved_collect_gauges(const struct node *n, struct gauges *g)
+void resolved_views_collect_gauges(const struct node *n, struct gauges *g)
 {
     g->push_resolved = (double)views_of(n)->n_subscribers;
     g->config_polls = (double)views_of(n)->n_requests;
@@ -665,9 +666,9 @@ void resolved_collect_gauges(const struct node *n, struct gauges *g)
 
 /* ---- parked requests ---- */
 
-struct resolved_subscriber *resolved_begin_wait(struct call_request *request,
-                                                const struct resolved_read *read,
-                                                const struct delivery_scope *scope)
+struct resolved_subscriber *resolved_views_begin_long_poll(struct call_request *request,
+                                                           const struct resolved_read *read,
+                                                           const struct delivery_scope *scope)
 {
     struct resolved_views *x = views_of(request->call->node);
     struct resolved_subscriber *v = mem_zero(&x->node->alloc, sizeof(*v));
@@ -690,21 +691,21 @@ static void free_subscriber(struct resolved_views *x, struct resolved_subscriber
     mem_free(&x->node->alloc, v, sizeof(*v));
 }
 
-void resolved_end_wait(struct node *n, struct resolved_subscriber *v)
+void resolved_views_end_long_poll(struct node *n, struct resolved_subscriber *v)
 {
     CHECK(v->request && views_of(n)->n_requests > 0);
     free_subscriber(views_of(n), v);
     views_of(n)->n_requests--;
 }
 
-const struct resolved_keys *resolved_get_keys(const struct node *n)
+const struct resolved_keys *resolved_views_get_hash_keys(const struct node *n)
 {
     return &views_of(n)->keys;
 }
 
 /* ---- lifecycle ---- */
 
-void resolved_subscribe(struct subscription *u, const struct push_message *m)
+void resolved_views_subscribe(struct subscription *u, const struct push_message *m)
 {
     struct node *n = u->stream->call->node;
     struct resolved_subscriber *v = u->resolved = mem_zero(&n->alloc, sizeof(*v));
@@ -721,10 +722,10 @@ void resolved_subscribe(struct subscription *u, const struct push_message *m)
     if (u->known && m->has_runs)
         delivery_expect_acks(u->known);
     push_send_notice(u->stream, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
-    resolved_force_view(u);
+    resolved_views_force_send(u);
 }
 
-void resolved_unsubscribe(struct subscription *u)
+void resolved_views_unsubscribe(struct subscription *u)
 {
     struct resolved_views *x = views_of(u->stream->call->node);
     struct resolved_subscriber *v = u->resolved;
@@ -742,10 +743,10 @@ void resolved_unsubscribe(struct subscription *u)
 
 static void on_retry(void *context)
 {
-    node_request_iteration(context);
+    node_request_loop_iteration(context);
 }
 
-void resolved_open(struct node *n)
+void resolved_views_open(struct node *n)
 {
     struct resolved_views *x = mem_zero(&n->alloc, sizeof(*x));
     n->state.streams->subscriptions->resolved = x;
@@ -761,7 +762,7 @@ void resolved_open(struct node *n)
         buf_open(&x->cache[i].key, &n->alloc);
 }
 
-void resolved_close(struct node *n)
+void resolved_views_close(struct node *n)
 {
     struct resolved_views *x = views_of(n);
     CHECK(!x->n_subscribers && !x->n_requests && ring_is_alone(&x->current));

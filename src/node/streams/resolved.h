@@ -7,36 +7,36 @@
 #pragma once
 #include "node/streams/subscription_view.h"
 
-void resolved_open(struct node *n);
-void resolved_close(struct node *n); /* all subscriptions must have ended */
-void resolved_subscribe(struct subscription *u, const struct push_message *m);
-void resolved_unsubscribe(struct subscription *u);
+void resolved_views_open(struct node *n);
+void resolved_views_close(struct node *n); /* all subscriptions must have ended */
+void resolved_views_subscribe(struct subscription *u, const struct push_message *m);
+void resolved_views_unsubscribe(struct subscription *u);
 
 /* Suspends the request until something that the read depended on changes, and then calls
  * call_resume in a later loop iteration. The returned handle must always be passed to
- * resolved_end_wait. */
+ * resolved_views_end_long_poll. */
 struct resolved_read;
-struct resolved_subscriber *resolved_begin_wait(struct call_request *request,
-                                                const struct resolved_read *read,
-                                                const struct delivery_scope *scope);
-void resolved_end_wait(struct node *n, struct resolved_subscriber *v);
-const struct resolved_keys *resolved_get_keys(const struct node *n);
+struct resolved_subscriber *resolved_views_begin_long_poll(struct call_request *request,
+                                                           const struct resolved_read *read,
+                                                           const struct delivery_scope *scope);
+void resolved_views_end_long_poll(struct node *n, struct resolved_subscriber *v);
+const struct resolved_keys *resolved_views_get_hash_keys(const struct node *n);
 
-void resolved_on_changes(struct node *n, const struct kv_change *changes, size_t count);
-void resolved_on_permissions_changed(struct node *n);
+void resolved_views_on_changes(struct node *n, const struct kv_change *changes, size_t count);
+void resolved_views_on_permissions_changed(struct node *n);
 /* Schedules a message for the subscriber even if no config has changed, so that the client gets a
  * revision to acknowledge. */
-void resolved_force_view(struct subscription *u);
-void resolved_tick(struct node *n); /* every second */
+void resolved_views_force_send(struct subscription *u);
+void resolved_views_tick(struct node *n); /* every second */
 /* Serves due subscribers within a time budget. Returns true if more work is ready. */
-bool resolved_send_due(struct node *n);
+bool resolved_views_send_due(struct node *n);
 
 /* Call after sending flags on a stream. Each of its subscriptions with `resolve` then gets its
  * changed configs, or a progress message if there are none. */
-void resolved_on_flags_sent(struct push_stream *s);
+void resolved_views_on_flags_sent(struct push_stream *s);
 
 /* True if the subscription uses the `resolve` option and its client may not have the current
  * configs. */
-bool resolved_is_due(const struct subscription *u);
-bool resolved_any_waits(const struct node *n);
-void resolved_collect_gauges(const struct node *n, struct gauges *g);
+bool resolved_views_is_update_due(const struct subscription *u);
+bool resolved_views_has_waiting_clients(const struct node *n);
+void resolved_views_collect_gauges(const struct node *n, struct gauges *g);

@@ -18,7 +18,7 @@ struct reader {
 static enum err permits(void *context, struct request *request)
 {
     const struct reader *x = context;
-    return call_authorize_store(x->call, request);
+    return call_authorize_kv_request(x->call, request);
 }
 
 static bool has_provider(void *context, struct span name)
@@ -143,8 +143,8 @@ static void wipe_plaintexts(struct resolved_read *r)
     }
 }
 
-void resolved_read_open(struct resolved_read *r, const struct resolved_query *query,
-                        const struct resolved_keys *keys)
+void resolved_view_reader_open(struct resolved_read *r, const struct resolved_query *query,
+                               const struct resolved_keys *keys)
 {
     struct node *n = query->call->node;
     uint64_t seed = keys->seed;
@@ -169,7 +169,7 @@ void resolved_read_open(struct resolved_read *r, const struct resolved_query *qu
     arena_open(&x.scratch, &n->alloc);
     map_open(&x.keys, &n->alloc);
     map_open(&x.secrets, &n->alloc);
-    r->err = push_read_view(&reader, &r->arena, &r->detail);
+    r->err = push_visit_configs_in_scope(&reader, &r->arena, &r->detail);
     wipe_plaintexts(r);
     map_close(&x.secrets);
     map_close(&x.keys);
@@ -177,7 +177,7 @@ void resolved_read_open(struct resolved_read *r, const struct resolved_query *qu
     n->metrics.push_resolved_reads++;
 }
 
-void resolved_read_close(struct resolved_read *r)
+void resolved_view_reader_close(struct resolved_read *r)
 {
     VEC_CLOSE(&r->configs, r->arena.alloc);
     VEC_CLOSE(&r->secrets, r->arena.alloc);
@@ -203,13 +203,14 @@ static void audit_secrets(struct resolved_read *r, size_t first, size_t end, str
     }
 }
 
-void resolved_read_audit(struct resolved_read *r, size_t i, struct call *call, uint64_t message)
+void resolved_view_audit_item_secrets(struct resolved_read *r, size_t i, struct call *call,
+                                      uint64_t message)
 {
     audit_secrets(r, i ? r->configs.items[i - 1].secrets_end : 0, r->configs.items[i].secrets_end,
                   call, message);
 }
 
-void resolved_read_audit_all(struct resolved_read *r, struct call *call)
+void resolved_view_audit_all_secrets(struct resolved_read *r, struct call *call)
 {
     audit_secrets(r, 0, r->secrets.n, call, 1);
 }

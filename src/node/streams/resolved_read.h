@@ -48,10 +48,11 @@ struct resolved_keys {
     struct siphash_key external; /* key for the fingerprints of external values */
 };
 
-void resolved_read_open(struct resolved_read *r, const struct resolved_query *query,
-                        const struct resolved_keys *keys);
-void resolved_read_close(struct resolved_read *r);
+void resolved_view_reader_open(struct resolved_read *r, const struct resolved_query *query,
+                               const struct resolved_keys *keys);
+void resolved_view_reader_close(struct resolved_read *r);
 /* Audits the secrets of config i that were not audited for this message yet. */
-void resolved_read_audit(struct resolved_read *r, size_t i, struct call *call, uint64_t message);
+void resolved_view_audit_item_secrets(struct resolved_read *r, size_t i, struct call *call,
+                                      uint64_t message);
 /* Audits all secrets of a read that is sent as one response. */
-void resolved_read_audit_all(struct resolved_read *r, struct call *call);
+void resolved_view_audit_all_secrets(struct resolved_read *r, struct call *call);

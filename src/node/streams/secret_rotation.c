@@ -34,7 +34,8 @@ struct rotation {
 static enum err permits(void *context, struct request *request)
 {
     const struct rotation *r = context;
-    return call_authorize_user(r->node, r->user, call_key(CALL_READ, request->range.key));
+    return authorize_user_for_resource(r->node, r->user,
+                                       call_key_resource(CALL_READ, request->range.key));
 }
 
 static bool has_provider(void *context, struct span name)
@@ -88,8 +89,9 @@ static const struct secret_changes *search(struct rotation *r, struct secret_use
     u.n_levels = r->referenced ? u.n_levels : 0;
     if (!u.n_levels && !u.named.len)
         return &none;
-    struct rollout_view view = rollout_view(rollout_active_set(config_get_rollout_index(n)),
-                                            n->machine.kv, kv_revision(n->machine.kv), labels);
+    struct rollout_view view =
+        rollout_make_client_view(rollout_active_set(config_get_rollout_index(n)), n->machine.kv,
+                                 kv_revision(n->machine.kv), labels);
     u.kv = n->machine.kv;
     u.world = &r->world;
     u.view = &view;
@@ -234,7 +236,7 @@ static void visit_subscriptions(struct rotation *r)
             if (c->revision && u->known)
                 delivery_secret_due(u->known, c->revision);
             if (c->revision && u->resolved)
-                resolved_force_view(u);
+                resolved_views_force_send(u);
             if (c->revision && u->wants_secrets)
                 queue_for_subscription(r, u, c);
         }

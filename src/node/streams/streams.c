@@ -5,7 +5,7 @@
 #include "node/streams/streams_int.h"
 #include "core/region/table.h"
 
-void progress_cancel(struct delayed_progress *d)
+void progress_notify_cancel(struct delayed_progress *d)
 {
     struct streams *s = d->call->node->state.streams;
     if (!d->place)
@@ -16,11 +16,11 @@ void progress_cancel(struct delayed_progress *d)
     d->place = 0;
 }
 
-void progress_send_or_delay(struct delayed_progress *d)
+void progress_notify_send_or_delay(struct delayed_progress *d)
 {
     struct node *n = d->call->node;
     if (call_queued_bytes(d->call) < admit_stream_queue_limit(n)) {
-        progress_cancel(d);
+        progress_notify_cancel(d);
         d->send(d->context);
     } else if (!d->place) {
         VEC_PUSH(&n->state.streams->delayed, &n->alloc, d);
@@ -33,7 +33,7 @@ void progress_send_or_delay(struct delayed_progress *d)
 static void send_delayed_progress(struct node *n)
 {
     for (size_t i = n->state.streams->delayed.n; i-- > 0;)
-        progress_send_or_delay(n->state.streams->delayed.items[i]);
+        progress_notify_send_or_delay(n->state.streams->delayed.items[i]);
 }
 
 static void on_progress(void *context)
@@ -76,9 +76,10 @@ static void close(struct node *n)
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
-bool stream_key_is_absent(const struct node *n, struct span key)
+bool stream_key_is_not_in_this_region(const struct node *n, struct span key)
 {
-    return n->machine.regions && region_place(n->machine.regions, key).may == REGION_ABSENT;
+    return n->machine.regions &&
+           region_get_key_placement(n->machine.regions, key).may == REGION_ABSENT;
 }
 
 /* Ends the streams on prefixes that this region no longer shares. The region will delete its copy,
@@ -105,7 +106,7 @@ static void changed(struct node *n, const struct machine_done *d)
         watch_stream_on_env_change(n, d->own, d->n_own);
         watch_stream_send_rollout_changes(n, d->own, d->n_own);
         subscription_deliver_changes(n, d->own, d->n_own);
-        resolved_on_changes(n, d->own, d->n_own);
+        resolved_views_on_changes(n, d->own, d->n_own);
         secret_rotation_on_changes(n, d->own, d->n_own);
     }
 }
@@ -126,7 +127,7 @@ static void stop_all(struct node *n)
 static void installed(struct node *n)
 {
     locks_on_state_replaced(n);
-    watch_restart(n->state.streams->hub);
+    watch_on_store_replaced(n->state.streams->hub);
     subscription_on_state_replaced(n);
     secret_rotation_on_changes(n, NULL, 0);
 }
@@ -137,7 +138,7 @@ static bool step(struct node *n)
     if (n->state.room)
         send_delayed_progress(n);
     bool more = watch_stream_catch_up(n);
-    more = resolved_send_due(n) || more;
+    more = resolved_views_send_due(n) || more;
     return subscription_catch_up(n) || more;
 }
 
@@ -163,7 +164,8 @@ static void measure(struct node *n, struct gauges *g)
     g->watcher_total = (double)stats.watchers;
     g->slow_watcher_total = (double)stats.behind;
     g->watch_stream_total = (double)s->n_watches;
-    g->pending_events_total = (double)watch_pending(s->hub, kv_revision(n->machine.kv));
+    g->pending_events_total =
+        (double)watch_count_pending_revisions(s->hub, kv_revision(n->machine.kv));
     subscription_collect_gauges(n, g);
 }
 

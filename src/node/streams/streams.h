@@ -59,7 +59,7 @@ void document_handle_rest(struct call *call);
 
 /* Records the client of a REST call that has read configs with X-Confman-Client. */
 struct http_answer;
-void pollers_on_rest_answer(struct call *call, const struct http_answer *answer);
+void polling_clients_on_rest_response(struct call *call, const struct http_answer *answer);
 
 /* ---- queries for other modules ---- */
 

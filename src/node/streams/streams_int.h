@@ -49,8 +49,8 @@ struct streams {
 
 /* Calls d->send now, or as soon as the call's queue has space. A waiting notification is not queued
  * twice. */
-void progress_send_or_delay(struct delayed_progress *d);
-void progress_cancel(struct delayed_progress *d);
+void progress_notify_send_or_delay(struct delayed_progress *d);
+void progress_notify_cancel(struct delayed_progress *d);
 
 /* ---- watch_stream.c ---- */
 
@@ -77,8 +77,8 @@ void watch_stream_end_if_ahead_of_store(struct node *n);
 bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
 /* True if the key is replicated between regions, but not to this region. */
-bool stream_key_is_absent(const struct node *n, struct span key);
-/* Ends the watches on keys for which stream_key_is_absent is true. */
+bool stream_key_is_not_in_this_region(const struct node *n, struct span key);
+/* Ends the watches on keys for which stream_key_is_not_in_this_region is true. */
 void watch_stream_end_absent(struct node *n);
 
 /* ---- subscription.c ---- */

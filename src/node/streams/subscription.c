@@ -15,7 +15,7 @@ void subscription_open(struct node *n)
     n->state.streams->subscriptions = p;
     p->hub = watch_open(&n->alloc);
     subscription_init_catch_up(p);
-    resolved_open(n);
+    resolved_views_open(n);
     p->table =
         delivery_open(&n->alloc, (size_t)n->params.deliveries_max, n->params.deliveries_keep_ms);
     p->pollers = delivery_open(&n->alloc, DELIVERY_POLLERS_MAX, n->params.deliveries_keep_ms);
@@ -30,7 +30,7 @@ void subscription_close(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     CHECK(!p->streams && !p->n_subscriptions && !p->summaries);
-    resolved_close(n);
+    resolved_views_close(n);
     map_close(&p->by_number);
     map_close(&p->forwarded);
     delivery_close(p->table);
@@ -63,7 +63,7 @@ void subscription_collect_gauges(const struct node *n, struct gauges *g)
     g->push_subscriptions = (double)p->n_subscriptions;
     g->push_views = (double)p->n_views;
     g->push_summaries = (double)p->n_summaries;
-    resolved_collect_gauges(n, g);
+    resolved_views_collect_gauges(n, g);
     g->push_behind = (double)stats.behind;
     g->deliveries = (double)delivered.clients;
     g->deliveries_connected = (double)delivered.connected;
@@ -82,7 +82,7 @@ void subscription_tick(struct node *n)
     delivery_sweep(n->state.streams->subscriptions->table, loop_wall_ms(n->loop));
     delivery_sweep(n->state.streams->subscriptions->pollers, loop_wall_ms(n->loop));
     push_refresh_delivery_stats(n);
-    resolved_tick(n);
+    resolved_views_tick(n);
     sse_ping_streams(n);
 }
 
@@ -293,7 +293,7 @@ void subscription_drop(struct subscription *u)
         u->next->prev = u->prev;
     subscription_stop_history_replay(u);
     if (u->resolved)
-        resolved_unsubscribe(u);
+        resolved_views_unsubscribe(u);
     if (u->known)
         delivery_unsubscribe(n->state.streams->subscriptions->table, s->client, u->known);
     if (!u->view->first)
@@ -316,8 +316,8 @@ enum err push_check_read_permission(struct push_stream *s, const struct push_ran
     struct span user = stream_get_user(s->call, &s->user);
     enum err e = ERR_OK;
     for (size_t i = 0; i < count && e == ERR_OK; i++)
-        e = call_authorize_user(s->call->node, user,
-                                (struct call_resource){ CALL_READ, ranges[i].key, ranges[i].end });
+        e = authorize_user_for_resource(
+            s->call->node, user, (struct call_resource){ CALL_READ, ranges[i].key, ranges[i].end });
     return e;
 }
 
@@ -430,7 +430,7 @@ static void subscribe_to_keys(struct push_stream *s, const struct push_message *
     if (s->client && m->topic == PUSH_OF_CONFIGS)
         u->known = delivery_subscribe(p->table, s->client, u->view->scope);
     if (m->resolve)
-        resolved_subscribe(u, m);
+        resolved_views_subscribe(u, m);
     else
         start_changes(u, m);
 }
@@ -440,7 +440,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     struct node *n = s->call->node;
     if (!admit_subscription(s, m->id))
         return;
-    enum err unavailable = region_check_config_copy(n->machine.region);
+    enum err unavailable = region_check_configs_complete(n->machine.region);
     if (m->topic == PUSH_OF_DELIVERIES)
         push_subscribe_to_delivery_stats(s, m);
     else if (m->topic == PUSH_OF_SERVICES)
@@ -577,7 +577,7 @@ static void send_due_progress(void *context)
     struct push_stream *s = context;
     int64_t revision = kv_revision(s->call->node->machine.kv);
     for (const struct subscription *u = s->first; u; u = u->sibling)
-        if (u->behind || u->seen > revision || resolved_is_due(u))
+        if (u->behind || u->seen > revision || resolved_views_is_update_due(u))
             return;
     s->progress_due = false;
     push_send_notice(s, PUSH_PROGRESS, NULL, revision);
@@ -617,8 +617,8 @@ static void on_websocket_message(struct call *call, struct span text)
 
 static bool is_administrator(void *context, struct span user)
 {
-    return call_authorize_user(context, user, (struct call_resource){ .verb = CALL_ADMIN }) ==
-           ERR_OK;
+    return authorize_user_for_resource(context, user,
+                                       (struct call_resource){ .verb = CALL_ADMIN }) == ERR_OK;
 }
 
 /* Returns the labels that the client's registration offers. Labels decide on its wave, so only its
@@ -720,7 +720,7 @@ static void on_call_ended(struct call *call)
     push_unsubscribe_all_delivery_stats(s);
     p->services->drop_all(s);
     sse_stream_unregister(s);
-    progress_cancel(&s->progress);
+    progress_notify_cancel(&s->progress);
     if (s->prev)
         s->prev->next = s->next;
     else
@@ -733,7 +733,7 @@ static void on_call_ended(struct call *call)
 
 void subscription_end_absent(struct node *n)
 {
-    if (region_check_config_copy(n->machine.region) != ERR_REGION_ABSENT)
+    if (region_check_configs_complete(n->machine.region) != ERR_REGION_ABSENT)
         return;
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
         next = s->next;
@@ -769,19 +769,19 @@ void subscription_notify_progress(struct node *n)
         s->spoke = false;
         s->progress_due |= quiet;
         if (s->progress_due)
-            progress_send_or_delay(&s->progress);
+            progress_notify_send_or_delay(&s->progress);
     }
     p->progress = revision;
 }
 
 void subscription_on_state_replaced(struct node *n)
 {
-    watch_restart(n->state.streams->subscriptions->hub);
+    watch_on_store_replaced(n->state.streams->subscriptions->hub);
 }
 
 void subscription_reauthorize(struct node *n)
 {
-    resolved_on_permissions_changed(n);
+    resolved_views_on_permissions_changed(n);
     if (!auth_enabled(n->machine.auth))
         return;
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *after; s; s = after) {

@@ -24,7 +24,7 @@ static void send_changes(struct subscription *u, int64_t revision, struct span t
     u->seen = revision;
     u->stream->call->node->metrics.push_changes++;
     if (u->view->scope->kind == DELIVERY_FLAGS)
-        resolved_on_flags_sent(u->stream);
+        resolved_views_on_flags_sent(u->stream);
 }
 
 /* Sends a change that is specific to this subscriber and may not apply to others in its view. */
@@ -43,10 +43,10 @@ static void resend_rollout_values(struct subscription *u)
     struct node *n = u->stream->call->node;
     const struct delivery_scope *s = u->view->scope;
     if (u->relabeled && u->relabeled >= kv_compact_revision(n->machine.kv) &&
-        rollouts_may_affect_since(n, s, u->relabeled)) {
+        rollouts_may_affect_scope_since(n, s, u->relabeled)) {
         struct rollout_transition w = rollout_transition_make(n, u->relabeled, u->seen, &n->turn);
         w.anew = true;
-        struct span text = waves_encoded_changes(n, &w, s, u->stream->labels, &n->turn);
+        struct span text = rollout_encode_changes_for_client(n, &w, s, u->stream->labels, &n->turn);
         if (text.len)
             send_changes(u, u->seen, text);
     }
@@ -59,10 +59,10 @@ static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;
     if (!u->known || runs >= u->seen || runs < kv_compact_revision(n->machine.kv) ||
-        !rollouts_may_affect_since(n, u->view->scope, runs))
+        !rollouts_may_affect_scope_since(n, u->view->scope, runs))
         return;
     struct rollout_transition w = rollout_transition_make(n, runs, u->seen, &n->turn);
-    if (waves_encoded_changes(n, &w, u->view->scope, u->stream->labels, &n->turn).len)
+    if (rollout_encode_changes_for_client(n, &w, u->view->scope, u->stream->labels, &n->turn).len)
         delivery_due(u->known, runs + 1);
 }
 
@@ -77,7 +77,7 @@ static void fall_behind(struct subscription *u, int64_t revision)
     size_t count = push_list_key_ranges(u->view->scope, &scratch, ranges);
     if (count > 1)
         ranges[0] = push_get_enclosing_range(u->view->scope);
-    u->waves = rollouts_may_affect_since(n, u->view->scope, revision - 1);
+    u->waves = rollouts_may_affect_scope_since(n, u->view->scope, revision - 1);
     if (u->waves)
         ranges[0] = (struct push_range){ keys_prefix(KEYS_CONFIG), keys_prefix_end(KEYS_ROLLOUT) };
     struct watch_spec spec = { .key = ranges[0].key,
@@ -88,7 +88,7 @@ static void fall_behind(struct subscription *u, int64_t revision)
     CHECK(!u->behind && revision > 0 && revision <= kv_revision(n->machine.kv));
     u->behind = watch_add(n->state.streams->subscriptions->hub, &spec, kv_revision(n->machine.kv));
     arena_close(&scratch);
-    node_request_iteration(n);
+    node_request_loop_iteration(n);
 }
 
 /* Resumes a subscription by first sending the changes after the client's revision. */
@@ -225,7 +225,8 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
 static struct rollout_transition newest_step(const struct node *n)
 {
     int64_t revision = kv_revision(n->machine.kv);
-    return (struct rollout_transition){ .before = rollout_previous_set(config_get_rollout_index(n)),
+    return (struct rollout_transition){ .before = rollout_previous_active_set(
+                                            config_get_rollout_index(n)),
                                         .after = rollout_active_set(config_get_rollout_index(n)),
                                         .from = revision - 1,
                                         .revision = revision };
@@ -246,7 +247,7 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
 {
     struct rollout_transition w = newest_step(n);
     v->told = w.revision;
-    if (!rollout_transition_affects(&w, v->scope))
+    if (!rollout_transition_affects_scope(&w, v->scope))
         return false;
     w.changes = h.changes;
     w.n = h.n;
@@ -255,7 +256,8 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
             read_waves_too(u, w.revision);
         if (u->behind || u->seen >= w.revision)
             continue;
-        struct span text = waves_encoded_changes(n, &w, v->scope, u->stream->labels, &n->apply);
+        struct span text =
+            rollout_encode_changes_for_client(n, &w, v->scope, u->stream->labels, &n->apply);
         /* Only record that the revision is due. resolved.c sends the update, possibly later. */
         if (u->resolved) {
             if (text.len && u->known)
@@ -299,7 +301,8 @@ void subscription_deliver_changes(struct node *n, const struct kv_change *change
 {
     struct watch_batch *batches;
     size_t total;
-    watch_match(n->state.streams->subscriptions->hub, changes, count, &n->apply, &batches, &total);
+    watch_match_changes(n->state.streams->subscriptions->hub, changes, count, &n->apply, &batches,
+                        &total);
     for (size_t i = 0, end; i < total; i = end) {
         struct view *v = batches[i].watcher->owner;
         CHECK(batches[i].watcher->id == OF_VIEW);
@@ -371,9 +374,9 @@ static void send_rollout_history(struct node *n, struct subscription *u,
         end = revision_end(batch, i);
         rollout_transition_advance(n, &w, batch->changes + i, end - i, &scratch);
         struct span text =
-            waves_encoded_changes(n, &w, u->view->scope, u->stream->labels, &scratch);
+            rollout_encode_changes_for_client(n, &w, u->view->scope, u->stream->labels, &scratch);
         if (text.len && !push_has_queue_space(u->stream)) {
-            watch_fall_behind(n->state.streams->subscriptions->hub, batch->watcher, w.revision);
+            watch_mark_unsynced(n->state.streams->subscriptions->hub, batch->watcher, w.revision);
             break;
         }
         if (text.len)
@@ -397,7 +400,7 @@ static void send_history(struct node *n, const struct watch_batch *batch)
         if (!past->texts[i].len)
             continue;
         if (!push_has_queue_space(u->stream)) {
-            watch_fall_behind(n->state.streams->subscriptions->hub, batch->watcher, revision);
+            watch_mark_unsynced(n->state.streams->subscriptions->hub, batch->watcher, revision);
             return;
         }
         if (s->due < revision)
@@ -439,7 +442,7 @@ bool subscription_any_awaits_queue_space(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->subscriptions->hub, &stats);
-    return stats.waiting || resolved_any_waits(n);
+    return stats.waiting || resolved_views_has_waiting_clients(n);
 }
 
 bool subscription_catch_up(struct node *n)

@@ -11,22 +11,22 @@ struct waves_encoded_changes {
     struct span text;
 };
 
-bool rollout_transition_affects(const struct rollout_transition *w,
-                                const struct delivery_scope *scope)
+bool rollout_transition_affects_scope(const struct rollout_transition *w,
+                                      const struct delivery_scope *scope)
 {
     return rest_subscription_in_rollout(scope, w->after) ||
            (w->before != w->after && rest_subscription_in_rollout(scope, w->before));
 }
 
-struct span waves_encoded_changes(struct node *n, struct rollout_transition *w,
-                                  const struct delivery_scope *scope, struct span labels,
-                                  struct arena *arena)
+struct span rollout_encode_changes_for_client(struct node *n, struct rollout_transition *w,
+                                              const struct delivery_scope *scope,
+                                              struct span labels, struct arena *arena)
 {
     const struct kv *kv = n->machine.kv;
     struct buf *tail = &n->state.streams->subscriptions->tail;
-    struct push_step step = { rollout_view(w->before, kv, w->from, labels),
-                              rollout_view(w->after, kv, w->revision, labels), w->changes, w->n,
-                              w->anew };
+    struct push_step step = { rollout_make_client_view(w->before, kv, w->from, labels),
+                              rollout_make_client_view(w->after, kv, w->revision, labels),
+                              w->changes, w->n, w->anew };
     struct waves_encoded_changes *t = w->texts;
     while (t && (t->before != step.before.in || t->after != step.after.in))
         t = t->next;
@@ -41,12 +41,12 @@ struct span waves_encoded_changes(struct node *n, struct rollout_transition *w,
     return t->text;
 }
 
-bool rollouts_may_affect_since(const struct node *n, const struct delivery_scope *scope,
-                               int64_t revision)
+bool rollouts_may_affect_scope_since(const struct node *n, const struct delivery_scope *scope,
+                                     int64_t revision)
 {
     const struct rollout_index *x = config_get_rollout_index(n);
     return scope->kind != DELIVERY_DRAFTS &&
-           (rollout_unchanged_since(x) > revision ||
+           (rollout_active_set_mod_revision(x) > revision ||
             rest_subscription_in_rollout(scope, rollout_active_set(x)));
 }
 
@@ -75,7 +75,7 @@ void rollout_transition_advance(const struct node *n, struct rollout_transition 
                                       .changes = changes,
                                       .n = count };
     for (size_t i = 0; i < count && !touched; i++)
-        touched = rollout_set_depends_on(w->before, kv_key(changes[i]->now));
+        touched = rollout_key_affects_active_set(w->before, kv_key(changes[i]->now));
     if (touched)
         w->after = rollout_load_set_at_revision(config_get_rollout_index(n), n->machine.kv,
                                                 revision, arena);

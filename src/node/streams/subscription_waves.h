@@ -27,15 +27,15 @@ void rollout_transition_advance(const struct node *n, struct rollout_transition 
  * True if a rollout affects the subscription's keys during this transition. Otherwise all
  * subscribers of those keys get the same changes.
  */
-bool rollout_transition_affects(const struct rollout_transition *w,
-                                const struct delivery_scope *scope);
+bool rollout_transition_affects_scope(const struct rollout_transition *w,
+                                      const struct delivery_scope *scope);
 /* True if rollouts may have affected the subscription's keys at any time after `revision`. */
-bool rollouts_may_affect_since(const struct node *n, const struct delivery_scope *scope,
-                               int64_t revision);
+bool rollouts_may_affect_scope_since(const struct node *n, const struct delivery_scope *scope,
+                                     int64_t revision);
 /*
  * Returns the message body that follows push_begin_message for a subscriber with these labels, or
  * an empty span if there is nothing to send.
  */
-struct span waves_encoded_changes(struct node *n, struct rollout_transition *w,
-                                  const struct delivery_scope *scope, struct span labels,
-                                  struct arena *arena);
+struct span rollout_encode_changes_for_client(struct node *n, struct rollout_transition *w,
+                                              const struct delivery_scope *scope,
+                                              struct span labels, struct arena *arena);

@@ -75,7 +75,7 @@ static void on_call_ended(struct call *call)
     struct watch_stream *s = call->watch;
     struct node *n = s->node;
     call->watch = NULL;
-    progress_cancel(&s->progress);
+    progress_notify_cancel(&s->progress);
     while (s->first)
         remove_watcher(s, s->first);
     map_close(&s->watchers);
@@ -150,8 +150,8 @@ static bool send_deferred(struct watch_stream *s, const struct watch_batch *batc
         const struct kv_version *both[] = { batch->changes[i]->now, batch->changes[i]->prev };
         bytes += admit_estimate_pairs_size(both, batch->watcher->prev_kv && both[1] ? 2 : 1, false);
     }
-    call_send_deferred(s->call,
-                       etcd_defer_events(&s->node->header, revision, batch, bytes, outbound));
+    call_send_deferred(
+        s->call, etcd_defer_event_encoding(&s->node->header, revision, batch, bytes, outbound));
     return true;
 }
 
@@ -191,8 +191,8 @@ static void send_events(struct watch_stream *s, const struct watch_batch *batch,
     for (size_t at = 0, count; at < batch->n && !s->ends; at += count) {
         if (!has_queue_space(s)) {
             n->metrics.watch_fell_behind += batch->watcher->synced;
-            watch_fall_behind(n->state.streams->hub, batch->watcher,
-                              batch->changes[at]->now->mod_revision);
+            watch_mark_unsynced(n->state.streams->hub, batch->watcher,
+                                batch->changes[at]->now->mod_revision);
             return;
         }
         count = changes_per_message(n, batch, at);
@@ -255,8 +255,8 @@ void watch_stream_deliver_changes(struct node *n, const struct machine_done *d)
     struct watch_batch *batches;
     size_t n_batches;
     struct etcd_events alike = { .arena = &n->apply };
-    watch_match_runs(n->state.streams->hub, d->changes, d->n_changes, d->runs, d->n_runs, &n->apply,
-                     &batches, &n_batches);
+    watch_match_sorted_changes(n->state.streams->hub, d->changes, d->n_changes, d->runs, d->n_runs,
+                               &n->apply, &batches, &n_batches);
     for (size_t i = 0; i < n_batches; i++)
         send_events(batches[i].watcher->owner, &batches[i], &alike);
     end_marked_streams(n);
@@ -270,7 +270,7 @@ static bool is_ofrep(const struct watch_stream *s)
 static bool affects_flags_below(const struct kv_change *c, struct span prefix)
 {
     struct keys_buffer buffer;
-    struct span flag = rollout_overridden_key(kv_key(c->now), &buffer);
+    struct span flag = rollout_flag_key_for_override(kv_key(c->now), &buffer);
     return span_starts(flag.len ? flag : kv_key(c->now), prefix);
 }
 
@@ -372,7 +372,7 @@ static void send_history(struct node *n, const struct watch_batch *batch)
     send_events(s, batch, &n->state.streams->alike);
     if (read && !batch->watcher->run)
         for (struct watcher *w = s->first; w; w = w->link[1])
-            watch_wait(n->state.streams->hub, w);
+            watch_pause_catch_up(n->state.streams->hub, w);
 }
 
 static void on_caught_up(struct node *n, struct watcher *w)
@@ -383,7 +383,7 @@ static void on_caught_up(struct node *n, struct watcher *w)
     if (s->etcd && w->progress_due && has_queue_space(s))
         send_watcher_progress(s, w);
     else if (w->progress_due || s->progress_due)
-        progress_send_or_delay(&s->progress);
+        progress_notify_send_or_delay(&s->progress);
 }
 
 static void on_step_done(struct node *n)
@@ -439,7 +439,7 @@ static enum err authorize_watch(const struct watch_stream *s, struct span user, 
     struct request r = { .type = REQUEST_WATCH_ADD,
                          .plain = s->etcd,
                          .watch = { .key = key, .range_end = range_end } };
-    return call_authorize_store_user(s->node, user, &r);
+    return authorize_user_kv_request(s->node, user, &r);
 }
 
 /* Returns the reason to refuse a watch, or NULL. Like etcd, checks for a negative start revision
@@ -451,7 +451,7 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
     if (e == ERR_OK)
         e = authorize_watch(s, request->auth_revision ? request->author : SPAN_NONE, r->key,
                             r->range_end);
-    if (e == ERR_OK && s->etcd && stream_key_is_absent(s->node, r->key))
+    if (e == ERR_OK && s->etcd && stream_key_is_not_in_this_region(s->node, r->key))
         return err_native_text(ERR_REGION_ABSENT);
     /* An etcd stream carries many watches, so only the new watch is refused. */
     if (e == ERR_OK && s->etcd && call_admit_stream(s->call, request) != ERR_OK)
@@ -485,7 +485,7 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     /* The client may have missed a rollout wave, which is not in the history, so tell it to fetch
      * again. */
     if (is_ofrep(s) && !s->first && r->start_revision > 0 &&
-        r->start_revision <= rollout_unchanged_since(config_get_rollout_index(n)))
+        r->start_revision <= rollout_active_set_mod_revision(config_get_rollout_index(n)))
         call_send_text(s->call, rest_watch_encode_compacted(kv_revision(n->machine.kv),
                                                             REST_REFETCH, &n->turn));
     if (!s->etcd && r->start_revision > kv_revision(n->machine.kv) + 1) {
@@ -503,7 +503,7 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
         secret_rotation_on_watch(&(struct secret_watch){
             s->call, s->user, r->start_revision ? r->start_revision - 1 : 0 });
     if (!w->synced)
-        node_request_iteration(n);
+        node_request_loop_iteration(n);
 }
 
 static void remove_by_id(struct watch_stream *s, int64_t id)
@@ -635,7 +635,7 @@ static void send_periodic_progress(struct watch_stream *s)
     s->progress_due = !s->etcd && !call_flagd(s->call) && !spoke;
     answer_progress(s);
     if (due || s->progress_due)
-        progress_send_or_delay(&s->progress);
+        progress_notify_send_or_delay(&s->progress);
 }
 
 void watch_stream_notify_progress(struct node *n)
@@ -720,7 +720,7 @@ static void end_absent_watchers(struct watch_stream *s)
         int64_t id = w->id;
         next = w->link[1];
         watch_range(w, &key, &range_end);
-        if (!stream_key_is_absent(n, key))
+        if (!stream_key_is_not_in_this_region(n, key))
             continue;
         if (!s->etcd) {
             call_end(s->call, ERR_REGION_ABSENT);
@@ -769,7 +769,7 @@ void watch_handle_rest(struct call *call)
     call_send_rest_to_store(call);
     for (size_t i = 0; i < call->rest->n_also; i++) {
         struct request *r = &call->rest->also[i];
-        if (call_authorize_store(call, r) == ERR_OK)
+        if (call_authorize_kv_request(call, r) == ERR_OK)
             call_dispatch(call, r, SPAN_NONE);
     }
 }

@@ -22,7 +22,7 @@ bool vault_is_root(struct vault_work *w, const struct bearer_token *t)
            (!auth_enabled(auth_of(w)) || auth_has_role(auth_of(w), t->user, AUTH_ROOT));
 }
 
-json_t *vault_policies_of(struct vault_work *w, const struct bearer_token *t)
+json_t *vault_get_token_policies(struct vault_work *w, const struct bearer_token *t)
 {
     struct auth_names roles;
     if (!t->chosen && !auth_enabled(auth_of(w)))
@@ -30,23 +30,23 @@ json_t *vault_policies_of(struct vault_work *w, const struct bearer_token *t)
     json_t *names = vault_autorelease(w, json_array());
     if (!t->chosen && auth_user_roles(auth_of(w), t->user, w->arena, &roles) == ERR_OK)
         for (size_t i = 0; i < roles.n; i++)
-            vault_insert(names, roles.items[i]);
+            vault_list_insert_sorted(names, roles.items[i]);
     for (struct span rest = t->policies; rest.len;) {
         struct span name = span_cut(&rest, ',');
         if (!t->within_user || span_is(name, "default") || auth_has_role(auth_of(w), t->user, name))
-            vault_insert(names, name);
+            vault_list_insert_sorted(names, name);
     }
     return names;
 }
 
-json_t *vault_former_roles(struct vault_work *w, const struct bearer_token *t)
+json_t *vault_get_token_former_roles(struct vault_work *w, const struct bearer_token *t)
 {
     json_t *names = vault_autorelease(w, json_array());
     struct span rest = !t->chosen ? t->user_roles : t->within_user ? t->policies : SPAN_NONE;
     while (rest.len) {
         struct span name = span_cut(&rest, ',');
         if (!(t->chosen && span_is(name, "default")) && !auth_has_role(auth_of(w), t->user, name))
-            vault_insert(names, name);
+            vault_list_insert_sorted(names, name);
     }
     return names;
 }
@@ -117,7 +117,7 @@ void vault_set_caller(struct vault_work *w, const struct bearer_token *t)
                                  basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
     w->call->caller.said = SPAN_NONE;
     login_set_identity(w->call, name, false);
-    call_identify(&w->pipeline);
+    call_adopt_login_identity(&w->pipeline);
 }
 
 /* Rejects the request. A denied read of a secret is recorded in the audit log. */
@@ -205,9 +205,9 @@ struct path_matcher {
 
 static void add_policy(struct path_matcher *p, json_t *policy)
 {
-    policy_match(&p->plain, policy);
+    policy_find_matching_rules(&p->plain, policy);
     if (p->folder)
-        policy_match(&p->slashed, policy);
+        policy_find_matching_rules(&p->slashed, policy);
 }
 
 /* As in Vault, a rule for exactly "a/" takes precedence, then a rule that matches "a", then a rule
@@ -228,18 +228,18 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
     struct policy_match m = { w->arena, span_text(path), template_variable, .context = &context,
                               .literal = literal };
     struct path_matcher live = { m, m, folder };
-    json_t *names = vault_policies_of(w, t);
+    json_t *names = vault_get_token_policies(w, t);
     if (folder)
         live.slashed.path = span_text(VAULT_TEXT(w, "%s/", path));
     for (size_t i = 0; i < json_array_size(names); i++)
-        add_policy(&live, vault_policy(w, vault_item(names, i)));
+        add_policy(&live, vault_get_policy(w, vault_string_at(names, i)));
     struct vault_match *first = deciding_rule(w, &live), *last = first;
     size_t n_held = json_array_size(names);
-    json_array_extend(names, vault_former_roles(w, t));
+    json_array_extend(names, vault_get_token_former_roles(w, t));
     for (size_t i = 0; i < json_array_size(names); i++) {
-        const char *name = vault_item(names, i);
-        json_t *lost = i < n_held ? NULL : vault_policy(w, name);
-        if (!lost && !(lost = vault_deleted_policy(w, name)))
+        const char *name = vault_string_at(names, i);
+        json_t *lost = i < n_held ? NULL : vault_get_policy(w, name);
+        if (!lost && !(lost = vault_get_deleted_policy(w, name)))
             continue;
         struct path_matcher with_lost = live;
         add_policy(&with_lost, lost);
@@ -317,11 +317,11 @@ static bool covers(const struct auth_permission *p, struct span key, struct span
 static bool some_role_covers(struct vault_work *w, const struct bearer_token *t, struct span key,
                              struct span end, enum auth_right right, bool partly)
 {
-    json_t *names = vault_policies_of(w, t);
+    json_t *names = vault_get_token_policies(w, t);
     for (size_t i = 0; i < json_array_size(names); i++) {
         struct auth_permissions held;
-        const char *name = vault_item(names, i);
-        if ((t->chosen && !vault_name_means_role(w, t, name)) ||
+        const char *name = vault_string_at(names, i);
+        if ((t->chosen && !vault_policy_name_is_role(w, t, name)) ||
             auth_role_permissions(auth_of(w), span_text(name), w->arena, &held) != ERR_OK)
             continue;
         for (const struct auth_permission *p = held.items; held.n--; p++)
@@ -398,9 +398,10 @@ bool vault_is_allowed(struct vault_work *w, json_t *given)
 {
     const struct bearer_token *t = &w->caller.token;
     enum vault_method method = w->request.method;
-    const struct vault_match *m = vault_match_request(w);
+    const struct vault_match *m = vault_match_request_to_policies(w);
     unsigned granted = common_capabilities(m);
-    if (creator_is_denied(w, vault_creators_of(w, t), w->request.path, method == VAULT_LIST))
+    if (creator_is_denied(w, vault_list_token_creators(w, t), w->request.path,
+                          method == VAULT_LIST))
         granted = POLICY_DENY;
     w->by_policy = granted != POLICY_DENY;
     for (; m && w->by_policy; m = m->next)
@@ -429,15 +430,15 @@ bool vault_authorize(struct vault_work *w, json_t *given)
             return deny(w, ERR_PERMISSION_DENIED);
         /* Update the pipeline's view of the caller, because a policy may allow a request that the
          * user's roles do not. */
-        call_identify(&w->pipeline);
+        call_adopt_login_identity(&w->pipeline);
     }
     w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;
     if (w->key && w->request.method == VAULT_LIST && w->names.name[0])
         w->resource.key = span_text(VAULT_TEXT(w, "%s/", w->key)); /* the folder's keys */
-    return !is_metered(w->route) || vault_check_err(w, call_admit(&w->pipeline));
+    return !is_metered(w->route) || vault_check_err(w, call_apply_rate_limits(&w->pipeline));
 }
 
-const struct vault_match *vault_match_request(struct vault_work *w)
+const struct vault_match *vault_match_request_to_policies(struct vault_work *w)
 {
     return match_policies(w, &w->caller.token, w->request.path, w->request.method == VAULT_LIST);
 }
@@ -479,19 +480,19 @@ static json_t *capabilities(struct vault_work *w, const struct bearer_token *t,
         found |= capabilities_of_roles(w, t, path);
     for (unsigned bit = 0; policy_capabilities[bit]; bit++)
         if ((found ? found : POLICY_DENY) >> bit & 1)
-            vault_insert(names, span_text(policy_capabilities[bit]));
+            vault_list_insert_sorted(names, span_text(policy_capabilities[bit]));
     return names;
 }
 
 static size_t match_cost_bytes(struct vault_work *w, const struct bearer_token *t)
 {
     enum { POLICY_COST_BYTES = 4096 };
-    json_t *names = vault_policies_of(w, t);
+    json_t *names = vault_get_token_policies(w, t);
     size_t bytes = 1;
-    json_array_extend(names, vault_former_roles(w, t));
+    json_array_extend(names, vault_get_token_former_roles(w, t));
     for (size_t i = 0; i < json_array_size(names); i++)
-        bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_item(names, i)) +
-                 vault_deleted_policy_text(w, vault_item(names, i)).len;
+        bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_string_at(names, i)) +
+                 vault_deleted_policy_text(w, vault_string_at(names, i)).len;
     return bytes;
 }
 
@@ -522,15 +523,15 @@ bool vault_on_capabilities(struct vault_work *w)
         return VAULT_BAD(w, VAULT_ONE_ERROR("invalid token"));
     if (!json_array_size(paths))
         return VAULT_BAD(w, "paths must be supplied");
-    const struct vault_creator *creators = vault_creators_of(w, &h.token);
+    const struct vault_creator *creators = vault_list_token_creators(w, &h.token);
     if (!capabilities_fit(w, &h.token, creators, json_array_size(paths)))
         return false;
     w->out.repeated = vault_respond_data(w, json_object());
     for (size_t i = 0; i < json_array_size(paths); i++) {
-        if (strlen(vault_item(paths, i)) > VAULT_PATH_MAX)
+        if (strlen(vault_string_at(paths, i)) > VAULT_PATH_MAX)
             return VAULT_BAD(w, "a path has at most %d bytes", VAULT_PATH_MAX);
-        json_t *found = capabilities(w, &h.token, creators, vault_item(paths, i));
-        json_object_set(w->out.data, vault_item(paths, i), found);
+        json_t *found = capabilities(w, &h.token, creators, vault_string_at(paths, i));
+        json_object_set(w->out.data, vault_string_at(paths, i), found);
         if (json_array_size(paths) == 1)
             json_object_set(w->out.data, "capabilities", found);
     }

@@ -37,7 +37,7 @@ static bool id_names_role(const char *id, const char *name)
 static bool has_only(struct vault_work *w, json_t *record, const char *fields)
 {
     const char *why;
-    return vault_autorelease(w, vault_fields(fields, record, w->arena, &why)) != NULL;
+    return vault_autorelease(w, vault_normalize_params(fields, record, w->arena, &why)) != NULL;
 }
 
 static bool save_binary(struct vault_work *w, const struct role *role)
@@ -72,7 +72,7 @@ static bool save_binary(struct vault_work *w, const struct role *role)
     }
     buf_open(&b, w->arena->alloc);
     bearer_role_write(&r, &b);
-    vault_put(w, role->key, vault_keep(w->arena, &b));
+    vault_put(w, role->key, vault_move_buf_to_arena(w->arena, &b));
     return true;
 }
 
@@ -94,8 +94,8 @@ static bool load_named(struct vault_work *w, struct role *out)
 
 static bool save_role(struct vault_work *w, const struct role *r)
 {
-    return vault_has_cluster_version(w) ? vault_save_record(w, r->key, r->record)
-                                        : save_binary(w, r);
+    return vault_cluster_version_is_enough(w) ? vault_save_record(w, r->key, r->record)
+                                              : save_binary(w, r);
 }
 
 static struct role load_if_has_id(struct vault_work *w, const char *name, const char *id)
@@ -174,13 +174,13 @@ static bool filter_has(struct vault_state *state, const struct kv *kv, struct sp
  * discard the other. */
 static struct role find_by_id(struct vault_work *w, const char *id)
 {
-    const struct kv_version *v = vault_store_get(w, vault_record_key(w, "role-id", id));
+    const struct kv_version *v = vault_store_get(w, vault_build_record_key(w, "role-id", id));
     const char *dot = strchr(id, '.');
     const char *name = v ? arena_text(w->arena, kv_value(v)) : dot ? dot + 1 : "";
     struct role_search s = { w, id, .found = load_if_has_id(w, name, id) };
     if (s.found.record || !id[0] || !w->node->machine.regions)
         return s.found;
-    struct span text = vault_encode_json(w, vault_autorelease(w, vault_json(span_text(id))));
+    struct span text = vault_encode_json(w, vault_autorelease(w, vault_json_string(span_text(id))));
     s.member = ARENA_JOIN(w->arena, SPAN("\"role_id\":"), text);
     s.prefix = span_text(vault_mount_prefix(w, &w->mount));
     /* Use the filter only for logins. A request that writes a role would invalidate it right after
@@ -213,9 +213,9 @@ static json_t *id_get(struct vault_work *w, const struct role *r, const char *ha
 /* Stores a secret ID, or removes it if id is NULL. */
 static bool id_put(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
 {
-    if (vault_has_cluster_version(w) &&
-        !vault_has(json_object_get(r->record, "secret_ids"), hash)) {
-        vault_guard_key(w, r->key);
+    if (vault_cluster_version_is_enough(w) &&
+        !vault_has_field(json_object_get(r->record, "secret_ids"), hash)) {
+        vault_txn_require_unchanged(w, r->key);
         if (!id)
             vault_remove(w, id_key(w, r, hash));
         return !id || vault_save_record(w, id_key(w, r, hash), id);
@@ -230,15 +230,17 @@ static bool id_put(struct vault_work *w, const struct role *r, const char *hash,
 /* Returns an object that maps the accessor of each of the role's secret IDs to its hash. */
 static json_t *id_list(struct vault_work *w, const struct role *r)
 {
-    json_t *hashes = vault_names(w, id_key(w, r, ""), true), *out = vault_copy_json(w, NULL), *id;
+    json_t *hashes = vault_list_key_names(w, id_key(w, r, ""), true),
+           *out = vault_copy_json(w, NULL), *id;
     const char *hash;
     json_object_foreach(json_object_get(r->record, "secret_ids"), hash, id)
     {
         json_array_append_new(hashes, json_string(hash));
     }
     for (size_t i = 0; i < json_array_size(hashes); i++)
-        if ((id = id_get(w, r, vault_item(hashes, i))))
-            vault_set(out, jsonr_get_string(id, "secret_id_accessor"), vault_item(hashes, i));
+        if ((id = id_get(w, r, vault_string_at(hashes, i))))
+            vault_set_string(out, jsonr_get_string(id, "secret_id_accessor"),
+                             vault_string_at(hashes, i));
     return out;
 }
 
@@ -254,9 +256,10 @@ static const char *find_by_accessor(struct vault_work *w, const struct role *r,
         if (*c != '-')
             digits[n++] = *c;
     digits[n] = 0;
-    json_t *rests = n == ACCESSOR_HEX_DIGITS ? vault_names(w, id_key(w, r, digits), true) : NULL;
+    json_t *rests =
+        n == ACCESSOR_HEX_DIGITS ? vault_list_key_names(w, id_key(w, r, digits), true) : NULL;
     for (size_t i = 0; i < json_array_size(rests); i++) {
-        const char *hash = VAULT_TEXT(w, "%s%s", digits, vault_item(rests, i));
+        const char *hash = VAULT_TEXT(w, "%s%s", digits, vault_string_at(rests, i));
         if (strcmp(jsonr_get_string(id_get(w, r, hash), "secret_id_accessor"), accessor) == 0)
             return hash;
     }
@@ -284,7 +287,7 @@ void vault_expire_secret_ids(struct node *n)
         if (!expired)
             continue;
         struct txn t = { .arena = &n->turn };
-        txn_if_revision(&t, kv_key(page.items[i]), page.items[i]->mod_revision);
+        txn_require_mod_revision(&t, kv_key(page.items[i]), page.items[i]->mod_revision);
         txn_delete(&t, kv_key(page.items[i]), SPAN_NONE);
         if (replica_propose_txn(n, &t) != ERR_OK)
             return;
@@ -306,14 +309,14 @@ static bool update_role_id(struct vault_work *w, const struct role *r, const cha
     const char *id = jsonr_get_string(r->record, "role_id");
     if (!id[0] || strlen(id) > ROLE_ID_MAX)
         return VAULT_BAD(w, "a role_id has 1 to %d bytes", ROLE_ID_MAX);
-    const char *index_key = vault_record_key(w, "role-id", id);
+    const char *index_key = vault_build_record_key(w, "role-id", id);
     bool same = strcmp(id, before) == 0;
     if (same && vault_store_get(w, index_key))
         return true;
     if (!same && find_by_id(w, id).record)
         return VAULT_BAD(w, "role_id already in use");
     if (!same && before[0])
-        vault_remove(w, vault_record_key(w, "role-id", before));
+        vault_remove(w, vault_build_record_key(w, "role-id", before));
     if (!id_names_role(id, r->name))
         vault_put(w, index_key, span_text(r->name));
     return true;
@@ -331,23 +334,24 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
          * keeps those that another home region issued for a deleted role. */
         if (vault_count_keys(w, id_key(w, &r, "")))
             vault_remove_prefix(w, id_key(w, &r, ""));
-        vault_set(r.record, "role_id",
-                  w->mount.record
-                      ? vault_make_uuid(w, NULL)
-                      : VAULT_TEXT(w, "%s.%s",
-                                   vault_encode_base64(
-                                       w, vault_random_bytes(w, BEARER_ROLE_RANDOM / 4 * 3), true),
-                                   r.name));
+        vault_set_string(
+            r.record, "role_id",
+            w->mount.record
+                ? vault_make_uuid(w, NULL)
+                : VAULT_TEXT(w, "%s.%s",
+                             vault_encode_base64(
+                                 w, vault_random_bytes(w, BEARER_ROLE_RANDOM / 4 * 3), true),
+                             r.name));
         json_object_set_new(r.record, "as_user",
                             json_boolean(built_in && vault_is_root(w, &w->caller.token)));
     }
     json_object_update(r.record, fields);
-    if (vault_has_cluster_version(w))
-        vault_note_old_names(w->route->fields, w->given, r.record);
+    if (vault_cluster_version_is_enough(w))
+        vault_record_deprecated_names(w->route->fields, w->given, r.record);
     /* The role does not log in as the confman user of the same name if it has policies or is
      * imported. An imported role is recognized by its explicit role ID. */
     if (json_array_size(json_object_get(r.record, "token_policies")) ||
-        (w->request.native && vault_has(fields, "role_id")))
+        (w->request.native && vault_has_field(fields, "role_id")))
         json_object_del(r.record, "as_user");
     if (!needs_secret_id(r.record) &&
         !json_array_size(json_object_get(r.record, "token_bound_cidrs")) &&
@@ -355,7 +359,7 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
         return VAULT_BAD(w, "at least one constraint should be enabled on the role");
     if (jsonr_get_bool(fields, "local_secret_ids"))
         return VAULT_BAD(w, "local_secret_ids is not offered here: secret IDs go to all regions");
-    return vault_check_role(w, r.record) && update_role_id(w, &r, before) && save_role(w, &r);
+    return vault_validate_role(w, r.record) && update_role_id(w, &r, before) && save_role(w, &r);
 }
 
 bool vault_on_approle(struct vault_work *w)
@@ -366,7 +370,8 @@ bool vault_on_approle(struct vault_work *w)
         return false;
     if (w->request.method == VAULT_DEL) {
         vault_remove(w, r.key);
-        vault_remove(w, vault_record_key(w, "role-id", jsonr_get_string(r.record, "role_id")));
+        vault_remove(w,
+                     vault_build_record_key(w, "role-id", jsonr_get_string(r.record, "role_id")));
         vault_remove_prefix(w, id_key(w, &r, ""));
         return true;
     }
@@ -376,7 +381,7 @@ bool vault_on_approle(struct vault_work *w)
         return w->request.native ? VAULT_FAIL(w, 404, "there is no AppRole of this name")
                                  : vault_fail_not_found(w);
     return vault_respond_data(
-        w, vault_fields_show(whole ? VAULT_APPROLE_FIELDS : "role_id:s", r.record));
+        w, vault_fields_with_defaults(whole ? VAULT_APPROLE_FIELDS : "role_id:s", r.record));
 }
 
 /* Handles role/NAME/token-ttl and similar paths, which address a single field. DELETE resets the
@@ -390,12 +395,12 @@ bool vault_on_approle_field(struct vault_work *w)
     if (!load_named(w, &r))
         return false;
     if (w->request.method == VAULT_POST)
-        return json_object_size(w->in) == 1 && vault_has(w->in, field)
+        return json_object_size(w->in) == 1 && vault_has_field(w->in, field)
                    ? update_role(w, r, w->in)
                    : VAULT_BAD(w, "this path takes %s and nothing else", field);
     bool reads = w->request.method == VAULT_GET;
-    json_t *all =
-        vault_autorelease(w, vault_fields_show(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
+    json_t *all = vault_autorelease(
+        w, vault_fields_with_defaults(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
     json_t *one = json_pack("{sO}", field, json_object_get(all, field));
     if (reads && !strchr(w->names.word, '-')) /* "policies" and "period" are legacy names */
         json_object_set(one, w->names.word, json_object_get(all, w->names.word));
@@ -420,7 +425,7 @@ static bool narrow_networks(struct vault_work *w, json_t *role, const char *own,
     struct span limit = vault_join_commas(w, json_object_get(role, of_role));
     json_t *blocks = json_object_get(w->in, own);
     for (size_t i = 0; limit.len && i < json_array_size(blocks); i++)
-        if (!bearer_networks_have(limit, span_text(vault_item(blocks, i))))
+        if (!bearer_networks_have(limit, span_text(vault_string_at(blocks, i))))
             return VAULT_BAD(w, "%s must be a subset of the role's %s", own, of_role);
     return true;
 }
@@ -462,16 +467,17 @@ bool vault_on_secret_id_create(struct vault_work *w)
     if (ttl_s)
         ttl_s = bearer_sooner(ttl_s, jsonr_get_integer(w->mount.record, "max_lease_ttl"));
     json_t *id = vault_autorelease(
-        w, vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c", w->in));
+        w, vault_fields_with_defaults("metadata:m cidr_list:c token_bound_cidrs:c", w->in));
     /* Give a custom secret ID a random accessor. It may be weak enough to be guessed from an
      * accessor that contains part of its hash. */
     w->wrapped_accessor = vault_make_uuid(w, custom ? NULL : hash);
-    vault_set(id, "secret_id_accessor", w->wrapped_accessor);
+    vault_set_string(id, "secret_id_accessor", w->wrapped_accessor);
     vault_set_number(id, "secret_id_num_uses", uses);
     vault_set_number(id, "created_ms", now_ms);
     vault_set_number(id, "expires_ms", ttl_s ? now_ms + ttl_s * 1000 : 0);
-    vault_respond_data(w, vault_fields_show("secret_id_accessor:s secret_id_num_uses:i", id));
-    vault_set(w->out.data, "secret_id", secret);
+    vault_respond_data(w,
+                       vault_fields_with_defaults("secret_id_accessor:s secret_id_num_uses:i", id));
+    vault_set_string(w->out.data, "secret_id", secret);
     vault_set_number(w->out.data, "secret_id_ttl", ttl_s);
     return id_put(w, &r, hash, id);
 }
@@ -480,16 +486,17 @@ static bool respond_secret_id(struct vault_work *w, json_t *id)
 {
     int64_t created = jsonr_get_integer(id, "created_ms"),
             expires = jsonr_get_integer(id, "expires_ms");
-    json_t *out =
-        vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c secret_id_accessor:s "
-                          "secret_id_num_uses:i",
-                          id);
-    vault_set(out, "creation_time", vault_format_time(w, created));
-    vault_set(out, "last_updated_time",
-              vault_format_time(w, vault_has(id, "used_ms") ? jsonr_get_integer(id, "used_ms")
-                                                            : created));
-    vault_set(out, "expiration_time",
-              expires ? vault_format_time(w, expires) : "0001-01-01T00:00:00Z");
+    json_t *out = vault_fields_with_defaults(
+        "metadata:m cidr_list:c token_bound_cidrs:c secret_id_accessor:s "
+        "secret_id_num_uses:i",
+        id);
+    vault_set_string(out, "creation_time", vault_format_time(w, created));
+    vault_set_string(out, "last_updated_time",
+                     vault_format_time(w, vault_has_field(id, "used_ms")
+                                              ? jsonr_get_integer(id, "used_ms")
+                                              : created));
+    vault_set_string(out, "expiration_time",
+                     expires ? vault_format_time(w, expires) : "0001-01-01T00:00:00Z");
     vault_set_number(out, "secret_id_ttl", expires ? (expires - created) / 1000 : 0);
     return vault_respond_data(w, out);
 }
@@ -542,7 +549,7 @@ static bool consume_use(struct vault_work *w, const struct role *r, const char *
     s->id = vault_encode_json(w, id);
     id = vault_copy_json(w, id);
     vault_set_number(id, "secret_id_num_uses", left);
-    if (vault_has_cluster_version(w))
+    if (vault_cluster_version_is_enough(w))
         vault_set_number(id, "used_ms", vault_now_ms(w));
     return id_put(w, r, hash, left ? id : NULL) && vault_write_and_rerun(w, &s->written);
 }
@@ -555,9 +562,9 @@ static struct vault_login describe_login(struct vault_work *w, const struct role
                              .alias = jsonr_get_string(r->record, "role_id"),
                              .user = jsonr_get_bool(r->record, "as_user") ? r->name : NULL,
                              .networks = json_object_get(id, "token_bound_cidrs") };
-    vault_set(l.meta, "role_name", r->name);
+    vault_set_string(l.meta, "role_name", r->name);
     if (l.user)
-        vault_set(l.meta, "username", l.user);
+        vault_set_string(l.meta, "username", l.user);
     return l;
 }
 
@@ -567,13 +574,13 @@ static bool log_in(struct vault_work *w, const struct role *r, json_t *id)
     return vault_login(w, &l);
 }
 
-bool vault_approle_preview(struct vault_work *w, const char *name, struct bearer_token *t)
+bool vault_preview_approle_token(struct vault_work *w, const char *name, struct bearer_token *t)
 {
     struct role r = load_role(w, name);
     if (!r.record)
         return false;
     struct vault_login l = describe_login(w, &r, NULL);
-    vault_login_preview(w, &l, t);
+    vault_preview_login_token(w, &l, t);
     return true;
 }
 

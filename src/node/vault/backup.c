@@ -31,7 +31,7 @@ static const char *export_version(struct vault_work *w, const struct vault_key *
         return vault_encode_base64(w, m.key, false);
     buf_open(&b, w->arena->alloc);
     vault_check_err(w, crypto_export_private_pem(k->type, m.key, &b) ? ERR_OK : ERR_CORRUPT);
-    return (const char *)vault_keep(w->arena, &b).data;
+    return (const char *)vault_move_buf_to_arena(w->arena, &b).data;
 }
 
 static bool check_exportable(struct vault_work *w, const struct vault_key *k)
@@ -56,13 +56,14 @@ bool vault_on_key_export(struct vault_work *w)
     if (!check_exportable(w, &k))
         return false;
     bool is_public = !strcmp(w->names.word, "public-key");
-    vault_key_include_kept(w, &k, is_public ? VAULT_DISCLOSE_PUBLIC : VAULT_DISCLOSE_EXPORT);
+    vault_key_add_archived_versions(w, &k,
+                                    is_public ? VAULT_DISCLOSE_PUBLIC : VAULT_DISCLOSE_EXPORT);
     json_t *keys = vault_copy_json(w, NULL);
     for (const struct secret_key *v = k.versions.items; v < k.versions.items + k.versions.n; v++) {
         const char *number = VAULT_TEXT(w, "%lld", (long long)v->number);
         if (v->number >= k.oldest && (!which[0] || !strcmp(which, number) ||
                                       (!strcmp(which, "latest") && v->number == k.latest)))
-            vault_set(keys, number, export_version(w, &k, v));
+            vault_set_string(keys, number, export_version(w, &k, v));
     }
     if (!json_object_size(keys))
         return VAULT_BAD(w, "version does not exist or is below the minimum decryption version");
@@ -117,7 +118,7 @@ static const char *encode_version(struct vault_work *w, const struct vault_key *
     if (numbers)
         write_numbers(w, k->type, m.key, &b);
     buf_u8(&b, '}');
-    return (const char *)vault_keep(w->arena, &b).data;
+    return (const char *)vault_move_buf_to_arena(w->arena, &b).data;
 }
 
 static bool has_gaps(const struct vault_key *k)
@@ -130,19 +131,20 @@ static bool has_gaps(const struct vault_key *k)
  * it stores anything. */
 static struct span encode_backup(struct vault_work *w, const struct vault_key *k)
 {
-    json_t *policy =
-        vault_autorelease(w, vault_fields_show(SHARED_SETTINGS " backup_info:o", k->settings));
+    json_t *policy = vault_autorelease(
+        w, vault_fields_with_defaults(SHARED_SETTINGS " backup_info:o", k->settings));
     int64_t first = jsonr_get_integer(k->settings, "min_available_version");
     bool gaps = has_gaps(k);
     struct buf b, archive;
     if (!gaps && k->versions.items[0].number > first + !first) {
         first = k->versions.items[0].number;
-        json_object_set_new(policy, "confman_minimums", vault_fields_show(MINIMUMS, k->settings));
+        json_object_set_new(policy, "confman_minimums",
+                            vault_fields_with_defaults(MINIMUMS, k->settings));
     }
     int64_t oldest = k->oldest > first ? k->oldest : first;
     const char *comma = "";
     vault_set_number(policy, "min_available_version", first);
-    vault_set(policy, "name", k->name);
+    vault_set_string(policy, "name", k->name);
     vault_set_number(policy, "type", k->type->number);
     vault_set_number(policy, "kdf", jsonr_get_bool(policy, "derived") ? KDF_HKDF : 0);
     vault_set_number(policy, "convergent_version",
@@ -170,8 +172,8 @@ static struct span encode_backup(struct vault_work *w, const struct vault_key *k
     }
     buf_format(&b, "},%s,\"archived_keys\":{\"keys\":%c%s%c}}",
                vault_encode_json(w, policy).data + 1, gaps ? '{' : '[',
-               vault_keep(w->arena, &archive).data, gaps ? '}' : ']');
-    return vault_keep(w->arena, &b);
+               vault_move_buf_to_arena(w->arena, &archive).data, gaps ? '}' : ']');
+    return vault_move_buf_to_arena(w->arena, &b);
 }
 
 bool vault_on_key_backup(struct vault_work *w)
@@ -190,7 +192,7 @@ bool vault_on_key_backup(struct vault_work *w)
                         json_pack("{sssI}", "time", vault_format_time(w, vault_now_ms(w)),
                                   "version", (json_int_t)k.latest));
     struct vault_key all = k;
-    vault_key_include_kept(w, &all, VAULT_DISCLOSE_BACKUP);
+    vault_key_add_archived_versions(w, &all, VAULT_DISCLOSE_BACKUP);
     all.latest = all.versions.items[all.versions.n - 1].number;
     if (has_gaps(&all))
         vault_warn(
@@ -220,12 +222,12 @@ static bool read_numbers(struct vault_work *w, const struct crypto_key_type *typ
     struct buf b;
     for (size_t i = 0; i < CRYPTO_NUMBERS_MAX; i++) {
         buf_open(&b, w->arena->alloc);
-        jsonr_plain(values[i] ? values[i] : json_null(), &b);
-        numbers[i] = (const char *)vault_keep(w->arena, &b).data;
+        jsonr_append_unquoted(values[i] ? values[i] : json_null(), &b);
+        numbers[i] = (const char *)vault_move_buf_to_arena(w->arena, &b).data;
     }
     buf_open(&b, w->arena->alloc);
     bool good = crypto_key_from_components(type, numbers, &b);
-    *key = vault_keep(w->arena, &b);
+    *key = vault_move_buf_to_arena(w->arena, &b);
     return good;
 }
 
@@ -246,7 +248,7 @@ static bool restore_version(struct vault_work *w, struct vault_key *k, int64_t n
     good = good && (family < CRYPTO_ED25519 || crypto_export_public_key(k->type, m.key, &b)) &&
            !vault_decode_base64(
                w, jsonr_get_string(entry, family == CRYPTO_HMAC ? "key" : "hmac_key"), &m.hmac);
-    m.public_key = vault_keep(w->arena, &b);
+    m.public_key = vault_move_buf_to_arena(w->arena, &b);
     if (!good || m.hmac.len < VAULT_HMAC_KEY || created_s < 0 || created_s > UINT32_MAX)
         return VAULT_BAD(w, "version %lld in the backup is not a key of its type",
                          (long long)number);
@@ -258,15 +260,17 @@ static bool restore_version(struct vault_work *w, struct vault_key *k, int64_t n
 
 static bool restore_settings(struct vault_work *w, struct vault_key *k, json_t *policy)
 {
-    const struct crypto_key_type *type = crypto_key_type(NULL, jsonr_get_integer(policy, "type"));
+    const struct crypto_key_type *type =
+        crypto_find_key_type(NULL, jsonr_get_integer(policy, "type"));
     const char *why = "its key type is not offered here";
-    json_t *shared = vault_autorelease(w, vault_fields_show(SHARED_SETTINGS, policy));
-    json_t *settings = vault_autorelease(w, vault_fields(SHARED_SETTINGS, shared, w->arena, &why));
+    json_t *shared = vault_autorelease(w, vault_fields_with_defaults(SHARED_SETTINGS, policy));
+    json_t *settings =
+        vault_autorelease(w, vault_normalize_params(SHARED_SETTINGS, shared, w->arena, &why));
     if (!type || !settings)
         return VAULT_BAD(w, "cannot restore the backup: %s", why);
     if (jsonr_get_bool(settings, "derived") && jsonr_get_integer(policy, "kdf") != KDF_HKDF)
         return VAULT_BAD(w, "cannot restore the backup: only HKDF derives keys here");
-    vault_set(settings, "type", type->name);
+    vault_set_string(settings, "type", type->name);
     vault_set_number(settings, "auto_rotate_period",
                      jsonr_get_integer(policy, "auto_rotate_period") / NS_PER_S);
     k->versions = (struct secret_keys){ 0 };
@@ -324,7 +328,7 @@ bool vault_on_key_restore(struct vault_work *w)
     struct span text;
     struct vault_key k;
     if (vault_decode_base64(w, jsonr_get_string(w->in, "backup"), &text) ||
-        jsonr_read_exact(text, &backup, unused) != ERR_OK)
+        jsonr_read_lossless(text, &backup, unused) != ERR_OK)
         return VAULT_BAD(w, "'backup' must be what transit/backup returned");
     json_t *policy = json_object_get(vault_autorelease(w, backup), "policy");
     json_t *archive = json_object_get(json_object_get(backup, "archived_keys"), "keys");

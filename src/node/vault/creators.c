@@ -59,7 +59,8 @@ static void add_stored_creators(struct vault_work *w, const struct bearer_token 
     }
 }
 
-const struct vault_creator *vault_creators_of(struct vault_work *w, const struct bearer_token *t)
+const struct vault_creator *vault_list_token_creators(struct vault_work *w,
+                                                      const struct bearer_token *t)
 {
     struct vault_creator *list = NULL;
     struct bearer_token above = *t;
@@ -83,16 +84,16 @@ const struct vault_creator *vault_creators_of(struct vault_work *w, const struct
 
 static bool has_deny_rule(struct vault_work *w, const struct bearer_token *t)
 {
-    json_t *names = vault_policies_of(w, t);
-    json_array_extend(names, vault_former_roles(w, t));
+    json_t *names = vault_get_token_policies(w, t);
+    json_array_extend(names, vault_get_token_former_roles(w, t));
     for (size_t i = 0; i < json_array_size(names); i++)
-        if (policy_has_deny(vault_policy(w, vault_item(names, i))) ||
-            policy_has_deny(vault_deleted_policy(w, vault_item(names, i))))
+        if (policy_has_deny(vault_get_policy(w, vault_string_at(names, i))) ||
+            policy_has_deny(vault_get_deleted_policy(w, vault_string_at(names, i))))
             return true;
     return false;
 }
 
-bool vault_token_has_deny(struct node *n, const struct bearer_token *t)
+bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t)
 {
     struct arena scratch;
     arena_open(&scratch, &n->alloc);
@@ -111,14 +112,14 @@ bool vault_record_user_roles(struct node *n, struct bearer_token *t, struct aren
     struct arena scratch;
     arena_open(&scratch, &n->alloc);
     struct vault_work w = { .node = n, .arena = &scratch, .pool = json_array() };
-    json_t *held = vault_is_root(&w, &user) ? NULL : vault_policies_of(&w, &user);
+    json_t *held = vault_is_root(&w, &user) ? NULL : vault_get_token_policies(&w, &user);
     json_t *recorded = vault_split_commas(&w, t->user_roles);
     size_t before = json_array_size(recorded);
     for (size_t i = 0; i < json_array_size(held); i++) {
-        const char *role = vault_item(held, i);
-        if (!vault_lists(recorded, role) && !strchr(role, ',') &&
+        const char *role = vault_string_at(held, i);
+        if (!vault_list_contains(recorded, role) && !strchr(role, ',') &&
             (vault_policy_size(&w, role) || vault_deleted_policy_text(&w, role).len))
-            vault_insert(recorded, span_text(role));
+            vault_list_insert_sorted(recorded, span_text(role));
     }
     bool changed = json_array_size(recorded) > before;
     if (changed)
@@ -133,7 +134,7 @@ bool vault_make_orphan(struct vault_work *w, struct bearer_token *t)
     bool can_store = w->node->machine.level >= MACHINE_LEVEL_TOKEN_BOUNDS;
     size_t count = 0;
     struct buf all, one;
-    const struct vault_creator *creators = vault_creators_of(w, t);
+    const struct vault_creator *creators = vault_list_token_creators(w, t);
     for (const struct vault_creator *c = creators; c; c = c->next) {
         if (c->token.chosen && !can_store && has_deny_rule(w, &c->token))
             return VAULT_FAIL(w, 503,

@@ -28,7 +28,7 @@ static struct span crypt_entry(struct vault_work *w, const struct vault_token_re
     else if (!cipher_open(key, span_text(place), in, &b))
         vault_check_err(w, ERR_CORRUPT);
     cipher_wipe(key, sizeof(key));
-    return vault_keep(w->arena, &b);
+    return vault_move_buf_to_arena(w->arena, &b);
 }
 
 static struct span read_entry(struct vault_work *w, const struct vault_token_ref *h,
@@ -42,10 +42,10 @@ static struct span body_of(struct vault_work *w)
 {
     struct buf b;
     buf_open(&b, w->arena->alloc);
-    jsonr_write_exact(w->in, &b);
+    jsonr_write_lossless(w->in, &b);
     if (b.len > SECRET_DATA_MAX)
         vault_fail(w, 413, "the data are 65536 bytes at most");
-    return vault_keep(w->arena, &b);
+    return vault_move_buf_to_arena(w->arena, &b);
 }
 
 static bool write_entry(struct vault_work *w, const struct vault_token_ref *h, const char *place)
@@ -58,7 +58,7 @@ static bool write_entry(struct vault_work *w, const struct vault_token_ref *h, c
     /* Fail if the token was deleted, because nothing would ever remove the entry. */
     if (!secrets_store_get(w->node, h->key))
         return vault_check_err(w, ERR_AUTH_TOKEN);
-    txn_if_unchanged(w->txn, w->node->machine.kv, h->key);
+    txn_require_unchanged(w->txn, w->node->machine.kv, h->key);
     vault_put(w, place, crypt_entry(w, h, place, body_of(w), true));
     return vault_require_cluster_version(w);
 }
@@ -71,7 +71,8 @@ bool vault_on_cubbyhole(struct vault_work *w)
     const char *place = entry_key(w, h, w->names.name);
     if (w->request.method == VAULT_LIST)
         return vault_respond_keys(
-            w, vault_names(w, w->names.name[0] ? VAULT_TEXT(w, "%s/", place) : place, false));
+            w,
+            vault_list_key_names(w, w->names.name[0] ? VAULT_TEXT(w, "%s/", place) : place, false));
     if (w->request.method == VAULT_POST)
         return write_entry(w, h, place);
     if (w->request.method == VAULT_DEL)
@@ -93,7 +94,7 @@ static void bind_to_creator(struct vault_work *w, const struct bearer_token *cre
         w->node->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN)
         return;
     t->user = creator->user;
-    t->origin = client_token_get_root_credential(w->node, creator);
+    t->origin = client_token_get_login_credential(w->node, creator);
     if (vault_is_root(w, creator) || t->origin.kind == BEARER_ORIGIN_UNKNOWN)
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
 }
@@ -121,10 +122,10 @@ static bool wrap(struct vault_work *w, const struct bearer_token *creator, struc
     const char *place = entry_key(w, &h, "response");
     vault_put(w, place, crypt_entry(w, &h, place, response, true));
     w->out.wrap_info = vault_autorelease(
-        w, json_pack("{sososIsssoss*}", "token", vault_json(h.text), "accessor",
-                     vault_json(h.token.accessor), "ttl", (json_int_t)(ttl_ms / 1000),
+        w, json_pack("{sososIsssoss*}", "token", vault_json_string(h.text), "accessor",
+                     vault_json_string(h.token.accessor), "ttl", (json_int_t)(ttl_ms / 1000),
                      "creation_time", vault_format_time(w, now_ms), "creation_path",
-                     vault_json(path), "wrapped_accessor", w->wrapped_accessor));
+                     vault_json_string(path), "wrapped_accessor", w->wrapped_accessor));
     w->node->metrics.vault_wrapped++;
     return true;
 }
@@ -155,9 +156,10 @@ bool vault_on_unwrap(struct vault_work *w)
     if (!vault_token_find(w, text.len ? text : w->caller.text, &h) || !t->wrapping)
         return VAULT_BAD(w, "wrapping token is not valid or does not exist");
     if (w->route->op == VAULT_WRAP_LOOKUP)
-        return vault_respond_data(w, json_pack("{sosssI}", "creation_path", vault_json(t->path),
-                                               "creation_time", vault_format_time(w, t->created_ms),
-                                               "creation_ttl", (json_int_t)(t->ttl_ms / 1000)));
+        return vault_respond_data(w,
+                                  json_pack("{sosssI}", "creation_path", vault_json_string(t->path),
+                                            "creation_time", vault_format_time(w, t->created_ms),
+                                            "creation_ttl", (json_int_t)(t->ttl_ms / 1000)));
     struct span response = read_entry(w, &h, entry_key(w, &h, "response"));
     vault_token_remove(w, h.key);
     if (w->route->op == VAULT_REWRAP)

@@ -16,12 +16,12 @@ static bool token_of_policies(struct vault_work *w, struct span list)
 {
     json_t *names = vault_autorelease(w, json_array());
     do {
-        const char *name =
-            vault_spell_as_role(w, vault_lower(arena_text(w->arena, span_cut(&list, ','))));
-        if (!vault_policy(w, name) && !vault_deleted_policy_text(w, name).len &&
+        const char *name = vault_restore_role_name_case(
+            w, vault_lowercase(arena_text(w->arena, span_cut(&list, ','))));
+        if (!vault_get_policy(w, name) && !vault_deleted_policy_text(w, name).len &&
             !vault_role_exists(w, name))
             return VAULT_FAIL(w, 404, "policy \"%s\" does not exist", name);
-        vault_insert(names, span_text(name));
+        vault_list_insert_sorted(names, span_text(name));
     } while (list.len);
     w->caller.token =
         (struct bearer_token){ .chosen = true, .policies = vault_join_commas(w, names) };
@@ -36,7 +36,7 @@ static bool token_of_approle(struct vault_work *w, const char *name)
                             : VAULT_TEXT(w, "auth/approle/login");
     vault_mount_find(w, w->request.path, &w->mount);
     return (w->mount.engine == VAULT_ENGINE_APPROLE &&
-            vault_approle_preview(w, slash ? slash + 1 : name, &w->caller.token)) ||
+            vault_preview_approle_token(w, slash ? slash + 1 : name, &w->caller.token)) ||
            VAULT_FAIL(w, 404, "AppRole \"%s\" does not exist", name);
 }
 
@@ -92,13 +92,13 @@ static const char *find_names(struct vault_work *w, const struct policy_match *r
                               struct can_i_result *out)
 {
     struct bearer_token token = w->caller.token;
-    json_t *all = vault_policies_of(w, &token);
+    json_t *all = vault_get_token_policies(w, &token);
     struct span *names = ARENA_ARRAY(w->arena, struct span, json_array_size(all) + 1);
     for (size_t i = 0; i < json_array_size(all); i++) {
-        struct span name = arena_copy(w->arena, span_text(vault_item(all, i)));
+        struct span name = arena_copy(w->arena, span_text(vault_string_at(all, i)));
         w->caller.token.chosen = true;
         w->caller.token.policies = name;
-        const struct vault_match *match = vault_match_request(w);
+        const struct vault_match *match = vault_match_request_to_policies(w);
         while (rule && match->rule.literal != rule->literal && match->next)
             match = match->next;
         struct policy_match m = match->rule;
@@ -117,7 +117,7 @@ static const char *find_names(struct vault_work *w, const struct policy_match *r
  * allow the request. */
 static const struct vault_match *find_refusal(struct vault_work *w)
 {
-    const struct vault_match *all = vault_match_request(w), *m;
+    const struct vault_match *all = vault_match_request_to_policies(w), *m;
     for (m = all; m; m = m->next)
         if (m->rule.capabilities == POLICY_DENY)
             return m;
@@ -132,7 +132,7 @@ static const struct vault_match *find_refusal(struct vault_work *w)
 static bool find_denied_creator(struct vault_work *w, const struct vault_match **match)
 {
     struct bearer_token token = w->caller.token;
-    for (const struct vault_creator *c = vault_creators_of(w, &token); c; c = c->next) {
+    for (const struct vault_creator *c = vault_list_token_creators(w, &token); c; c = c->next) {
         w->caller.token = c->token;
         const struct vault_match *m = find_refusal(w);
         if (m->rule.capabilities == POLICY_DENY) {
@@ -163,7 +163,8 @@ static void explain_lost_policy(struct vault_work *w, const struct vault_match *
 static void explain_rules(struct vault_work *w, struct can_i_result *out)
 {
     out->allowed = vault_is_allowed(w, w->in);
-    const struct vault_match *match = out->allowed ? vault_match_request(w) : find_refusal(w);
+    const struct vault_match *match =
+        out->allowed ? vault_match_request_to_policies(w) : find_refusal(w);
     bool inherited =
         !out->allowed && match->rule.capabilities != POLICY_DENY && find_denied_creator(w, &match);
     struct policy_match m = match->rule;
@@ -209,8 +210,8 @@ static void decide(struct vault_work *w, struct can_i_result *out)
     }
 }
 
-enum err vault_explain(struct node *n, const struct can_i_query *q, bool is_user,
-                       struct arena *arena, struct can_i_result *out, const char **detail)
+enum err vault_explain_access(struct node *n, const struct can_i_query *q, bool is_user,
+                              struct arena *arena, struct can_i_result *out, const char **detail)
 {
     /* Use a dummy call, because authorization marks the call that it allows. */
     struct vault_work *w = ARENA_NEW(arena, struct vault_work);

@@ -47,9 +47,9 @@ static void record_unknown_names(struct vault_work *w, struct bearer_token *t,
            *of_creator = vault_split_commas(w, inherited);
     for (struct span rest = t->policies; rest.len;) {
         const char *name = arena_text(w->arena, span_cut(&rest, ','));
-        if (vault_lists(of_creator, name) ||
+        if (vault_list_contains(of_creator, name) ||
             (!vault_policy_size(w, name) && !vault_role_exists(w, name)))
-            vault_insert(unknown, span_text(name));
+            vault_list_insert_sorted(unknown, span_text(name));
     }
     t->unknown_names = vault_join_commas(w, unknown);
 }
@@ -75,7 +75,7 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
         return false;
     /* A child of a root token that requests no TTL lasts as long as its parent. */
     if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) ||
-        !vault_has_cluster_version(w)) {
+        !vault_cluster_version_is_enough(w)) {
         t->ttl_ms = t->ttl_ms ? t->ttl_ms
                               : bearer_sooner(vault_mount_ttl_s(&w->mount, false) * 1000, max_ms);
         vault_token_extend(w, t, 0);
@@ -99,16 +99,16 @@ static bool is_batch(const char *outer, const char *inner)
 
 /* ---- logins ---- */
 
-bool vault_check_role(struct vault_work *w, json_t *role)
+bool vault_validate_role(struct vault_work *w, json_t *role)
 {
     int64_t max = jsonr_get_integer(role, "token_max_ttl");
     if (max && jsonr_get_integer(role, "token_ttl") > max && !jsonr_get_bool(role, "as_user"))
         return VAULT_BAD(w, "'token_ttl' cannot be greater than 'token_max_ttl'");
-    if (vault_is(role, "token_type", "batch") &&
+    if (vault_field_equals(role, "token_type", "batch") &&
         (jsonr_get_integer(role, "token_period") || jsonr_get_integer(role, "token_num_uses")))
         return VAULT_BAD(w, "'token_type' cannot be 'batch' for tokens with a period or a limited "
                             "number of uses");
-    return !vault_lists(json_object_get(role, "token_policies"), "root") ||
+    return !vault_list_contains(json_object_get(role, "token_policies"), "root") ||
            VAULT_BAD(w, "auth methods cannot create root tokens");
 }
 
@@ -120,9 +120,10 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
     const char *mount = w->mount.path + strlen("auth/");
     json_t *named = json_object_get(l->role, "token_policies");
     for (size_t i = 0; i < json_array_size(named); i++)
-        vault_insert(policies, span_text(vault_spell_as_role(w, vault_item(named, i))));
+        vault_list_insert_sorted(
+            policies, span_text(vault_restore_role_name_case(w, vault_string_at(named, i))));
     if (!jsonr_get_bool(l->role, "token_no_default_policy"))
-        vault_insert(policies, SPAN("default"));
+        vault_list_insert_sorted(policies, SPAN("default"));
     t->chosen = true;
     t->policies = vault_join_commas(w, policies);
     record_unknown_names(w, t, SPAN_NONE);
@@ -143,10 +144,11 @@ static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
     if (w->mount.record)
         t->mount = span_text(vault_mount_accessor(w, &w->mount));
     else if (!w->node->machine.regions)
-        vault_guard_key(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", w->mount.store));
+        vault_txn_require_unchanged(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", w->mount.store));
 }
 
-void vault_login_preview(struct vault_work *w, const struct vault_login *l, struct bearer_token *t)
+void vault_preview_login_token(struct vault_work *w, const struct vault_login *l,
+                               struct bearer_token *t)
 {
     t->meta = vault_encode_json(w, l->meta);
     if (l->user)
@@ -181,7 +183,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     if (l->user) {
         t->user = span_text(l->user);
         t->role = l->role ? span_text(l->role_key) : SPAN_NONE;
-        t->origin = l->by_password ? credential_describe_password(w->node, t->user, w->arena)
+        t->origin = l->by_password ? credential_record_for_password(w->node, t->user, w->arena)
                                    : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
         t->display = span_text(l->display ? l->display : w->mount.type);
         t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));
@@ -202,16 +204,17 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
 bool vault_any_glob_matches(json_t *patterns, const char *text)
 {
     for (size_t i = 0; i < json_array_size(patterns); i++)
-        if (policy_glob_matches(vault_item(patterns, i), text))
+        if (policy_glob_matches(vault_string_at(patterns, i), text))
             return true;
     return false;
 }
 
 static bool role_lists_policy(struct vault_work *w, json_t *role, bool allowed, const char *name)
 {
-    const char *policy = vault_lower(VAULT_TEXT(w, "%s", name));
-    return vault_lists(json_object_get(role, allowed ? "allowed_policies" : "disallowed_policies"),
-                       policy) ||
+    const char *policy = vault_lowercase(VAULT_TEXT(w, "%s", name));
+    return vault_list_contains(
+               json_object_get(role, allowed ? "allowed_policies" : "disallowed_policies"),
+               policy) ||
            vault_any_glob_matches(json_object_get(role, allowed ? "allowed_policies_glob"
                                                                 : "disallowed_policies_glob"),
                                   policy);
@@ -237,15 +240,15 @@ static const char *check_grantable(struct vault_work *w, json_t *role, json_t *h
         return is_default || role_lists_policy(w, role, true, name)
                    ? NULL
                    : "token policies must be subset of the role's allowed policies";
-    return w->sudo || vault_lists(held, name) || (is_default && !w->caller.token.chosen)
+    return w->sudo || vault_list_contains(held, name) || (is_default && !w->caller.token.chosen)
                ? NULL
                : "child policies must be subset of parent";
 }
 
 static void warn_if_unknown(struct vault_work *w, const char *name)
 {
-    if (!vault_policy(w, name) &&
-        (!vault_name_means_role(w, &w->caller.token, name) || !vault_role_exists(w, name)))
+    if (!vault_get_policy(w, name) &&
+        (!vault_policy_name_is_role(w, &w->caller.token, name) || !vault_role_exists(w, name)))
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
@@ -254,20 +257,22 @@ static void warn_if_unknown(struct vault_work *w, const char *name)
  * another role whose name differs only in case. */
 static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, const char *name)
 {
-    if (vault_lists(held, name) || strcmp(name, "root") == 0 || strcmp(name, "default") == 0)
+    if (vault_list_contains(held, name) || strcmp(name, "root") == 0 ||
+        strcmp(name, "default") == 0)
         return name;
     if (w->sudo || role_has_allowlist(role))
-        return vault_spell_as_role(w, name);
+        return vault_restore_role_name_case(w, name);
     for (size_t i = 0; i < json_array_size(held); i++)
-        if (http_is_word(span_text(vault_item(held, i)), name))
-            return vault_item(held, i);
+        if (http_is_word(span_text(vault_string_at(held, i)), name))
+            return vault_string_at(held, i);
     return name;
 }
 
 static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *parent = &w->caller.token;
-    json_t *held = vault_policies_of(w, parent), *wanted = json_object_get(w->in, "policies");
+    json_t *held = vault_get_token_policies(w, parent),
+           *wanted = json_object_get(w->in, "policies");
     json_t *names = vault_autorelease(w, json_array());
     bool no_default = jsonr_get_bool(w->in, "no_default_policy") ||
                       jsonr_get_bool(role, "token_no_default_policy");
@@ -277,18 +282,18 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     if (!json_array_size(wanted) && !json_array_size(given) && !json_string_length(given))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
     for (size_t i = 0; i < json_array_size(wanted); i++) {
-        const char *name = spell_name(w, role, held, vault_item(wanted, i));
+        const char *name = spell_name(w, role, held, vault_string_at(wanted, i));
         const char *why = check_grantable(w, role, held, name);
         if (why)
             return VAULT_BAD(w, "%s", why);
         warn_if_unknown(w, name);
         if (!no_default || strcmp(name, "default") != 0)
-            vault_insert(names, span_text(name));
+            vault_list_insert_sorted(names, span_text(name));
     }
-    if (!parent->chosen && (wanted == held || vault_lists(names, "root")))
+    if (!parent->chosen && (wanted == held || vault_list_contains(names, "root")))
         return true; /* the token follows its user's roles, even when they change */
     if (!no_default && !check_grantable(w, role, held, "default"))
-        vault_insert(names, SPAN("default"));
+        vault_list_insert_sorted(names, SPAN("default"));
     t->chosen = true;
     t->within_user =
         !w->sudo && !role_has_allowlist(role) && (!parent->chosen || parent->within_user);
@@ -335,7 +340,7 @@ static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *
     const struct bearer_token *creator = &w->caller.token;
     bool independent =
         wants_orphan(w, role) && w->sudo && (t->chosen || span_equal(t->user, AUTH_ROOT));
-    t->origin = client_token_get_root_credential(w->node, creator);
+    t->origin = client_token_get_login_credential(w->node, creator);
     if (independent || !auth_enabled(w->node->machine.auth))
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
 }
@@ -359,7 +364,7 @@ static void inherit(struct vault_work *w, json_t *role, struct bearer_token *t)
 
 bool vault_on_token_create(struct vault_work *w)
 {
-    const char *role_key = vault_record_key(w, "role", w->names.name);
+    const char *role_key = vault_build_record_key(w, "role", w->names.name);
     json_t *role = w->names.name[0] ? vault_read_record(w, role_key) : NULL, *in = w->in;
     const char *name = jsonr_get_string(in, "display_name"),
                *suffix = jsonr_get_string(role, "path_suffix");
@@ -403,19 +408,19 @@ bool vault_on_token_create(struct vault_work *w)
 bool vault_on_token_role(struct vault_work *w)
 {
     static const char *const only_if_set[] = { "token_bound_cidrs", "token_num_uses" };
-    json_t *role =
-        vault_edit_record(w, VAULT_TEXT(w, VAULT_TOKEN_ROLE_UNSET " name:s %s", w->route->fields));
+    json_t *role = vault_handle_record_crud(
+        w, VAULT_TEXT(w, VAULT_TOKEN_ROLE_UNSET " name:s %s", w->route->fields));
     for (size_t i = 0; i < 2; i++)
-        if (vault_asks_nothing(json_object_get(w->out.data, only_if_set[i])))
+        if (vault_is_empty_value(json_object_get(w->out.data, only_if_set[i])))
             json_object_del(w->out.data, only_if_set[i]);
     if (!role)
         return false;
     const char *suffix = jsonr_get_string(role, "path_suffix");
-    vault_set(role, "name", w->names.name);
+    vault_set_string(role, "name", w->names.name);
     /* Only an empty allowed_entity_aliases passes validation. Store it anyway, because Vault
      * returns null for the field only until it is written. */
     if (json_object_get(w->given, "allowed_entity_aliases"))
         json_object_set_new(role, "allowed_entity_aliases", json_array());
-    return (!suffix[0] || vault_check_name(w, suffix)) && vault_check_role(w, role) &&
+    return (!suffix[0] || vault_check_name(w, suffix)) && vault_validate_role(w, role) &&
            vault_save_record(w, w->key, role);
 }

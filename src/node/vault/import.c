@@ -18,7 +18,7 @@ struct imported_secret {
 static bool read_time(json_t *object, const char *name, int64_t *ms)
 {
     *ms = 0;
-    return vault_is(object, name, "") ||
+    return vault_field_equals(object, name, "") ||
            (moment_read(span_text(jsonr_get_string(object, name)), ms) && *ms >= 0);
 }
 
@@ -33,8 +33,8 @@ static const char *read_version(struct vault_work *w, json_t *given, int64_t num
     *v = (struct secret_version){ .number = number, .destroyed = !json_is_object(data) };
     buf_open(&b, w->arena->alloc);
     if (!v->destroyed)
-        jsonr_write_exact(data, &b);
-    im->data[im->secret.n] = vault_keep(w->arena, &b);
+        jsonr_write_lossless(data, &b);
+    im->data[im->secret.n] = vault_move_buf_to_arena(w->arena, &b);
     if (im->data[im->secret.n++].len > SECRET_DATA_MAX)
         return "a version has more than 65536 bytes";
     return read_time(given, "created_time", &v->created_ms) &&
@@ -49,11 +49,12 @@ static const char *read_secret(struct vault_work *w, json_t *given, struct impor
         "max_versions:i cas_required:b delete_version_after:d custom_metadata:o current_version:i";
     const char *why = NULL;
     json_t *in = vault_autorelease(
-        w, vault_fields(fields, vault_autorelease(w, vault_fields_show(fields, given)), w->arena,
-                        &why));
+        w, vault_normalize_params(fields,
+                                  vault_autorelease(w, vault_fields_with_defaults(fields, given)),
+                                  w->arena, &why));
     json_t *versions = json_object_get(given, "versions");
     struct secret *s = &im->secret;
-    if (!in || (why = vault_kv_ask(VAULT_METADATA, VAULT_POST, in, w->arena, &im->ask)))
+    if (!in || (why = vault_kv_parse_request(VAULT_METADATA, VAULT_POST, in, w->arena, &im->ask)))
         return why;
     if (!secret_path_good(im->ask.path))
         return "its path is too long, or has an empty part or a control character";
@@ -114,7 +115,7 @@ static void write_secret(struct vault_work *w, struct imported_secret *im, const
                                                        &im->secret.versions[i]));
     buf_open(&b, w->arena->alloc);
     secret_write(&im->secret, &b);
-    vault_put(w, key, vault_keep(w->arena, &b));
+    vault_put(w, key, vault_move_buf_to_arena(w->arena, &b));
     vault_put(w, mark, span_text(fingerprint(w, &im->secret, true)));
 }
 
@@ -153,7 +154,7 @@ static bool ensure_namespace_key(struct vault_work *w, const struct vault_mount 
     struct ring ring = ring_of_namespace(w->node, span_text(m->store));
     if (!vault_ensure_root_key(w))
         return false;
-    txn_if_unchanged(w->txn, w->node->machine.kv, ring.at);
+    txn_require_unchanged(w->txn, w->node->machine.kv, ring.at);
     if (secrets_store_get(w->node, ring.at))
         return true;
     w->waits = vault_check_err(w, ring_add_key(w->call, &ring, true));
@@ -166,10 +167,10 @@ bool vault_on_import(struct vault_work *w)
     bool dry = jsonr_get_bool(w->in, "dry_run");
     struct vault_mount m;
     const char *path, *why;
-    if (!vault_autorelease(w,
-                           vault_fields("secrets:o dry_run:a overwrite:a", w->in, w->arena, &why)))
+    if (!vault_autorelease(
+            w, vault_normalize_params("secrets:o dry_run:a overwrite:a", w->in, w->arena, &why)))
         return VAULT_BAD(w, "%s", why);
-    if (!dry && !vault_asks_nothing(json_object_get(w->in, "dry_run")))
+    if (!dry && !vault_is_empty_value(json_object_get(w->in, "dry_run")))
         return VAULT_BAD(w, "dry_run is true or false");
     if (vault_mount_find(w, w->names.name, &m)[0] ||
         (m.engine != VAULT_ENGINE_KV1 && m.engine != VAULT_ENGINE_KV2))
@@ -184,7 +185,7 @@ bool vault_on_import(struct vault_work *w)
     vault_respond_data(w, json_object());
     json_object_foreach(secrets, path, given)
     {
-        vault_set(w->out.data, path, import_one(w, &m, path, given));
+        vault_set_string(w->out.data, path, import_one(w, &m, path, given));
     }
     return true;
 }

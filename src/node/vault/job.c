@@ -32,7 +32,7 @@ static void job_done(struct job *job)
     struct vault_job *j = (struct vault_job *)job;
     struct vault_work *w = j->work;
     bool stopped = atomic_load(&j->state->stop);
-    w->job_result = vault_keep(w->arena, &j->out);
+    w->job_result = vault_move_buf_to_arena(w->arena, &j->out);
     if (!call_release_hold(w->call))
         return;
     if (stopped)
@@ -48,11 +48,11 @@ static void do_nothing(void *arguments, struct buf *out)
 
 bool vault_yield(struct vault_work *w)
 {
-    return vault_job(w, VAULT_LANE_CRYPTO, do_nothing, NULL);
+    return vault_run_on_worker(w, VAULT_LANE_CRYPTO, do_nothing, NULL);
 }
 
-bool vault_job(struct vault_work *w, enum vault_lane lane,
-               void (*run)(void *arguments, struct buf *out), void *arguments)
+bool vault_run_on_worker(struct vault_work *w, enum vault_lane lane,
+                         void (*run)(void *arguments, struct buf *out), void *arguments)
 {
     struct node *n = w->node;
     struct vault_state *s = vault_state(n);

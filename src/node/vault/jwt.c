@@ -43,14 +43,15 @@ static void run_fetch(void *arguments, struct buf *out)
     cipher_wipe(header, sizeof(header));
 }
 
-bool vault_fetch(struct vault_work *w, struct vault_fetch *f, const char *url, const char *ca_pem)
+bool vault_start_http_fetch(struct vault_work *w, struct vault_fetch *f, const char *url,
+                            const char *ca_pem)
 {
     f->request.url = VAULT_TEXT(w, "%s", url);
     f->request.ca_text = arena_copy(w->arena, span_text(ca_pem));
     f->request.timeout_ms = FETCH_MS;
     f->request.bytes_max = FETCH_BYTES_MAX;
     f->request.stop = &vault_state(w->node)->stop;
-    return vault_job(w, VAULT_LANE_NETWORK, run_fetch, f);
+    return vault_run_on_worker(w, VAULT_LANE_NETWORK, run_fetch, f);
 }
 
 static enum err open_key(const struct vault_signature *s, size_t i, const char *alg,
@@ -89,10 +90,10 @@ bool vault_verify_signature(struct vault_work *w, struct vault_signature *s, jso
     s->n_pems = json_array_size(pems);
     s->pems = ARENA_ARRAY(w->arena, struct span, s->n_pems + 1);
     for (size_t i = 0; i < s->n_pems; i++)
-        s->pems[i] = arena_copy(w->arena, span_text(vault_item(pems, i)));
+        s->pems[i] = arena_copy(w->arena, span_text(vault_string_at(pems, i)));
     if (oidc_keys_read(span_text(key_set), w->arena, &s->keys, &s->n_keys) != ERR_OK)
         s->n_keys = 0;
-    return vault_job(w, VAULT_LANE_CRYPTO, run_check, s);
+    return vault_run_on_worker(w, VAULT_LANE_CRYPTO, run_check, s);
 }
 
 /* ---- the issuer's keys ---- */
@@ -110,9 +111,9 @@ static json_t *issuer_cache(struct vault_work *w, json_t *config)
 {
     json_t *all = vault_state(w->node)->key_sets;
     const char *name = vault_sha256_hex(w, (const char *)vault_encode_json(w, config).data);
-    if (!vault_has(all, name) && json_object_size(all) >= KEY_SETS_MAX)
+    if (!vault_has_field(all, name) && json_object_size(all) >= KEY_SETS_MAX)
         json_object_clear(all);
-    if (!vault_has(all, name))
+    if (!vault_has_field(all, name))
         json_object_set_new(all, name, json_object());
     return json_object_get(all, name);
 }
@@ -128,8 +129,8 @@ static const char *cache_key_set(struct vault_work *w, const struct jwt_progress
     size_t n;
     if (oidc_keys_read(w->job_result, w->arena, &keys, &n) != ERR_OK)
         return "the answer is not a JSON Web Key Set";
-    json_object_set_new(known, "keys", vault_json(w->job_result));
-    vault_set(known, "issuer", p->issuer ? p->issuer : "");
+    json_object_set_new(known, "keys", vault_json_string(w->job_result));
+    vault_set_string(known, "issuer", p->issuer ? p->issuer : "");
     vault_set_number(known, "fetched_ms", loop_now_ms(w->node->loop));
     return NULL;
 }
@@ -146,11 +147,12 @@ static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *con
         return true;
     if (p->stage == IDLE) {
         p->stage = base.len ? DISCOVERING : FETCHING;
-        return vault_fetch(w, &p->fetch,
-                           base.len ? VAULT_TEXT(w, "%s/.well-known/openid-configuration",
-                                                 arena_text(w->arena, base))
-                                    : jsonr_get_string(config, "jwks_url"),
-                           ca);
+        return vault_start_http_fetch(
+            w, &p->fetch,
+            base.len
+                ? VAULT_TEXT(w, "%s/.well-known/openid-configuration", arena_text(w->arena, base))
+                : jsonr_get_string(config, "jwks_url"),
+            ca);
     }
     if (p->fetch.err != ERR_OK || p->fetch.request.status != 200) {
         p->problem = vault_log_fetch_error(w, &p->fetch);
@@ -162,7 +164,7 @@ static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *con
         p->problem = "the discovery document does not name this URL as its issuer";
     } else {
         p->stage = FETCHING;
-        return vault_fetch(w, &p->fetch, arena_text(w->arena, d.keys_url), ca);
+        return vault_start_http_fetch(w, &p->fetch, arena_text(w->arena, d.keys_url), ca);
     }
     vault_set_number(known, "tried_ms", loop_now_ms(w->node->loop));
     p->stage = FETCHED;
@@ -185,18 +187,18 @@ static bool check_signature(struct vault_work *w, struct jwt_progress *p, json_t
     json_t *pems = json_object_get(config, "jwt_validation_pubkeys"),
            *known = issuer_cache(w, config);
     int64_t now_ms = loop_now_ms(w->node->loop);
-    bool wanted = !vault_has(known, "keys") ||
+    bool wanted = !vault_has_field(known, "keys") ||
                   now_ms - jsonr_get_integer(known, "fetched_ms") > KEY_SET_MS ||
                   (p->signature.checked && !p->signature.valid);
     bool may =
-        !json_array_size(pems) && (!vault_has(known, "tried_ms") ||
+        !json_array_size(pems) && (!vault_has_field(known, "tried_ms") ||
                                    now_ms - jsonr_get_integer(known, "tried_ms") >= REFETCH_MS);
     if (p->stage == IDLE ? wanted && may : p->stage != FETCHED) {
         p->signature.checked = p->signature.valid = false;
         if (!fetch_keys(w, p, config))
             return false;
     }
-    if (!json_array_size(pems) && !vault_has(known, "keys"))
+    if (!json_array_size(pems) && !vault_has_field(known, "keys"))
         return VAULT_FAIL(w, 503, "the issuer's keys cannot be fetched: see the server's log");
     return vault_verify_signature(w, &p->signature, pems, jsonr_get_string(known, "keys"));
 }
@@ -211,7 +213,7 @@ bool vault_jwt_validate_pem_keys(struct vault_work *w, json_t *pems)
         struct key *key = NULL;
         if (i == OIDC_KEYS_MAX)
             return VAULT_BAD(w, "at most %d public keys are taken", OIDC_KEYS_MAX);
-        while (*alg && key_open_pem(*alg, span_text(vault_item(pems, i)), &key) != ERR_OK)
+        while (*alg && key_open_pem(*alg, span_text(vault_string_at(pems, i)), &key) != ERR_OK)
             alg++;
         if (!*alg)
             return VAULT_BAD(w,
@@ -227,20 +229,21 @@ bool vault_on_jwt_config(struct vault_work *w)
 {
     struct jwt_progress *p = w->state =
         w->state ? w->state : ARENA_NEW(w->arena, struct jwt_progress);
-    const char *key = vault_record_key(w, "config", "");
+    const char *key = vault_build_record_key(w, "config", "");
     const char *shown = VAULT_TEXT(w, "%s " VAULT_JWT_CONFIG_UNSET, w->route->fields);
     json_t *pems = json_object_get(w->in, "jwt_validation_pubkeys"),
            *stored = vault_read_record(w, key);
     json_t *algs = json_object_get(w->in, "jwt_supported_algs");
-    int urls = !vault_is(w->in, "jwks_url", "") + !vault_is(w->in, "oidc_discovery_url", "");
+    int urls = !vault_field_equals(w->in, "jwks_url", "") +
+               !vault_field_equals(w->in, "oidc_discovery_url", "");
     if (w->request.method == VAULT_GET)
-        return stored ? vault_respond_data(w, vault_fields_show(shown, stored))
+        return stored ? vault_respond_data(w, vault_fields_with_defaults(shown, stored))
                       : vault_fail_not_found(w);
     if (urls + (json_array_size(pems) > 0) != 1)
         return VAULT_BAD(w, "exactly one of 'jwt_validation_pubkeys', 'jwks_url' or "
                             "'oidc_discovery_url' must be set");
     for (size_t i = 0; i < json_array_size(algs); i++)
-        if (!vault_lists(vault_split_commas(w, SPAN(ALGORITHMS)), vault_item(algs, i)))
+        if (!vault_list_contains(vault_split_commas(w, SPAN(ALGORITHMS)), vault_string_at(algs, i)))
             return VAULT_BAD(w, "jwt_supported_algs are some of " ALGORITHMS);
     if (!vault_jwt_validate_pem_keys(w, pems) || (urls && !fetch_keys(w, p, w->in)))
         return false;
@@ -250,21 +253,21 @@ bool vault_on_jwt_config(struct vault_work *w)
 
 bool vault_on_jwt_role(struct vault_work *w)
 {
-    json_t *role =
-               vault_edit_record(w, VAULT_TEXT(w, "%s " VAULT_JWT_ROLE_UNSET, w->route->fields)),
+    json_t *role = vault_handle_record_crud(
+               w, VAULT_TEXT(w, "%s " VAULT_JWT_ROLE_UNSET, w->route->fields)),
            *target;
     const char *claim;
     if (!role)
         return false;
-    vault_set(role, "name", w->names.name);
+    vault_set_string(role, "name", w->names.name);
     /* As in Vault, new bound_claims are glob patterns only if the same request sets
      * bound_claims_type. */
-    if (vault_has(w->in, "bound_claims") && !vault_has(w->in, "bound_claims_type"))
+    if (vault_has_field(w->in, "bound_claims") && !vault_has_field(w->in, "bound_claims_type"))
         json_object_del(role, "bound_claims_type");
-    if (vault_is(role, "user_claim", ""))
+    if (vault_field_equals(role, "user_claim", ""))
         return VAULT_BAD(w, "a user claim must be defined on the role");
-    if (vault_asks_nothing(vault_autorelease(
-            w, vault_fields_show(
+    if (vault_is_empty_value(vault_autorelease(
+            w, vault_fields_with_defaults(
                    "bound_audiences:l bound_subject:s bound_claims:o token_bound_cidrs:c", role))))
         return VAULT_BAD(w,
                          "must have at least one bound constraint when creating/updating a role");
@@ -274,7 +277,7 @@ bool vault_on_jwt_role(struct vault_work *w)
             return VAULT_BAD(
                 w, "metadata key \"role\" is reserved and may not be a mapping destination");
     }
-    return vault_check_role(w, role) && vault_save_record(w, w->key, role);
+    return vault_validate_role(w, role) && vault_save_record(w, w->key, role);
 }
 
 /* ---- claims: each check returns NULL, or the reason to reject the login ---- */
@@ -365,7 +368,7 @@ static const char *check_bound_claims(struct vault_work *w, json_t *config, json
                                       json_t *claims)
 {
     json_t *audiences = json_object_get(role, "bound_audiences"), *wanted;
-    json_t *issuer = vault_is(config, "bound_issuer", "")
+    json_t *issuer = vault_field_equals(config, "bound_issuer", "")
                          ? json_object_get(issuer_cache(w, config), "issuer")
                          : json_object_get(config, "bound_issuer");
     json_t *subject = json_object_get(role, "bound_subject"),
@@ -381,7 +384,7 @@ static const char *check_bound_claims(struct vault_work *w, json_t *config, json
     json_object_foreach(json_object_get(role, "bound_claims"), name, wanted)
     {
         if (!vault_claim_matches(w, wanted, claim_of(w, claims, name),
-                                 vault_is(role, "bound_claims_type", "glob")))
+                                 vault_field_equals(role, "bound_claims_type", "glob")))
             return VAULT_TEXT(w, "claim \"%s\" does not match any associated bound claim values",
                               name);
     }
@@ -403,7 +406,7 @@ static const char *map_claims(struct vault_work *w, json_t *claims, struct vault
         if (value && !claim_text(w, value))
             return VAULT_TEXT(w, "error converting claim '%s' to string", claim);
         if (value)
-            vault_set(l->meta, json_string_value(target), claim_text(w, value));
+            vault_set_string(l->meta, json_string_value(target), claim_text(w, value));
     }
     return NULL;
 }
@@ -412,11 +415,11 @@ static const char *map_claims(struct vault_work *w, json_t *claims, struct vault
 
 bool vault_jwt_find_login_role(struct vault_work *w, const char *name, struct vault_login *l)
 {
-    const char *folded = vault_lower(VAULT_TEXT(w, "%.200s", name));
-    *l = (struct vault_login){ .role_key = vault_record_key(w, "role", folded),
+    const char *folded = vault_lowercase(VAULT_TEXT(w, "%.200s", name));
+    *l = (struct vault_login){ .role_key = vault_build_record_key(w, "role", folded),
                                .meta = vault_copy_json(w, NULL) };
     l->role = vault_read_record(w, l->role_key);
-    vault_set(l->meta, "role", folded);
+    vault_set_string(l->meta, "role", folded);
     if (!name[0])
         return VAULT_BAD(w, "missing role");
     return l->role || VAULT_BAD(w, "role \"%s\" could not be found", folded);
@@ -429,7 +432,7 @@ json_t *vault_jwt_parse_unverified(struct vault_work *w, struct jwt_parts *out)
     struct span text = arena_copy(w->arena, span_of(given, strcspn(given, " \r\n")));
     json_t *claims =
         jwt_split(text, w->arena, out) == ERR_OK ? vault_parse_json(w, out->claims) : NULL;
-    json_object_set_new(w->in, "jwt", vault_json(text));
+    json_object_set_new(w->in, "jwt", vault_json_string(text));
     if (!json_is_object(claims))
         vault_fail(w, 400, text.len ? "error validating token: it is not a JWT" : "missing jwt");
     return json_is_object(claims) ? claims : NULL;
@@ -439,7 +442,7 @@ bool vault_on_jwt_login(struct vault_work *w)
 {
     struct jwt_progress *p = w->state =
         w->state ? w->state : ARENA_NEW(w->arena, struct jwt_progress);
-    json_t *config = vault_read_record(w, vault_record_key(w, "config", "")), *claims;
+    json_t *config = vault_read_record(w, vault_build_record_key(w, "config", "")), *claims;
     json_t *algs = json_object_get(config, "jwt_supported_algs");
     const char *role = jsonr_get_string(w->in, "role"), *why;
     const struct jwt_parts *parts = &p->signature.parts;
@@ -452,9 +455,9 @@ bool vault_on_jwt_login(struct vault_work *w)
         !check_signature(w, p, config))
         return false;
     if (!p->signature.valid ||
-        (json_array_size(algs) && !vault_lists(algs, arena_text(w->arena, parts->alg))))
+        (json_array_size(algs) && !vault_list_contains(algs, arena_text(w->arena, parts->alg))))
         why = "error verifying token signature";
-    else if (!oidc_is_proof(parts->type) || vault_has(claims, "events"))
+    else if (!oidc_is_login_token_type(parts->type) || vault_has_field(claims, "events"))
         why = "a token of this type proves nobody";
     else if (!(why = check_bound_claims(w, config, l.role, claims)))
         why = map_claims(w, claims, &l);

@@ -15,7 +15,8 @@ struct vault_fetch {
 };
 /* Starts the HTTP request on a worker thread. The Vault handler then runs again, with the response
  * body in w->job_result. */
-bool vault_fetch(struct vault_work *w, struct vault_fetch *f, const char *url, const char *ca_pem);
+bool vault_start_http_fetch(struct vault_work *w, struct vault_fetch *f, const char *url,
+                            const char *ca_pem);
 /* Logs why an HTTP request failed, and returns that message. */
 const char *vault_log_fetch_error(struct vault_work *w, const struct vault_fetch *f);
 struct span vault_trim_url_slash(const char *url); /* url without a trailing slash */

@@ -28,7 +28,7 @@ static void read_settings(struct vault_work *w, struct vault_key *k)
                       ? vault_parse_json(w, k->versions.settings)
                       : vault_autorelease(w, json_pack("{sssb}", "type", "aes256-gcm96",
                                                        "deletion_allowed", k->versions.deletable));
-    k->type = crypto_key_type(jsonr_get_string(k->settings, "type"), 0);
+    k->type = crypto_find_key_type(jsonr_get_string(k->settings, "type"), 0);
     update_version_range(k);
 }
 
@@ -44,9 +44,9 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *k)
     return k->type || vault_check_err(w, ERR_FORMAT);
 }
 
-struct vault_kept vault_key_load_kept(struct vault_work *w, const struct vault_key *k)
+struct vault_kept vault_key_load_archived_versions(struct vault_work *w, const struct vault_key *k)
 {
-    struct kept_rings rings = keyring_read(w->node, k->ring.at);
+    struct kept_rings rings = key_archive_read(w->node, k->ring.at);
     struct vault_kept out = { rings.n ? ARENA_ARRAY(w->arena, struct vault_key, rings.n) : NULL,
                               0 };
     for (size_t i = 0; i < rings.n; i++) {
@@ -100,10 +100,11 @@ static const char *missing_setting(struct vault_work *w, const struct vault_key 
     return NULL;
 }
 
-void vault_key_include_kept(struct vault_work *w, struct vault_key *k, enum vault_disclosure what)
+void vault_key_add_archived_versions(struct vault_work *w, struct vault_key *k,
+                                     enum vault_disclosure what)
 {
     const char *withheld = NULL;
-    struct vault_kept kept = vault_key_load_kept(w, k);
+    struct vault_kept kept = vault_key_load_archived_versions(w, k);
     int64_t first = jsonr_get_integer(k->settings, "min_available_version");
     size_t room = k->versions.n;
     if (!kept.n)
@@ -172,7 +173,7 @@ const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_
     } else if (e == ERR_OK) {
         buf_open(&b, w->arena->alloc);
         bool good = cipher_open(own, key_aad(w, k, SECRET_OF_MATERIAL, version), v->material, &b);
-        out->hmac = vault_keep(w->arena, &b);
+        out->hmac = vault_move_buf_to_arena(w->arena, &b);
         good = good && span_sized(&out->hmac, SIZE_MAX, &out->key);
         e = good ? ERR_OK : ERR_CORRUPT;
     }
@@ -200,7 +201,7 @@ bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t ve
     buf_sized(&b, m->key);
     buf_span(&b, m->hmac);
     v.material = seal_encrypt(w->node, own.data, key_aad(w, k, SECRET_OF_MATERIAL, version),
-                              vault_keep(w->arena, &b));
+                              vault_move_buf_to_arena(w->arena, &b));
     if (all->n >= k->room) {
         struct secret_key *items =
             ARENA_ARRAY(&w->node->turn, struct secret_key, k->room = 2 * all->n + 1);
@@ -216,20 +217,22 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
 {
     const char *why;
     struct buf b;
-    if (vault_has_cluster_version(w))
+    if (vault_cluster_version_is_enough(w))
         k->versions.settings = vault_encode_json(w, k->settings);
-    else if (!vault_autorelease(w, vault_fields(w->node->machine.level < MACHINE_LEVEL_KEYS
-                                                    ? "type:s=aes256-gcm96"
-                                                    : "type:s=aes256-gcm96 deletion_allowed:b",
-                                                k->settings, w->arena, &why)))
+    else if (!vault_autorelease(
+                 w, vault_normalize_params(w->node->machine.level < MACHINE_LEVEL_KEYS
+                                               ? "type:s=aes256-gcm96"
+                                               : "type:s=aes256-gcm96 deletion_allowed:b",
+                                           k->settings, w->arena, &why)))
         return vault_require_cluster_version(w);
     k->versions.deletable = jsonr_get_bool(k->settings, "deletion_allowed");
     update_version_range(k);
     buf_open(&b, w->arena->alloc);
     secret_keys_write(&k->versions, &b);
-    struct span bytes = vault_keep(w->arena, &b);
-    vault_guard_key(w, SECRET_SEAL); /* The write fails if the root keys have changed. */
-    vault_guard_mount(w, &w->mount);
+    struct span bytes = vault_move_buf_to_arena(w->arena, &b);
+    /* The write fails if the root keys have changed. */
+    vault_txn_require_unchanged(w, SECRET_SEAL);
+    vault_txn_require_mount_enabled(w, &w->mount);
     vault_put(w, k->at, bytes);
     return bytes.len <= SECRET_RECORD_MAX ||
            VAULT_BAD(w, "the versions of a key take at most 1 MiB: trim the oldest");
@@ -256,10 +259,11 @@ static int64_t next_version(struct vault_work *w, const struct vault_key *k)
     if (w->node->machine.level < MACHINE_LEVEL_ERAS)
         return k->latest + 1;
     int64_t last = k->latest;
-    struct vault_kept kept = vault_key_load_kept(w, k);
+    struct vault_kept kept = vault_key_load_archived_versions(w, k);
     for (size_t i = 0; i < kept.n; i++)
         last = kept.items[i].latest > last ? kept.items[i].latest : last;
-    return keyring_next_version(last, regions_version_era(w->node->machine.regions, k->ring.at));
+    return keyring_next_version(
+        last, regions_get_key_failover_epoch(w->node->machine.regions, k->ring.at));
 }
 
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k)
@@ -279,7 +283,7 @@ bool vault_key_rotate(struct vault_work *w, struct vault_key *k)
     } else {
         struct crypto_key_type *type = ARENA_NEW(w->arena, struct crypto_key_type);
         *type = *k->type;
-        return vault_job(w, VAULT_LANE_SLOW, generate_pair, type);
+        return vault_run_on_worker(w, VAULT_LANE_SLOW, generate_pair, type);
     }
     return vault_key_add_version(w, k, next_version(w, k), vault_now_ms(w), &m) &&
            vault_key_save(w, k);
@@ -301,12 +305,13 @@ bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *
 {
     const char *type = jsonr_get_string(settings, "type");
     int64_t size = jsonr_get_integer(settings, "key_size");
-    k->type = crypto_key_type(type[0] ? type : NULL, 0);
+    k->type = crypto_find_key_type(type[0] ? type : NULL, 0);
     if (!k->type)
         return VAULT_BAD(w, "unknown key type %.100s", type);
     k->settings = vault_autorelease(
-        w, vault_fields_show(VAULT_KEY_SETTINGS " convergent_encryption:b key_size:i", settings));
-    vault_set(k->settings, "type", k->type->name);
+        w, vault_fields_with_defaults(VAULT_KEY_SETTINGS " convergent_encryption:b key_size:i",
+                                      settings));
+    vault_set_string(k->settings, "type", k->type->name);
     if (jsonr_get_bool(settings, "derived") && !can_derive(k->type))
         return VAULT_BAD(w, "key derivation is not supported for keys of type %s", type);
     if (jsonr_get_bool(settings, "convergent_encryption") &&
@@ -338,12 +343,12 @@ static int64_t reserved_count(struct vault_work *w, const char *key)
     return v && number_read(kv_value(v), &count) ? count : 0;
 }
 
-bool vault_key_reserve_uses(struct vault_work *w, const struct vault_key *k, int64_t version,
-                            int64_t count, bool takes)
+bool vault_key_reserve_encryptions(struct vault_work *w, const struct vault_key *k, int64_t version,
+                                   int64_t count, bool takes)
 {
     json_t *allowances = vault_state(w->node)->allowances;
     struct vault_reservation *r = &w->reservation;
-    if (k->type->family != CRYPTO_AEAD || !vault_has_cluster_version(w))
+    if (k->type->family != CRYPTO_AEAD || !vault_cluster_version_is_enough(w))
         return true;
     if (r->written && json_object_size(allowances) >= ALLOWANCES_MAX)
         json_object_clear(allowances);
@@ -385,7 +390,7 @@ bool vault_on_key_usage(struct vault_work *w)
     struct vault_key k;
     if (!load_existing(w, &k))
         return false;
-    vault_key_include_kept(w, &k, VAULT_DISCLOSE_PUBLIC);
+    vault_key_add_archived_versions(w, &k, VAULT_DISCLOSE_PUBLIC);
     json_t *counts = json_object();
     for (size_t i = 0; i < k.versions.n; i++) {
         const char *key = count_key(w, &k, k.versions.items[i].number);
@@ -416,14 +421,14 @@ const char *vault_key_encode_public(struct vault_work *w, const struct vault_key
     crypto_derive_key(m.key, context, seed, CRYPTO_SEED);
     buf_open(&b, w->arena->alloc);
     CHECK(crypto_export_public_key(k->type, span_of(seed, CRYPTO_SEED), &b));
-    return vault_encode_base64(w, vault_keep(w->arena, &b), false);
+    return vault_encode_base64(w, vault_move_buf_to_arena(w->arena, &b), false);
 }
 
 static json_t *describe_versions(struct vault_work *w, const struct vault_key *k)
 {
     json_t *out = json_object();
     struct vault_key all = *k;
-    vault_key_include_kept(w, &all, VAULT_DISCLOSE_PUBLIC);
+    vault_key_add_archived_versions(w, &all, VAULT_DISCLOSE_PUBLIC);
     const struct secret_key *end = all.versions.items + all.versions.n;
     for (const struct secret_key *v = all.versions.items; v < end; v++)
         if (v->number >= k->oldest)
@@ -442,18 +447,19 @@ static bool describe(struct vault_work *w, const struct vault_key *k)
 {
     enum crypto_family family = k->type->family;
     bool encrypts = family == CRYPTO_AEAD || family == CRYPTO_RSA;
-    json_t *out = vault_fields_show(VAULT_TEXT(w, VAULT_KEY_SETTINGS " imported_key:b%s%s",
-                                               jsonr_get_bool(k->settings, "derived")
-                                                   ? " kdf:s=hkdf_sha256 convergent_encryption:b"
-                                                   : "",
-                                               family == CRYPTO_HMAC ? " key_size:i" : ""),
-                                    k->settings);
+    json_t *out =
+        vault_fields_with_defaults(VAULT_TEXT(w, VAULT_KEY_SETTINGS " imported_key:b%s%s",
+                                              jsonr_get_bool(k->settings, "derived")
+                                                  ? " kdf:s=hkdf_sha256 convergent_encryption:b"
+                                                  : "",
+                                              family == CRYPTO_HMAC ? " key_size:i" : ""),
+                                   k->settings);
     json_object_update_new(out, json_pack("{sbsbsbsbsO*}", "supports_encryption", encrypts,
                                           "supports_decryption", encrypts, "supports_derivation",
                                           can_derive(k->type), "supports_signing",
                                           family >= CRYPTO_ED25519, "backup_info",
                                           json_object_get(k->settings, "backup_info")));
-    vault_set(out, "name", k->name);
+    vault_set_string(out, "name", k->name);
     vault_set_number(out, "latest_version", k->latest);
     vault_set_number(out, "min_decryption_version", k->oldest);
     if (jsonr_get_bool(k->settings, "convergent_encryption"))
@@ -471,8 +477,8 @@ static bool delete_key(struct vault_work *w, const struct vault_key *k)
     bool allowed = jsonr_get_bool(k->settings, "deletion_allowed") ||
                    w->node->machine.level < MACHINE_LEVEL_KEYS;
     vault_remove(w, k->at);
-    keyring_record_deletion(w->node, w->txn, k->ring.at);
-    vault_destroy_kept_keys(w, VAULT_TEXT(w, "%s//", k->at));
+    key_archive_record_deletion(w->node, w->txn, k->ring.at);
+    vault_destroy_archived_keys(w, VAULT_TEXT(w, "%s//", k->at));
     return (k->latest && allowed) || VAULT_BAD(w, "error deleting policy %s: %s", k->name,
                                                k->latest ? "deletion is not allowed for this key"
                                                          : "could not delete key; not found");
@@ -494,7 +500,7 @@ bool vault_on_key(struct vault_work *w)
         return vault_key_init_settings(w, &k, w->in) && vault_key_rotate(w, &k) && describe(w, &k);
     json_object_foreach(w->in, name, value)
     {
-        if (!vault_asks_nothing(value) && !json_equal(value, json_object_get(k.settings, name)))
+        if (!vault_is_empty_value(value) && !json_equal(value, json_object_get(k.settings, name)))
             vault_warn(w,
                        VAULT_TEXT(w, "key %s already existed: %s was not changed", k.name, name));
     }
@@ -518,7 +524,8 @@ bool vault_on_key_config(struct vault_work *w)
             json_object_get(w->in, for_good[i]) == json_false()) {
             vault_warn(w, VAULT_TEXT(w, "%s cannot be turned off again", for_good[i]));
             json_object_del(w->in, for_good[i]);
-        } else if (jsonr_get_bool(w->in, for_good[i]) && vault_key_load_kept(w, &k).n) {
+        } else if (jsonr_get_bool(w->in, for_good[i]) &&
+                   vault_key_load_archived_versions(w, &k).n) {
             json_object_set_new(k.settings, VAULT_TEXT(w, "kept_%s", for_good[i]), json_true());
         }
     json_object_update(k.settings, w->in);
@@ -544,7 +551,7 @@ bool vault_on_key_trim(struct vault_work *w)
     if (!load_existing(w, &k))
         return false;
     struct vault_key all = k;
-    vault_key_include_kept(w, &all, VAULT_DISCLOSE_PUBLIC);
+    vault_key_add_archived_versions(w, &all, VAULT_DISCLOSE_PUBLIC);
     if (!version_of(&all, from) || from > k.oldest ||
         from > jsonr_get_integer(k.settings, "min_encryption_version"))
         return VAULT_BAD(w, "min_available_version must be a version that exists, and at most "

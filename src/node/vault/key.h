@@ -43,11 +43,12 @@ struct vault_material {
 bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out);
 /* Returns the keys that other home regions have written under k's name, and that have lost to k.
  * Each has its own settings and some versions. */
-struct vault_kept vault_key_load_kept(struct vault_work *w, const struct vault_key *k);
+struct vault_kept vault_key_load_archived_versions(struct vault_work *w, const struct vault_key *k);
 /* Adds to k the key versions that other home regions wrote, if they have k's type and a version
  * number that k does not use. k must not be saved afterwards. Versions whose settings do not allow
  * `what` are left out, with a warning. */
-void vault_key_include_kept(struct vault_work *w, struct vault_key *k, enum vault_disclosure what);
+void vault_key_add_archived_versions(struct vault_work *w, struct vault_key *k,
+                                     enum vault_disclosure what);
 /* Returns the lowest version that may encrypt and sign. It is above the latest version if another
  * home region rotated the key and then retired the older versions. */
 int64_t vault_key_min_encryption_version(const struct vault_key *k);
@@ -71,5 +72,5 @@ bool vault_key_rotate(struct vault_work *w, struct vault_key *k);
 bool vault_key_rotate_if_due(struct vault_work *w, struct vault_key *k);
 /* Ensures that this member has reserved `count` encryptions of the key's usage limit. If `consume`
  * is set, also uses them up. */
-bool vault_key_reserve_uses(struct vault_work *w, const struct vault_key *k, int64_t version,
-                            int64_t count, bool consume);
+bool vault_key_reserve_encryptions(struct vault_work *w, const struct vault_key *k, int64_t version,
+                                   int64_t count, bool consume);

@@ -31,7 +31,7 @@ static bool save_reviewer(struct vault_work *w, struct vault_key *k)
         return true;
     }
     k->versions = (struct secret_keys){ 0 };
-    vault_set(k->settings, "type", "hmac");
+    vault_set_string(k->settings, "type", "hmac");
     return vault_ensure_root_key(w) && vault_key_add_version(w, k, 1, vault_now_ms(w), &m) &&
            vault_key_save(w, k);
 }
@@ -46,20 +46,20 @@ static const char *review_url(struct vault_work *w, json_t *config)
 
 bool vault_on_kubernetes_config(struct vault_work *w)
 {
-    const char *key = vault_record_key(w, "config", "");
+    const char *key = vault_build_record_key(w, "config", "");
     json_t *stored = vault_read_record(w, key);
     struct vault_key reviewer;
     if (!load_reviewer(w, &reviewer) || (w->request.method == VAULT_GET && !stored))
         return vault_fail_not_found(w);
     if (w->request.method == VAULT_GET) {
-        json_t *out = vault_fields_show(
+        json_t *out = vault_fields_with_defaults(
             VAULT_TEXT(w, "%s " VAULT_KUBERNETES_CONFIG_UNSET, w->route->fields), stored);
         json_object_del(out, "token_reviewer_jwt");
         json_object_set_new(out, "token_reviewer_jwt_set",
                             json_boolean(has_reviewer(stored, &reviewer)));
         return vault_respond_data(w, out);
     }
-    if (vault_is(w->in, "kubernetes_host", "") || !fetch_allows(review_url(w, w->in)))
+    if (vault_field_equals(w->in, "kubernetes_host", "") || !fetch_allows(review_url(w, w->in)))
         return VAULT_BAD(w, "kubernetes_host must be the https address of the API server");
     if (!vault_jwt_validate_pem_keys(w, json_object_get(w->in, "pem_keys")) ||
         !save_reviewer(w, &reviewer))
@@ -70,15 +70,15 @@ bool vault_on_kubernetes_config(struct vault_work *w)
 
 bool vault_on_kubernetes_role(struct vault_work *w)
 {
-    json_t *role =
-        vault_edit_record(w, VAULT_TEXT(w, "%s " VAULT_KUBERNETES_ROLE_UNSET, w->route->fields));
+    json_t *role = vault_handle_record_crud(
+        w, VAULT_TEXT(w, "%s " VAULT_KUBERNETES_ROLE_UNSET, w->route->fields));
     if (!role)
         return false;
     if (!json_array_size(json_object_get(role, "bound_service_account_names")) ||
         !json_array_size(json_object_get(role, "bound_service_account_namespaces")))
         return VAULT_BAD(
             w, "bound_service_account_names and bound_service_account_namespaces can not be empty");
-    return vault_check_role(w, role) && vault_save_record(w, w->key, role);
+    return vault_validate_role(w, role) && vault_save_record(w, w->key, role);
 }
 
 /* ---- login ---- */
@@ -112,16 +112,16 @@ static bool check_account(struct vault_work *w, json_t *config, json_t *claims,
     if (!vault_any_glob_matches(json_object_get(l->role, "bound_service_account_names"), name))
         return reject_login(w, "service account name not authorized");
     if (json_object_get(config, "disable_iss_validation") == json_false() &&
-        !vault_is(claims, "iss", issuer[0] ? issuer : "kubernetes/serviceaccount"))
+        !vault_field_equals(claims, "iss", issuer[0] ? issuer : "kubernetes/serviceaccount"))
         return reject_login(w, "invalid issuer (iss) claim");
-    if (!vault_is(l->role, "audience", "") &&
+    if (!vault_field_equals(l->role, "audience", "") &&
         !vault_claim_matches(w, json_object_get(l->role, "audience"),
                              json_object_get(claims, "aud"), false))
         return reject_login(w, "invalid audience (aud) claim");
-    vault_set(l->meta, "service_account_name", name);
-    vault_set(l->meta, "service_account_namespace", space);
-    vault_set(l->meta, "service_account_secret_name",
-              jsonr_get_string(claims, "kubernetes.io/serviceaccount/secret.name"));
+    vault_set_string(l->meta, "service_account_name", name);
+    vault_set_string(l->meta, "service_account_namespace", space);
+    vault_set_string(l->meta, "service_account_secret_name",
+                     jsonr_get_string(claims, "kubernetes.io/serviceaccount/secret.name"));
     l->display = VAULT_TEXT(w, "%s-%s", space, name);
     l->alias = VAULT_TEXT(w, "%s/%s", space, name);
     return true;
@@ -145,7 +145,7 @@ static bool request_review(struct vault_work *w, json_t *config, json_t *role,
         (has_reviewer(config, &reviewer) &&
          vault_key_decrypt_material(w, &reviewer, reviewer.latest, &m)))
         return false;
-    if (!vault_is(role, "audience", ""))
+    if (!vault_field_equals(role, "audience", ""))
         json_object_set_new(spec, "audiences",
                             json_pack("[s]", jsonr_get_string(role, "audience")));
     f->request.json = (const char *)vault_encode_json(w, body).data;
@@ -154,7 +154,7 @@ static bool request_review(struct vault_work *w, json_t *config, json_t *role,
     if (local && !ca[0] && access(OWN_ACCOUNT "ca.crt", R_OK) == 0)
         f->request.ca_file = OWN_ACCOUNT "ca.crt";
     f->token_file = local && !has_reviewer(config, &reviewer) ? OWN_ACCOUNT "token" : NULL;
-    return vault_fetch(w, f, review_url(w, config), ca);
+    return vault_start_http_fetch(w, f, review_url(w, config), ca);
 }
 
 static bool on_review_result(struct vault_work *w, const struct vault_fetch *f, json_t *claims,
@@ -170,10 +170,10 @@ static bool on_review_result(struct vault_work *w, const struct vault_fetch *f, 
                                 "the Kubernetes API server does not answer: see the server's log");
     }
     if (!jsonr_get_bool(status, "authenticated") ||
-        !vault_is(user, "username", jsonr_get_string(claims, "sub")))
+        !vault_field_equals(user, "username", jsonr_get_string(claims, "sub")))
         return reject_login(w, "permission denied");
-    vault_set(l->meta, "service_account_uid", jsonr_get_string(user, "uid"));
-    if (!vault_is(l->role, "alias_name_source", "serviceaccount_name"))
+    vault_set_string(l->meta, "service_account_uid", jsonr_get_string(user, "uid"));
+    if (!vault_field_equals(l->role, "alias_name_source", "serviceaccount_name"))
         l->alias = jsonr_get_string(user, "uid");
     return vault_login(w, l);
 }
@@ -181,7 +181,7 @@ static bool on_review_result(struct vault_work *w, const struct vault_fetch *f, 
 bool vault_on_kubernetes_login(struct vault_work *w)
 {
     struct review *r = w->state = w->state ? w->state : ARENA_NEW(w->arena, struct review);
-    json_t *config = vault_read_record(w, vault_record_key(w, "config", "")), *claims;
+    json_t *config = vault_read_record(w, vault_build_record_key(w, "config", "")), *claims;
     json_t *pems = json_object_get(config, "pem_keys");
     struct vault_login l;
     if (!config)

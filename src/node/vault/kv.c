@@ -10,7 +10,7 @@ bool vault_on_kv(struct vault_work *w)
         return seal_is_unsealed(w->node) ? vault_on_list(w) : vault_check_err(w, ERR_SEALED);
     }
     struct secret_ask *a = ARENA_NEW(w->arena, struct secret_ask);
-    const char *why = vault_kv_ask(w->route->op, w->request.method, w->in, w->arena, a);
+    const char *why = vault_kv_parse_request(w->route->op, w->request.method, w->in, w->arena, a);
     a->name_space = span_text(w->mount.store);
     a->path = span_text(w->names.name);
     a->reason = w->request.reason;
@@ -29,9 +29,9 @@ static int64_t refresh_after_s(struct vault_work *w, struct span data)
 {
     const char *why;
     json_t *all = memmem(data.data, data.len, "\"ttl\"", 5) ? vault_parse_json(w, data) : NULL;
-    json_t *given = vault_autorelease(w, vault_fields_show("ttl:d", all));
+    json_t *given = vault_autorelease(w, vault_fields_with_defaults("ttl:d", all));
     int64_t own = jsonr_get_integer(
-        vault_autorelease(w, vault_fields("ttl:d", given, w->arena, &why)), "ttl");
+        vault_autorelease(w, vault_normalize_params("ttl:d", given, w->arena, &why)), "ttl");
     vault_mount_find(w, w->request.path, &w->mount);
     return own ? own : vault_mount_ttl_s(&w->mount, false);
 }
@@ -45,8 +45,8 @@ static bool respond_result(struct vault_work *w)
         return vault_write_seal_status(w, a);
     buf_open(&b, w->arena->alloc);
     buf_grow(&b, a->data.len + 200);
-    vault_kv_data(a, w->arena, &b);
-    w->out.data_text = vault_keep(w->arena, &b);
+    vault_kv_encode_data(a, w->arena, &b);
+    w->out.data_text = vault_move_buf_to_arena(w->arena, &b);
     /* A deleted version yields a 404 with its metadata. For PATCH, a->settings is set only if the
      * write happened. */
     if (reads ? !a->data.len : a->ask->verb == SECRET_PATCH && !a->settings)

@@ -85,13 +85,14 @@ static const struct mount_table *all_mounts(struct vault_work *w)
 
 static bool built_in_is_hidden(struct vault_work *w, const char *path, const char *store)
 {
-    return vault_has_cluster_version(w) &&
-           mount_built_in_is_hidden(recorded_mounts(w), w->node->machine.kv, path, store, w->arena);
+    return vault_cluster_version_is_enough(w) &&
+           mount_built_in_is_shadowed(recorded_mounts(w), w->node->machine.kv, path, store,
+                                      w->arena);
 }
 
 static bool is_displaced_name(const char *path)
 {
-    return span_starts(span_text(path + (mount_is_auth(path) ? 5 : 0)),
+    return span_starts(span_text(path + (mount_is_auth_path(path) ? 5 : 0)),
                        SPAN(MOUNT_DISPLACED_PREFIX));
 }
 
@@ -104,13 +105,13 @@ static void from_record(struct vault_work *w, const char *path, json_t *record,
     *m = (struct vault_mount){ k->engine, path,
                                arena_text(w->arena, span_text(jsonr_get_string(record, "store"))),
                                k->type, record };
-    if (is_kv(m) && !vault_is(json_object_get(record, "options"), "version", "2"))
+    if (is_kv(m) && !vault_field_equals(json_object_get(record, "options"), "version", "2"))
         m->engine = VAULT_ENGINE_KV1;
 }
 
 static void find_built_in(struct vault_work *w, const char *path, struct vault_mount *m)
 {
-    size_t skip = mount_is_auth(path) ? 5 : 0;
+    size_t skip = mount_is_auth_path(path) ? 5 : 0;
     struct span first = span_of(path, skip + strcspn(path + skip, "/"));
     const struct kind *k = kinds;
     while (k->engine && !(first.len && span_is(first, k->path)))
@@ -130,8 +131,9 @@ const char *vault_mount_find(struct vault_work *w, const char *path, struct vaul
     json_t *record = NULL;
     size_t len = 0, end = strncmp(path, "sys/", 4) == 0 ? 0 : strlen(path);
     for (; !record && len <= end && len <= MOUNT_PATH_MAX; len++) {
-        const struct mount *m =
-            path[len] && path[len] != '/' ? NULL : mount_at(recorded_mounts(w), span_of(path, len));
+        const struct mount *m = path[len] && path[len] != '/'
+                                    ? NULL
+                                    : mount_find_by_path(recorded_mounts(w), span_of(path, len));
         if (m && m->state == MOUNT_LIVE)
             record = vault_read_record(w, record_key(w, m->path));
     }
@@ -185,9 +187,9 @@ bool vault_mount_exists(struct vault_work *w, const struct vault_mount *m)
     return m->engine && (m->record || description_of(m)[0] || has_data(w, m));
 }
 
-void vault_guard_mount(struct vault_work *w, const struct vault_mount *m)
+void vault_txn_require_mount_enabled(struct vault_work *w, const struct vault_mount *m)
 {
-    vault_guard_key(w, record_key(w, m->path));
+    vault_txn_require_unchanged(w, record_key(w, m->path));
 }
 
 int64_t vault_mount_ttl_s(const struct vault_mount *m, bool max)
@@ -204,10 +206,10 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
     json_t *record = vault_copy_json(w, m->record);
     if (m->record)
         return record;
-    vault_set(record, "type", m->type);
-    vault_set(record, "store", m->store);
-    vault_set(record, "description", description_of(m));
-    vault_set(record, "uuid", vault_make_uuid(w, vault_sha256_hex(w, m->path)));
+    vault_set_string(record, "type", m->type);
+    vault_set_string(record, "store", m->store);
+    vault_set_string(record, "description", description_of(m));
+    vault_set_string(record, "uuid", vault_make_uuid(w, vault_sha256_hex(w, m->path)));
     if (is_kv(m))
         json_object_set_new(record, "options", json_pack("{ss}", "version", "2"));
     return record;
@@ -223,7 +225,7 @@ static void from_displaced(struct vault_work *w, const struct mount *d, struct v
         *m = (struct vault_mount){ kind_of(d->type)->engine, name, d->store, d->type, NULL };
         record = record_of(w, m);
         if (d->uuid[0])
-            vault_set(
+            vault_set_string(
                 record, "uuid",
                 vault_make_uuid(w, VAULT_TEXT(w, "%s%s", d->uuid, vault_sha256_hex(w, name))));
     }
@@ -245,21 +247,22 @@ static bool find_listed(struct vault_work *w, const char *path, struct vault_mou
 
 const char *vault_mount_accessor(struct vault_work *w, const struct vault_mount *m)
 {
-    return VAULT_TEXT(w, "%s%s_%.8s", mount_is_auth(m->path) ? "auth_" : "", m->type,
+    return VAULT_TEXT(w, "%s%s_%.8s", mount_is_auth_path(m->path) ? "auth_" : "", m->type,
                       m->record ? jsonr_get_string(m->record, "uuid")
                                 : vault_sha256_hex(w, m->path));
 }
 
 static json_t *config_of(const struct vault_mount *m, bool effective)
 {
-    json_t *config = vault_fields_show("default_lease_ttl:d max_lease_ttl:d force_no_cache:b "
-                                       "token_type:s=default-service",
-                                       m->record);
+    json_t *config =
+        vault_fields_with_defaults("default_lease_ttl:d max_lease_ttl:d force_no_cache:b "
+                                   "token_type:s=default-service",
+                                   m->record);
     if (effective) {
         vault_set_number(config, "default_lease_ttl", vault_mount_ttl_s(m, false));
         vault_set_number(config, "max_lease_ttl", vault_mount_ttl_s(m, true));
     }
-    if (!mount_is_auth(m->path))
+    if (!mount_is_auth_path(m->path))
         json_object_del(config, "token_type");
     json_object_set(config, "listing_visibility", json_object_get(m->record, "listing_visibility"));
     return config;
@@ -269,26 +272,28 @@ static json_t *config_of(const struct vault_mount *m, bool effective)
 static void add_lost_paths(struct vault_work *w, const struct vault_mount *m, json_t *out)
 {
     json_t *paths = vault_autorelease(w, json_array());
-    for (const struct mount *x = NULL; (x = mount_next_of_store(recorded_mounts(w), m->store, x));)
+    for (const struct mount *x = NULL;
+         (x = mount_next_with_storage_id(recorded_mounts(w), m->store, x));)
         if (x->state != MOUNT_LIVE && strcmp(x->type, m->type) == 0)
-            vault_insert(paths, span_text(VAULT_TEXT(w, "%s/", x->path)));
+            vault_list_insert_sorted(paths, span_text(VAULT_TEXT(w, "%s/", x->path)));
     if (json_array_size(paths))
         json_object_set(out, "confman_lost_paths", paths);
 }
 
 static json_t *describe(struct vault_work *w, const struct vault_mount *m, bool effective)
 {
-    json_t *out = vault_fields_show("type:s description:s uuid:s options:o seal_wrap:b "
-                                    "external_entropy_access:b plugin_version:s running_sha256:s",
-                                    record_of(w, m));
-    vault_set(out, "accessor", vault_mount_accessor(w, m));
-    vault_set(out, "running_plugin_version", "v" CONFMAN_VERSION "+builtin");
+    json_t *out =
+        vault_fields_with_defaults("type:s description:s uuid:s options:o seal_wrap:b "
+                                   "external_entropy_access:b plugin_version:s running_sha256:s",
+                                   record_of(w, m));
+    vault_set_string(out, "accessor", vault_mount_accessor(w, m));
+    vault_set_string(out, "running_plugin_version", "v" CONFMAN_VERSION "+builtin");
     json_object_set_new(out, "local", json_boolean(m->engine == VAULT_ENGINE_CUBBYHOLE));
     json_object_set_new(out, "config", config_of(m, effective));
     if (!kind_of(m->type)->fixed)
-        vault_set(out, "deprecation_status", "supported");
+        vault_set_string(out, "deprecation_status", "supported");
     if (is_kv(m) && strcmp(m->store, m->path) != 0)
-        vault_set(out, "confman_namespace", m->store);
+        vault_set_string(out, "confman_namespace", m->store);
     add_lost_paths(w, m, out);
     return out;
 }
@@ -297,11 +302,11 @@ static void describe_displaced(struct vault_work *w, bool auth, json_t *out)
 {
     for (const struct mount *d = all_mounts(w)->first; d; d = d->next) {
         struct vault_mount m;
-        if (d->state != MOUNT_DISPLACED || mount_is_auth(d->path) != auth)
+        if (d->state != MOUNT_DISPLACED || mount_is_auth_path(d->path) != auth)
             continue;
         from_displaced(w, d, &m);
         json_t *one = describe(w, &m, false);
-        vault_set(one, "description", "lost its path to another mount; move it to use it");
+        vault_set_string(one, "description", "lost its path to another mount; move it to use it");
         json_object_set_new_nocheck(out, VAULT_TEXT(w, "%s/", m.path + (auth ? 5 : 0)), one);
     }
 }
@@ -310,24 +315,24 @@ static void describe_displaced(struct vault_work *w, bool auth, json_t *out)
  * that the caller has some permission on. */
 static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
 {
-    json_t *paths = vault_names(w, MOUNT_RECORDS, true), *out = json_object();
+    json_t *paths = vault_list_key_names(w, MOUNT_RECORDS, true), *out = json_object();
     bool namespaces = !auth && w->unproven == ERR_OK;
     for (const struct mount *m = namespaces ? all_mounts(w)->first : NULL; m; m = m->next)
         if (!m->recorded && m->state == MOUNT_LIVE)
-            json_array_append_new(paths, vault_json(span_text(m->path)));
+            json_array_append_new(paths, vault_json_string(span_text(m->path)));
     for (const struct kind *k = kinds; k->path[0]; k++)
         json_array_append_new(paths, json_string(k->path));
     for (size_t i = 0; i < json_array_size(paths); i++) {
         struct vault_mount m;
-        if (mount_is_auth(vault_item(paths, i)) != auth ||
-            !find_exactly(w, vault_item(paths, i), &m) || !vault_mount_exists(w, &m))
+        if (mount_is_auth_path(vault_string_at(paths, i)) != auth ||
+            !find_exactly(w, vault_string_at(paths, i), &m) || !vault_mount_exists(w, &m))
             continue;
         const char *name = VAULT_TEXT(w, "%s/", m.path + (auth ? 5 : 0));
         if (!visible || vault_mount_is_visible(w, &m))
             json_object_set_new_nocheck(out, name, describe(w, &m, visible));
-        else if (vault_is(m.record, "listing_visibility", "unauth"))
-            json_object_set_new(out, name,
-                                vault_fields_show("type:s description:s options:o", m.record));
+        else if (vault_field_equals(m.record, "listing_visibility", "unauth"))
+            json_object_set_new(
+                out, name, vault_fields_with_defaults("type:s description:s options:o", m.record));
     }
     if (!visible)
         describe_displaced(w, auth, out);
@@ -358,7 +363,8 @@ bool vault_on_ui_mount(struct vault_work *w)
                           "policies grant access to path \"%s/\"",
                           w->names.name);
     vault_respond_data(w, describe(w, &m, true));
-    vault_set(w->out.data, "path", VAULT_TEXT(w, "%s/", m.path + (mount_is_auth(m.path) ? 5 : 0)));
+    vault_set_string(w->out.data, "path",
+                     VAULT_TEXT(w, "%s/", m.path + (mount_is_auth_path(m.path) ? 5 : 0)));
     return true;
 }
 
@@ -369,7 +375,7 @@ bool vault_on_plugins(struct vault_work *w)
         const char *sort = k->engine >= VAULT_ENGINE_TOKEN ? "auth" : "secret";
         if (k->fixed)
             continue;
-        vault_insert(json_object_get(w->out.data, sort), span_text(k->type));
+        vault_list_insert_sorted(json_object_get(w->out.data, sort), span_text(k->type));
         json_array_append_new(json_object_get(w->out.data, "detailed"),
                               json_pack("{sssssssbss}", "name", k->type, "type", sort, "version",
                                         "v" CONFMAN_VERSION "+builtin", "builtin", 1,
@@ -388,14 +394,15 @@ static void ensure_namespace(struct vault_work *w, const char *name)
         return;
     buf_open(&b, w->arena->alloc);
     secret_settings_write(&(struct secret_settings){ 0 }, &b);
-    vault_put(w, key, vault_keep(w->arena, &b));
+    vault_put(w, key, vault_move_buf_to_arena(w->arena, &b));
 }
 
 /* Removes the records of a mount, except the one at the path `kept`. */
 static void remove_records(struct vault_work *w, const struct vault_mount *m, const char *kept)
 {
     size_t duplicates = 0;
-    for (const struct mount *x = NULL; (x = mount_next_of_store(recorded_mounts(w), m->store, x));)
+    for (const struct mount *x = NULL;
+         (x = mount_next_with_storage_id(recorded_mounts(w), m->store, x));)
         if (strcmp(x->type, m->type) == 0 && strcmp(x->path, kept) != 0 &&
             (x->state != MOUNT_DUPLICATE || duplicates++ < DUPLICATES_MAX))
             vault_remove(w, record_key(w, x->path));
@@ -409,11 +416,11 @@ static bool save_mount(struct vault_work *w, const char *path, json_t *record)
         ensure_namespace(w, m.store);
     /* Members of an older release see a plain KV mount as just a namespace, so it needs no
      * record. */
-    if (!vault_has_cluster_version(w) && w->route->op == VAULT_MOUNT &&
+    if (!vault_cluster_version_is_enough(w) && w->route->op == VAULT_MOUNT &&
         m.engine == VAULT_ENGINE_KV2 && !strcmp(m.store, path) && !description_of(&m)[0] &&
-        vault_asks_nothing(json_object_get(w->in, "config")))
+        vault_is_empty_value(json_object_get(w->in, "config")))
         return true;
-    if (mount_is_auth(path))
+    if (mount_is_auth_path(path))
         vault_put(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, &m)),
                   span_text(m.store));
     remove_records(w, &m, path);
@@ -427,11 +434,12 @@ static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
     const char *why;
     json_t *before = json_object_get(record, "options");
     json_t *options = vault_autorelease(
-        w, vault_fields(vault_is(record, "type", "kv") ? "version:s=1|2 type:s" : "",
-                        json_object_get(tuning, "options"), w->arena, &why));
+        w, vault_normalize_params(vault_field_equals(record, "type", "kv") ? "version:s=1|2 type:s"
+                                                                           : "",
+                                  json_object_get(tuning, "options"), w->arena, &why));
     if (!options)
         return VAULT_BAD(w, "options: %s", why);
-    if (vault_is(before, "version", "2") && vault_is(options, "version", "1"))
+    if (vault_field_equals(before, "version", "2") && vault_field_equals(options, "version", "1"))
         return VAULT_BAD(w, "cannot downgrade mount from version 2");
     json_object_update_missing(options, before);
     /* Vault's Go client sends false with every tune, and Vault ignores it. */
@@ -439,7 +447,7 @@ static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
         json_object_del(tuning, "force_no_cache");
     json_object_update(record, tuning);
     json_object_set(record, "options", options);
-    if (vault_is(record, "listing_visibility", ""))
+    if (vault_field_equals(record, "listing_visibility", ""))
         json_object_del(record, "listing_visibility");
     int64_t max = jsonr_get_integer(record, "max_lease_ttl");
     return !max || jsonr_get_integer(record, "default_lease_ttl") <= max ||
@@ -461,13 +469,13 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
     if (kind_of(m.type)->fixed || span_is(first, "identity") || !strcmp(path, "auth") ||
         is_displaced_name(path) || (!strcmp(m.path, "auth/userpass") && !same))
         return VAULT_BAD(w, "cannot mount \"%s/\"", path);
-    const struct mount *other = mount_overlapping(recorded_mounts(w), path);
+    const struct mount *other = mount_find_overlapping(recorded_mounts(w), path);
     if (other && other->state == MOUNT_DISPLACED && !m.record)
         return VAULT_BAD(w, "path is already in use at %s/; move or disable %s/ first", other->path,
                          mount_name(other, w->arena));
     if (other || (!same && has_data(w, &m)))
         return VAULT_BAD(w, "path is already in use at %s/",
-                         m.path + (mount_is_auth(path) ? 5 : 0));
+                         m.path + (mount_is_auth_path(path) ? 5 : 0));
     return vault_count_keys(w, MOUNT_RECORDS) < SECRET_NAMESPACES_MAX ||
            VAULT_BAD(w, "there are at most %d mounts", SECRET_NAMESPACES_MAX);
 }
@@ -477,7 +485,7 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
 static bool store_is_taken(struct vault_work *w, const char *path, const char *store)
 {
     bool displaced = false, live = false;
-    for (const struct mount *x = NULL; (x = mount_next_of_store(all_mounts(w), store, x));) {
+    for (const struct mount *x = NULL; (x = mount_next_with_storage_id(all_mounts(w), store, x));) {
         displaced = displaced || x->state == MOUNT_DISPLACED;
         live = live || x->state == MOUNT_LIVE;
     }
@@ -490,7 +498,7 @@ static const char *new_store(struct vault_work *w, const char *path, const char 
     bool nested = strchr(path, '/');
     if (strlen(store) <= SECRET_NAMESPACE_MAX && !store_is_taken(w, path, store) &&
         !(nested && namespace_exists(w, store)) &&
-        mount_is_auth(path) == !strncmp(store, "auth:", 5))
+        mount_is_auth_path(path) == !strncmp(store, "auth:", 5))
         return store;
     return VAULT_TEXT(w, "%s-%.8s", strlen(store) <= STORE_STEM_MAX ? store : "mount", uuid);
 }
@@ -513,24 +521,25 @@ static bool enable(struct vault_work *w, const char *path)
     bool names_version = !strcmp(type, "kv-v1") || !strcmp(type, "kv-v2");
     const struct kind *k = kind_of(names_version || !strcmp(type, "generic") ? "kv" : type);
     json_t *record = vault_copy_json(w, NULL);
-    json_t *tuning = vault_autorelease(
-        w, vault_fields(VAULT_TUNE_FIELDS, json_object_get(w->in, "config"), w->arena, &why));
+    json_t *tuning = vault_autorelease(w, vault_normalize_params(VAULT_TUNE_FIELDS,
+                                                                 json_object_get(w->in, "config"),
+                                                                 w->arena, &why));
     struct vault_mount m;
     if (!type[0])
         return VAULT_BAD(w, "backend type must be specified as a string");
-    if (!k->engine || k->fixed || (k->engine >= VAULT_ENGINE_TOKEN) != mount_is_auth(path))
+    if (!k->engine || k->fixed || (k->engine >= VAULT_ENGINE_TOKEN) != mount_is_auth_path(path))
         return VAULT_BAD(w, "plugin not found in the catalog: %.100s", type);
     if (!tuning)
         return VAULT_BAD(w, "config: %s", why);
-    vault_set(record, "type", k->type);
-    vault_set(record, "uuid", uuid);
-    vault_set(record, "store", new_store(w, path, uuid));
-    if (vault_is(tuning, "description", ""))
-        vault_set(tuning, "description", jsonr_get_string(w->in, "description"));
+    vault_set_string(record, "type", k->type);
+    vault_set_string(record, "uuid", uuid);
+    vault_set_string(record, "store", new_store(w, path, uuid));
+    if (vault_field_equals(tuning, "description", ""))
+        vault_set_string(tuning, "description", jsonr_get_string(w->in, "description"));
     json_object_set(tuning, "options", json_object_get(w->in, "options"));
     json_t *options = vault_copy_json(w, json_object_get(tuning, "options"));
     if (names_version)
-        vault_set(options, "version", type + strlen("kv-v"));
+        vault_set_string(options, "version", type + strlen("kv-v"));
     json_object_set(tuning, "options", options);
     if (!apply_tuning(w, record, tuning))
         return false;
@@ -539,7 +548,7 @@ static bool enable(struct vault_work *w, const char *path)
         return vault_check_err(w, ERR_PERMISSION_DENIED);
     /* Remove leftover credentials. A home region of an older release keeps those that another home
      * region wrote under a disabled auth method. */
-    if (mount_is_auth(path) && !is_built_in_auth(m.store) && w->node->machine.regions)
+    if (mount_is_auth_path(path) && !is_built_in_auth(m.store) && w->node->machine.regions)
         remove_credentials(w, m.store);
     return path_is_free(w, path, m.engine) && save_mount(w, path, record);
 }
@@ -550,13 +559,13 @@ static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
 {
     const char *own = vault_mount_accessor(w, m);
     struct span of_type = span_text(VAULT_TEXT(w, "auth_%s_", m->type));
-    json_t *all = vault_names(w, BEARER_MOUNTS, true);
+    json_t *all = vault_list_key_names(w, BEARER_MOUNTS, true);
     vault_remove(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", own));
     for (size_t i = 0, n = 0; i < json_array_size(all) && n < OTHER_ACCESSORS_MAX; i++) {
-        const char *key = VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_item(all, i));
+        const char *key = VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_string_at(all, i));
         const struct kv_version *v = vault_store_get(w, key);
-        if (!v || !span_is(kv_value(v), m->store) || !strcmp(vault_item(all, i), own) ||
-            !span_starts(span_text(vault_item(all, i)), of_type))
+        if (!v || !span_is(kv_value(v), m->store) || !strcmp(vault_string_at(all, i), own) ||
+            !span_starts(span_text(vault_string_at(all, i)), of_type))
             continue;
         vault_remove(w, key);
         n++;
@@ -569,8 +578,8 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
                                          bool placed)
 {
     const struct mount *x = NULL;
-    while ((x = mount_next_of_store(all_mounts(w), m->store, x)))
-        if (mount_shares_roles(x, m->type, m->store) &&
+    while ((x = mount_next_with_storage_id(all_mounts(w), m->store, x)))
+        if (mount_shares_role_storage(x, m->type, m->store) &&
             (!placed || x->recorded || x->state == MOUNT_LIVE))
             break;
     return x;
@@ -579,7 +588,7 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
 /* Removes the keys of the mount's storage name that do not depend on the mount's type. */
 static void remove_store(struct vault_work *w, const struct vault_mount *m)
 {
-    if (mount_is_auth(m->path))
+    if (mount_is_auth_path(m->path))
         remove_credentials(w, m->store);
     else
         vault_remove_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", m->store));
@@ -592,7 +601,7 @@ static void remove_store(struct vault_work *w, const struct vault_mount *m)
  * types. The keys that such mounts share are removed when the last of them is disabled. */
 static bool disable(struct vault_work *w, const struct vault_mount *m)
 {
-    bool shared = mount_sharing_store(all_mounts(w), m->type, m->store);
+    bool shared = mount_find_storage_conflict(all_mounts(w), m->type, m->store);
     const char *prefix = vault_mount_prefix(w, m),
                *ring = VAULT_TEXT(w, SECRET_SEAL "/%s", m->store);
     if (kind_of(m->type)->fixed)
@@ -600,23 +609,23 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!w->by_policy && !(is_kv(m) && vault_roles_allow(w, &w->caller.token, prefix, true) &&
                            vault_roles_allow(w, &w->caller.token, ring, true)))
         return vault_check_err(w, ERR_PERMISSION_DENIED);
-    if (!mount_is_auth(m->path) && !seal_is_unsealed(w->node))
+    if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
-    vault_guard_key(w, MOUNT_TABLE_VERSION);
+    vault_txn_require_unchanged(w, MOUNT_TABLE_VERSION);
     if (!sharing_roles(w, m, false))
         vault_remove_prefix(w, prefix);
     if (m->engine == VAULT_ENGINE_TRANSIT)
-        vault_destroy_kept_keys(w, prefix);
+        vault_destroy_archived_keys(w, prefix);
     if (is_kv(m)) {
         /* Save the encryption keys, because another home region may have written secrets with them
          * meanwhile. */
         struct secret_keys keys;
         if (seal_read_ring(w->node, span_text(ring), &keys) == ERR_OK)
-            keyring_keep(w->node, w->txn, span_text(ring), &keys);
+            key_archive_add_keys(w->node, w->txn, span_text(ring), &keys);
         vault_remove(w, ring);
         vault_remove(w, VAULT_TEXT(w, SECRET_SETTINGS "%s", m->store));
     }
-    if (mount_is_auth(m->path))
+    if (mount_is_auth_path(m->path))
         remove_accessors(w, m);
     /* Tokens of a built-in auth method may have no mount accessor, so a marker key is written to
      * revoke them. */
@@ -635,7 +644,7 @@ bool vault_on_mount(struct vault_work *w)
     const char *path = VAULT_TEXT(w, "%s%s", auth ? "auth/" : "", w->names.name);
     struct vault_mount m;
     bool found = find_listed(w, path, &m), there = found && vault_mount_exists(w, &m);
-    if (w->request.method != VAULT_GET && auth != mount_is_auth(path))
+    if (w->request.method != VAULT_GET && auth != mount_is_auth_path(path))
         return VAULT_BAD(w, "auth methods are enabled and disabled at sys/auth");
     if (w->request.method == VAULT_POST)
         return enable(w, path);
@@ -661,14 +670,14 @@ bool vault_on_tune(struct vault_work *w)
         return VAULT_BAD(w, "cannot tune \"%s/\"", path);
     /* Tuning a built-in mount creates a record for it, which must not overlap the path of another
      * mount. */
-    const struct mount *below = m.record ? NULL : mount_overlapping(recorded_mounts(w), path);
+    const struct mount *below = m.record ? NULL : mount_find_overlapping(recorded_mounts(w), path);
     if (w->request.method == VAULT_POST && below)
         return VAULT_BAD(w, "cannot tune \"%s/\": move the mount %s/ first", path,
                          mount_name(below, w->arena));
     if (w->request.method == VAULT_POST)
         return apply_tuning(w, record, w->in) && save_mount(w, path, record);
     w->out.repeated = vault_respond_data(w, config_of(&m, true));
-    vault_set(w->out.data, "description", description_of(&m));
+    vault_set_string(w->out.data, "description", description_of(&m));
     if (json_object_size(json_object_get(record, "options")))
         json_object_set(w->out.data, "options", json_object_get(record, "options"));
     return true;
@@ -691,16 +700,17 @@ bool vault_on_remount(struct vault_work *w)
     struct vault_mount m;
     if (!find_listed(w, from, &m) || !vault_mount_exists(w, &m))
         return VAULT_BAD(w, "no matching mount at \"%.200s/\"", from);
-    if (kind_of(m.type)->fixed || mount_is_auth(from) != mount_is_auth(to) || !strcmp(from, to))
+    if (kind_of(m.type)->fixed || mount_is_auth_path(from) != mount_is_auth_path(to) ||
+        !strcmp(from, to))
         return VAULT_BAD(w, "cannot remount \"%s/\" to \"%.200s/\"", from, to);
     const struct mount *other = is_displaced_name(from) ? sharing_roles(w, &m, true) : NULL;
     if (other)
         return VAULT_BAD(w, "%s/ shares its roles and users with %s/; disable one of them", from,
                          mount_name(other, w->arena));
     json_t *record = record_of(w, &m);
-    vault_set(record, "migration_id", id);
-    vault_set(record, "moved_from", from);
-    vault_guard_mount(w, &m);
+    vault_set_string(record, "migration_id", id);
+    vault_set_string(record, "moved_from", from);
+    vault_txn_require_mount_enabled(w, &m);
     w->out.repeated = vault_respond_data(w, json_pack("{ss}", "migration_id", id));
     if (is_kv(&m))
         vault_warn(w, VAULT_TEXT(w,
@@ -712,15 +722,15 @@ bool vault_on_remount(struct vault_work *w)
 
 bool vault_on_remount_status(struct vault_work *w)
 {
-    json_t *paths = vault_names(w, MOUNT_RECORDS, true);
+    json_t *paths = vault_list_key_names(w, MOUNT_RECORDS, true);
     for (size_t i = 0; i < json_array_size(paths); i++) {
         json_t *record =
-            vault_read_record(w, VAULT_TEXT(w, MOUNT_RECORDS "%s", vault_item(paths, i)));
-        if (vault_is(record, "migration_id", w->names.name))
+            vault_read_record(w, VAULT_TEXT(w, MOUNT_RECORDS "%s", vault_string_at(paths, i)));
+        if (vault_field_equals(record, "migration_id", w->names.name))
             return vault_respond_data(
                 w, json_pack("{sss{ss+ssss}}", "migration_id", w->names.name, "migration_info",
                              "source_mount", jsonr_get_string(record, "moved_from"), "/",
-                             "target_mount", vault_item(paths, i), "status", "success"));
+                             "target_mount", vault_string_at(paths, i), "status", "success"));
     }
     return vault_fail_not_found(w);
 }

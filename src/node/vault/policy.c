@@ -14,8 +14,9 @@ static const struct kv_version *find_stored(struct vault_work *w, const char *pr
 {
     char *key = VAULT_TEXT(w, "%s%s", prefix, name);
     const struct kv_version *v = vault_store_get(w, key);
-    return v || !strpbrk(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") ? v
-                                                             : vault_store_get(w, vault_lower(key));
+    return v || !strpbrk(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ")
+               ? v
+               : vault_store_get(w, vault_lowercase(key));
 }
 
 /* Returns the policy's text; data is NULL if the policy does not exist. "root" has no rules,
@@ -25,7 +26,7 @@ static struct span text_of(struct vault_work *w, const char *name)
     const struct kv_version *v = find_stored(w, POLICIES, name);
     if (strcasecmp(name, "root") == 0)
         return SPAN("");
-    if (v && vault_has_cluster_version(w))
+    if (v && vault_cluster_version_is_enough(w))
         return kv_value(v);
     return strcasecmp(name, "default") == 0 ? span_text(policy_default) : SPAN_NONE;
 }
@@ -43,7 +44,7 @@ static json_t *rules_of(struct vault_work *w, const char *what, const char *name
     return rules;
 }
 
-json_t *vault_policy(struct vault_work *w, const char *name)
+json_t *vault_get_policy(struct vault_work *w, const char *name)
 {
     return rules_of(w, "policy", name, text_of(w, name));
 }
@@ -60,7 +61,7 @@ struct span vault_deleted_policy_text(struct vault_work *w, const char *name)
     return v ? kv_value(v) : SPAN_NONE;
 }
 
-json_t *vault_deleted_policy(struct vault_work *w, const char *name)
+json_t *vault_get_deleted_policy(struct vault_work *w, const char *name)
 {
     struct span text = vault_deleted_policy_text(w, name);
     return text.len ? rules_of(w, "deleted policy", name, text) : NULL;
@@ -74,7 +75,7 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
 /* True if a name in the token's policy list grants the confman role of that name. It does not if a
  * policy has that name, even a deleted one, because deleting a policy must never add permissions.
  * Nor does it if the role was created after the token. */
-bool vault_name_means_role(struct vault_work *w, const struct bearer_token *t, const char *name)
+bool vault_policy_name_is_role(struct vault_work *w, const struct bearer_token *t, const char *name)
 {
     for (struct span rest = t->unknown_names; rest.len;)
         if (span_is(span_cut(&rest, ','), name))
@@ -104,10 +105,11 @@ static size_t find_roles(struct vault_work *w, const char *name, const char **ro
     return n;
 }
 
-const char *vault_spell_as_role(struct vault_work *w, const char *name)
+const char *vault_restore_role_name_case(struct vault_work *w, const char *name)
 {
     const char *role = NULL;
-    if (!vault_name_means_role(w, &(struct bearer_token){ 0 }, name) || vault_role_exists(w, name))
+    if (!vault_policy_name_is_role(w, &(struct bearer_token){ 0 }, name) ||
+        vault_role_exists(w, name))
         return name;
     return find_roles(w, name, &role) == 1 ? role : name;
 }
@@ -133,8 +135,8 @@ static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, jso
 
 bool vault_on_policies(struct vault_work *w)
 {
-    json_t *names = vault_names(w, POLICIES, true);
-    vault_insert(names, SPAN("default"));
+    json_t *names = vault_list_key_names(w, POLICIES, true);
+    vault_list_insert_sorted(names, SPAN("default"));
     json_array_append_new(names, json_string("root"));
     vault_respond_keys(w, names);
     w->out.repeated = w->route->op == VAULT_OLD_POLICIES;
@@ -185,10 +187,10 @@ bool vault_on_policy(struct vault_work *w)
     struct span text = text_of(w, name);
     if (w->request.method == VAULT_GET) {
         w->out.repeated = old;
-        return text.data
-                   ? vault_respond_data(w, json_pack("{ssso}", "name", name,
-                                                     old ? "rules" : "policy", vault_json(text)))
-                   : vault_fail_not_found(w);
+        return text.data ? vault_respond_data(w, json_pack("{ssso}", "name", name,
+                                                           old ? "rules" : "policy",
+                                                           vault_json_string(text)))
+                         : vault_fail_not_found(w);
     }
     if (strcmp(name, "root") == 0 || (deletes && strcmp(name, "default") == 0))
         return VAULT_BAD(w, "cannot %s \"%s\" policy", deletes ? "delete" : "update", name);
@@ -212,8 +214,8 @@ static bool generate_password(struct vault_work *w, struct span text)
     cipher_random(random, sizeof(random));
     policy_generate_password(policy, random, &b);
     cipher_wipe(random, sizeof(random));
-    return vault_respond_data(w,
-                              json_pack("{so}", "password", vault_json(vault_keep(w->arena, &b))));
+    return vault_respond_data(
+        w, json_pack("{so}", "password", vault_json_string(vault_move_buf_to_arena(w->arena, &b))));
 }
 
 bool vault_on_password_policy(struct vault_work *w)
@@ -232,5 +234,5 @@ bool vault_on_password_policy(struct vault_work *w)
         return VAULT_FAIL(w, 404, "policy does not exist");
     return w->route->op == VAULT_PASSWORD
                ? generate_password(w, kv_value(v))
-               : vault_respond_data(w, json_pack("{so}", "policy", vault_json(kv_value(v))));
+               : vault_respond_data(w, json_pack("{so}", "policy", vault_json_string(kv_value(v))));
 }

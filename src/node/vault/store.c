@@ -9,7 +9,7 @@ int64_t vault_now_ms(const struct vault_work *w)
     return loop_wall_ms(w->node->loop);
 }
 
-bool vault_has_cluster_version(const struct vault_work *w)
+bool vault_cluster_version_is_enough(const struct vault_work *w)
 {
     return w->node->machine.level >= VAULT_LEVEL;
 }
@@ -66,7 +66,8 @@ json_t *vault_parse_cached(struct vault_work *w, json_t *cache, struct span text
 
 json_t *vault_read_record(struct vault_work *w, const char *key)
 {
-    const struct kv_version *v = vault_has_cluster_version(w) ? vault_store_get(w, key) : NULL;
+    const struct kv_version *v =
+        vault_cluster_version_is_enough(w) ? vault_store_get(w, key) : NULL;
     if (!v)
         return NULL;
     json_t *record = vault_parse_cached(w, vault_state(w->node)->records, kv_value(v), read_json);
@@ -81,7 +82,7 @@ json_t *vault_copy_json(struct vault_work *w, json_t *record)
     return vault_autorelease(w, record ? json_deep_copy(record) : json_object());
 }
 
-json_t *vault_names(struct vault_work *w, const char *prefix, bool deep)
+json_t *vault_list_key_names(struct vault_work *w, const char *prefix, bool deep)
 {
     struct kv_range range = {
         .key = span_text(prefix), .range_end = end_of(w, prefix), .limit = 32, .keys_only = true
@@ -97,7 +98,7 @@ json_t *vault_names(struct vault_work *w, const char *prefix, bool deep)
             key = kv_key(found.items[i]);
             slash = deep ? NULL : memchr(key.data + skip, '/', key.len - skip);
             key.len = slash ? (size_t)(slash - key.data) + 1 : key.len;
-            vault_insert(names, span_from(key, skip));
+            vault_list_insert_sorted(names, span_from(key, skip));
         }
         /* Continue after the last key, or after its entire folder. */
         range.key =
@@ -110,7 +111,7 @@ json_t *vault_names(struct vault_work *w, const char *prefix, bool deep)
 
 bool vault_on_list(struct vault_work *w)
 {
-    return vault_respond_keys(w, vault_names(w, w->key, false));
+    return vault_respond_keys(w, vault_list_key_names(w, w->key, false));
 }
 
 /* ---- writing ---- */
@@ -121,12 +122,12 @@ struct span vault_encode_json(struct vault_work *w, json_t *value)
     buf_open(&b, w->arena->alloc);
     if (value)
         jsonr_write(value, &b);
-    return vault_keep(w->arena, &b);
+    return vault_move_buf_to_arena(w->arena, &b);
 }
 
-void vault_guard_key(struct vault_work *w, const char *key)
+void vault_txn_require_unchanged(struct vault_work *w, const char *key)
 {
-    txn_if_unchanged(w->txn, w->node->machine.kv, span_text(key));
+    txn_require_unchanged(w->txn, w->node->machine.kv, span_text(key));
 }
 
 void vault_put(struct vault_work *w, const char *key, struct span value)
@@ -134,7 +135,7 @@ void vault_put(struct vault_work *w, const char *key, struct span value)
     struct buf b;
     buf_open(&b, w->arena->alloc);
     buf_span(&b, value);
-    vault_guard_key(w, key);
+    vault_txn_require_unchanged(w, key);
     txn_put(w->txn, span_text(key), &b);
 }
 
@@ -143,14 +144,14 @@ bool vault_save_record(struct vault_work *w, const char *key, json_t *record)
     struct span text = vault_encode_json(w, record);
     if (text.len > VAULT_RECORD_MAX)
         return VAULT_BAD(w, "these settings take more than %d bytes", VAULT_RECORD_MAX);
-    vault_guard_mount(w, &w->mount);
+    vault_txn_require_mount_enabled(w, &w->mount);
     vault_put(w, key, text);
     return vault_require_cluster_version(w);
 }
 
 void vault_remove(struct vault_work *w, const char *key)
 {
-    vault_guard_key(w, key);
+    vault_txn_require_unchanged(w, key);
     txn_delete(w->txn, span_text(key), SPAN_NONE);
 }
 
@@ -159,15 +160,16 @@ void vault_remove_prefix(struct vault_work *w, const char *prefix)
     txn_delete(w->txn, span_text(prefix), end_of(w, prefix));
 }
 
-void vault_destroy_kept_keys(struct vault_work *w, const char *prefix)
+void vault_destroy_archived_keys(struct vault_work *w, const char *prefix)
 {
     struct span end = end_of(w, prefix);
     size_t skip = strlen("confman/");
-    keyring_destroy(w->node, w->txn, span_text(VAULT_TEXT(w, KEYRING_KEPT "%s", prefix + skip)),
-                    span_text(VAULT_TEXT(w, KEYRING_KEPT "%.*s", SPAN_ARG(span_from(end, skip)))));
+    key_archive_delete_range(
+        w->node, w->txn, span_text(VAULT_TEXT(w, KEYRING_KEPT "%s", prefix + skip)),
+        span_text(VAULT_TEXT(w, KEYRING_KEPT "%.*s", SPAN_ARG(span_from(end, skip)))));
 }
 
-const char *vault_record_key(struct vault_work *w, const char *kind, const char *name)
+const char *vault_build_record_key(struct vault_work *w, const char *kind, const char *name)
 {
     return VAULT_TEXT(w, VAULT_RECORDS "data/%s/%s/%s", w->mount.store, kind, name);
 }
@@ -178,7 +180,7 @@ bool vault_check_name(struct vault_work *w, const char *name)
            VAULT_BAD(w, "a name has 1 to 128 letters, digits, dots, hyphens and underscores");
 }
 
-json_t *vault_edit_record(struct vault_work *w, const char *shown_fields)
+json_t *vault_handle_record_crud(struct vault_work *w, const char *shown_fields)
 {
     json_t *record = vault_read_record(w, w->key);
     if (w->request.method == VAULT_LIST)
@@ -188,14 +190,14 @@ json_t *vault_edit_record(struct vault_work *w, const char *shown_fields)
     else if (w->request.method == VAULT_DEL)
         vault_remove(w, w->key);
     else if (w->request.method == VAULT_GET && record)
-        vault_respond_data(w, vault_fields_show(shown_fields, record));
+        vault_respond_data(w, vault_fields_with_defaults(shown_fields, record));
     else if (w->request.method == VAULT_GET)
         vault_fail_not_found(w);
     if (w->request.method != VAULT_POST)
         return NULL;
     record = vault_copy_json(w, record);
     json_object_update(record, w->in);
-    vault_note_old_names(w->route->fields, w->given, record);
+    vault_record_deprecated_names(w->route->fields, w->given, record);
     return record;
 }
 
@@ -229,7 +231,7 @@ const char *vault_encode_base64(struct vault_work *w, struct span bytes, bool ur
     struct buf b;
     buf_open(&b, w->arena->alloc);
     base64_encode(bytes, url, &b);
-    return (const char *)vault_keep(w->arena, &b).data;
+    return (const char *)vault_move_buf_to_arena(w->arena, &b).data;
 }
 
 /* Line breaks are ignored, because the base64 command wraps its output. */
@@ -245,7 +247,7 @@ const char *vault_decode_base64(struct vault_work *w, const char *text, struct s
             joined[len++] = (uint8_t)*c;
     buf_open(&b, w->arena->alloc);
     bool good = base64_decode(span_of(joined, len), false, &b);
-    *out = vault_keep(w->arena, &b);
+    *out = vault_move_buf_to_arena(w->arena, &b);
     return good ? NULL
                 : VAULT_TEXT(w, "illegal base64 data at input byte %zu", strspn(text, alphabet));
 }
@@ -270,7 +272,7 @@ const char *vault_make_uuid(struct vault_work *w, const char *hex)
 const char *vault_format_time(struct vault_work *w, int64_t ms)
 {
     char text[RFC3339_BYTES];
-    rfc3339_write(ms, text);
+    rfc3339_format(ms, text);
     return arena_text(w->arena, span_of(text, sizeof(text)));
 }
 
@@ -280,15 +282,15 @@ struct span vault_join_commas(struct vault_work *w, json_t *list)
     buf_open(&b, w->arena->alloc);
     for (size_t i = 0; i < json_array_size(list); i++) {
         buf_text(&b, i ? "," : "");
-        buf_text(&b, vault_item(list, i));
+        buf_text(&b, vault_string_at(list, i));
     }
-    return vault_keep(w->arena, &b);
+    return vault_move_buf_to_arena(w->arena, &b);
 }
 
 json_t *vault_split_commas(struct vault_work *w, struct span list)
 {
     json_t *items = vault_autorelease(w, json_array());
     while (list.len)
-        json_array_append_new(items, vault_json(span_cut(&list, ',')));
+        json_array_append_new(items, vault_json_string(span_cut(&list, ',')));
     return items;
 }

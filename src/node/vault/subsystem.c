@@ -83,7 +83,7 @@ static void dropped(struct node *n)
  * because its changes are reported only at the end. */
 static bool step(struct node *n)
 {
-    return !machine_at_work(&n->machine) &&
+    return !machine_is_bulk_delete_running(&n->machine) &&
            token_counts_scan_page(&n->state.vault->tokens, n->machine.kv, TOKENS_PER_STEP,
                                   &n->turn);
 }

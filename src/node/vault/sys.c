@@ -8,19 +8,19 @@
 
 enum { RANDOM_BYTES_MAX = 128 << 10 };
 
-/* Starts a status response. constants lists, in the format of vault_fields_show, the fields that
- * always have their default value. */
+/* Starts a status response. constants lists, in the format of vault_fields_with_defaults, the
+ * fields that always have their default value. */
 static json_t *respond_server_status(struct vault_work *w, const struct secret_answer *s,
                                      const char *constants)
 {
-    json_t *out = vault_fields_show(constants, NULL);
+    json_t *out = vault_fields_with_defaults(constants, NULL);
     json_object_set_new(out, "initialized", json_boolean(s->initialized));
     json_object_set_new(out, "sealed", json_boolean(s->sealed));
-    vault_set(out, "version", VERSION);
+    vault_set_string(out, "version", VERSION);
     if (!s->sealed) {
-        vault_set(out, "cluster_name", "confman");
-        vault_set(out, "cluster_id",
-                  VAULT_TEXT(w, "%llx", (unsigned long long)w->node->header.cluster_id));
+        vault_set_string(out, "cluster_name", "confman");
+        vault_set_string(out, "cluster_id",
+                         VAULT_TEXT(w, "%llx", (unsigned long long)w->node->header.cluster_id));
     }
     w->out.bare = vault_respond_data(w, out);
     return out;
@@ -75,7 +75,7 @@ bool vault_on_seal_status(struct vault_work *w)
         return vault_respond_data(w, json_pack("{sb}", "initialized", s.initialized));
     json_t *out = respond_server_status(
         w, &s, "nonce:s build_date:s migration:b recovery_seal:b storage_type:s=confman");
-    vault_set(out, "type", s.seal_type);
+    vault_set_string(out, "type", s.seal_type);
     vault_set_number(out, "t", s.threshold);
     vault_set_number(out, "n", s.shares);
     vault_set_number(out, "progress", s.progress);
@@ -112,7 +112,7 @@ bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a
         return true;
     json_t *hex = json_array(), *base64 = json_array();
     for (size_t i = 0; i < a->n_names; i++) {
-        json_array_append_new(hex, vault_json(a->names[i]));
+        json_array_append_new(hex, vault_json_string(a->names[i]));
         json_array_append_new(
             base64, json_string(vault_encode_base64(w, vault_decode_hex(w, a->names[i]), false)));
     }
@@ -138,10 +138,11 @@ bool vault_on_leader(struct vault_work *w)
 {
     const struct member *leader = cluster_find_member(w->node, replica_leader_id(w->node));
     w->out.bare = true;
-    return vault_respond_data(w, json_pack("{sbsbsosssb}", "ha_enabled", 1, "is_self",
-                                           replica_is_leader(w->node), "leader_address",
-                                           vault_json(leader ? leader->info.client_url : SPAN_NONE),
-                                           "leader_cluster_address", "", "performance_standby", 0));
+    return vault_respond_data(
+        w,
+        json_pack("{sbsbsosssb}", "ha_enabled", 1, "is_self", replica_is_leader(w->node),
+                  "leader_address", vault_json_string(leader ? leader->info.client_url : SPAN_NONE),
+                  "leader_cluster_address", "", "performance_standby", 0));
 }
 
 bool vault_on_ha_status(struct vault_work *w)
@@ -151,11 +152,12 @@ bool vault_on_ha_status(struct vault_work *w)
     for (size_t i = 0; i < cluster->n; i++) {
         const struct peer_info *m = &cluster->members[i].info;
         json_array_append_new(
-            nodes, json_pack("{sosososbsnss}", "hostname", vault_json(m->name), "api_address",
-                             vault_json(m->client_url), "cluster_address", vault_json(m->peer_url),
-                             "active_node", cluster->members[i].id == replica_leader_id(w->node),
-                             "last_echo", "version",
-                             cluster->members[i].id == w->node->header.member_id ? VERSION : ""));
+            nodes,
+            json_pack("{sosososbsnss}", "hostname", vault_json_string(m->name), "api_address",
+                      vault_json_string(m->client_url), "cluster_address",
+                      vault_json_string(m->peer_url), "active_node",
+                      cluster->members[i].id == replica_leader_id(w->node), "last_echo", "version",
+                      cluster->members[i].id == w->node->header.member_id ? VERSION : ""));
     }
     w->out.repeated = true;
     return vault_respond_data(w, json_pack("{so}", "nodes", nodes));
@@ -201,12 +203,12 @@ bool vault_on_random(struct vault_work *w)
 {
     bool source = !strcmp(w->names.name, "platform") || !strcmp(w->names.name, "all");
     const char *given = source ? w->names.more : w->names.name;
-    int64_t n = vault_has(w->in, "bytes") ? jsonr_get_integer(w->in, "bytes") : 32;
+    int64_t n = vault_has_field(w->in, "bytes") ? jsonr_get_integer(w->in, "bytes") : 32;
     if ((given[0] && !number_read(span_text(given), &n)) || n < 1 || n > RANDOM_BYTES_MAX)
         return VAULT_BAD(w, "\"bytes\" is a number from 1 to %d", RANDOM_BYTES_MAX);
     struct span bytes = vault_random_bytes(w, (size_t)n);
     return vault_respond_data(w, json_pack("{ss}", "random_bytes",
-                                           vault_is(w->in, "format", "hex")
+                                           vault_field_equals(w->in, "format", "hex")
                                                ? vault_encode_hex(w, bytes)
                                                : vault_encode_base64(w, bytes, false)));
 }
@@ -220,13 +222,13 @@ bool vault_on_hash(struct vault_work *w)
     const char *why = vault_decode_base64(w, jsonr_get_string(w->in, "input"), &input);
     if (!digest)
         return VAULT_BAD(w, "unsupported algorithm %.100s", name);
-    if (why || !vault_has(w->in, "input"))
+    if (why || !vault_has_field(w->in, "input"))
         return VAULT_BAD(w, "unable to decode input as base64: %s", why ? why : "input missing");
     buf_open(&b, w->arena->alloc);
     crypto_digest(digest, input, &b);
-    struct span sum = vault_keep(w->arena, &b);
+    struct span sum = vault_move_buf_to_arena(w->arena, &b);
     return vault_respond_data(w, json_pack("{ss}", "sum",
-                                           vault_is(w->in, "format", "base64")
+                                           vault_field_equals(w->in, "format", "base64")
                                                ? vault_encode_base64(w, sum, false)
                                                : vault_encode_hex(w, sum)));
 }

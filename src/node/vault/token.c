@@ -113,7 +113,7 @@ bool vault_on_accessors(struct vault_work *w)
     for (const struct found *f = w->state; f; f = f->next, n++)
         json_array_append_new(names, json_null());
     for (const struct found *f = w->state; f; f = f->next) /* the list is in reverse order */
-        json_array_set_new(names, --n, vault_json(f->accessor));
+        json_array_set_new(names, --n, vault_json_string(f->accessor));
     return vault_respond_keys(w, names);
 }
 
@@ -124,7 +124,7 @@ void vault_token_put(struct vault_work *w, struct span key, const struct bearer_
     struct buf b;
     buf_open(&b, w->arena->alloc);
     bearer_token_write(t, &b);
-    txn_if_unchanged(w->txn, w->node->machine.kv, key);
+    txn_require_unchanged(w->txn, w->node->machine.kv, key);
     txn_put(w->txn, key, &b);
 }
 
@@ -157,7 +157,7 @@ bool vault_token_store(struct vault_work *w, struct vault_token_ref *h)
     if ((t->chosen || t->batch || t->networks.len || t->uses || t->period_ms || custom) &&
         !vault_require_cluster_version(w))
         return false;
-    t->extended = vault_has_cluster_version(w);
+    t->extended = vault_cluster_version_is_enough(w);
     if (!t->extended && t->parent.len)
         t->path = bearer_path_below(t->parent, w->arena);
     if (!custom) {
@@ -211,7 +211,7 @@ static void write_common(struct vault_work *w, struct jsonw *j, const struct bea
     struct span meta = t->meta.len ? t->meta : SPAN("null");
     if (!t->extended)
         meta = vault_encode_json(
-            w, vault_autorelease(w, json_pack("{so}", "username", vault_json(t->user))));
+            w, vault_autorelease(w, json_pack("{so}", "username", vault_json_string(t->user))));
     jsonw_put_text(j, "accessor", t->accessor);
     jsonw_put_raw(j, "policies", policies);
     jsonw_put_raw(j, lookup ? "meta" : "metadata", meta);
@@ -226,7 +226,7 @@ static void write_common(struct vault_work *w, struct jsonw *j, const struct bea
 
 void vault_respond_auth(struct vault_work *w, const struct vault_token_ref *h)
 {
-    struct span policies = vault_encode_json(w, vault_policies_of(w, &h->token));
+    struct span policies = vault_encode_json(w, vault_get_token_policies(w, &h->token));
     struct buf b;
     struct jsonw j;
     buf_open(&b, w->arena->alloc);
@@ -237,7 +237,7 @@ void vault_respond_auth(struct vault_work *w, const struct vault_token_ref *h)
     jsonw_put_raw(&j, "token_policies", policies);
     buf_text(&b, ",\"mfa_requirement\":null");
     write_common(w, &j, &h->token, policies, false);
-    w->out.auth = vault_keep(w->arena, &b);
+    w->out.auth = vault_move_buf_to_arena(w->arena, &b);
     w->wrapped_accessor = arena_text(w->arena, h->token.accessor);
 }
 
@@ -247,10 +247,10 @@ static bool respond_lookup(struct vault_work *w, const struct vault_token_ref *h
     int64_t explicit_ms =
         t->extended || !t->max_ms ? t->explicit_max_ms : t->max_ms - t->created_ms;
     json_t *own = vault_autorelease(
-        w, json_pack("{sosososs?ss}", "id", vault_json(h->text), "display_name",
-                     vault_json(t->display), "path", vault_json(bearer_path(t)), "expire_time",
-                     t->expires_ms ? vault_format_time(w, t->expires_ms) : NULL, "issue_time",
-                     t->created_ms ? vault_format_time(w, t->created_ms) : ""));
+        w, json_pack("{sosososs?ss}", "id", vault_json_string(h->text), "display_name",
+                     vault_json_string(t->display), "path", vault_json_string(bearer_path(t)),
+                     "expire_time", t->expires_ms ? vault_format_time(w, t->expires_ms) : NULL,
+                     "issue_time", t->created_ms ? vault_format_time(w, t->created_ms) : ""));
     struct buf b;
     vault_set_number(own, "creation_time", t->created_ms / 1000);
     vault_set_number(own, "creation_ttl", t->ttl_ms / 1000);
@@ -260,13 +260,13 @@ static bool respond_lookup(struct vault_work *w, const struct vault_token_ref *h
     if (t->networks.len)
         json_object_set(own, "bound_cidrs", vault_split_commas(w, t->networks));
     if (t->role.len && span_starts(t->path, SPAN(BEARER_MADE "/")))
-        vault_set(own, "role", basename(arena_text(w->arena, t->role)));
+        vault_set_string(own, "role", basename(arena_text(w->arena, t->role)));
     buf_open(&b, w->arena->alloc);
     jsonr_write(own, &b);
     b.len--; /* drop the closing brace to append more fields */
-    write_common(w, &(struct jsonw){ &b, true }, t, vault_encode_json(w, vault_policies_of(w, t)),
-                 true);
-    w->out.data_text = vault_keep(w->arena, &b);
+    write_common(w, &(struct jsonw){ &b, true }, t,
+                 vault_encode_json(w, vault_get_token_policies(w, t)), true);
+    w->out.data_text = vault_move_buf_to_arena(w->arena, &b);
     return true;
 }
 
@@ -341,9 +341,9 @@ static void apply_current_limits(struct vault_work *w, json_t *role, struct bear
 static bool has_removed_policy(struct vault_work *w, json_t *role, const struct bearer_token *t)
 {
     for (struct span rest = t->policies; rest.len;) {
-        const char *name = vault_lower(arena_text(w->arena, span_cut(&rest, ',')));
+        const char *name = vault_lowercase(arena_text(w->arena, span_cut(&rest, ',')));
         if (strcmp(name, "default") != 0 &&
-            !vault_lists(json_object_get(role, "token_policies"), name))
+            !vault_list_contains(json_object_get(role, "token_policies"), name))
             return true;
     }
     return false;

@@ -172,7 +172,7 @@ static void bind_old_version(struct vault_work *w, const struct vault_key *k, st
                       "Rotate this key after the upgrade.");
     u->unbound = seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, SPAN_NONE, u->version);
     u->associated =
-        vault_has_cluster_version(w)
+        vault_cluster_version_is_enough(w)
             ? seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, u->associated, u->version)
             : u->unbound;
 }
@@ -288,7 +288,7 @@ static const char *prepare_proof(struct vault_work *w, const struct vault_key *k
         text.len--;
     buf_open(&decoded, w->arena->alloc);
     bool good = base64_decode_any(text, &decoded);
-    it->proof = vault_keep(w->arena, &decoded);
+    it->proof = vault_move_buf_to_arena(w->arena, &decoded);
     return good ? prepare_reads(w, k, b, in, it)
                 : VAULT_TEXT(w, "invalid %s: could not decode base64", field);
 }
@@ -297,11 +297,11 @@ static const char *prepare_input(struct vault_work *w, json_t *in, struct item *
 {
     enum vault_op op = w->route->op;
     const char *field = is_cipher(op) ? "plaintext" : "input";
-    int64_t bits = vault_has(in, "bits") ? jsonr_get_integer(in, "bits") : 256;
+    int64_t bits = vault_has_field(in, "bits") ? jsonr_get_integer(in, "bits") : 256;
     if (op == VAULT_TRANSIT_DECRYPT || op == VAULT_TRANSIT_REWRAP)
         return NULL;
     if (op != VAULT_TRANSIT_DATAKEY)
-        return vault_has(in, field)
+        return vault_has_field(in, field)
                    ? vault_decode_base64(w, jsonr_get_string(in, field), &it->input)
                : is_cipher(op) ? "missing plaintext to encrypt"
                                : "missing input";
@@ -341,7 +341,7 @@ static const char *prepare(struct vault_work *w, const struct vault_key *k,
 static bool read_options(struct vault_work *w, struct crypto_options *o)
 {
     const char *hash = w->names.more[0] ? w->names.more : jsonr_get_string(w->in, "hash_algorithm");
-    const char *salt = vault_lower(VAULT_TEXT(w, "%s", jsonr_get_string(w->in, "salt_length")));
+    const char *salt = vault_lowercase(VAULT_TEXT(w, "%s", jsonr_get_string(w->in, "salt_length")));
     int64_t bytes =
         !strcmp(salt, "hash") || !strcmp(salt, "-1") ? CRYPTO_SALT_HASH : CRYPTO_SALT_AUTO;
     if (!bytes && salt[0] && strcmp(salt, "auto") != 0 &&
@@ -349,8 +349,9 @@ static bool read_options(struct vault_work *w, struct crypto_options *o)
         return VAULT_BAD(w, "salt_length is auto, hash or a number of bytes");
     *o = (struct crypto_options){ crypto_get_openssl_digest_name(hash[0] ? hash : "sha2-256"),
                                   jsonr_get_bool(w->in, "prehashed"),
-                                  vault_is(w->in, "signature_algorithm", "pkcs1v15"),
-                                  vault_is(w->in, "marshaling_algorithm", "jws"), (int)bytes };
+                                  vault_field_equals(w->in, "signature_algorithm", "pkcs1v15"),
+                                  vault_field_equals(w->in, "marshaling_algorithm", "jws"),
+                                  (int)bytes };
     return o->digest || !strcmp(hash, "none") || VAULT_BAD(w, "unsupported algorithm %.100s", hash);
 }
 
@@ -378,8 +379,8 @@ static json_t *read_items(struct vault_work *w)
     else if (jsonr_get_string(w->in, "associated_data")[0])
         vault_fail(w, 400, "with batch_input, associated_data belongs into each item");
     for (size_t i = 0; w->err == ERR_OK && i < json_array_size(given); i++) {
-        json_t *item = vault_fields(fields, json_array_get(given, i), w->arena, &why);
-        if (!vault_has(item, "key_version"))
+        json_t *item = vault_normalize_params(fields, json_array_get(given, i), w->arena, &why);
+        if (!vault_has_field(item, "key_version"))
             json_object_set(item, "key_version", json_object_get(w->in, "key_version"));
         if (json_array_append_new(items, item) != 0)
             vault_fail(w, 400, VAULT_TEXT(w, "batch_input.%s", why));
@@ -436,7 +437,8 @@ static bool count_encryptions(struct vault_work *w, const struct vault_key *k,
     for (int takes = 0; takes < 2 && is_cipher(b->op); takes++)
         for (const struct item *it = b->items; it < b->items + b->n; it++)
             if (!it->error && it->writes.version &&
-                !vault_key_reserve_uses(w, k, it->writes.version, takes ? 1 : (int64_t)b->n, takes))
+                !vault_key_reserve_encryptions(w, k, it->writes.version, takes ? 1 : (int64_t)b->n,
+                                               takes))
                 return false;
     return true;
 }
@@ -446,21 +448,21 @@ static json_t *item_result(struct vault_work *w, const struct operation *b, cons
 {
     json_t *out = json_object();
     if (it->error)
-        vault_set(out, "error", it->error);
+        vault_set_string(out, "error", it->error);
     if (b->op == VAULT_TRANSIT_VERIFY)
         json_object_set_new(out, "valid", json_boolean(result.len && result.data[0]));
     if (b->op == VAULT_TRANSIT_DECRYPT || strcmp(w->names.word, "plaintext") == 0)
-        vault_set(
+        vault_set_string(
             out, "plaintext",
             vault_encode_base64(w, b->op == VAULT_TRANSIT_DECRYPT ? result : it->input, false));
     if (it->error || !it->writes.version)
         return out;
-    vault_set(out,
-              is_cipher(b->op) ? "ciphertext"
-              : it->by_hmac    ? "hmac"
-                               : "signature",
-              VAULT_TEXT(w, "vault:v%lld:%s", (long long)it->writes.version,
-                         vault_encode_base64(w, result, b->options.flat)));
+    vault_set_string(out,
+                     is_cipher(b->op) ? "ciphertext"
+                     : it->by_hmac    ? "hmac"
+                                      : "signature",
+                     VAULT_TEXT(w, "vault:v%lld:%s", (long long)it->writes.version,
+                                vault_encode_base64(w, result, b->options.flat)));
     if (!it->by_hmac)
         vault_set_number(out, "key_version", it->writes.version);
     return out;
@@ -483,7 +485,7 @@ static void audit(struct vault_work *w, const struct operation *b, size_t failed
 static bool respond_results(struct vault_work *w, const struct operation *b, struct span results)
 {
     int64_t partial = jsonr_get_integer(w->in, "partial_failure_response_code");
-    bool batched = vault_has(w->in, "batch_input");
+    bool batched = vault_has_field(w->in, "batch_input");
     json_t *all = vault_autorelease(w, json_array());
     size_t failed = 0;
     for (const struct item *it = b->items; it < b->items + b->n; it++) {
@@ -491,7 +493,7 @@ static bool respond_results(struct vault_work *w, const struct operation *b, str
         CHECK(span_sized(&results, SIZE_MAX, &result));
         json_t *one = item_result(w, b, it, result);
         if (batched)
-            vault_set(one, "reference", it->reference);
+            vault_set_string(one, "reference", it->reference);
         json_array_append_new(all, one);
         failed += it->error != NULL;
     }
@@ -536,18 +538,18 @@ bool vault_on_transit(struct vault_work *w)
         return false;
     b->op = w->route->op;
     b->type = k.type;
-    b->kept = vault_key_load_kept(w, &k);
+    b->kept = vault_key_load_archived_versions(w, &k);
     b->n = json_array_size(items);
     if (b->kept.n && names_a_version(items))
-        vault_key_include_kept(w, &k, VAULT_DISCLOSE_PUBLIC);
+        vault_key_add_archived_versions(w, &k, VAULT_DISCLOSE_PUBLIC);
     b->items = ARENA_ARRAY(w->arena, struct item, b->n);
     for (size_t i = 0; i < b->n; i++)
         b->items[i].error = prepare(w, &k, b, json_array_get(items, i), &b->items[i]);
     if (w->err != ERR_OK || !versions_fit(w, b) || !count_encryptions(w, &k, b))
         return false;
     if (has_asymmetric_key(b))
-        return vault_job(w, VAULT_LANE_CRYPTO, compute, w->state = b);
+        return vault_run_on_worker(w, VAULT_LANE_CRYPTO, compute, w->state = b);
     buf_open(&results, w->arena->alloc);
     compute(b, &results);
-    return respond_results(w, b, vault_keep(w->arena, &results));
+    return respond_results(w, b, vault_move_buf_to_arena(w->arena, &results));
 }

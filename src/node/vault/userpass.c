@@ -41,10 +41,10 @@ bool vault_on_user(struct vault_work *w)
     if (w->request.method == VAULT_DEL && names_confman_user(w))
         return VAULT_BAD(w, "this is a confman user, not a user of this auth method: delete it "
                             "with `confman user delete`");
-    json_t *user = vault_edit_record(w, VAULT_TOKEN_FIELDS);
+    json_t *user = vault_handle_record_crud(w, VAULT_TOKEN_FIELDS);
     struct span password = span_text(jsonr_get_string(w->in, "password"));
-    bool is_new = !vault_has(user, "hash");
-    if (!user || !vault_check_role(w, user))
+    bool is_new = !vault_has_field(user, "hash");
+    if (!user || !vault_validate_role(w, user))
         return false;
     if (is_new && w->route->op != VAULT_USERPASS_USER)
         return VAULT_BAD(w, "username does not exist");
@@ -60,18 +60,19 @@ bool vault_on_user(struct vault_work *w)
         *h = (struct hashing){ arena_copy(w->arena, password), vault_random_bytes(w, PASSWORD_SALT),
                                (int)w->node->params.bcrypt_cost };
         return vault_check_err(w, password_fits(password)) &&
-               vault_job(w, VAULT_LANE_SLOW, hash_password, h);
+               vault_run_on_worker(w, VAULT_LANE_SLOW, hash_password, h);
     }
     if (password.len)
-        json_object_set_new(user, "hash", vault_json(w->job_result));
+        json_object_set_new(user, "hash", vault_json_string(w->job_result));
     json_object_del(user, "password");
     return vault_save_record(w, w->key, user);
 }
 
 bool vault_on_userpass_login(struct vault_work *w)
 {
-    const char *folded = vault_lower(VAULT_TEXT(w, "%s", w->names.name));
-    struct vault_login l = { .role_key = vault_record_key(w, "role", folded), .alias = folded };
+    const char *folded = vault_lowercase(VAULT_TEXT(w, "%s", w->names.name));
+    struct vault_login l = { .role_key = vault_build_record_key(w, "role", folded),
+                             .alias = folded };
     struct span password = span_text(jsonr_get_string(w->in, "password"));
     l.role = vault_read_record(w, l.role_key);
     l.user = !l.role && serves_confman_users(w) ? w->names.name : NULL;
@@ -94,6 +95,6 @@ bool vault_on_userpass_login(struct vault_work *w)
         return vault_check_err(w, ERR_AUTH_FAILED);
     l.by_password = l.user != NULL;
     l.meta = vault_copy_json(w, NULL);
-    vault_set(l.meta, "username", l.display);
+    vault_set_string(l.meta, "username", l.display);
     return vault_login(w, &l);
 }

@@ -33,7 +33,7 @@ bool vault_fail_not_found(struct vault_work *w)
 
 bool vault_require_cluster_version(struct vault_work *w)
 {
-    return vault_has_cluster_version(w) || vault_check_err(w, ERR_LEVEL);
+    return vault_cluster_version_is_enough(w) || vault_check_err(w, ERR_LEVEL);
 }
 
 json_t *vault_autorelease(struct vault_work *w, json_t *value)
@@ -85,7 +85,7 @@ static bool respond_help(struct vault_work *w)
     buf_format(&b, "## DESCRIPTION\n\n%s/ is a mount of type %s.\n\n## PATHS\n", w->mount.path,
                w->mount.type);
     for (const struct vault_route *r = vault_routes; r < vault_routes + VAULT_OPS; r++) {
-        json_t *fields = vault_autorelease(w, vault_fields_show(r->fields, NULL)), *value;
+        json_t *fields = vault_autorelease(w, vault_fields_with_defaults(r->fields, NULL)), *value;
         const char *name;
         if (r->engine != w->mount.engine)
             continue;
@@ -96,8 +96,9 @@ static bool respond_help(struct vault_work *w)
         }
     }
     w->out.bare = true;
-    return vault_respond_data(
-        w, json_pack("{sosn}", "help", vault_json(vault_keep(w->arena, &b)), "see_also"));
+    return vault_respond_data(w, json_pack("{sosn}", "help",
+                                           vault_json_string(vault_move_buf_to_arena(w->arena, &b)),
+                                           "see_also"));
 }
 
 static bool respond_no_route(struct vault_work *w, enum err e)
@@ -139,7 +140,7 @@ enum err vault_find_route(struct vault_work *w)
     if (e != ERR_OK)
         return e;
     if (w->route->access & VAULT_FOLDS)
-        vault_lower(w->request.path + (below - w->request.path));
+        vault_lowercase(w->request.path + (below - w->request.path));
     w->key = vault_permission_key(w, &w->mount, w->route, w->names.name);
     return ERR_OK;
 }
@@ -173,10 +174,12 @@ static bool dispatch_request(struct vault_work *w)
     if (e != ERR_OK || w->request.help)
         return respond_no_route(w, e);
     json_t *given = w->given = vault_autorelease(
-        w, vault_parameters(&w->call->http, w->request.method, w->route, w->arena, &why));
-    vault_drop_path_names(given, w->route, w->mount.path, w->names.name);
+        w, vault_parse_params(&w->call->http, w->request.method, w->route, w->arena, &why));
+    vault_drop_params_repeating_path(given, w->route, w->mount.path, w->names.name);
     w->in =
-        given ? vault_autorelease(w, vault_fields(w->route->fields, given, w->arena, &why)) : NULL;
+        given
+            ? vault_autorelease(w, vault_normalize_params(w->route->fields, given, w->arena, &why))
+            : NULL;
     if (authorizes && !vault_authorize(w, given))
         return false;
     if (!w->in)
@@ -313,7 +316,7 @@ static void run(struct call_request *request)
         w->unproven = ERR_AUTH_TOKEN;
         principal_unref(c->who);
         *c = (struct caller){ .ops = c->ops, .confirmed = true };
-        call_identify(request);
+        call_adopt_login_identity(request);
     }
     vault_run_handler(w, dispatch_request);
 }
@@ -374,7 +377,7 @@ static void on_authenticated(struct call *call)
     /* The caller's credential is recorded now, because the password may change while the request
      * waits for its read index. */
     if (w->request.wrap_ttl_s || span_starts(span_text(w->request.path), SPAN(BEARER_MADE)))
-        w->origin = credential_describe_caller(call, w->caller.text);
+        w->origin = credential_record_for_caller(call, w->caller.text);
     c->err = ERR_OK; /* unauthenticated routes ignore a bad token */
     if (!c->who)
         c->said = SPAN_NONE;

@@ -22,13 +22,13 @@ void vault_handle_native_request(struct call *call, const struct http_request *r
 
 /* True if the policy of any current or former role of the token's user has a "deny" rule or cannot
  * be parsed. Meant for tokens that take their permissions from the user's roles. */
-bool vault_token_has_deny(struct node *n, const struct bearer_token *t);
+bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t);
 /* Adds the user's present roles to t->user_roles. Returns true if the token has changed. */
 bool vault_record_user_roles(struct node *n, struct bearer_token *t, struct arena *arena);
 
 /* Answers a `confman auth can-i` query about a Vault path. Unless is_user is set, the query's user
  * must be "accessor:ID", "approle:NAME" or "policy:NAME,...". Sets *detail for every error other
  * than ERR_USER_NOT_FOUND. */
-enum err vault_explain(struct node *n, const struct can_i_query *q, bool is_user,
-                       struct arena *arena, struct can_i_result *out,
-                       const char **detail) MUST_CHECK;
+enum err vault_explain_access(struct node *n, const struct can_i_query *q, bool is_user,
+                              struct arena *arena, struct can_i_result *out,
+                              const char **detail) MUST_CHECK;

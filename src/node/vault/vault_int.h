@@ -178,8 +178,8 @@ void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *
 
 /* Calls `run` on a worker thread; `arguments` must live in the call's arena. The request's handler
  * then runs again, with the job's output in w->job_result. */
-bool vault_job(struct vault_work *w, enum vault_lane lane,
-               void (*run)(void *arguments, struct buf *out), void *arguments);
+bool vault_run_on_worker(struct vault_work *w, enum vault_lane lane,
+                         void (*run)(void *arguments, struct buf *out), void *arguments);
 bool vault_yield(struct vault_work *w);      /* lets other requests run, then reruns the handler */
 void vault_stop_jobs(struct vault_state *s); /* waits for the running jobs */
 
@@ -191,7 +191,7 @@ struct vault_state *vault_state(struct node *n);
 
 int64_t vault_now_ms(const struct vault_work *w);
 /* True if the cluster version is at least VAULT_LEVEL. */
-bool vault_has_cluster_version(const struct vault_work *w);
+bool vault_cluster_version_is_enough(const struct vault_work *w);
 const struct kv_version *vault_store_get(struct vault_work *w, const char *key);
 int64_t vault_count_keys(struct vault_work *w, const char *prefix);
 /* Returns the JSON record at `key`, or NULL if it is absent or unreadable (which fails the
@@ -203,23 +203,23 @@ json_t *vault_parse_json(struct vault_work *w, struct span text); /* NULL if tex
 json_t *vault_parse_cached(struct vault_work *w, json_t *cache, struct span text,
                            json_t *(*read)(struct span text, char *why));
 struct span vault_encode_json(struct vault_work *w, json_t *value);
-/* vault_guard_key makes the transaction conditional on the key being unchanged. vault_put,
- * vault_save_record and vault_remove add that condition too. */
-void vault_guard_key(struct vault_work *w, const char *key);
+/* vault_txn_require_unchanged makes the transaction conditional on the key being unchanged.
+ * vault_put, vault_save_record and vault_remove add that condition too. */
+void vault_txn_require_unchanged(struct vault_work *w, const char *key);
 void vault_put(struct vault_work *w, const char *key, struct span value);
 bool vault_save_record(struct vault_work *w, const char *key, json_t *record);
 void vault_remove(struct vault_work *w, const char *key);
 void vault_remove_prefix(struct vault_work *w, const char *prefix);
 /* Deletes the versions that regions have kept of the transit keys below the prefix. */
-void vault_destroy_kept_keys(struct vault_work *w, const char *prefix);
+void vault_destroy_archived_keys(struct vault_work *w, const char *prefix);
 /* Lists the direct children of a prefix, with a trailing slash on those that have descendants. If
  * deep is set, lists all keys under the prefix. */
-json_t *vault_names(struct vault_work *w, const char *prefix, bool deep);
+json_t *vault_list_key_names(struct vault_work *w, const char *prefix, bool deep);
 /* Returns the store key of a record that belongs to the request's mount. */
-const char *vault_record_key(struct vault_work *w, const char *kind, const char *name);
+const char *vault_build_record_key(struct vault_work *w, const char *kind, const char *name);
 /* Serves GET, LIST and DELETE of w->key and returns NULL. For POST, returns the modified record,
  * which the caller validates and saves. */
-json_t *vault_edit_record(struct vault_work *w, const char *shown_fields);
+json_t *vault_handle_record_crud(struct vault_work *w, const char *shown_fields);
 bool vault_check_name(struct vault_work *w, const char *name);
 
 const char *vault_encode_hex(struct vault_work *w, struct span bytes);
@@ -241,7 +241,7 @@ json_t *vault_split_commas(struct vault_work *w, struct span list);
 const char *vault_mount_find(struct vault_work *w, const char *path, struct vault_mount *out);
 bool vault_mount_exists(struct vault_work *w, const struct vault_mount *m);
 /* Makes the transaction conditional on the mount not having been disabled. */
-void vault_guard_mount(struct vault_work *w, const struct vault_mount *m);
+void vault_txn_require_mount_enabled(struct vault_work *w, const struct vault_mount *m);
 int64_t vault_mount_ttl_s(const struct vault_mount *m, bool max);
 const char *vault_mount_accessor(struct vault_work *w, const struct vault_mount *m);
 /* Returns the store prefix of the mount's secrets, transit keys or roles. */
@@ -263,7 +263,7 @@ struct vault_match {
     bool of_former_role;
     struct vault_match *next;
 };
-const struct vault_match *vault_match_request(struct vault_work *w);
+const struct vault_match *vault_match_request_to_policies(struct vault_work *w);
 /* True if the rule grants what the request needs, and allows its parameters and wrapping. */
 bool vault_rule_allows(struct vault_work *w, const struct policy_match *rule, json_t *given);
 /* Returns the store key that permissions for this route are checked against, or NULL if there is
@@ -273,9 +273,9 @@ const char *vault_permission_key(struct vault_work *w, const struct vault_mount 
 /* Records the holder of t as the caller, for the audit log and as the author of writes. */
 void vault_set_caller(struct vault_work *w, const struct bearer_token *t);
 bool vault_is_root(struct vault_work *w, const struct bearer_token *t);
-json_t *vault_policies_of(struct vault_work *w, const struct bearer_token *t);
+json_t *vault_get_token_policies(struct vault_work *w, const struct bearer_token *t);
 /* The roles that the token has lost because its user has. Their policies still restrict it. */
-json_t *vault_former_roles(struct vault_work *w, const struct bearer_token *t);
+json_t *vault_get_token_former_roles(struct vault_work *w, const struct bearer_token *t);
 /* True if the token's roles allow reading key, and also writing it if writes is set. A key with a
  * trailing slash stands for all keys under it. */
 bool vault_roles_allow(struct vault_work *w, const struct bearer_token *t, const char *key,
@@ -291,23 +291,25 @@ struct vault_creator {
     struct vault_creator *next;
 };
 /* Lists the creators whose "deny" rules also bind t. The list is valid during this pass. */
-const struct vault_creator *vault_creators_of(struct vault_work *w, const struct bearer_token *t);
+const struct vault_creator *vault_list_token_creators(struct vault_work *w,
+                                                      const struct bearer_token *t);
 /* Detaches t from its parent. The "deny" rules of its creators keep binding it. */
 bool vault_make_orphan(struct vault_work *w, struct bearer_token *t);
 
 /* ---- policy.c ---- */
 
-json_t *vault_policy(struct vault_work *w, const char *name);     /* the rules; NULL if not found */
+json_t *vault_get_policy(struct vault_work *w, const char *name); /* the rules; NULL if not found */
 size_t vault_policy_size(struct vault_work *w, const char *name); /* bytes of policy text */
 /* The last text and rules of a deleted policy; empty and NULL if the policy exists or never did. */
 struct span vault_deleted_policy_text(struct vault_work *w, const char *name);
-json_t *vault_deleted_policy(struct vault_work *w, const char *name);
+json_t *vault_get_deleted_policy(struct vault_work *w, const char *name);
 /* True if this name, among the token's policies, refers to the role of the same name. */
-bool vault_name_means_role(struct vault_work *w, const struct bearer_token *t, const char *name);
+bool vault_policy_name_is_role(struct vault_work *w, const struct bearer_token *t,
+                               const char *name);
 bool vault_role_exists(struct vault_work *w, const char *name);
 /* Requests give policy names in lower case, but a token stores a role's name exactly. If no policy
  * or role has this name, and just one role has it in another case, returns that role's name. */
-const char *vault_spell_as_role(struct vault_work *w, const char *name);
+const char *vault_restore_role_name_case(struct vault_work *w, const char *name);
 
 /* ---- token.c, grant.c ---- */
 
@@ -337,10 +339,11 @@ struct vault_login {
 bool vault_login(struct vault_work *w, const struct vault_login *l);
 /* These two fill in the identity and policies of the token that a login would get. The second
  * returns false if the AppRole does not exist in w->mount. */
-void vault_login_preview(struct vault_work *w, const struct vault_login *l, struct bearer_token *t);
-bool vault_approle_preview(struct vault_work *w, const char *name, struct bearer_token *t);
+void vault_preview_login_token(struct vault_work *w, const struct vault_login *l,
+                               struct bearer_token *t);
+bool vault_preview_approle_token(struct vault_work *w, const char *name, struct bearer_token *t);
 bool vault_any_glob_matches(json_t *patterns, const char *text); /* true if any pattern matches */
-bool vault_check_role(struct vault_work *w, json_t *role); /* validates the VAULT_TOKEN_FIELDS */
+bool vault_validate_role(struct vault_work *w, json_t *role); /* validates the VAULT_TOKEN_FIELDS */
 
 /* ---- other files ---- */
 

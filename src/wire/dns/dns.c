@@ -248,7 +248,7 @@ void dns_begin_response(struct dns_answer *a, const struct dns_question *q, uint
     a->len += name + 4;
 }
 
-void dns_section(struct dns_answer *a, enum dns_section section)
+void dns_begin_section(struct dns_answer *a, enum dns_section section)
 {
     CHECK(section >= a->section);
     a->section = section;

@@ -123,7 +123,7 @@ static inline struct dns_ref dns_ref_to_name(size_t at, struct span name)
 void dns_begin_response(struct dns_answer *a, const struct dns_question *q, uint8_t *buffer,
                         size_t most);
 /* Selects the section that the next records go to. Sections must be written in order. */
-void dns_section(struct dns_answer *a, enum dns_section section);
+void dns_begin_section(struct dns_answer *a, enum dns_section section);
 
 /* This function and the other record writers each append one record. They return the offset of its
  * data, or 0 if it does not fit and nothing was written. */

@@ -23,7 +23,7 @@ static void answer(const struct dns_question *q, uint8_t wish, size_t most)
         dns_put_txt_record(&a, DNS_QUESTION_NAME, span_of(words, (size_t)i * 3));
         dns_put_name_record(&a, zone, DNS_CNAME, DNS_QUESTION_NAME);
     }
-    dns_section(&a, DNS_AUTHORITIES);
+    dns_begin_section(&a, DNS_AUTHORITIES);
     dns_put_soa(&a, zone, &soa);
     size_t len = dns_finish_response(&a, DNS_OK);
     CHECK(len <= most);

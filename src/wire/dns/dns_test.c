@@ -160,11 +160,11 @@ TEST(dns_writes_each_record)
     size_t srv = dns_put_srv(&a, DNS_QUESTION_NAME, (struct dns_srv){ 1, 2, 8080 }, target);
     EXPECT(dns_put_txt_record(&a, DNS_QUESTION_NAME, SPAN("k=v")) &&
            dns_put_txt_record(&a, DNS_QUESTION_NAME, SPAN_NONE));
-    dns_section(&a, DNS_AUTHORITIES);
+    dns_begin_section(&a, DNS_AUTHORITIES);
     EXPECT(dns_put_name_record(&a, zone, DNS_NS, server));
     struct dns_soa soa = { server, { SPAN("\1p"), 0 }, 70000, 3600, 600, 86400, 0 };
     EXPECT(dns_put_soa(&a, zone, &soa));
-    dns_section(&a, DNS_ADDITIONALS);
+    dns_begin_section(&a, DNS_ADDITIONALS);
     EXPECT(dns_put_record(&a, dns_ref_to_name(srv + DNS_SRV_TARGET, target), DNS_AAAA,
                           SPAN("\xfd\0\0\0\0\0\0\0\0\0\0\0\0\0\0\1")));
     EXPECT(strcmp(dns_format_response(&text, span_of(room, dns_finish_response(&a, DNS_OK))),
@@ -193,7 +193,7 @@ TEST(dns_cuts_answers_at_their_bound)
     size_t len = a.len;
     dns_remove_records(&a, len - 16, 1);
     a.cut = false;
-    dns_section(&a, DNS_ADDITIONALS); /* omitting additional records is not truncation */
+    dns_begin_section(&a, DNS_ADDITIONALS); /* omitting additional records is not truncation */
     EXPECT(!dns_put_txt_record(&a, DNS_QUESTION_NAME, span_of(large, sizeof(large))) && !a.cut);
     EXPECT(dns_put_record(&a, DNS_QUESTION_NAME, DNS_A, SPAN("\x0a\1\2\3")) && a.len == len);
     EXPECT(dns_finish_response(&a, DNS_OK) <= DNS_UDP_BYTES && room[7] == n - 1 && room[11] == 2);

@@ -18,7 +18,7 @@ bool docfile_fail(struct docfile_reader *r, const uint8_t *at, const char *forma
     va_start(args, format);
     struct span why = arena_vformat(r->arena, format, args);
     va_end(args);
-    text_locate(r->text, (size_t)(at - r->text.data), &line, &column);
+    text_offset_to_line_column(r->text, (size_t)(at - r->text.data), &line, &column);
     r->out->why = arena_format(r->arena, "line %zu, column %zu: %.*s", line, column, SPAN_ARG(why));
     return false;
 }
@@ -64,15 +64,15 @@ static bool filter_number(void *context, const struct yaml_number *n)
     return false;
 }
 
-bool docfile_number_is_text(struct docfile_reader *r, const uint8_t *at, struct span written,
-                            struct span json)
+bool docfile_should_stringify_number(struct docfile_reader *r, const uint8_t *at,
+                                     struct span written, struct span json)
 {
     struct yaml_number n = { .written = written, .json = json };
     /* Compute the line and column only if there will be a warning, because that scans the whole
      * text. */
     if (!r->options.numbers_as_text && r->out->n_warnings < DOCFILE_WARNINGS_MAX &&
         loses_spelling(written, json))
-        text_locate(r->text, (size_t)(at - r->text.data), &n.line, &n.column);
+        text_offset_to_line_column(r->text, (size_t)(at - r->text.data), &n.line, &n.column);
     return filter_number(r, &n);
 }
 
@@ -85,15 +85,15 @@ static int compare_node(const void *key, const struct tree_node *node)
 
 static const struct tree_type node_type = { .compare = compare_node };
 
-struct docfile_node *docfile_find(const struct docfile_node *object, struct span name)
+struct docfile_node *docfile_find_child(const struct docfile_node *object, struct span name)
 {
     return (struct docfile_node *)tree_find(&object->names, &name);
 }
 
-struct docfile_node *docfile_add(struct docfile_reader *r, struct docfile_node *parent,
-                                 struct span name, const uint8_t *at)
+struct docfile_node *docfile_add_child(struct docfile_reader *r, struct docfile_node *parent,
+                                       struct span name, const uint8_t *at)
 {
-    if (parent->kind == NODE_OBJECT && docfile_find(parent, name))
+    if (parent->kind == NODE_OBJECT && docfile_find_child(parent, name))
         docfile_fail(r, at, "a name comes twice: %.*s",
                      SPAN_ARG(utf8_truncate(name, DOCFILE_QUOTED_BYTES_MAX)));
     else if (parent->depth == DOCFILE_DEPTH_MAX)
@@ -113,8 +113,8 @@ struct docfile_node *docfile_add(struct docfile_reader *r, struct docfile_node *
     return node;
 }
 
-void docfile_set(struct docfile_reader *r, struct docfile_node *node, enum docfile_kind kind,
-                 struct span text)
+void docfile_set_value(struct docfile_reader *r, struct docfile_node *node, enum docfile_kind kind,
+                       struct span text)
 {
     node->kind = (uint8_t)kind;
     node->text = arena_copy(&r->scratch, text);
@@ -156,7 +156,7 @@ static void add_variable(void *context, struct span name, struct span value)
 {
     struct env_file *f = context;
     bool as_text = f->reader->options.references_as_text;
-    struct docfile_node *node = docfile_add(f->reader, f->root, name, name.data);
+    struct docfile_node *node = docfile_add_child(f->reader, f->root, name, name.data);
     buf_reset(&f->value);
     for (size_t i = 0; node && i < value.len; i++) {
         struct span rest = span_from(value, i);
@@ -166,7 +166,7 @@ static void add_variable(void *context, struct span name, struct span value)
             buf_u8(&f->value, value.data[i]);
     }
     if (node)
-        docfile_set(f->reader, node, NODE_STRING, buf_all(&f->value));
+        docfile_set_value(f->reader, node, NODE_STRING, buf_all(&f->value));
 }
 
 static enum err read_env(struct docfile_reader *r, struct docfile_node *root)
@@ -205,9 +205,9 @@ static bool read_properties(struct docfile_reader *r, struct docfile_node *root)
         else if (span_is(buf_all(&name), "spring.config.activate.on-profile"))
             docfile_fail(r, at, "this file has Spring profiles; use `confman import spring`");
         else
-            node = docfile_add(r, root, buf_all(&name), at);
+            node = docfile_add_child(r, root, buf_all(&name), at);
         if (node)
-            docfile_set(r, node, NODE_STRING, buf_all(&value));
+            docfile_set_value(r, node, NODE_STRING, buf_all(&value));
     }
     buf_close(&name);
     buf_close(&value);
@@ -290,7 +290,7 @@ static bool is_secret(const struct jdoc *object)
            (span_is(kind, "Secret") || span_is(kind, "SecretList"));
 }
 
-const char *docfile_check_kubernetes(struct docfile *file)
+const char *docfile_reject_kubernetes_secret(struct docfile *file)
 {
     const struct jdoc *root = file->root, *items = jdoc_get_typed(root, "items", JDOC_ARRAY);
     struct span kind = jdoc_get_text(root, "kind");
@@ -316,7 +316,7 @@ static const char *locate_error(const struct docfile_reader *r, const struct jdo
     size_t line, column;
     buf_open(&pointer, r->arena->alloc);
     jdoc_pointer(v, &pointer);
-    yaml_locate(r->text, buf_all(&pointer), &line, &column);
+    yaml_locate_json_pointer(r->text, buf_all(&pointer), &line, &column);
     buf_close(&pointer);
     return arena_format(r->arena, "line %zu, column %zu: %s", line, column, message);
 }
@@ -466,7 +466,7 @@ static void mention_no_break_space(struct docfile_reader *r)
     size_t line, column;
     if (!at)
         return;
-    text_locate(r->text, (size_t)(at - r->text.data), &line, &column);
+    text_offset_to_line_column(r->text, (size_t)(at - r->text.data), &line, &column);
     r->out->why = arena_format(r->arena, "%s (line %zu, column %zu has a no-break space)",
                                r->out->why, line, column);
 }

@@ -65,8 +65,8 @@ enum docfile_format docfile_format_of_text(struct span file, struct alloc *alloc
 
 bool docfile_format_has_only_strings(enum docfile_format format);
 /* True if {"$bytes": "base64"} in the tree stands for a binary value. */
-bool docfile_format_has_bytes(enum docfile_format format);
+bool docfile_format_supports_binary(enum docfile_format format);
 bool docfile_is_configmap(const struct jdoc *root);
 /* Checks a file that will be imported as configs. Returns an error message if it contains a
  * Kubernetes Secret, and adds a warning if it is a list of Kubernetes objects. */
-const char *docfile_check_kubernetes(struct docfile *file);
+const char *docfile_reject_kubernetes_secret(struct docfile *file);

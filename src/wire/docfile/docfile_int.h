@@ -33,16 +33,16 @@ __attribute__((format(printf, 3, 4))) bool docfile_fail(struct docfile_reader *r
                                                         const char *format, ...);
 /* Returns true if the number must be stored as a string. Otherwise adds a warning if converting it
  * changes how it is written. */
-bool docfile_number_is_text(struct docfile_reader *r, const uint8_t *at, struct span written,
-                            struct span json);
+bool docfile_should_stringify_number(struct docfile_reader *r, const uint8_t *at,
+                                     struct span written, struct span json);
 
-struct docfile_node *docfile_find(const struct docfile_node *object, struct span name);
+struct docfile_node *docfile_find_child(const struct docfile_node *object, struct span name);
 /* Adds an empty object to `parent`, with a copy of `name`. Records an error and returns NULL if the
  * parent object already has a child with this name, or a limit is exceeded. */
-struct docfile_node *docfile_add(struct docfile_reader *r, struct docfile_node *parent,
-                                 struct span name, const uint8_t *at);
-void docfile_set(struct docfile_reader *r, struct docfile_node *node, enum docfile_kind kind,
-                 struct span text);
+struct docfile_node *docfile_add_child(struct docfile_reader *r, struct docfile_node *parent,
+                                       struct span name, const uint8_t *at);
+void docfile_set_value(struct docfile_reader *r, struct docfile_node *node, enum docfile_kind kind,
+                       struct span text);
 
 /* True if the raw, undecoded file has an XML declaration with the encoding ISO 8859-1. */
 bool docfile_xml_declares_latin1(struct span file);

@@ -45,7 +45,7 @@ static bool check_edges(struct ini *f, struct span s)
 static void finish_entry(struct ini *f)
 {
     if (f->entry)
-        docfile_set(f->r, f->entry, NODE_STRING, buf_all(&f->value));
+        docfile_set_value(f->r, f->entry, NODE_STRING, buf_all(&f->value));
     f->entry = NULL;
     buf_reset(&f->value);
 }
@@ -82,7 +82,7 @@ static bool read_section(struct ini *f, struct span line)
 {
     if (line.len < 3 || line.data[line.len - 1] != ']')
         return docfile_fail(f->r, line.data, "a section is [NAME], alone on its line");
-    f->section = docfile_add(f->r, f->root, span_of(line.data + 1, line.len - 2), line.data);
+    f->section = docfile_add_child(f->r, f->root, span_of(line.data + 1, line.len - 2), line.data);
     return f->section != NULL;
 }
 
@@ -103,7 +103,7 @@ static bool read_entry(struct ini *f, struct span line)
             f->r, value.data,
             "INI parsers disagree on whether quotes belong to a value; remove them");
     struct span name = trim(span_of(line.data, end));
-    f->entry = docfile_add(f->r, f->section, name, line.data);
+    f->entry = docfile_add_child(f->r, f->section, name, line.data);
     return f->entry && check_edges(f, name) && append_value(f, value);
 }
 

@@ -272,17 +272,17 @@ static bool read_bare_value(struct toml *t, struct docfile_node *node)
         word.len += 1 + word_at(after, "+-.:").len; /* a space may separate date and time */
     struct span magnitude = span_from(word, peek(t) == '+' || peek(t) == '-');
     if (span_is(word, "true") || span_is(word, "false"))
-        docfile_set(t->r, node, NODE_JSON, word);
+        docfile_set_value(t->r, node, NODE_JSON, word);
     else if (span_is(magnitude, "inf") || span_is(magnitude, "nan"))
         return fail(t, "JSON has no infinity and no NaN; quote the value to keep it as text");
     else if (is_date_or_time(word))
-        docfile_set(t->r, node, NODE_STRING, word);
+        docfile_set_value(t->r, node, NODE_STRING, word);
     else if (!convert_number(word, &t->text))
         return fail(t, "this is not a value; text needs quotes, and a number has no leading zero");
-    else if (docfile_number_is_text(t->r, word.data, word, buf_all(&t->text)))
-        docfile_set(t->r, node, NODE_STRING, word);
+    else if (docfile_should_stringify_number(t->r, word.data, word, buf_all(&t->text)))
+        docfile_set_value(t->r, node, NODE_STRING, word);
     else
-        docfile_set(t->r, node, NODE_JSON, buf_all(&t->text));
+        docfile_set_value(t->r, node, NODE_JSON, buf_all(&t->text));
     t->s = span_from(t->s, word.len);
     return true;
 }
@@ -305,9 +305,9 @@ static bool read_simple_key(struct toml *t)
 static struct docfile_node *enter(struct toml *t, struct docfile_node *table, enum origin by,
                                   const uint8_t *at)
 {
-    struct docfile_node *node = docfile_find(table, buf_all(&t->text));
+    struct docfile_node *node = docfile_find_child(table, buf_all(&t->text));
     if (!node) {
-        node = docfile_add(t->r, table, buf_all(&t->text), at);
+        node = docfile_add_child(t->r, table, buf_all(&t->text), at);
     } else if (node->origin == BY_VALUE || (by == BY_DOTTED_KEY && node->origin == BY_HEADER)) {
         docfile_fail(t->r, at, "this key is already defined, and cannot be extended here");
         return NULL;
@@ -345,7 +345,7 @@ static bool read_pair(struct toml *t, struct docfile_node *table)
     table = read_key(t, table, BY_DOTTED_KEY);
     if (!table || !take(t, "="))
         return fail(t, "= is expected after a key");
-    struct docfile_node *node = docfile_add(t->r, table, buf_all(&t->text), at);
+    struct docfile_node *node = docfile_add_child(t->r, table, buf_all(&t->text), at);
     skip_blanks(t);
     return node && read_value(t, node);
 }
@@ -354,7 +354,7 @@ static bool read_array(struct toml *t, struct docfile_node *array)
 {
     array->kind = NODE_ARRAY;
     for (skip_lines(t); !take(t, "]"); skip_lines(t)) {
-        struct docfile_node *item = docfile_add(t->r, array, SPAN_NONE, t->s.data);
+        struct docfile_node *item = docfile_add_child(t->r, array, SPAN_NONE, t->s.data);
         if (!item || !read_value(t, item))
             return false;
         skip_lines(t);
@@ -387,7 +387,7 @@ static bool read_value(struct toml *t, struct docfile_node *node)
         return read_bare_value(t, node);
     if (!read_string(t, true))
         return false;
-    docfile_set(t->r, node, NODE_STRING, buf_all(&t->text));
+    docfile_set_value(t->r, node, NODE_STRING, buf_all(&t->text));
     return true;
 }
 
@@ -401,16 +401,16 @@ static struct docfile_node *read_header(struct toml *t, struct docfile_node *roo
         fail(t, "the header is not closed here");
         return NULL;
     }
-    struct docfile_node *node = docfile_find(parent, buf_all(&t->text));
+    struct docfile_node *node = docfile_find_child(parent, buf_all(&t->text));
     bool extends = node && (of_array ? node->kind == NODE_ARRAY && node->origin == BY_HEADER
                                      : node->origin == BY_PATH);
     if (!extends)
-        node = docfile_add(t->r, parent, buf_all(&t->text), at);
+        node = docfile_add_child(t->r, parent, buf_all(&t->text), at);
     if (!node)
         return NULL;
     node->origin = BY_HEADER;
     node->kind = of_array ? NODE_ARRAY : NODE_OBJECT;
-    return of_array ? docfile_add(t->r, node, SPAN_NONE, at) : node;
+    return of_array ? docfile_add_child(t->r, node, SPAN_NONE, at) : node;
 }
 
 bool docfile_read_toml(struct docfile_reader *r, struct docfile_node *root)

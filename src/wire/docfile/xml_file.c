@@ -48,9 +48,9 @@ static bool drop_indentation(struct xml_file *f)
 /* Returns NULL after an error. */
 static struct docfile_node *add_element(struct xml_file *f, struct span name)
 {
-    struct docfile_node *parent = f->open[f->depth], *node = docfile_find(parent, name);
+    struct docfile_node *parent = f->open[f->depth], *node = docfile_find_child(parent, name);
     if (!node)
-        return docfile_add(f->r, parent, name, position(f));
+        return docfile_add_child(f->r, parent, name, position(f));
     if (node != parent->last) {
         docfile_fail(f->r, position(f),
                      "elements of one name must be adjacent, or their order would be lost: %.*s",
@@ -61,20 +61,20 @@ static struct docfile_node *add_element(struct xml_file *f, struct span name)
         struct docfile_node single = *node;
         node->kind = NODE_ARRAY;
         node->first = node->last = NULL;
-        struct docfile_node *item = docfile_add(f->r, node, SPAN_NONE, position(f));
+        struct docfile_node *item = docfile_add_child(f->r, node, SPAN_NONE, position(f));
         if (!item)
             return NULL;
         *item = single;
     }
-    return docfile_add(f->r, node, SPAN_NONE, position(f));
+    return docfile_add_child(f->r, node, SPAN_NONE, position(f));
 }
 
 static void add_text(struct xml_file *f, struct docfile_node *element, struct span name,
                      struct span text)
 {
-    struct docfile_node *node = docfile_add(f->r, element, name, position(f));
+    struct docfile_node *node = docfile_add_child(f->r, element, name, position(f));
     if (node)
-        docfile_set(f->r, node, NODE_STRING, text);
+        docfile_set_value(f->r, node, NODE_STRING, text);
     else
         XML_StopParser(f->parser, XML_FALSE);
 }
@@ -90,7 +90,7 @@ static void XMLCALL on_start(void *context, const XML_Char *name, const XML_Char
         XML_StopParser(f->parser, XML_FALSE);
         return;
     }
-    f->open[++f->depth] = element; /* docfile_add has limited the depth */
+    f->open[++f->depth] = element; /* docfile_add_child has limited the depth */
     f->after_end_tag = false;
     for (; *attributes && !f->r->out->why; attributes += 2) {
         buf_format(&f->text, "@%s", attributes[0]);
@@ -109,7 +109,7 @@ static void XMLCALL on_end(void *context, const XML_Char *name)
     if (f->after_end_tag)
         drop_indentation(f);
     else if (!element->first)
-        docfile_set(f->r, element, NODE_STRING, buf_all(&f->text));
+        docfile_set_value(f->r, element, NODE_STRING, buf_all(&f->text));
     else if (f->text.len)
         add_text(f, element, SPAN("$"), buf_all(&f->text));
     buf_reset(&f->text);

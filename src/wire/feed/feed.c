@@ -18,13 +18,13 @@ bool feed_sink_name_is_valid(struct span name)
     return name.len && name.len <= FEED_NAME_MAX;
 }
 
-void feed_cursor_write(const struct feed_cursor *c, struct buf *out)
+void feed_cursor_format(const struct feed_cursor *c, struct buf *out)
 {
     buf_format(out, "%lld.%lld.%lld", (long long)c->revision, (long long)c->part,
                (long long)c->stamp);
 }
 
-bool feed_cursor_read(struct span text, struct feed_cursor *out)
+bool feed_cursor_parse(struct span text, struct feed_cursor *out)
 {
     int64_t *first[] = { &out->revision, &out->part };
     for (size_t i = 0; i < 2; i++) {

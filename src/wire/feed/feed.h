@@ -25,8 +25,8 @@ struct feed_cursor {
     int64_t stamp; /* the revision's write time, to detect a restored store; 0 if unknown */
 };
 /* Writes "revision.part.stamp". */
-void feed_cursor_write(const struct feed_cursor *c, struct buf *out);
-bool feed_cursor_read(struct span text, struct feed_cursor *out);
+void feed_cursor_format(const struct feed_cursor *c, struct buf *out);
+bool feed_cursor_parse(struct span text, struct feed_cursor *out);
 
 enum feed_type { FEED_BYTES, FEED_STRING, FEED_NUMBER, FEED_BOOLEAN, FEED_JSON, FEED_TYPES };
 

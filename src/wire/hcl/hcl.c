@@ -306,7 +306,7 @@ static void note_place(struct reader *r, const json_t *object, const char *name)
                                     json_integer((json_int_t)r->at));
 }
 
-size_t hcl_find_place(const json_t *places, const json_t *object, const char *name)
+size_t hcl_find_source_offset(const json_t *places, const json_t *object, const char *name)
 {
     char key[PLACE_KEY_BYTES];
     return (size_t)json_integer_value(json_object_get(places, place_key(object, name, key)));
@@ -343,10 +343,11 @@ static json_t *read_body(struct reader *r, int depth)
 
 json_t *hcl_parse_to_json(struct span text, char *why)
 {
-    return hcl_parse_with_places(text, NULL, NULL, why);
+    return hcl_parse_with_source_offsets(text, NULL, NULL, why);
 }
 
-json_t *hcl_parse_with_places(struct span text, json_t *places, struct arena *arena, char *why)
+json_t *hcl_parse_with_source_offsets(struct span text, json_t *places, struct arena *arena,
+                                      char *why)
 {
     struct reader r = { .text = span_from(text, span_starts(text, SPAN("\xef\xbb\xbf")) ? 3 : 0),
                         .places = places,

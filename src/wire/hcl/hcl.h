@@ -19,7 +19,8 @@ json_t *hcl_parse_to_json(struct span text, char *why);
  * Passing an arena enables more of HCL's syntax: escapes such as \x41, quotes inside "${}", and
  * removal of the indentation in <<- heredocs. Policies are parsed without an arena, because members
  * of every release must interpret them identically. */
-json_t *hcl_parse_with_places(struct span text, json_t *places, struct arena *arena, char *why);
+json_t *hcl_parse_with_source_offsets(struct span text, json_t *places, struct arena *arena,
+                                      char *why);
 /* Returns a text offset on the line that holds the object's field `name`, or its opening brace if
  * name is "". The offset excludes any byte order mark, and is 0 if it is unknown. */
-size_t hcl_find_place(const json_t *places, const json_t *object, const char *name);
+size_t hcl_find_source_offset(const json_t *places, const json_t *object, const char *name);

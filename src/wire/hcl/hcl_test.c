@@ -6,7 +6,7 @@
 static bool reads_as(const char *text, struct arena *arena, const char *expected)
 {
     char why[HCL_WHY_MAX];
-    json_t *root = hcl_parse_with_places(span_text(text), NULL, arena, why);
+    json_t *root = hcl_parse_with_source_offsets(span_text(text), NULL, arena, why);
     bool same = root && !strcmp(json_string_value(json_object_get(root, "a")), expected);
     json_decref(root);
     return same;

@@ -24,13 +24,13 @@ bool jdoc_get_bool(const struct jdoc *object, const char *name)
     return v && v->truth;
 }
 
-int64_t jdoc_get_count(const struct jdoc *object, const char *name, int64_t otherwise)
+int64_t jdoc_get_uint(const struct jdoc *object, const char *name, int64_t otherwise)
 {
     int64_t count;
-    return jdoc_count(jdoc_get(object, name), &count) ? count : otherwise;
+    return jdoc_to_uint(jdoc_get(object, name), &count) ? count : otherwise;
 }
 
-bool jdoc_count(const struct jdoc *v, int64_t *out)
+bool jdoc_to_uint(const struct jdoc *v, int64_t *out)
 {
     return jdoc_is(v, JDOC_NUMBER) && jdoc_decimal_count(jdoc_decimal(v->text), out);
 }

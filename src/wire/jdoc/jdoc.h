@@ -66,9 +66,9 @@ const struct jdoc *jdoc_get(const struct jdoc *object, const char *name);
 const struct jdoc *jdoc_get_typed(const struct jdoc *object, const char *name, enum jdoc_type type);
 struct span jdoc_get_text(const struct jdoc *object, const char *name);
 bool jdoc_get_bool(const struct jdoc *object, const char *name);
-int64_t jdoc_get_count(const struct jdoc *object, const char *name, int64_t otherwise);
+int64_t jdoc_get_uint(const struct jdoc *object, const char *name, int64_t otherwise);
 /* True if v is an integer of 0 or more; see jdoc_decimal_count. v may be NULL. */
-bool jdoc_count(const struct jdoc *v, int64_t *out);
+bool jdoc_to_uint(const struct jdoc *v, int64_t *out);
 
 /* A total order in which equal means the same value: numbers by value, objects by members. Adds
  * to *steps what was looked at; beyond limit it stops and answers anything. */

@@ -201,8 +201,8 @@ TEST(jdoc_getters_accept_any_value)
     EXPECT(!jdoc_get(v, "none") && !jdoc_get(array, "a") && !jdoc_get(NULL, "a"));
     EXPECT(span_is(jdoc_get_text(v, "s"), "x") && !jdoc_get_text(v, "n").data);
     EXPECT(jdoc_get_bool(v, "b") && !jdoc_get_bool(v, "s") && !jdoc_get_bool(NULL, "b"));
-    EXPECT(jdoc_get_count(v, "n", 7) == 15 && jdoc_get_count(v, "s", 7) == 7);
-    EXPECT(jdoc_get_count(v, "minus", 7) == 7 && jdoc_get_count(v, "half", 7) == 7);
+    EXPECT(jdoc_get_uint(v, "n", 7) == 15 && jdoc_get_uint(v, "s", 7) == 7);
+    EXPECT(jdoc_get_uint(v, "minus", 7) == 7 && jdoc_get_uint(v, "half", 7) == 7);
     EXPECT(span_is(jdoc_serialize(v, &arena), text));
     arena_close(&arena);
     EXPECT(heap.used == 0);

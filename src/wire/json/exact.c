@@ -109,7 +109,7 @@ static enum err read_marked(struct span text, const struct json_read_limits *roo
     return e;
 }
 
-enum err jsonr_read_exact(struct span text, json_t **out, char *why)
+enum err jsonr_read_lossless(struct span text, json_t **out, char *why)
 {
     return read_marked(text, &json_read_limits, out, why);
 }
@@ -141,7 +141,7 @@ static void unmark(struct span json, struct buf *out)
     }
 }
 
-void jsonr_write_exact(const json_t *value, struct buf *out)
+void jsonr_write_lossless(const json_t *value, struct buf *out)
 {
     struct buf marked;
     buf_open(&marked, json_allocator());
@@ -150,7 +150,7 @@ void jsonr_write_exact(const json_t *value, struct buf *out)
     wipe(&marked);
 }
 
-json_t *jsonr_string(struct span s)
+json_t *jsonr_new_string(struct span s)
 {
     struct buf b;
     buf_open(&b, json_allocator());
@@ -162,11 +162,11 @@ json_t *jsonr_string(struct span s)
     return out;
 }
 
-void jsonr_plain(const json_t *value, struct buf *out)
+void jsonr_append_unquoted(const json_t *value, struct buf *out)
 {
     const char *text = json_string_value(value);
     if (!text) {
-        jsonr_write_exact(value, out);
+        jsonr_write_lossless(value, out);
         return;
     }
     size_t marks = text[0] == MARK;

@@ -1,14 +1,14 @@
 /* Reads and writes single fields of JSON objects. */
 #include "wire/json/json.h"
 
-struct span jsonr_span(const json_t *string)
+struct span jsonr_string_to_span(const json_t *string)
 {
     return span_of(json_string_value(string), json_string_length(string));
 }
 
 struct span jsonr_get_text(const json_t *object, const char *name)
 {
-    return jsonr_span(json_object_get(object, name));
+    return jsonr_string_to_span(json_object_get(object, name));
 }
 
 const char *jsonr_get_string(const json_t *object, const char *name)

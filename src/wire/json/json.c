@@ -263,6 +263,6 @@ void jsonw_time(struct jsonw *w, int64_t ms)
 {
     char text[RFC3339_BYTES + 2];
     text[0] = text[RFC3339_BYTES + 1] = '"';
-    rfc3339_write(ms, text + 1);
+    rfc3339_format(ms, text + 1);
     jsonw_raw(w, span_of(text, sizeof(text)));
 }

@@ -31,16 +31,16 @@ void jsonr_use(struct alloc *alloc);
  * alone. Whole numbers stay exact; strings may contain NUL and are valid UTF-8. */
 enum err jsonr_read(struct span text, json_t **out, char *why) MUST_CHECK;
 
-/* The same, and numbers keep their digits, however many, until jsonr_write_exact writes them. Those
- * that jansson would print in other words (1.50, 1e3, -0, more than 18 digits) are strings to its
- * functions; strings are to be had by jsonr_plain. */
-enum err jsonr_read_exact(struct span text, json_t **out, char *why) MUST_CHECK;
-void jsonr_write_exact(const json_t *value, struct buf *out);
+/* The same, and numbers keep their digits, however many, until jsonr_write_lossless writes them.
+ * Those that jansson would print in other words (1.50, 1e3, -0, more than 18 digits) are strings to
+ * its functions; strings are to be had by jsonr_append_unquoted. */
+enum err jsonr_read_lossless(struct span text, json_t **out, char *why) MUST_CHECK;
+void jsonr_write_lossless(const json_t *value, struct buf *out);
 /* A string to put into what was read so; NULL: it is not UTF-8. */
-json_t *jsonr_string(struct span s);
+json_t *jsonr_new_string(struct span s);
 /* Appends a string as it is, everything else as JSON. */
-void jsonr_plain(const json_t *value, struct buf *out);
-/* For the command line: larger texts; exact: as jsonr_read_exact. */
+void jsonr_append_unquoted(const json_t *value, struct buf *out);
+/* For the command line: larger texts; exact: as jsonr_read_lossless. */
 enum err jsonr_read_file(struct span text, bool exact, json_t **out, char *why) MUST_CHECK;
 
 /* Appends what a merge patch (RFC 7396) makes of an object. ERR_BODY_NOT_JSON: one of them is no
@@ -58,7 +58,7 @@ struct span jsonr_first(struct span *text);
 /* ---- getters: a value that is missing or has another type reads as empty, 0 or false ----
  * The object may be NULL or not an object. Results point into the tree. */
 
-struct span jsonr_span(const json_t *string);
+struct span jsonr_string_to_span(const json_t *string);
 struct span jsonr_get_text(const json_t *object, const char *name);
 const char *jsonr_get_string(const json_t *object, const char *name);
 long long jsonr_get_integer(const json_t *object, const char *name);

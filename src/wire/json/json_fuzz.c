@@ -41,16 +41,16 @@ static void read_exact(struct span in, struct alloc *heap)
     json_t *value, *again, *plain;
     buf_open(&once, heap);
     buf_open(&twice, heap);
-    bool good = jsonr_read_exact(in, &value, why) == ERR_OK;
+    bool good = jsonr_read_lossless(in, &value, why) == ERR_OK;
     if (jsonr_read(in, &plain, why) == ERR_OK) {
         CHECK(good || in.len > JSONR_BYTES_MAX / 16);
         json_decref(plain);
     }
     if (good) {
-        jsonr_write_exact(value, &once);
+        jsonr_write_lossless(value, &once);
         json_decref(value);
-        CHECK(jsonr_read_exact(buf_all(&once), &again, why) == ERR_OK);
-        jsonr_write_exact(again, &twice);
+        CHECK(jsonr_read_lossless(buf_all(&once), &again, why) == ERR_OK);
+        jsonr_write_lossless(again, &twice);
         json_decref(again);
         CHECK(span_equal(buf_all(&once), buf_all(&twice)));
     }

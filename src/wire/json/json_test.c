@@ -460,27 +460,39 @@ TEST(json_numbers_keep_their_digits)
 TEST(json_exact_keeps_every_digit)
 {
     static const char *const same[] = {
-        "1.50", "-0", "-0.0", "1e3", "1E+400", "123456789012345678901234567890", "0.10",
-        "{\"a\":[1.10,{\"b\":-2.50},\"1.50\",null]}", "\"\\u00011.50\"",
-        "\"\\u0001\\u0001\"", "{\"\\u00011.5\":1.5}", "\"a\\\"\\u00015\"", "12", "\"\"",
+        "1.50",
+        "-0",
+        "-0.0",
+        "1e3",
+        "1E+400",
+        "123456789012345678901234567890",
+        "0.10",
+        "{\"a\":[1.10,{\"b\":-2.50},\"1.50\",null]}",
+        "\"\\u00011.50\"",
+        "\"\\u0001\\u0001\"",
+        "{\"\\u00011.5\":1.5}",
+        "\"a\\\"\\u00015\"",
+        "12",
+        "\"\"",
     };
-    static const char *const none[] = { "01", "1.", "-",     "1e",  "+1",
-                                        ".5", "",   "1.5.5", "1-2", "\"" };
+    static const char *const none[] = {
+        "01", "1.", "-", "1e", "+1", ".5", "", "1.5.5", "1-2", "\""
+    };
     for (size_t i = 0; i < sizeof(same) / sizeof(same[0]); i++) {
         struct buf b;
         json_t *value = NULL;
         alloc_heap(&heap);
         jsonr_use(&heap);
         buf_open(&b, &heap);
-        EXPECT(jsonr_read_exact(span_text(same[i]), &value, why) == ERR_OK);
-        jsonr_write_exact(value, &b);
+        EXPECT(jsonr_read_lossless(span_text(same[i]), &value, why) == ERR_OK);
+        jsonr_write_lossless(value, &b);
         EXPECT(span_is(buf_all(&b), same[i]));
         buf_close(&b);
         EXPECT(done(value));
     }
     for (size_t i = 0; i < sizeof(none) / sizeof(none[0]); i++) {
         json_t *value = NULL;
-        EXPECT(jsonr_read_exact(span_text(none[i]), &value, why) == ERR_BODY_NOT_JSON);
+        EXPECT(jsonr_read_lossless(span_text(none[i]), &value, why) == ERR_BODY_NOT_JSON);
         EXPECT(heap.used == 0);
     }
 }
@@ -500,12 +512,12 @@ TEST(json_plain_has_no_marks)
         alloc_heap(&heap);
         jsonr_use(&heap);
         buf_open(&b, &heap);
-        EXPECT(jsonr_read_exact(span_text(table[i][0]), &value, why) == ERR_OK);
-        jsonr_plain(value, &b);
+        EXPECT(jsonr_read_lossless(span_text(table[i][0]), &value, why) == ERR_OK);
+        jsonr_append_unquoted(value, &b);
         EXPECT(span_is(buf_all(&b), table[i][1]));
-        json_t *own = jsonr_string(SPAN("\x01"));
+        json_t *own = jsonr_new_string(SPAN("\x01"));
         buf_reset(&b);
-        jsonr_plain(own, &b);
+        jsonr_append_unquoted(own, &b);
         EXPECT(span_is(buf_all(&b), "\x01"));
         json_decref(own);
         buf_close(&b);
@@ -553,7 +565,8 @@ TEST(json_getters_accept_any_value)
     EXPECT(strcmp(jsonr_get_string(v, "s"), "a") == 0 && !*jsonr_get_string(v, "n"));
     EXPECT(jsonr_get_integer(v, "n") == -5 && jsonr_get_integer(v, "s") == 0);
     EXPECT(jsonr_get_bool(v, "b") && !jsonr_get_bool(v, "n"));
-    EXPECT(!*jsonr_get_string(NULL, "s") && !jsonr_get_bool(NULL, "b") && !jsonr_span(v).len);
+    EXPECT(!*jsonr_get_string(NULL, "s") && !jsonr_get_bool(NULL, "b") &&
+           !jsonr_string_to_span(v).len);
     EXPECT(done(v));
 }
 

@@ -36,7 +36,7 @@ static void write(const json_t *value, struct jsonw *w)
         }
         jsonw_array_end(w);
     } else if (json_is_string(value)) {
-        jsonw_text(w, jsonr_span(value));
+        jsonw_text(w, jsonr_string_to_span(value));
     } else if (json_is_integer(value)) {
         jsonw_number(w, json_integer_value(value));
     } else if (json_is_real(value)) {
@@ -113,14 +113,14 @@ enum err jsonr_merge(struct span object, struct span patch, struct buf *out)
 {
     char why[JSONR_WHY_MAX];
     json_t *to = NULL, *with = NULL;
-    enum err e = jsonr_read_exact(object, &to, why);
+    enum err e = jsonr_read_lossless(object, &to, why);
     if (e == ERR_OK)
-        e = jsonr_read_exact(patch, &with, why);
+        e = jsonr_read_lossless(patch, &with, why);
     if (e == ERR_OK && (!json_is_object(to) || !json_is_object(with)))
         e = ERR_BODY_NOT_JSON;
     if (e == ERR_OK) {
         merge(to, with);
-        jsonr_write_exact(to, out);
+        jsonr_write_lossless(to, out);
     }
     json_decref(to);
     json_decref(with);

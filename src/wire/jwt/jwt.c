@@ -43,7 +43,7 @@ static bool copy_text(const json_t *object, const char *name, struct arena *aren
     const json_t *v = json_object_get(object, name);
     if (!json_is_string(v))
         return false;
-    *out = arena_copy(arena, jsonr_span(v));
+    *out = arena_copy(arena, jsonr_string_to_span(v));
     return true;
 }
 
@@ -90,7 +90,7 @@ static bool take_number(const json_t *object, const char *name, int64_t *out)
 static bool take_id(const json_t *object, const char *name, uint64_t *out)
 {
     const json_t *v = json_object_get(object, name);
-    return !v || (json_is_string(v) && hex_parse_u64(jsonr_span(v), out));
+    return !v || (json_is_string(v) && hex_parse_u64(jsonr_string_to_span(v), out));
 }
 
 enum err jwt_claims_read(struct span text, struct arena *arena, struct jwt_claims *out)

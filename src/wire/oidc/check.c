@@ -49,7 +49,7 @@ static bool user_is_valid(const struct oidc_claims *c)
     return c->user.len && c->user.len <= OIDC_USER_MAX && !c->email_unproven;
 }
 
-bool oidc_is_proof(struct span type)
+bool oidc_is_login_token_type(struct span type)
 {
     static const char suffix[] = "+jwt", access[] = "at+jwt", media[] = "application/";
     char text[32] = "";
@@ -82,7 +82,8 @@ static enum oidc_fault check_common(const struct oidc_claims *c,
     return OIDC_FINE;
 }
 
-enum oidc_fault oidc_check(const struct oidc_claims *c, const struct oidc_expected_claims *w)
+enum oidc_fault oidc_validate_claims(const struct oidc_claims *c,
+                                     const struct oidc_expected_claims *w)
 {
     enum oidc_fault f = is_issuer(c, w->issuer) && c->event ? OIDC_KIND : check_common(c, w);
     if (f != OIDC_FINE)
@@ -95,7 +96,8 @@ enum oidc_fault oidc_check(const struct oidc_claims *c, const struct oidc_expect
     return user_is_valid(c) ? OIDC_FINE : OIDC_USER;
 }
 
-enum oidc_fault oidc_check_logout(const struct oidc_claims *c, const struct oidc_expected_claims *w)
+enum oidc_fault oidc_validate_logout_claims(const struct oidc_claims *c,
+                                            const struct oidc_expected_claims *w)
 {
     struct oidc_claims ends = *c;
     if (!ends.has_expiry && ends.issued_s) { /* older issuers send only "iat" */

@@ -31,7 +31,7 @@ static bool cut_rule(struct span *rest, struct span *front)
     return false;
 }
 
-bool oidc_rules_read(struct span text, struct oidc_rule rules[OIDC_RULES_MAX], size_t *n)
+bool oidc_parse_role_mappings(struct span text, struct oidc_rule rules[OIDC_RULES_MAX], size_t *n)
 {
     *n = 0;
     while (text.len) {
@@ -94,10 +94,10 @@ static bool claim_matches(const json_t *v, struct span value)
 {
     bool any = span_is(value, "*");
     if (json_is_string(v))
-        return json_string_length(v) > 0 && (any || is_value(jsonr_span(v), value));
+        return json_string_length(v) > 0 && (any || is_value(jsonr_string_to_span(v), value));
     for (size_t i = 0; i < json_array_size(v); i++) {
         const json_t *one = json_array_get(v, i);
-        if (json_is_string(one) && (any || is_value(jsonr_span(one), value)))
+        if (json_is_string(one) && (any || is_value(jsonr_string_to_span(one), value)))
             return true;
     }
     return false;
@@ -128,7 +128,7 @@ static bool parse_audiences(const json_t *v, struct arena *arena, struct oidc_cl
     out->n_audiences = n;
     for (size_t i = 0; i < n; i++)
         out->audiences[i] =
-            arena_copy(arena, jsonr_span(json_is_string(v) ? v : json_array_get(v, i)));
+            arena_copy(arena, jsonr_string_to_span(json_is_string(v) ? v : json_array_get(v, i)));
     return true;
 }
 
@@ -147,7 +147,7 @@ static const json_t *find_in_sources(const struct sources *s, struct span name, 
 /* Some issuers encode a boolean claim as a string or a number. */
 static bool is_true(const json_t *v)
 {
-    struct span text = jsonr_span(v);
+    struct span text = jsonr_string_to_span(v);
     return json_is_true(v) || json_integer_value(v) == 1 || span_is(text, "true") ||
            span_is(text, "1");
 }
@@ -157,7 +157,7 @@ static void extract_user(const struct sources *s, struct span name, struct arena
 {
     const json_t *by;
     out->user_claim = name;
-    out->user = arena_copy(arena, jsonr_span(find_in_sources(s, name, &by)));
+    out->user = arena_copy(arena, jsonr_string_to_span(find_in_sources(s, name, &by)));
     /* xms_edov is Azure AD's optional equivalent of email_verified. */
     out->email_unproven = span_is(name, "email") && out->user.len &&
                           !is_true(json_object_get(by, "email_verified")) &&
@@ -181,9 +181,9 @@ static void match_rules(const struct sources *s, const struct oidc_rule *rules, 
 
 #define LOGOUT_EVENT "http://schemas.openid.net/event/backchannel-logout"
 
-enum err oidc_claims_read(struct span json, struct span info, struct span user_claim,
-                          const struct oidc_rule *rules, size_t n_rules, struct arena *arena,
-                          struct oidc_claims *out)
+enum err oidc_parse_claims(struct span json, struct span info, struct span user_claim,
+                           const struct oidc_rule *rules, size_t n_rules, struct arena *arena,
+                           struct oidc_claims *out)
 {
     *out = (struct oidc_claims){ .issuer = SPAN_NONE };
     json_t *v = oidc_parse_json_object(json),

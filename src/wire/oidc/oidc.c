@@ -24,7 +24,7 @@ struct span oidc_copy_string_field(const json_t *object, const char *name, struc
 static bool lists_text(const json_t *list, const char *text)
 {
     for (size_t i = 0; i < json_array_size(list); i++)
-        if (span_is(jsonr_span(json_array_get(list, i)), text))
+        if (span_is(jsonr_string_to_span(json_array_get(list, i)), text))
             return true;
     return false;
 }

@@ -74,7 +74,7 @@ struct oidc_rule {
 /* "claim=value:role,...", the value up to the last colon; a comma of the value stands as "\\,". The
  * claim may be a member of a member, "realm_access.roles". False: it is not, or there are more than
  * OIDC_RULES_MAX. Spans point into the text. */
-bool oidc_rules_read(struct span text, struct oidc_rule rules[OIDC_RULES_MAX], size_t *n);
+bool oidc_parse_role_mappings(struct span text, struct oidc_rule rules[OIDC_RULES_MAX], size_t *n);
 
 struct oidc_claims {
     struct span issuer, tenant, nonce, party; /* iss, tid, nonce, azp */
@@ -93,9 +93,9 @@ struct oidc_claims {
 /* info: what the userinfo endpoint says, or empty. It adds the claims that the token does not have,
  * if it is about the same subject (OpenID Connect Core 5.3.2). ERR_BAD_REQUEST: json is no JSON
  * object, times that are no numbers, too many audiences. */
-enum err oidc_claims_read(struct span json, struct span info, struct span user_claim,
-                          const struct oidc_rule *rules, size_t n_rules, struct arena *arena,
-                          struct oidc_claims *out) MUST_CHECK;
+enum err oidc_parse_claims(struct span json, struct span info, struct span user_claim,
+                           const struct oidc_rule *rules, size_t n_rules, struct arena *arena,
+                           struct oidc_claims *out) MUST_CHECK;
 
 struct oidc_expected_claims {
     struct span issuer;    /* may have "{tenantid}" in it, as Azure AD's for many tenants */
@@ -127,14 +127,14 @@ enum oidc_fault {
 
 /* Whether a token of this type (typ) can be somebody's proof: issuers sign other kinds by the same
  * keys, such as logout tokens, and name these (RFC 8725 3.11, 3.12). */
-bool oidc_is_proof(struct span type);
+bool oidc_is_login_token_type(struct span type);
 
-enum oidc_fault oidc_check(const struct oidc_claims *c,
-                           const struct oidc_expected_claims *w) MUST_CHECK;
+enum oidc_fault oidc_validate_claims(const struct oidc_claims *c,
+                                     const struct oidc_expected_claims *w) MUST_CHECK;
 /* The same of a token by which the issuer says that somebody has logged out (OpenID Connect
  * Back-Channel Logout 1.0, 2.6). */
-enum oidc_fault oidc_check_logout(const struct oidc_claims *c,
-                                  const struct oidc_expected_claims *w) MUST_CHECK;
+enum oidc_fault oidc_validate_logout_claims(const struct oidc_claims *c,
+                                            const struct oidc_expected_claims *w) MUST_CHECK;
 const char *oidc_fault_name(enum oidc_fault f);
 /* For people: what was found and what was wanted, 400 bytes at most. */
 const char *oidc_fault_text(enum oidc_fault f, const struct oidc_claims *c,

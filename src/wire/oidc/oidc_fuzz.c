@@ -27,16 +27,16 @@ static void read_all(struct span in, struct arena *arena)
     CHECK(told.len <= 300);
     if (oidc_device_read(in, arena, &device) == ERR_OK)
         CHECK(device.code.len && device.interval_s > 0);
-    if (oidc_rules_read(in, rules, &n))
+    if (oidc_parse_role_mappings(in, rules, &n))
         CHECK(n <= OIDC_RULES_MAX);
-    if (!oidc_rules_read(SPAN("groups=g1:dev,sub=*:all"), rules, &n) ||
-        oidc_claims_read(in, in, SPAN("sub"), rules, n, arena, &c) != ERR_OK)
+    if (!oidc_parse_role_mappings(SPAN("groups=g1:dev,sub=*:all"), rules, &n) ||
+        oidc_parse_claims(in, in, SPAN("sub"), rules, n, arena, &c) != ERR_OK)
         return;
     struct oidc_expected_claims w = { .issuer = SPAN("https://i/{tenantid}/v2"),
                                       .tenants = SPAN("t1,t2"),
                                       .audiences = SPAN("a"),
                                       .now_s = 1000 };
-    enum oidc_fault f = oidc_check(&c, &w);
+    enum oidc_fault f = oidc_validate_claims(&c, &w);
     if (f != OIDC_FINE)
         CHECK(strlen(oidc_fault_text(f, &c, &w, arena)) <= 400);
     if (f == OIDC_FINE)

@@ -32,9 +32,9 @@ static enum oidc_fault check(struct bench *b, const char *claims, const char *is
                                       .audiences = SPAN("us,them"),
                                       .nonce = span_text(nonce),
                                       .now_s = 1000 };
-    enum err e = oidc_claims_read(span_text(claims), SPAN_NONE, span_text(user_claim), b->rules,
-                                  b->n_rules, &b->arena, &c);
-    return e == ERR_OK ? oidc_check(&c, &w) : OIDC_USER;
+    enum err e = oidc_parse_claims(span_text(claims), SPAN_NONE, span_text(user_claim), b->rules,
+                                   b->n_rules, &b->arena, &c);
+    return e == ERR_OK ? oidc_validate_claims(&c, &w) : OIDC_USER;
 }
 
 TEST(oidc_claims_that_are_believed)
@@ -100,23 +100,24 @@ TEST(oidc_rules_and_what_they_match)
     struct oidc_claims c;
     size_t n;
     bench_open(&b);
-    EXPECT(oidc_rules_read(SPAN("groups=g:1:dev,roles=Admin:root,sub=*:all"), b.rules, &b.n_rules));
+    EXPECT(oidc_parse_role_mappings(SPAN("groups=g:1:dev,roles=Admin:root,sub=*:all"), b.rules,
+                                    &b.n_rules));
     EXPECT(b.n_rules == 3 && span_is(b.rules[0].value, "g:1") && span_is(b.rules[0].role, "dev"));
-    EXPECT(oidc_claims_read(SPAN("{\"groups\":[\"x\",\"g:1\",3],\"roles\":\"Adm\",\"sub\":\"a\"}"),
-                            SPAN_NONE, SPAN("sub"), b.rules, 3, &b.arena, &c) == ERR_OK);
+    EXPECT(oidc_parse_claims(SPAN("{\"groups\":[\"x\",\"g:1\",3],\"roles\":\"Adm\",\"sub\":\"a\"}"),
+                             SPAN_NONE, SPAN("sub"), b.rules, 3, &b.arena, &c) == ERR_OK);
     EXPECT(c.matched[0] && !c.matched[1] && c.matched[2]);
-    EXPECT(oidc_claims_read(SPAN("{\"groups\":{\"g:1\":1},\"sub\":5}"), SPAN_NONE, SPAN("sub"),
-                            b.rules, 3, &b.arena, &c) == ERR_OK);
+    EXPECT(oidc_parse_claims(SPAN("{\"groups\":{\"g:1\":1},\"sub\":5}"), SPAN_NONE, SPAN("sub"),
+                             b.rules, 3, &b.arena, &c) == ERR_OK);
     EXPECT(!c.matched[0] && !c.matched[1] && !c.matched[2]);
     static const char *const bad[] = { "x", "a=b", "=b:c", "a=:c", "a=b:", "a=b:c,,", "a:b=c" };
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++)
-        EXPECT(!oidc_rules_read(span_text(bad[i]), b.rules, &n));
-    EXPECT(oidc_rules_read(SPAN_NONE, b.rules, &n) && n == 0);
+        EXPECT(!oidc_parse_role_mappings(span_text(bad[i]), b.rules, &n));
+    EXPECT(oidc_parse_role_mappings(SPAN_NONE, b.rules, &n) && n == 0);
     struct buf many;
     buf_open(&many, &b.heap);
     for (int i = 0; i <= OIDC_RULES_MAX; i++)
         buf_text(&many, "a=b:c,");
-    EXPECT(!oidc_rules_read(buf_all(&many), b.rules, &n));
+    EXPECT(!oidc_parse_role_mappings(buf_all(&many), b.rules, &n));
     buf_close(&many);
     EXPECT(bench_close(&b));
 }
@@ -126,17 +127,19 @@ TEST(oidc_claims_within_claims_and_commas)
     struct bench b;
     struct oidc_claims c;
     bench_open(&b);
-    EXPECT(oidc_rules_read(SPAN("realm_access.roles=a:r1,https://x.y/g=a:r2,"
-                                "groups=cn=dev\\,ou=x:r3,a.b.c=*:r4"),
-                           b.rules, &b.n_rules) &&
+    EXPECT(oidc_parse_role_mappings(SPAN("realm_access.roles=a:r1,https://x.y/g=a:r2,"
+                                         "groups=cn=dev\\,ou=x:r3,a.b.c=*:r4"),
+                                    b.rules, &b.n_rules) &&
            b.n_rules == 4);
-    EXPECT(oidc_claims_read(SPAN("{\"realm_access\":{\"roles\":[\"a\"]},\"https://x.y/g\":\"a\","
-                                 "\"groups\":[\"cn=dev,ou=x\"],\"a\":{\"b\":5}}"),
-                            SPAN_NONE, SPAN("sub"), b.rules, 4, &b.arena, &c) == ERR_OK);
+    EXPECT(oidc_parse_claims(SPAN("{\"realm_access\":{\"roles\":[\"a\"]},\"https://x.y/g\":\"a\","
+                                  "\"groups\":[\"cn=dev,ou=x\"],\"a\":{\"b\":5}}"),
+                             SPAN_NONE, SPAN("sub"), b.rules, 4, &b.arena, &c) == ERR_OK);
     EXPECT(c.matched[0] && c.matched[1] && c.matched[2] && !c.matched[3]);
     EXPECT(c.there[0] && c.there[1] && c.there[2] && !c.there[3]);
-    EXPECT(oidc_is_proof(SPAN_NONE) && oidc_is_proof(SPAN("JWT")) && oidc_is_proof(SPAN("at+jwt")));
-    EXPECT(!oidc_is_proof(SPAN("logout+jwt")) && !oidc_is_proof(SPAN("application/Logout+JWT")));
+    EXPECT(oidc_is_login_token_type(SPAN_NONE) && oidc_is_login_token_type(SPAN("JWT")) &&
+           oidc_is_login_token_type(SPAN("at+jwt")));
+    EXPECT(!oidc_is_login_token_type(SPAN("logout+jwt")) &&
+           !oidc_is_login_token_type(SPAN("application/Logout+JWT")));
     EXPECT(bench_close(&b));
 }
 
@@ -203,10 +206,10 @@ TEST(oidc_userinfo_adds_what_the_token_lacks)
         { "{\"name\":\"bob\",\"roles\":[\"r\"]}", true, false, true },
         { "eyJ.a.b", true, false, true },
     };
-    EXPECT(oidc_rules_read(SPAN("groups=x:r1,roles=r:r2"), b.rules, &b.n_rules));
+    EXPECT(oidc_parse_role_mappings(SPAN("groups=x:r1,roles=r:r2"), b.rules, &b.n_rules));
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
-        EXPECT(oidc_claims_read(SPAN(token), span_text(cases[i].info), SPAN("name"), b.rules, 2,
-                                &b.arena, &c) == ERR_OK);
+        EXPECT(oidc_parse_claims(SPAN(token), span_text(cases[i].info), SPAN("name"), b.rules, 2,
+                                 &b.arena, &c) == ERR_OK);
         EXPECT(c.matched[0] == cases[i].of_token && c.matched[1] == cases[i].of_info);
         EXPECT(c.lacks == cases[i].lacks && (c.user.len > 0) == cases[i].of_info);
     }
@@ -236,20 +239,20 @@ TEST(oidc_logout_tokens_and_signers)
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
         char text[300];
         snprintf(text, sizeof(text), "{\"iss\":\"i\",\"aud\":\"us\",%s}", cases[i].more);
-        EXPECT(oidc_claims_read(span_text(text), SPAN_NONE, SPAN("sub"), NULL, 0, &b.arena, &c) ==
+        EXPECT(oidc_parse_claims(span_text(text), SPAN_NONE, SPAN("sub"), NULL, 0, &b.arena, &c) ==
                ERR_OK);
-        EXPECT(oidc_check_logout(&c, &w) == cases[i].fault);
+        EXPECT(oidc_validate_logout_claims(&c, &w) == cases[i].fault);
     }
     /* A tenant's key signs for it alone. */
     w.issuer = SPAN("https://l/{tenantid}/v2");
     w.tenants = SPAN("t1,t2");
-    EXPECT(oidc_claims_read(SPAN("{\"iss\":\"https://l/t2/v2\",\"tid\":\"t2\",\"aud\":\"us\","
-                                 "\"exp\":1100,\"sub\":\"a\"}"),
-                            SPAN_NONE, SPAN("sub"), NULL, 0, &b.arena, &c) == ERR_OK);
+    EXPECT(oidc_parse_claims(SPAN("{\"iss\":\"https://l/t2/v2\",\"tid\":\"t2\",\"aud\":\"us\","
+                                  "\"exp\":1100,\"sub\":\"a\"}"),
+                             SPAN_NONE, SPAN("sub"), NULL, 0, &b.arena, &c) == ERR_OK);
     w.signer = SPAN("https://l/{tenantid}/v2");
-    EXPECT(oidc_check(&c, &w) == OIDC_FINE);
+    EXPECT(oidc_validate_claims(&c, &w) == OIDC_FINE);
     w.signer = SPAN("https://l/t1/v2");
-    EXPECT(oidc_check(&c, &w) == OIDC_ISSUER);
+    EXPECT(oidc_validate_claims(&c, &w) == OIDC_ISSUER);
     EXPECT(strstr(oidc_fault_text(OIDC_ISSUER, &c, &w, &b.arena), "another tenant"));
     EXPECT(bench_close(&b));
 }
@@ -273,9 +276,9 @@ TEST(oidc_faults_say_what_was_found)
         { OIDC_USER, "{\"iss\":\"i\",\"aud\":\"us\",\"exp\":2000}", "no claim name" },
     };
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
-        EXPECT(oidc_claims_read(span_text(cases[i].claims), SPAN_NONE, SPAN("name"), NULL, 0,
-                                &b.arena, &c) == ERR_OK);
-        EXPECT(oidc_check(&c, &w) == cases[i].fault);
+        EXPECT(oidc_parse_claims(span_text(cases[i].claims), SPAN_NONE, SPAN("name"), NULL, 0,
+                                 &b.arena, &c) == ERR_OK);
+        EXPECT(oidc_validate_claims(&c, &w) == cases[i].fault);
         EXPECT(strstr(oidc_fault_text(cases[i].fault, &c, &w, &b.arena), cases[i].says));
     }
     EXPECT(bench_close(&b));

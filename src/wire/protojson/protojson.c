@@ -136,7 +136,7 @@ static enum err read_message(struct reading *r, const struct pb_shape *shape, js
 static enum err read_bytes(struct reading *r, const struct pb_shape_field *f, json_t *v)
 {
     size_t start = begin_bytes(r, f);
-    struct span text = jsonr_span(v);
+    struct span text = jsonr_string_to_span(v);
     if (f->type == PB_IS_MESSAGE) {
         enum err e = read_message(r, f->message, v);
         if (e != ERR_OK)
@@ -190,9 +190,7 @@ static enum err read_field(struct reading *r, const struct pb_shape_field *f, js
         return read_one(r, f, v);
     if (!json_is_array(v))
         return refuse(r, f->name, "must be an array");
-    json_array_foreach (v, i, item)
-        if (e == ERR_OK)
-            e = read_one(r, f, item);
+    json_array_foreach(v, i, item) if (e == ERR_OK) e = read_one(r, f, item);
     return e;
 }
 
@@ -207,7 +205,8 @@ static enum err read_message(struct reading *r, const struct pb_shape *shape, js
         return refuse(r, shape->name, "is nested too deep");
     CHECK(shape->n <= 64);
     r->depth++;
-    json_object_foreach (value, name, item) {
+    json_object_foreach(value, name, item)
+    {
         const struct pb_shape_field *f = field_named(shape, name);
         if (!f || json_is_null(item))
             continue;

@@ -94,7 +94,7 @@ enum err text_normalize_file(struct span in, struct buf *room, struct span *out,
     return ERR_OK;
 }
 
-void text_locate(struct span text, size_t offset, size_t *line, size_t *column)
+void text_offset_to_line_column(struct span text, size_t offset, size_t *line, size_t *column)
 {
     *line = *column = 1;
     for (size_t i = 0; i < offset && i < text.len; i++) {

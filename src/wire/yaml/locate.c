@@ -66,7 +66,7 @@ static bool descend(struct cursor *c, struct span token, yaml_mark_t *found)
     return false;
 }
 
-void yaml_locate(struct span text, struct span pointer, size_t *line, size_t *column)
+void yaml_locate_json_pointer(struct span text, struct span pointer, size_t *line, size_t *column)
 {
     struct cursor c = { 0 };
     yaml_mark_t found = { 0 };

@@ -573,7 +573,7 @@ static enum err on_event(struct reading *r, const yaml_event_t *event)
 static yaml_mark_t mark_at(struct span text, size_t offset)
 {
     yaml_mark_t at = { 0 };
-    text_locate(text, offset, &at.line, &at.column);
+    text_offset_to_line_column(text, offset, &at.line, &at.column);
     at.line--;
     at.column--;
     return at;

@@ -42,7 +42,7 @@ enum err yaml_json(struct span text, const struct yaml_number_filter *filter, st
 
 /* Follows a JSON Pointer into the text as far as it can, and returns the position of the last key
  * or list item that it has found. Both numbers count from 1. */
-void yaml_locate(struct span text, struct span pointer, size_t *line, size_t *column);
+void yaml_locate_json_pointer(struct span text, struct span pointer, size_t *line, size_t *column);
 
 /* ---- dialects ---- */
 

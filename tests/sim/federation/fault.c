@@ -102,7 +102,7 @@ static int find_home(int region)
 static void compact(int region)
 {
     struct response r = ask_once((struct query){ region, .line = "GET /v1/keys?prefix=none/" });
-    long long revision = jdoc_get_count(r.json, "revision", 0);
+    long long revision = jdoc_get_uint(r.json, "revision", 0);
     if (revision)
         (void)ask_once((struct query){ region, .line = "POST /v3/kv/compaction",
                                        .body = FORMAT("{\"revision\":%lld}", revision) });

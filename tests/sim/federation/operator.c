@@ -31,7 +31,7 @@ static bool has_applied(const struct jdoc *status, const struct jdoc *vector)
 {
     for (uint32_t i = 0; vector && i < vector->n; i++) {
         const char *writer = arena_text(&memory, vector->items[i].name);
-        if (jdoc_get_count(vector_of(status), writer, 0) < jdoc_get_count(vector, writer, 0))
+        if (jdoc_get_uint(vector_of(status), writer, 0) < jdoc_get_uint(vector, writer, 0))
             return false;
     }
     return true;
@@ -61,10 +61,9 @@ bool await_replication(unsigned regions)
             const struct jdoc *now = status_of(r).json;
             done = sees_all_up(now, regions);
             for (int k = 0; k < REGIONS; k++)
-                done =
-                    done && (!(regions >> k & 1) || (has_applied(now, vector_of(before[k])) &&
-                                                     jdoc_get_count(now, "epoch", 0) ==
-                                                         jdoc_get_count(before[k], "epoch", -1)));
+                done = done && (!(regions >> k & 1) || (has_applied(now, vector_of(before[k])) &&
+                                                        jdoc_get_uint(now, "epoch", 0) ==
+                                                            jdoc_get_uint(before[k], "epoch", -1)));
         }
         if (done)
             return true;

@@ -199,7 +199,7 @@ const struct workload key_workload = { "keys",
 static void note_version(const char *key, const struct response *r, const char *value)
 {
     const char *names[] = { FORMAT("version %lld of %s",
-                                   (long long)jdoc_get_count(r->json, "version", 0), key),
+                                   (long long)jdoc_get_uint(r->json, "version", 0), key),
                             FORMAT("ETag %s of %s", r->etag ? r->etag : "", key) };
     for (size_t i = 0; i < (r->etag ? 2u : 1u); i++) {
         const struct fact *f = add_fact(&configs.versions, names[i], value);

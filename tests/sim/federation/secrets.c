@@ -47,7 +47,7 @@ static void on_secret_response(struct client *c, const struct response *r)
     check_not_damaged(c->region, c->exchange.query.line, r);
     if (!w || !succeeded(r))
         return;
-    w->version = jdoc_get_count(r->json, "version", 0);
+    w->version = jdoc_get_uint(r->json, "version", 0);
     CHECK(w->version);
     for (const struct secret_write *other = secrets; other; other = other->next)
         if (other != w && other->version == w->version && strcmp(other->url, w->url) == 0)
@@ -120,7 +120,7 @@ static void search_versions(int region, const struct secret_write *of_path)
         ask((struct query){ region, .line = FORMAT("GET %s&metadata=true", of_path->url) });
     const struct jdoc *versions = jdoc_get(r.json, "versions");
     for (uint32_t i = 0; versions && i < versions->n; i++) {
-        long long number = jdoc_get_count(&versions->items[i], "version", 0);
+        long long number = jdoc_get_uint(&versions->items[i], "version", 0);
         const char *line = FORMAT("GET %s&version=%lld", of_path->url, number);
         r = ask((struct query){ region, .line = line });
         check_not_damaged(region, line, &r);

@@ -31,8 +31,8 @@ static struct reported {
 static uint64_t list_index_at(int m)
 {
     const struct catalog *c = registry_catalog(member(m)->node);
-    return catalog_query_index(c, SPAN("default"), SPAN_NONE,
-                               catalog_service_list_revision(c, SPAN("default")));
+    return catalog_blocking_query_index(c, SPAN("default"), SPAN_NONE,
+                                        catalog_service_list_revision(c, SPAN("default")));
 }
 
 void pass(int64_t us)
@@ -113,7 +113,7 @@ static void until_all(bool (*holds)(struct node *n), const char *what)
 
 static bool is_led(struct node *n)
 {
-    return replica_leader_id(n) && partition_allows_provisional(n) && registry_catalog(n);
+    return replica_leader_id(n) && registry_allows_provisional_writes(n) && registry_catalog(n);
 }
 
 static bool is_settled(struct node *n)
@@ -122,7 +122,7 @@ static bool is_settled(struct node *n)
     for (int m = 0; m < MEMBERS; m++)
         level = level && (!member(m)->up ||
                           member(m)->node->machine.applied_index == n->machine.applied_index);
-    return level && is_led(n) && partition_has_no_entries(n);
+    return level && is_led(n) && registry_has_no_provisional_writes(n);
 }
 
 void heal(void)
@@ -277,14 +277,14 @@ int port_in(int m, int instance, const char *service)
 
 size_t pending_at(int m)
 {
-    return provisional_stats(member(m)->node->state.registry->partition->entries)->entries;
+    return provisional_get_stats(member(m)->node->state.registry->partition->entries)->entries;
 }
 
 uint64_t index_at(int m)
 {
     const struct catalog *c = registry_catalog(member(m)->node);
-    return catalog_query_index(c, SPAN("default"), SPAN("web"),
-                               catalog_service_revision(c, SPAN("default"), SPAN("web")));
+    return catalog_blocking_query_index(c, SPAN("default"), SPAN("web"),
+                                        catalog_service_revision(c, SPAN("default"), SPAN("web")));
 }
 
 /* ---- a run ---- */

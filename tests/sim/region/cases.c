@@ -5,7 +5,7 @@
 
 static uint64_t origin(int i)
 {
-    return regions_own_origin(site_table(i));
+    return regions_local_writer_id(site_table(i));
 }
 
 static uint64_t epoch(int i)
@@ -85,8 +85,8 @@ static void repair(void)
     HOLDS(shown(B, "r/y") < 0);
     settle();
     HOLDS(shown(B, "r/x") == x && shown(B, "r/y") == y);
-    HOLDS(region_counts(site_state(B)).repaired == 1 &&
-          region_counts(site_state(B)).conflicts == 1);
+    HOLDS(region_get_stats(site_state(B)).repaired == 1 &&
+          region_get_stats(site_state(B)).conflicts == 1);
 }
 
 static void half_joined(void)
@@ -172,7 +172,7 @@ static void two_join(void)
     run(TICK_MS);
     put(C, "-r/k");
     run(4000);
-    HOLDS(region_tombstones(site_state(C)) == 1);
+    HOLDS(region_count_tombstones(site_state(C)) == 1);
 }
 
 static void expelled_tail(void)
@@ -189,7 +189,7 @@ static void expelled_tail(void)
     site_kill(C);
     HOLDS(!remove_region(A, C, false));
     run(2800);
-    HOLDS(region_tombstones(site_state(B)) == 1);
+    HOLDS(region_count_tombstones(site_state(B)) == 1);
     settle();
     HOLDS(shown(B, "r/k") < 0);
 }
@@ -225,8 +225,8 @@ static void old_origin_after_expulsion(void)
         .region = { .kind = REGION_DO_RECORD, .group = 1, .origin = old, .bytes = r->bytes }
     };
     HOLDS(site_request(A, send).outcome == REGION_ENDED);
-    HOLDS(region_count_lost_records(site_state(A), 1, region_applied_vector(site_state(C), 1)) ==
-          1);
+    HOLDS(region_count_lost_records(site_state(A), 1,
+                                    region_applied_version_vector(site_state(C), 1)) == 1);
     settle();
     HOLDS(regions_removal_reason(site_table(C)) == REGION_END_REMOVED &&
           try_put(C, "r/k") == ERR_REGION_ABSENT);
@@ -251,8 +251,8 @@ static void tombstones_full(void)
     put_many(A, "r/a", 12);
     put_many(A, "-r/a", 12);
     run(4000);
-    HOLDS(region_tombstones(site_state(A)) == 13);
-    UNTIL(!region_tombstones(site_state(A)));
+    HOLDS(region_count_tombstones(site_state(A)) == 13);
+    UNTIL(!region_count_tombstones(site_state(A)));
     HOLDS(regions_current_table(site_table(A))->n_regions == 2 &&
           regions_current_table(site_table(C))->n_regions == 3);
     settle();
@@ -354,7 +354,7 @@ static void fork_with(int regions, int writes)
     HOLDS(regions < 3 || shown(C, "r/new4") >= 0);
     settle();
     HOLDS(origin(A) != old && kv_count(store(A), SPAN("r/"), SPAN("r0")) == 11 + writes);
-    HOLDS(!region_counts(site_state(A)).conflicts && !region_counts(site_state(C)).conflicts);
+    HOLDS(!region_get_stats(site_state(A)).conflicts && !region_get_stats(site_state(C)).conflicts);
 }
 
 static void disk_set_back_5(void)
@@ -393,7 +393,7 @@ static void branch_at_absent_region(void)
     site_set_back(A, false);
     int q = put(A, "p/new");
     run(5000);
-    HOLDS(regions_renewal_reason(site_table(A)) == REGION_END_FORKED);
+    HOLDS(regions_writer_id_change_reason(site_table(A)) == REGION_END_FORKED);
     settle();
     HOLDS(shown(A, "p/old") == p && shown(B, "p/new") == q);
 }
@@ -446,7 +446,7 @@ static void loose_heartbeats(void)
     world.sites[A].skew_ms = 10;
     put(A, "-r/k");
     run(4000);
-    HOLDS(region_tombstones(site_state(A)) == 1);
+    HOLDS(region_count_tombstones(site_state(A)) == 1);
 }
 
 static void send_records(uint64_t first, uint64_t last)
@@ -471,14 +471,14 @@ static void leader_lost_in_a_batch(void)
     send_records(1, 60);
     send_records(70, 80);
     send_records(41, 100);
-    HOLDS(kv_revision(store(A)) == before + 100 && !region_counts(site_state(A)).conflicts);
+    HOLDS(kv_revision(store(A)) == before + 100 && !region_get_stats(site_state(A)).conflicts);
 }
 
 static struct region_verdict verdict_of(int i, const struct kv_op *ops, size_t n)
 {
     struct request r = { .type = REQUEST_TXN, .txn = { .success = ops, .n_success = n } };
     struct region_verdict v;
-    enum err before = machine_region_verdict(&world.sites[i].machine, &r, &v);
+    enum err before = machine_check_region_access(&world.sites[i].machine, &r, &v);
     HOLDS(!request_writes(&r) || site_request(i, r).err == before);
     return v;
 }
@@ -522,7 +522,7 @@ static void too_many_deletions(void)
     HOLDS(verdict_of(A, &all, 1).err == ERR_REGION_MANY);
     all.del.key = SPAN("r/00001");
     HOLDS(verdict_of(A, &all, 1).deletions == REGION_OPS_MAX &&
-          region_tombstones(site_state(A)) == REGION_OPS_MAX);
+          region_count_tombstones(site_state(A)) == REGION_OPS_MAX);
 }
 
 static enum err try_write(int i, struct kv_op op)
@@ -550,7 +550,7 @@ static void records_too_large(void)
     struct request r = { .type = REQUEST_TXN, .txn = { .success = keep, .n_success = KEYS } };
     HOLDS(site_request(A, r).err == ERR_REGION_RECORD_SIZE);
     world.sites[A].machine.level = MACHINE_LEVEL_RECORD_BYTES - 1;
-    HOLDS(!machine_region_verdict(&world.sites[A].machine, &r, &(struct region_verdict){ 0 }));
+    HOLDS(!machine_check_region_access(&world.sites[A].machine, &r, &(struct region_verdict){ 0 }));
     world.sites[A].machine.level = MACHINE_LEVEL;
     for (int i = 0; i < KEYS / 2 + 1; i++) {
         bytes[2] = (uint8_t)i;
@@ -596,7 +596,7 @@ static void joins_with_auth_and_seal(void)
         site_command(B, (struct region_command){ .kind = REGION_DO_CLOCK, .proof = i });
         HOLDS(!add_region(A, B));
         settle();
-        HOLDS(regions_last_refusal(site_table(A), &by) == answers[i]);
+        HOLDS(regions_last_proposal_rejection(site_table(A), &by) == answers[i]);
         if (i == 0)
             enable_auth(B);
     }
@@ -664,7 +664,8 @@ static void history_travels(void)
     site_checkpoint(A);
     site_checkpoint(B);
     HOLDS(kv_versions(store(B), span_text(key), 0, kept, 8) == 4 && kept[2]->tombstone);
-    HOLDS(kv_number(kept[0]) == 3 && kv_number(kept[3]) == 1 && span_is(kv_value(kept[3]), "w0"));
+    HOLDS(kv_cumulative_version(kept[0]) == 3 && kv_cumulative_version(kept[3]) == 1 &&
+          span_is(kv_value(kept[3]), "w0"));
     world.writes[1].lost = true;
 }
 
@@ -766,7 +767,7 @@ static void addition_wins(void)
     HOLDS(!typed_put(A, SET, "{\"add\":[\"1\"]}", 1) &&
           !typed_put(B, SET, "{\"remove\":[\"1\"]}", -1));
     settle();
-    HOLDS(!strcmp(typed_shown(B, SET), "[\"1\"]") && !region_counts(site_state(B)).conflicts);
+    HOLDS(!strcmp(typed_shown(B, SET), "[\"1\"]") && !region_get_stats(site_state(B)).conflicts);
 }
 
 static void share_of_a_removed_region(void)
@@ -818,7 +819,7 @@ static void expelled_replacement(void)
     settle();
     HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
     settle();
-    HOLDS(region_counts(site_state(C)).conflicts == 1); /* the addition, and no removal */
+    HOLDS(region_get_stats(site_state(C)).conflicts == 1); /* the addition, and no removal */
 }
 
 const struct directed directed[] = {

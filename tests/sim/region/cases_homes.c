@@ -59,7 +59,7 @@ static void write_unique(int i, const char *key, struct numbers *used)
 {
     bool creates = !get(i, key);
     store(i, key, site_name(i));
-    int64_t number = kv_number(get(i, key));
+    int64_t number = kv_cumulative_version(get(i, key));
     HOLDS(number < INT64_C(1) << 53 && kv_is_creation(get(i, key)) == creates);
     for (size_t j = 0; j < used->n; j++)
         HOLDS(used->list[j] != number);
@@ -73,14 +73,14 @@ static void versions_without_force(void)
     HOLDS(!move_home(A, OWN, B));
     settle();
     store(B, CONFIG, SPAN("2"));
-    HOLDS(kv_number(get(B, CONFIG)) == 2);
+    HOLDS(kv_cumulative_version(get(B, CONFIG)) == 2);
 }
 
 static void versions_of_three_homes(const char *prefix, const char *key)
 {
     struct numbers used = { 0 };
     for (int round = 0; round < 3; round++) {
-        int home = site_of(region_place(site_table(A), span_text(key)).home);
+        int home = site_of(region_get_key_placement(site_table(A), span_text(key)).home);
         for (int i = A; i <= C; i++)
             isolate(i);
         for (int i = C; i >= A; i--) {
@@ -91,7 +91,7 @@ static void versions_of_three_homes(const char *prefix, const char *key)
             run(TICK_MS);
         }
         settle();
-        home = site_of(region_place(site_table(A), span_text(key)).home);
+        home = site_of(region_get_key_placement(site_table(A), span_text(key)).home);
         write_unique(home, key, &used);
         site_restart(home);
         HOLDS(!move_home(home, prefix, (home + 1) % 3));
@@ -158,7 +158,7 @@ static void versions_after_change_of_policy(void)
     raise_era_of_key(&used);
     for (uint8_t kind = REGION_REPLICATED; kind >= REGION_HOME; kind--) {
         change_policy(kind);
-        UNTIL(region_place(site_table(B), SPAN("h/k")).kind == kind);
+        UNTIL(region_get_key_placement(site_table(B), SPAN("h/k")).kind == kind);
         settle();
     }
     isolate(A);
@@ -200,7 +200,7 @@ static void versions_of_an_heir(void)
     lose_home_during_change(&used);
     site_kill(A);
     HOLDS(!remove_region(B, A, true));
-    UNTIL(region_place(site_table(C), SPAN("h/k")).may == REGION_WRITABLE);
+    UNTIL(region_get_key_placement(site_table(C), SPAN("h/k")).may == REGION_WRITABLE);
     write_unique(C, "h/k", &used);
 }
 
@@ -221,7 +221,7 @@ static void versions_after_rollback_of_home(void)
         store(A, CONFIG, SPAN("unaware"));
         settle();
         HOLDS(span_is(kv_value(get(B, CONFIG)), "unaware"));
-        HOLDS(kv_number(get(B, CONFIG)) > used.list[used.n - 1]);
+        HOLDS(kv_cumulative_version(get(B, CONFIG)) > used.list[used.n - 1]);
     }
 }
 
@@ -242,7 +242,8 @@ static void versions_after_restore_of_home(void)
         for (int i = A; i <= C; i++)
             world.links[home][i].slow = true;
         HOLDS(round != 1 || !move_home(A, "h/", B));
-        UNTIL(region_place(site_table(home), span_text(keys[round])).may == REGION_WRITABLE);
+        UNTIL(region_get_key_placement(site_table(home), span_text(keys[round])).may ==
+              REGION_WRITABLE);
         write_unique(home, keys[round], &used);
         isolate(home);
         HOLDS(round != 2 || !remove_region(A, C, true));
@@ -537,7 +538,7 @@ static void revokes_during_split(void)
     int deletion = put(A, "-r/k");
     run(3000);
     site_restart(A);
-    HOLDS(!region_tombstones(site_state(A)));
+    HOLDS(!region_count_tombstones(site_state(A)));
     HOLDS(!region_sync_would_lose_deletions(world.sites[A].sync, gossip_to_a()));
     HOLDS(!site_command(A, (struct region_command){
                                .kind = REGION_DO_GOSSIP, .flag = true, .bytes = gossip_to_a() }));
@@ -574,8 +575,8 @@ static void through_third_region(int revoker)
     site_empty_outbox(A);
     site_empty_outbox(C);
     world.links[C][B].slow = false;
-    UNTIL(region_vector_covers(region_applied_vector(site_state(B), 1),
-                               region_applied_vector(site_state(A), 1)));
+    UNTIL(region_vector_dominates(region_applied_version_vector(site_state(B), 1),
+                                  region_applied_version_vector(site_state(A), 1)));
     HOLDS(region_sync_status(world.sites[B].sync).comparisons > 0);
     settle();
     check_outcome(revoker);
@@ -647,10 +648,10 @@ static void granted_again_before_failover(void)
     set_up();
     change_auth(A, REQUEST_USER_REVOKE, "ann", "ops");
     cut_one_way(C, B);
-    UNTIL(!region_tombstones(site_state(A)));
+    UNTIL(!region_count_tombstones(site_state(A)));
     change_auth(A, REQUEST_USER_GRANT, "ann", "ops");
     UNTIL(auth_has_role(world.sites[B].machine.auth, SPAN("ann"), SPAN("ops")));
-    HOLDS(region_tombstones(site_state(B)) && !move_home(B, OWN, B));
+    HOLDS(region_count_tombstones(site_state(B)) && !move_home(B, OWN, B));
     settle();
     HOLDS(auth_has_role(world.sites[A].machine.auth, SPAN("ann"), SPAN("ops")));
 }
@@ -670,7 +671,7 @@ static int random_step(int i, const char *const *users, struct numbers *used)
     else if (dice == 3)
         move_home(i, OWN, pick(3) ? i : pick(3));
     site_flush(i);
-    if (dice < 4 || region_place(site_table(i), SPAN(OWN)).may != REGION_WRITABLE)
+    if (dice < 4 || region_get_key_placement(site_table(i), SPAN(OWN)).may != REGION_WRITABLE)
         return -1;
     if (dice == 4 && auth_has_role(a, name, SPAN("ops"))) {
         change_auth(i, REQUEST_USER_REVOKE, users[user], "ops");
@@ -695,7 +696,7 @@ static void random_homes(void)
     set_up();
     world.jitter = true;
     for (int round = 0; round < RANDOM_ROUNDS; round++) {
-        int home = site_of(region_place(site_table(A), SPAN(OWN)).home);
+        int home = site_of(region_get_key_placement(site_table(A), SPAN(OWN)).home);
         bool revoked[4] = { false };
         for (int user = 0; user < 4; user++)
             change_auth(home, REQUEST_USER_GRANT, users[user], "ops");

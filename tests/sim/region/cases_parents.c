@@ -83,8 +83,8 @@ static void reconnect(enum arrival arrival)
         site_empty_outbox(A);
         site_empty_outbox(C);
         world.links[C][B].slow = false;
-        UNTIL(region_vector_covers(region_applied_vector(site_state(B), 1),
-                                   region_applied_vector(site_state(A), 1)));
+        UNTIL(region_vector_dominates(region_applied_version_vector(site_state(B), 1),
+                                      region_applied_version_vector(site_state(A), 1)));
     } else if (arrival == AFTER_EXPULSION) {
         HOLDS(!remove_region(B, A, true));
         run(1000);
@@ -194,7 +194,7 @@ static void mount_enabled_again_survives_restamp(void)
     world.sites[A].skew_ms = 0;
     world.branched = world.restamped = true;
     HOLDS(!site_command(A, (struct region_command){ .kind = REGION_DO_RESTAMP }));
-    UNTIL(region_place(site_table(A), SPAN(OWN)).may == REGION_WRITABLE);
+    UNTIL(region_get_key_placement(site_table(A), SPAN(OWN)).may == REGION_WRITABLE);
     run(500);
     HOLDS(!move_home(B, OWN, B));
     settle();
@@ -212,7 +212,7 @@ static void mount_enabled_again_survives_old_disk(void)
     site_backup(A);
     store(A, ROLES "a", "{}");
     settle();
-    UNTIL(!region_tombstones(site_state(B)) && !region_tombstones(site_state(C)));
+    UNTIL(!region_count_tombstones(site_state(B)) && !region_count_tombstones(site_state(C)));
     split();
     HOLDS(!remove_region(B, A, true));
     run(1000);

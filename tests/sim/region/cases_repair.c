@@ -21,7 +21,7 @@ static void lose_all_hashes(int i)
     struct region_state *s = site_state(i);
     world.sites[i].disk.n_streams = 0;
     for (size_t row = 0; row < s->rows.n; row++)
-        state_drop_own_hashes(s, &s->rows.items[row], UINT64_MAX);
+        region_drop_local_record_hashes(s, &s->rows.items[row], UINT64_MAX);
 }
 
 /* ---- a removed region whose disk is rolled back ---- */
@@ -513,7 +513,8 @@ static void restamp_after_all_clocks_were_ahead(void)
     for (int i = A; i <= C; i++)
         world.sites[i].skew_ms = 0;
     int back = put(A, "h/k");
-    HOLDS(region_hlc_ms(region_sync_restamp_floor(world.sites[A].sync)) > site_wall_ms(A) + 60000);
+    HOLDS(region_hlc_ms(region_sync_max_replicated_hlc(world.sites[A].sync)) >
+          site_wall_ms(A) + 60000);
     world.branched = true;
     HOLDS(!site_command(A, (struct region_command){ .kind = REGION_DO_RESTAMP }));
     run(5000);
@@ -538,7 +539,7 @@ static void repair_from_a(void)
     region_sync_schedule_repair(world.sites[A].sync, SPAN_NONE);
     UNTIL(differs(A, B));
     settle();
-    HOLDS(!differs(A, B) && !differs(A, C) && region_counts(site_state(B)).repaired == 1);
+    HOLDS(!differs(A, B) && !differs(A, C) && region_get_stats(site_state(B)).repaired == 1);
 }
 
 static void repair_reaches_a_wrong_value(void)

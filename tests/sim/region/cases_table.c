@@ -18,7 +18,7 @@ static const struct region_table *table(int i)
 
 static const struct region_rule *rule(int i, const char *prefix)
 {
-    return region_find_rule(table(i), span_text(prefix));
+    return region_get_prefix_rule(table(i), span_text(prefix));
 }
 
 static bool holds(int i, const char *prefix)
@@ -237,7 +237,7 @@ static void founder_lost_in_a_list_change(void)
 
 static bool awaits_copy(int i)
 {
-    return region_awaits_copy(world.sites[i].machine.region, m_key(0));
+    return region_key_awaits_initial_sync(world.sites[i].machine.region, m_key(0));
 }
 
 /* With force the prefix moves to a new group. Without it, the region joins the existing one. */
@@ -327,18 +327,18 @@ static void authentication_of_peers_is_remembered(void)
     begin(2, "ab");
     HOLDS(!site_request(A, root).err);
     root.type = REQUEST_USER_GRANT;
-    HOLDS(!site_request(A, root).err && !region_sync_lacks_auth(world.sites[B].sync, 1));
+    HOLDS(!site_request(A, root).err && !region_auth_is_off_unlike_peers(world.sites[B].sync, 1));
     HOLDS(!site_request(A, (struct request){ .type = REQUEST_AUTH_ENABLE }).err);
     run(3000);
     isolate(B);
     site_restart(B);
     run(3000);
-    HOLDS(region_sync_lacks_auth(world.sites[B].sync, 1));
-    HOLDS(!region_sync_lacks_auth(world.sites[A].sync, 1));
+    HOLDS(region_auth_is_off_unlike_peers(world.sites[B].sync, 1));
+    HOLDS(!region_auth_is_off_unlike_peers(world.sites[A].sync, 1));
     struct request off = { .type = REQUEST_AUTH_DISABLE, .auth_revision = REQUEST_BY_NODE };
     HOLDS(!site_request(A, off).err);
     settle();
-    HOLDS(!region_sync_lacks_auth(world.sites[B].sync, 1));
+    HOLDS(!region_auth_is_off_unlike_peers(world.sites[B].sync, 1));
 }
 
 static void random_list_change(int i, int regions)

@@ -19,10 +19,10 @@ struct subscription *hubs_subscription(int i, uint32_t group, uint64_t origin)
 static void choose(int i, struct subscription *s, struct region_offer *offers, uint64_t last)
 {
     const struct region_table *t = regions_current_table(site_table(i));
-    int writer = region_find_origin(t, s->origin);
+    int writer = region_find_by_writer_id(t, s->origin);
     for (int j = 0; j < SITES; j++)
         offers[j].has =
-            region_vector_get(region_applied_vector(site_state(j), s->group), s->origin);
+            region_vector_get(region_applied_version_vector(site_state(j), s->group), s->origin);
     struct region_choice c = { .hubs = world.hubs,
                                .self = site_name(i),
                                .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,
@@ -45,7 +45,8 @@ static void choose_in(int i, uint32_t group)
                                                                      site_name(j), group),
                                    .heard = world.now_ms - world.links[j][i].heard_ms <= AWAY_MS };
     for (const struct region_info *r = t->regions; r < t->regions + t->n_regions; r++)
-        if (r->origin != regions_own_origin(site_table(i)) && region_in_group(t, r->name, group))
+        if (r->origin != regions_local_writer_id(site_table(i)) &&
+            region_in_group(t, r->name, group))
             choose(i, hubs_subscription(i, group, r->origin), offers, UINT64_MAX);
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
         if (e->group == group)

@@ -79,7 +79,7 @@ static struct kv_op plan(int i, struct write *w, const char *text, struct span n
 /* During a comparison a client sees values and deletions that the vector does not cover. */
 static int entry_shown(int i, int key)
 {
-    struct region_entry e = region_entry(site_state(i), span_text(world.keys[key]));
+    struct region_entry e = region_get_key_entry(site_state(i), span_text(world.keys[key]));
     for (int w = 0; e.tombstone && w < world.n_writes; w++)
         if (world.writes[w].hlc == e.hlc && world.writes[w].origin == e.origin)
             return w;
@@ -184,7 +184,7 @@ static void check_values(int i)
         settled[group] = site_in(i, group) && !region_is_catching_up(site_state(i), group);
     for (const struct write *w = world.writes; w < world.writes + world.n_writes; w++) {
         if (w->number >
-            region_vector_get(region_applied_vector(site_state(i), w->group), w->origin))
+            region_vector_get(region_applied_version_vector(site_state(i), w->group), w->origin))
             continue;
         for (int j = 0; j < w->n; j++)
             if (!best[w->keys[j]] || write_greater(w, best[w->keys[j]]))
@@ -204,11 +204,11 @@ void oracle_step(void)
         check_values(i);
         if (world.typed)
             types_check(i);
-        MUST(!region_counts(site_state(i)).repaired, "a repair found a fault");
+        MUST(!region_get_stats(site_state(i)).repaired, "a repair found a fault");
         for (int j = 0; j < world.n_sites; j++)
             MUST(!region_sync_get_peer_status(world.sites[i].sync, site_name(j)).differs,
                  "a repair found a fault");
-        MUST(!regions_renewal_reason(site_table(i)), "a new origin without a cause");
+        MUST(!regions_writer_id_change_reason(site_table(i)), "a new origin without a cause");
     }
 }
 
@@ -262,17 +262,18 @@ void oracle_disk_lost(int i, const struct write_set *left)
 
 static bool pair_at_rest(int i, int j, uint32_t group)
 {
-    const struct region_vector *applied = region_applied_vector(site_state(i), group);
+    const struct region_vector *applied = region_applied_version_vector(site_state(i), group);
     struct region_sync_status status = region_sync_status(world.sites[i].sync);
     struct region_move due;
-    return !region_is_catching_up(site_state(i), group) && !region_tombstones(site_state(i)) &&
+    return !region_is_catching_up(site_state(i), group) &&
+           !region_count_tombstones(site_state(i)) &&
            !regions_find_due_home_move(site_table(i), &due) &&
            (world.settings.repair_ms || !status.repairing) &&
            regions_current_table(site_table(i))->epoch ==
                regions_current_table(site_table(j))->epoch &&
            !region_sync_get_peer_status(world.sites[i].sync, site_name(j)).forked &&
-           region_vector_covers(region_stable_vector(site_state(i), group), applied) &&
-           region_vector_covers(applied, region_applied_vector(site_state(j), group));
+           region_vector_dominates(region_stable_version_vector(site_state(i), group), applied) &&
+           region_vector_dominates(applied, region_applied_version_vector(site_state(j), group));
 }
 
 static bool all_pairs(bool (*holds)(int i, int j, uint32_t group))
@@ -312,17 +313,17 @@ static bool pair_equal(int i, int j, uint32_t group)
 {
     for (int k = 0; k < world.n_keys; k++) {
         struct span key = span_text(world.keys[k]);
-        struct region_entry x = region_entry(site_state(i), key),
-                            y = region_entry(site_state(j), key);
+        struct region_entry x = region_get_key_entry(site_state(i), key),
+                            y = region_get_key_entry(site_state(j), key);
         MUST(shown(i, world.keys[k]) == world.sites[i].disk.mirror[k] - 1, "P17");
         /* While a region is removed, one region may hold a tombstone that another has dropped. */
         bool stamps_differ =
             (x.version || (x.hlc && y.hlc)) && (x.hlc != y.hlc || x.origin != y.origin);
         if (group_of(world.keys[k]) == group &&
             (shown(i, world.keys[k]) != shown(j, world.keys[k]) || stamps_differ ||
-             (x.version && kv_number(x.version) != kv_number(y.version)) ||
-             !span_equal(region_place(site_table(i), key).home,
-                         region_place(site_table(j), key).home))) {
+             (x.version && kv_cumulative_version(x.version) != kv_cumulative_version(y.version)) ||
+             !span_equal(region_get_key_placement(site_table(i), key).home,
+                         region_get_key_placement(site_table(j), key).home))) {
             trace("%c and %c differ in %s", 'a' + i, 'a' + j, world.keys[k]);
             return false;
         }
@@ -339,11 +340,11 @@ static void trace_site(int i)
 {
     const struct regions *t = site_table(i);
     trace("%c: origin %04x, out %d, renewing %d, proposal %d awaits %x, %zu tombstones", 'a' + i,
-          (unsigned)regions_own_origin(t) & 0xffff, regions_removal_reason(t),
-          regions_renewal_reason(t), regions_proposed_table(t) != NULL, regions_unconfirmed_mask(t),
-          region_tombstones(site_state(i)));
+          (unsigned)regions_local_writer_id(t) & 0xffff, regions_removal_reason(t),
+          regions_writer_id_change_reason(t), regions_proposed_table(t) != NULL,
+          regions_pending_ack_mask(t), region_count_tombstones(site_state(i)));
     for (uint32_t group = 1; group <= GROUPS; group++) {
-        const struct region_vector *v = region_applied_vector(site_state(i), group);
+        const struct region_vector *v = region_applied_version_vector(site_state(i), group);
         for (size_t j = 0; j < v->n; j++)
             trace("     %u/%04x:%d chain %04x, comparing %d, joining %d", group,
                   (unsigned)v->items[j].origin & 0xffff, (int)v->items[j].number,
@@ -372,7 +373,7 @@ static bool deleted_nothing_shared(const struct write *deletion, const struct wr
 {
     for (int i = 0; i < world.n_sites; i++)
         if (site_in(i, deletion->group) &&
-            region_vector_get(region_applied_vector(site_state(i), deletion->group),
+            region_vector_get(region_applied_version_vector(site_state(i), deletion->group),
                               deletion->origin) >= deletion->number)
             return false;
     bool live = false;

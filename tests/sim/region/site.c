@@ -79,7 +79,7 @@ static void fill_outbox(int i)
          site->jumps != region_vector_reset_count(site_state(i)) && j < site->disk.n_streams; j++) {
         struct stream *s = &site->disk.streams[j];
         uint64_t applied =
-            region_vector_get(region_applied_vector(site_state(i), s->group), s->origin);
+            region_vector_get(region_applied_version_vector(site_state(i), s->group), s->origin);
         while (s->newest && s->newest->record.number > applied)
             s->newest = s->newest->before;
     }
@@ -89,7 +89,7 @@ static void fill_outbox(int i)
         struct stored *r = ARENA_NEW(&world.arena, struct stored);
         MUST(!s->newest || s->newest->record.number < w->number, "P5");
         MUST(w->bytes.len <= REGION_RECORD_BYTES_MAX, "P16");
-        *r = (struct stored){ s->newest, *w, region_chain_extend(w->chain, w->bytes) };
+        *r = (struct stored){ s->newest, *w, region_extend_hash_chain(w->chain, w->bytes) };
         r->record.bytes = arena_copy(&world.arena, w->bytes);
         s->newest = r;
         oracle_record(i, w);
@@ -191,7 +191,7 @@ enum err site_command(int i, struct region_command c)
 int64_t site_compact(int i, int keep_versions)
 {
     int64_t newest = kv_revision(world.sites[i].machine.kv);
-    int64_t limit = region_compaction_limit(site_state(i));
+    int64_t limit = region_max_compactable_revision(site_state(i));
     struct request r = { .type = REQUEST_COMPACT };
     r.compact.revision = newest < limit ? newest : limit;
     r.compact.keep_versions = keep_versions;
@@ -241,7 +241,7 @@ static void lead(int i)
         region_sync_open(&world.heap, &s->machine.region,
                          &(struct region_io){ s, io_propose, io_ask, io_chain }, &world.settings);
     for (int j = 0; j < SITES; j++)
-        s->sources[j] = region_source_open(s->sync, site_name(j));
+        s->sources[j] = anti_entropy_server_open(s->sync, site_name(j));
     if (site_state(i))
         site_command(i, (struct region_command){ .kind = REGION_DO_CLOCK });
     region_sync_set_leader(s->sync, true);
@@ -258,7 +258,7 @@ static void step_down(int i)
         cut(i, j);
         world.links[i][j].cut = out;
         world.links[j][i].cut = in;
-        region_source_close(s->sources[j]);
+        anti_entropy_server_close(s->sources[j]);
     }
     region_sync_close(s->sync);
     s->sync = NULL;
@@ -285,7 +285,7 @@ void site_tick(int i)
     buf_open(&answer, &world.heap);
     for (int j = 0; j < world.n_sites; j++) {
         buf_reset(&answer);
-        while (region_source_step(s->sources[j], world.now_ms, &answer))
+        while (anti_entropy_server_step(s->sources[j], world.now_ms, &answer))
             ;
         if (answer.len)
             send_message(i, j, (struct message){ .kind = ANSWER, .bytes = buf_all(&answer) });

@@ -117,7 +117,8 @@ static void standing(int i, int type, struct operations *out)
     all.n = out->n = 0;
     for (const struct write *w = world.writes; w < world.writes + world.n_writes; w++)
         if (w->type == type &&
-            w->number <= region_vector_get(region_applied_vector(site_state(i), 1), w->origin))
+            w->number <=
+                region_vector_get(region_applied_version_vector(site_state(i), 1), w->origin))
             all.items[all.n++] = w;
     for (int j = 0; j < all.n; j++) {
         bool stands = !all.items[j]->deletes[0];

@@ -138,10 +138,10 @@ static bool knows(int i, int other)
 static void speak(int from, int to)
 {
     struct link *l = &world.links[from][to];
-    uint64_t version = regions_version(site_table(from));
+    uint64_t version = regions_change_counter(site_table(from));
     bool news = version != l->version || !l->greeted;
     struct buf b;
-    if (!regions_own_origin(site_table(from)) || !(knows(from, to) || knows(to, from)))
+    if (!regions_local_writer_id(site_table(from)) || !(knows(from, to) || knows(to, from)))
         return;
     buf_open(&b, &world.heap);
     if (news || world.now_ms % 2000 == 0) {
@@ -150,7 +150,7 @@ static void speak(int from, int to)
     }
     if (news || (world.now_ms / TICK_MS + from) % 5 == 0) {
         buf_reset(&b);
-        region_beat_encode(site_state(from), site_name(to), &b);
+        region_encode_heartbeat(site_state(from), site_name(to), &b);
         send_message(from, to, (struct message){ .kind = BEAT, .bytes = buf_all(&b) });
     }
     l->version = version;
@@ -163,17 +163,17 @@ static void deliver(int from, int to, struct message m)
     struct site *s = &world.sites[to];
     bool news;
     if (m.kind == WORD) {
-        enum err err = regions_gossip_check(site_table(to), m.bytes, &world.scratch, &news);
+        enum err err = regions_gossip_validate(site_table(to), m.bytes, &world.scratch, &news);
         if (err)
             trace("%c: word of %c: %s", 'a' + to, 'a' + from, err_code(err));
         if (news)
             site_queue(to, (struct region_command){
                                .kind = REGION_DO_GOSSIP,
-                               .number = region_sync_unverified_groups(s->sync, m.bytes),
+                               .number = region_sync_maybe_diverged_groups(s->sync, m.bytes),
                                .bytes = m.bytes });
     } else if (m.kind == BEAT) {
-        CHECK(region_sync_on_beat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
-        region_sync_set_beat_time(s->sync, site_name(from), m.sent_ms);
+        CHECK(region_sync_on_heartbeat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
+        region_sync_set_heartbeat_time(s->sync, site_name(from), m.sent_ms);
         world.links[from][to].greeted = true;
         world.links[from][to].heard_ms = world.now_ms;
     } else if (m.kind == POLL) {
@@ -183,7 +183,7 @@ static void deliver(int from, int to, struct message m)
     } else if (m.kind == QUESTION) {
         if (m.bytes.data[0] == QUESTION_OPEN)
             world.sites[from].pinned[to] = s->disk.known;
-        region_source_on_request(s->sources[from], m.bytes, world.now_ms);
+        anti_entropy_server_on_request(s->sources[from], m.bytes, world.now_ms);
     } else {
         region_sync_on_reply(s->sync, site_name(from), m.bytes);
     }
@@ -191,20 +191,23 @@ static void deliver(int from, int to, struct message m)
 
 static uint64_t last_applied(const void *state, uint32_t group, uint64_t origin)
 {
-    return region_vector_get(region_applied_vector(state, group), origin);
+    return region_vector_get(region_applied_version_vector(state, group), origin);
 }
 
-/* Asks region_admit_record as a leader does, both with and without other records in flight. */
+/* Asks region_check_record_admission as a leader does, both with and without other records in
+ * flight. */
 static enum region_admission admit(int to, const struct region_written *w,
                                    const struct region_record *r)
 {
     const struct region_state *s = site_state(to);
     struct region_arrival a = { w->group, w->origin, w->chain, r, site_wall_ms(to), NULL, s };
-    enum region_admission idle = region_admit_record(s, &a);
-    bool due = region_check_record(s, w->group, w->origin, w->chain, r) == REGION_APPLIED &&
-               !region_skew_wait_ms(s, r->hlc, a.wall_ms);
+    enum region_admission idle = region_check_record_admission(s, &a);
+    bool due =
+        region_predict_record_outcome(s, w->group, w->origin, w->chain, r) == REGION_APPLIED &&
+        !region_skew_wait_ms(s, r->hlc, a.wall_ms);
     a.proposed = last_applied;
-    MUST(due == (idle == REGION_PROPOSE) && (!due || region_admit_record(s, &a) == REGION_PROPOSE),
+    MUST(due == (idle == REGION_PROPOSE) &&
+             (!due || region_check_record_admission(s, &a) == REGION_PROPOSE),
          "P16");
     return idle;
 }
@@ -212,7 +215,8 @@ static enum region_admission admit(int to, const struct region_written *w,
 /* Records go into the log whether or not they are due: the state machine must judge. */
 static void stream(int from, int to, uint32_t group, struct region_dot has)
 {
-    uint64_t next = region_vector_get(region_applied_vector(site_state(to), group), has.origin) + 1;
+    uint64_t next =
+        region_vector_get(region_applied_version_vector(site_state(to), group), has.origin) + 1;
     uint64_t end = next + (world.jitter ? (uint64_t)pick(4) : 1000);
     struct subscription *via = world.hubs ? hubs_subscription(to, group, has.origin) : NULL;
     if (via && via->source != from)
@@ -222,7 +226,7 @@ static void stream(int from, int to, uint32_t group, struct region_dot has)
         struct region_record r;
         if (number == next &&
             (!s || s->record.chain != region_last_chain_hash(site_state(to), group, has.origin))) {
-            region_sync_on_stream_gone(world.sites[to].sync, site_name(from), group);
+            region_sync_on_records_unavailable(world.sites[to].sync, site_name(from), group);
             if (via) {
                 region_relay_on_source_gone(&via->relay, world.now_ms);
                 via->source = -1;
@@ -254,8 +258,8 @@ static void link_tick(int from, int to)
     if (l->slow || !l->greeted || !world.links[to][from].greeted)
         return;
     for (uint32_t group = 1; group <= site_groups(from); group++) {
-        const struct region_vector *has = region_applied_vector(site_state(from), group);
-        if (region_vector_covers(region_applied_vector(site_state(to), group), has) ||
+        const struct region_vector *has = region_applied_version_vector(site_state(from), group);
+        if (region_vector_dominates(region_applied_version_vector(site_state(to), group), has) ||
             !region_sync_may_send(world.sites[from].sync, site_name(to), group) ||
             !region_sync_may_receive(world.sites[to].sync, site_name(from), group))
             continue;

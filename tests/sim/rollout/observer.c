@@ -64,7 +64,7 @@ static unsigned who_has(struct node *n, int64_t revision)
         violated("two rollouts change one key");
     for (int i = 0; i < PROGRAMS; i++) {
         CHECK(!rollout_parse_labels_header(span_text(programs[i].who), &memory, &labels));
-        struct rollout_view view = rollout_view(set, kv, revision, labels);
+        struct rollout_view view = rollout_make_client_view(set, kv, revision, labels);
         in |= (unsigned)is_new(rollout_select_version(&view, key, kv_get(kv, key, revision))) << i;
     }
     return in;

@@ -73,7 +73,7 @@ static const struct catalog_instance *look(struct host *h, const struct instance
 {
     const struct catalog *c = h->up ? registry_catalog(h->node) : NULL;
     struct catalog_key_parts place;
-    if (!c || !catalog_key_read(place_of(i, &h->node->turn), CATALOG_SERVICES, &place))
+    if (!c || !catalog_parse_key(place_of(i, &h->node->turn), CATALOG_SERVICES, &place))
         return NULL;
     return catalog_find_by_key(c, &place);
 }

@@ -116,7 +116,8 @@ enum { RULE_S = INTERVAL_S * (FAILURES + 1) + 10 };
 static void look_at(struct host *h, bool disturbed)
 {
     const struct catalog *c = h->up ? registry_catalog(h->node) : NULL;
-    const struct catalog_service *s = c ? catalog_service(c, SPAN("default"), SPAN("asked")) : NULL;
+    const struct catalog_service *s =
+        c ? catalog_find_service(c, SPAN("default"), SPAN("asked")) : NULL;
     int living = 0, out = 0;
     for (uint32_t k = 0; s && k < s->instances.n; k++) {
         const struct catalog_instance *one = s->instances.items[k];

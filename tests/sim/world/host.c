@@ -155,7 +155,7 @@ static void turn(void *context, uint64_t generation)
         return;
     }
     /* An entry that is applied in steps takes long: others come between. */
-    bool works = machine_at_work(&h->node->machine);
+    bool works = machine_is_bulk_delete_running(&h->node->machine);
     h->busy_us = world_us + world_between(1, works ? WORKING_US_MAX : TURN_US_MAX);
     h->lag_us = 0;
     check_turn(h);

@@ -156,7 +156,7 @@ void loop_spend(struct loop *loop, int64_t us)
 bool loop_left(const struct loop *loop)
 {
     CHECK(loop->host == host_here);
-    bool works = host_here->node && machine_at_work(&host_here->node->machine);
+    bool works = host_here->node && machine_is_bulk_delete_running(&host_here->node->machine);
     return !world_chance(works ? WORKING_LATE_PERCENT : LATE_PERCENT);
 }
 

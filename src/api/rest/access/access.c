@@ -18,7 +18,7 @@ struct reading {
 
 static struct span copy(const struct reading *r, const json_t *text)
 {
-    return arena_copy(r->arena, jsonr_span(text));
+    return arena_copy(r->arena, jsonr_string_to_span(text));
 }
 
 /* ---- what a body says ---- */
@@ -72,7 +72,7 @@ static bool read_key(struct reading *r, const json_t *value, struct span *out)
         return true;
     }
     buf_open(&b, r->arena->alloc);
-    bool ok = json_is_string(text) && base64_decode(jsonr_span(text), false, &b);
+    bool ok = json_is_string(text) && base64_decode(jsonr_string_to_span(text), false, &b);
     if (ok)
         *out = arena_copy(r->arena, buf_all(&b));
     buf_close(&b);

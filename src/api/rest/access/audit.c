@@ -19,7 +19,7 @@ static enum err take_time(struct asking *a, struct span value, struct span *out)
                  "1970";
     if (!moment_read(value, &ms))
         return ERR_BAD_REQUEST;
-    rfc3339_write(ms, text);
+    rfc3339_format(ms, text);
     *out = arena_copy(a->arena, span_of(text, sizeof(text)));
     return ERR_OK;
 }
@@ -35,7 +35,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return take_time(a, value, &q->until);
     if (span_is(name, "limit")) {
         *a->detail = "limit must be a number from 1 to 1000";
-        return query_number(value, 1, REST_PAGE_MAX, &q->limit);
+        return query_parse_int(value, 1, REST_PAGE_MAX, &q->limit);
     }
     if (span_is(name, "format")) {
         q->as_lines = span_is(value, "lines");

@@ -155,7 +155,7 @@ enum err can_i_parse_request(const struct can_i_query *q, const char *verb, stru
     } else {
         http->method = strcmp(verb, "delete") == 0 ? SPAN("DELETE") : SPAN("GET");
     }
-    return rest_call(http, arena, out, detail);
+    return rest_parse_request(http, arena, out, detail);
 }
 
 const char *can_i_quote_names(const struct span *names, size_t n, struct arena *arena)
@@ -167,8 +167,8 @@ const char *can_i_quote_names(const struct span *names, size_t n, struct arena *
     return arena_text(arena, arena_take(arena, &b));
 }
 
-void can_i_encode(const struct can_i_query *q, const struct can_i_result *r, struct arena *arena,
-                  struct http_answer *out)
+void can_i_encode_response(const struct can_i_query *q, const struct can_i_result *r,
+                           struct arena *arena, struct http_answer *out)
 {
     struct jsonw *w = http_json_begin(arena);
     jsonw_put_bool(w, "allowed", r->allowed);

@@ -103,9 +103,10 @@ static enum err validate(const struct enroll_request *r, struct arena *arena, co
         return ERR_OK;
     if (!r->token.len || !r->csr.len || !r->peer_port)
         return REFUSE("token, csr, name, host and peer_port are required");
-    if (!enroll_is_name(r->name))
+    if (!enroll_is_valid_member_name(r->name))
         return REFUSE("name must have 1 to %d letters, digits and . _ -", ENROLL_NAME_MAX);
-    return enroll_is_host(r->host) ? ERR_OK : REFUSE("host must be a host name or an IP address");
+    return enroll_is_valid_host(r->host) ? ERR_OK
+                                         : REFUSE("host must be a host name or an IP address");
 }
 
 static enum enroll_verb verb_of(int route, bool posts)

@@ -54,7 +54,7 @@ enum err rest_read_quotas(const struct http_request *http, struct arena *arena, 
                           const char **detail)
 {
     struct query q;
-    enum err e = query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_query(http, arena, c, &q, detail);
     c->request.type = REQUEST_LIMIT_LIST;
     c->request.serializable = true; /* as this node sees it */
     return e;
@@ -65,10 +65,10 @@ static enum err read_quota(const struct http_request *http, struct arena *arena,
 {
     struct limit_rule *r = &c->request.limit;
     struct query q;
-    enum err e = json_query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_json_route_query(http, arena, c, &q, detail);
     *r = (struct limit_rule){ .kind = (uint8_t)kind };
     if (e == ERR_OK)
-        e = part_read(c, arena, &r->name, detail);
+        e = rest_decode_path_param(c, arena, &r->name, detail);
     if (e != ERR_OK)
         return e;
     *detail = "the name is longer than 1024 bytes";

@@ -78,7 +78,7 @@ static enum err parse_number(const struct request_parser *r, struct span value, 
                              int64_t *out, const char *rule)
 {
     *r->detail = rule;
-    return query_number(value, 1, max, out);
+    return query_parse_int(value, 1, max, out);
 }
 
 /* A conflict ID is four hexadecimal numbers separated by hyphens. All but the third have a fixed
@@ -151,12 +151,12 @@ static enum err parse_action_param(const struct request_parser *r, struct span n
                             "wait_ms must be 1 to 600000");
     if (span_is(name, "dry_run") && a->verb == REGIONS_ADD) {
         *r->detail = "dry_run must be true or false";
-        return query_bool(value, &a->dry_run);
+        return query_parse_bool(value, &a->dry_run);
     }
     if (!span_is(name, "force") || !takes_force(a->verb))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "this action does not take that parameter");
     *r->detail = "force must be true or false";
-    return query_bool(value, &a->force);
+    return query_parse_bool(value, &a->force);
 }
 
 static enum err parse_query_param(void *context, struct span name, struct span value)
@@ -237,7 +237,7 @@ enum err rest_read_regions(const struct http_request *http, struct arena *arena,
     struct region_rest_request *a = c->regions = ARENA_NEW(arena, struct region_rest_request);
     struct request_parser r = { a, arena, detail };
     struct jdoc *body;
-    enum err e = part_read(c, arena, &a->name, detail);
+    enum err e = rest_decode_path_param(c, arena, &a->name, detail);
     if (e != ERR_OK)
         return e;
     const struct action *action = action_of(c, http->method, &a->name);

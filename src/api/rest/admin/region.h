@@ -124,9 +124,9 @@ bool rest_needs_home_region(const struct rest_call *c);
 bool rest_accesses_plain_keys(const struct rest_call *c);
 /* True if building the write's version check requires reading the key's value. The local state must
  * then be up to date. */
-bool rest_key_plan_reads_value(const struct rest_call *c);
+bool rest_key_condition_needs_value(const struct rest_call *c);
 /* True if the request writes nothing but flags whose new definitions are switched off. */
-bool rest_switches_flags_off(const struct rest_call *c, struct arena *arena);
+bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *arena);
 /* True if a degraded region rejects this request to shed load. Config lists are not rejected,
  * because applications depend on them; their page size is reduced instead. */
 bool rest_should_shed_request(struct rest_call *c);

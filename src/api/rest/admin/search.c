@@ -17,11 +17,11 @@ static enum err parse_param(void *context, struct span name, struct span value)
     struct query_parser *p = context;
     if (span_is(name, "limit")) {
         *p->detail = "limit must be a number from 1 to 1000";
-        return query_number(value, 1, SEARCH_ITEMS_MAX, &p->query->limit);
+        return query_parse_int(value, 1, SEARCH_ITEMS_MAX, &p->query->limit);
     }
     if (span_is(name, "unhealthy")) {
         *p->detail = "unhealthy must be true or false";
-        return query_bool(value, &p->query->unhealthy);
+        return query_parse_bool(value, &p->query->unhealthy);
     }
     if (span_is(name, "q"))
         p->query->text = value;

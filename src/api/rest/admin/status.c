@@ -6,7 +6,7 @@ enum err rest_read_status(const struct http_request *http, struct arena *arena, 
                           const char **detail)
 {
     struct query q;
-    enum err e = query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_query(http, arena, c, &q, detail);
     c->request.type = REQUEST_STATUS;
     return e;
 }
@@ -15,7 +15,7 @@ enum err rest_read_snapshot(const struct http_request *http, struct arena *arena
                             struct rest_call *c, const char **detail)
 {
     struct query q;
-    enum err e = query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_query(http, arena, c, &q, detail);
     c->request.type = REQUEST_SNAPSHOT;
     return e;
 }
@@ -24,7 +24,7 @@ enum err rest_read_cluster(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, const char **detail)
 {
     struct query q;
-    enum err e = query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_query(http, arena, c, &q, detail);
     c->request.type = REQUEST_MEMBERS;
     c->request.serializable = true; /* return this node's own view */
     return e;
@@ -42,7 +42,7 @@ enum err rest_read_cluster_change(const struct http_request *http, struct arena 
                                   struct rest_call *c, const char **detail)
 {
     struct query q;
-    enum err e = query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_query(http, arena, c, &q, detail);
     c->request.type = REQUEST_MEMBER_CANCEL;
     /* Reject dry_run here. rest_check normally handles it, but runs only for requests that are
      * proposed. */
@@ -71,7 +71,7 @@ void rest_answer_status(const struct rest_call *call, const struct kv *kv,
     http_json_end(w, 200, arena, out);
 }
 
-void write_id(struct jsonw *w, const char *name, uint64_t id)
+void rest_write_id_field(struct jsonw *w, const char *name, uint64_t id)
 {
     uint8_t hex[16];
     hex_encode_u64(id, hex);
@@ -86,7 +86,7 @@ static void member_write(struct jsonw *w, const struct reply *reply, const struc
 {
     bool leads = m->id == reply->members.leader, self = m->id == reply->members.self;
     jsonw_object(w);
-    write_id(w, "id", m->id);
+    rest_write_id_field(w, "id", m->id);
     jsonw_put_text(w, "name", m->name);
     jsonw_put_text(w, "peer", m->peer_url);
     jsonw_put_text(w, "client", m->client_url);
@@ -108,8 +108,8 @@ void rest_answer_cluster(const struct rest_call *call, const struct kv *kv,
 {
     (void)call, (void)kv;
     struct jsonw *w = http_json_begin(arena);
-    write_id(w, "cluster", reply->members.cluster);
-    write_id(w, "leader", reply->members.leader);
+    rest_write_id_field(w, "cluster", reply->members.cluster);
+    rest_write_id_field(w, "leader", reply->members.leader);
     jsonw_put_number(w, "term", (int64_t)reply->members.term);
     jsonw_put_number(w, "last_index", (int64_t)reply->members.last_index);
     jsonw_put_number(w, "commit_index", (int64_t)reply->members.commit_index);

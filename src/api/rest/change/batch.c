@@ -7,8 +7,8 @@ static enum err parse_query_param(void *context, struct span name, struct span v
 {
     struct batch_request *a = context;
     if (span_is(name, "limit"))
-        return query_number(value, 1, BATCHES_KEPT, &a->limit);
-    return span_is(name, "before") ? query_number(value, 1, INT64_MAX, &a->before)
+        return query_parse_int(value, 1, BATCHES_KEPT, &a->limit);
+    return span_is(name, "before") ? query_parse_int(value, 1, INT64_MAX, &a->before)
                                    : ERR_BAD_REQUEST;
 }
 
@@ -29,7 +29,7 @@ enum err rest_read_batch(const struct http_request *http, struct arena *arena, s
     bool posts = span_is(http->method, "POST");
     struct span id;
     a->verb = posts ? BATCHES_RESUME : BATCHES_GET;
-    enum err e = part_read(c, arena, &id, detail);
+    enum err e = rest_decode_path_param(c, arena, &id, detail);
     if (e != ERR_OK)
         return e;
     *detail = posts ? "POST goes with the number of a batch and :resume"

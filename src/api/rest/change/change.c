@@ -11,7 +11,7 @@ static const char *word_of(const struct change *x)
 static void begin_item(struct jsonw *w, const struct change *x)
 {
     jsonw_object(w);
-    change_name_write(w, x->key);
+    change_write_key_fields(w, x->key);
     jsonw_put_string(w, "change", word_of(x));
 }
 
@@ -24,7 +24,7 @@ static void sides_write(struct jsonw *w, const struct change *x, struct diff_bud
         from.type = x->before->type;
         jsonw_put_object(w, "from");
         config_write_value_and_type(w, from.value, from.type);
-        jsonw_put_number(w, "version", kv_number(x->before));
+        jsonw_put_number(w, "version", kv_cumulative_version(x->before));
         jsonw_put_number(w, "revision", x->before->mod_revision);
         jsonw_object_end(w);
     }
@@ -33,7 +33,7 @@ static void sides_write(struct jsonw *w, const struct change *x, struct diff_bud
         config_write_value_and_type(w, to.value, to.type);
         jsonw_object_end(w);
     }
-    change_diff(w, &from, &to, budget, arena);
+    change_write_diff(w, &from, &to, budget, arena);
 }
 
 static void counts_write(struct jsonw *w, const struct change_set *c, int64_t revision)
@@ -89,9 +89,9 @@ void change_plan_answer(const struct change_set *c, const struct kv *kv, struct 
         c->consent && c->consent->as_draft ? draft_required_approvals(c, kv, arena).approvals : 0;
     jsonw_put_number_if_set(w, "approvals_needed", approvals);
     if (c->dry_run)
-        change_set_write_reach(w, c, kv, arena);
+        change_set_write_impact_json(w, c, kv, arena);
     change_write(w, c, arena);
-    service_changes_write(w, c, arena);
+    service_write_changes_json(w, c, arena);
     http_json_end(w, 200, arena, out);
 }
 
@@ -106,13 +106,13 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
         const struct kv_version *v = kv_get(kv, c->items[i].key, reply->revision);
         begin_item(w, &c->items[i]);
         if (v)
-            jsonw_put_number(w, "version", kv_number(v));
+            jsonw_put_number(w, "version", kv_cumulative_version(v));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
     if (told(c) < c->n)
         jsonw_put_bool(w, "truncated", true);
-    service_changes_write(w, c, arena);
+    service_write_changes_json(w, c, arena);
     flag_override_write_warning(w, call, arena);
     http_json_end(w, call->override_region.len ? 202 : 200, arena, out);
 }

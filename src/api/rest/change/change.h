@@ -37,12 +37,12 @@ void change_problem(const struct change_set *c, struct arena *arena, struct http
 /* ---- service_change.c ---- */
 
 /* Changes of services among those of a transaction, as c->services. */
-void service_changes_read(struct change_set *c, struct arena *arena);
+void service_parse_txn_changes(struct change_set *c, struct arena *arena);
 /* "services": [...] of an object that is open, when there are some. */
-void service_changes_write(struct jsonw *w, const struct change_set *c, struct arena *arena);
+void service_write_changes_json(struct jsonw *w, const struct change_set *c, struct arena *arena);
 /* service.c: one of them; its member "kind" is passed over. */
-struct service_request *service_change_read(const struct jdoc *item, enum service_verb verb,
-                                            struct arena *arena, struct config_faults *faults);
+struct service_request *service_parse_txn_item(const struct jdoc *item, enum service_verb verb,
+                                               struct arena *arena, struct config_faults *faults);
 
 /* ---- difference.c ---- */
 
@@ -53,16 +53,17 @@ struct change_side {
     uint8_t type;
     bool there;
 };
-void change_diff(struct jsonw *w, const struct change_side *from, const struct change_side *to,
-                 struct diff_budget *budget, struct arena *arena);
+void change_write_diff(struct jsonw *w, const struct change_side *from,
+                       const struct change_side *to, struct diff_budget *budget,
+                       struct arena *arena);
 /* What a key is: "kind", "environment", "key". */
-void change_name_write(struct jsonw *w, struct span key);
+void change_write_key_fields(struct jsonw *w, struct span key);
 
 /* ---- rollout_write.c ---- */
 
 /* Writes a text that may end with a client's error, which not every caller may see. */
-void rollout_reason_write(struct jsonw *w, const struct rest_call *call, const char *name,
-                          struct span text, struct arena *arena);
+void rollout_write_redacted_reason(struct jsonw *w, const struct rest_call *call, const char *name,
+                                   struct span text, struct arena *arena);
 
 /* ---- change_read.c: what is asked for ---- */
 

@@ -68,7 +68,7 @@ enum err change_count(const struct jdoc *object, const char *name, struct arena 
     if (!v)
         return ERR_OK;
     *detail = arena_format(arena, "/%s: must be a whole number, 0 or more", name);
-    return jdoc_count(v, out) ? ERR_OK : ERR_BAD_REQUEST;
+    return jdoc_to_uint(v, out) ? ERR_OK : ERR_BAD_REQUEST;
 }
 
 /* ---- the routes ---- */
@@ -82,7 +82,7 @@ struct asking {
 static enum err read_yes(struct asking *a, struct span value, bool *out)
 {
     *a->detail = "it must be true or false";
-    return query_bool(value, out);
+    return query_parse_bool(value, out);
 }
 
 enum err change_dry_run_read(struct rest_call *call, struct span value, const char **detail)
@@ -98,10 +98,10 @@ static enum err take_of_list(struct asking *a, struct span name, struct span val
     struct draft_request *d = a->c->draft;
     *a->detail = "limit must be a number from 1 to 1000";
     if (span_is(name, "limit"))
-        return query_number(value, 1, REST_PAGE_MAX, &d->limit);
+        return query_parse_int(value, 1, REST_PAGE_MAX, &d->limit);
     *a->detail = "before must be the number of a draft";
     if (span_is(name, "before"))
-        return query_number(value, 1, INT64_MAX, &d->before);
+        return query_parse_int(value, 1, INT64_MAX, &d->before);
     d->state = value;
     *a->detail = "unknown query parameter; known are environment, state, limit and before";
     return span_is(name, "state") ? ERR_OK : ERR_BAD_REQUEST;
@@ -132,7 +132,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return take_of_list(a, name, value);
     *a->detail = "revision must be that of a draft's text, as its answers tell it";
     if (a->call->route == ROUTE_DRAFT && span_is(name, "revision"))
-        return query_number(value, 1, INT64_MAX, &a->c->draft->revision);
+        return query_parse_int(value, 1, INT64_MAX, &a->c->draft->revision);
     *a->detail = "unknown query parameter; known are environment, dry_run, confirm and force, and "
                  "of a draft revision";
     return ERR_BAD_REQUEST;
@@ -180,7 +180,7 @@ static enum err read_txn(const struct http_request *http, struct arena *arena,
     if (c->list->n > CHANGES_MAX)
         return ERR_CHANGES;
     c->plan = change_set_plan_from_list;
-    service_changes_read(c, arena);
+    service_parse_txn_changes(c, arena);
     change_set_parse_items(c, arena);
     change_read_first(call, arena);
     return ERR_OK;

@@ -6,7 +6,7 @@
 
 bool moment_read(struct span s, int64_t *ms)
 {
-    return number_read(s, ms) ? *ms <= DRAFT_TIME_MAX : rfc3339_read(s, ms);
+    return number_read(s, ms) ? *ms <= DRAFT_TIME_MAX : rfc3339_parse(s, ms);
 }
 
 static enum err read_at(const struct jdoc *body, struct draft_request *d, const char **detail)

@@ -26,7 +26,7 @@ static void head_write(struct jsonw *w, const struct rest_call *call, const stru
         jsonw_put_number(w, "published_revision", d->state_key->mod_revision);
     if (d->state == DRAFT_SCHEDULED)
         jsonw_put_time(w, "publish_at", d->at_ms);
-    rollout_reason_write(w, call, "why", d->why, arena);
+    rollout_write_redacted_reason(w, call, "why", d->why, arena);
 }
 
 static void events_write(struct jsonw *w, const struct draft *d)
@@ -74,7 +74,7 @@ static void conflicts_write(struct jsonw *w, const struct change_set *c, const s
         if (!why[i])
             continue;
         jsonw_object(w);
-        change_name_write(w, c->items[i].key);
+        change_write_key_fields(w, c->items[i].key);
         jsonw_put_text(w, "pointer", c->items[i].pointer);
         jsonw_object_end(w);
     }
@@ -98,9 +98,9 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     conflicts_write(w, &c, kv, d, arena);
     for (size_t i = 0; i < c.n; i++) /* if_version was asked for then, not now */
         c.items[i].has_version = c.items[i].must_exist = false;
-    change_drop_unchanged(&c, kv, arena);
+    change_set_drop_noops(&c, kv, arena);
     if (!c.n_faults && d->state != DRAFT_PUBLISHED) {
-        change_set_write_reach(w, &c, kv, arena);
+        change_set_write_impact_json(w, &c, kv, arena);
         change_write(w, &c, arena);
     }
 }

@@ -33,7 +33,7 @@ static void sides_write(struct jsonw *w, const struct kv_op *op, const struct kv
         config_write_value_and_type(w, to.value, to.type);
         jsonw_object_end(w);
     }
-    change_diff(w, &from, &to, &budget, arena);
+    change_write_diff(w, &from, &to, &budget, arena);
 }
 
 static void heirs_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
@@ -88,7 +88,7 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
     const struct kv_version *now = kv_get(kv, key, 0);
     int64_t version = !now                       ? 0
                       : call->route == ROUTE_KEY ? rest_key_version(call, now)
-                                                 : kv_number(now);
+                                                 : kv_cumulative_version(now);
     struct buf b;
     struct jsonw w;
     if (!kv_compares_hold(kv, &call->request.txn) || (!puts && !now)) {
@@ -109,7 +109,7 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
     if (call->route == ROUTE_CONFIG)
         write_config(&w, call, kv, key, arena);
     if (call->route == ROUTE_CONFIG || call->route == ROUTE_ENVIRONMENT)
-        config_write_txn_reach(&w, call->world, kv, &call->request.txn, arena);
+        config_write_txn_impact_json(&w, call->world, kv, &call->request.txn, arena);
     if (call->route == ROUTE_SCHEMA && puts)
         schema_report_write(call, kv, op->put.value, arena, &w);
     jsonw_object_end(&w);

@@ -47,7 +47,7 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
             continue;
         *a->detail = "partial, nested, numbers_as_text, references_as_text, replace, confirm and "
                      "force must be true or false";
-        return query_bool(value, all[i].out);
+        return query_parse_bool(value, all[i].out);
     }
     *a->detail =
         "unknown query parameter; known are: format environment prefix change_log dry_run "
@@ -135,7 +135,7 @@ static enum err read_document(const struct rest_call *call, struct span body, st
     if (m->replace && !file.root->n && options.format != DOCFILE_JSON &&
         options.format != DOCFILE_YAML && options.format != DOCFILE_ENV)
         return ERR_BAD_REQUEST;
-    *detail = docfile_check_kubernetes(&file);
+    *detail = docfile_reject_kubernetes_secret(&file);
     if (*detail)
         return ERR_BAD_REQUEST;
     m->document = file.root;
@@ -187,7 +187,7 @@ enum err rest_read_import(const struct http_request *http, struct arena *arena, 
         return ERR_BAD_REQUEST;
     c->format = (int)a.format;
     m->texts = docfile_format_has_only_strings(a.format);
-    m->no_bytes = !docfile_format_has_bytes(a.format);
+    m->no_bytes = !docfile_format_supports_binary(a.format);
     x->gathers = true;
     x->large = http->body.len > BATCH_INLINE_BYTES || may_have_aliases(a.format, http->body);
     e = x->large ? ERR_OK : read_document(c, http->body, arena, detail);
@@ -208,6 +208,7 @@ enum err rest_parse_import_file(const struct rest_call *call, struct span file, 
     import_convert_to_changes(c, arena);
     for (size_t i = 1; i < c->n && !c->n_faults; i++)
         if (span_equal(c->items[i - 1].key, c->items[i].key))
-            change_error(c, ERR_KEY_DUPLICATE, c->items[i].pointer, "this key is changed twice");
+            change_set_add_error(c, ERR_KEY_DUPLICATE, c->items[i].pointer,
+                                 "this key is changed twice");
     return ERR_OK;
 }

@@ -169,8 +169,8 @@ enum err rest_read_rollout(const struct http_request *http, struct arena *arena,
 
 /* ---- config readers ---- */
 
-enum err labels_read(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                     const char **detail)
+enum err rest_parse_client_labels(const struct http_request *http, struct arena *arena,
+                                  struct rest_call *c, const char **detail)
 {
     struct span header;
     if (!http_header_find(http, ROLLOUT_HEADER, &header))
@@ -179,8 +179,8 @@ enum err labels_read(const struct http_request *http, struct arena *arena, struc
     return *detail ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-const struct rollout_view *view_of_call(const struct rest_call *c, const struct kv *kv,
-                                        struct arena *arena)
+const struct rollout_view *rest_get_rollout_view(const struct rest_call *c, const struct kv *kv,
+                                                 struct arena *arena)
 {
     if (!c->world || !c->world->rollouts || c->route == ROUTE_EXPORT)
         return NULL;
@@ -189,7 +189,7 @@ const struct rollout_view *view_of_call(const struct rest_call *c, const struct 
     if (!set->n && !set->n_overrides)
         return NULL;
     struct rollout_view *v = ARENA_NEW(arena, struct rollout_view);
-    *v = rollout_view(set, kv, c->revision, c->labels);
+    *v = rollout_make_client_view(set, kv, c->revision, c->labels);
     v->stable = c->stable;
     return v;
 }

@@ -14,10 +14,11 @@ static bool may_read(const void *context, struct span key, struct span end)
     return !world->permits || world->permits(world->context, &read) == ERR_OK;
 }
 
-void rollout_reason_write(struct jsonw *w, const struct rest_call *call, const char *name,
-                          struct span text, struct arena *arena)
+void rollout_write_redacted_reason(struct jsonw *w, const struct rest_call *call, const char *name,
+                                   struct span text, struct arena *arena)
 {
-    jsonw_put_text_if_set(w, name, client_error_filter(text, may_read, call->world, arena));
+    jsonw_put_text_if_set(w, name,
+                          client_error_redact_if_denied(text, may_read, call->world, arena));
 }
 
 static void head_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
@@ -26,7 +27,7 @@ static void head_write(struct jsonw *w, const struct rest_call *call, const stru
     const struct rollout_state *s = &r->state;
     jsonw_put_number(w, "id", r->id);
     jsonw_put_text_if_set(w, "state", span_text(rollout_phase_name(s->phase)));
-    rollout_reason_write(w, call, "why", s->why, arena);
+    rollout_write_redacted_reason(w, call, "why", s->why, arena);
     jsonw_put_text_if_set(w, "gate", s->gate);
     jsonw_put_time(w, "since", s->since_ms);
     if (rollout_stalled_ms(s, call->now_ms) >= ROLLOUT_OVERDUE_MS)
@@ -39,7 +40,7 @@ static void head_write(struct jsonw *w, const struct rest_call *call, const stru
     jsonw_put_number(w, "wave_count", (int64_t)r->plan.n_waves);
     jsonw_put_time(w, "started_at", r->started_ms);
     jsonw_put_text_if_set(w, "started_by", r->author.len ? r->author : SPAN("anonymous"));
-    rollout_settings_write(w, &r->plan);
+    rollout_settings_write_json(w, &r->plan);
 }
 
 static void value_write(struct jsonw *w, const char *name, struct span value, uint8_t type)
@@ -60,7 +61,7 @@ static void values_write(struct jsonw *w, const struct rollout *r, const struct 
     int64_t revision = c->version ? kv_revision_of(kv, c->key, c->version) : 0;
     if (revision && kv_versions(kv, c->key, revision, &v, 1) && rollout_value_checksum(v) == c->crc)
         value_write(w, "from", kv_value(v), v->type);
-    v = kv_get(kv, rollout_staged_key(r->id, false, c->key, &room), 0);
+    v = kv_get(kv, rollout_staged_value_key(r->id, false, c->key, &room), 0);
     if (unstored && !c->deletes)
         value_write(w, "to", unstored->value, unstored->type);
     else if (v && !unstored)
@@ -79,9 +80,9 @@ static void inherited_write(struct jsonw *w, const struct rest_call *call, const
         return;
     struct span own, key, chain[ENVIRONMENT_LEVELS_MAX];
     config_split_key(c->key, &own, &key);
-    size_t n = environment_load_chain(kv, own, revision, arena, chain);
+    size_t n = environment_load_ancestry(kv, own, revision, arena, chain);
     for (size_t i = 1; i < n; i++) {
-        struct span inherited = config_key(arena, chain[i], key);
+        struct span inherited = config_build_store_key(arena, chain[i], key);
         const struct kv_version *v = kv_get(kv, inherited, revision);
         if (!v)
             continue;
@@ -102,7 +103,7 @@ static void changes_write(struct jsonw *w, const struct rest_call *call, const s
     for (size_t i = 0; i < r->plan.n_changes; i++) {
         const struct rollout_change *c = &r->plan.changes[i];
         jsonw_object(w);
-        change_name_write(w, c->key);
+        change_write_key_fields(w, c->key);
         jsonw_put_text_if_set(w, "op", c->deletes ? SPAN("delete") : SPAN("set"));
         jsonw_put_number(w, "version", c->version);
         if (kv)
@@ -127,12 +128,12 @@ static void waves_write(struct jsonw *w, const struct rollout *r, const struct r
 {
     struct rollout_tally tallies[ROLLOUT_ALL_WAVES_MAX];
     if (c)
-        rollout_count_units_per_wave(&r->plan, &r->state, c, tallies);
+        rollout_count_groups_per_wave(&r->plan, &r->state, c, tallies);
     jsonw_put_array(w, "waves");
     for (size_t i = 0; i < r->plan.n_waves; i++) {
         jsonw_object(w);
         jsonw_put_text_if_set(w, "name", span_text(rollout_wave_name(&r->plan.waves[i], arena)));
-        rollout_wave_write(w, &r->plan.waves[i]);
+        rollout_wave_write_json(w, &r->plan.waves[i]);
         if (c && !r->plan.waves[i].flags)
             tally_write(w, &tallies[i]);
         jsonw_object_end(w);
@@ -142,9 +143,9 @@ static void waves_write(struct jsonw *w, const struct rollout *r, const struct r
 
 static void clients_write(struct jsonw *w, const struct rollout *r, const struct rollout_census *c)
 {
-    struct rollout_counts k = rollout_count_units(&r->state, c);
+    struct rollout_counts k = rollout_count_client_groups(&r->state, c);
     struct rollout_tally zones[ZONES_LISTED_MAX];
-    size_t n = rollout_count_units_per_zone(&r->state, c, zones, ZONES_LISTED_MAX);
+    size_t n = rollout_count_groups_per_zone(&r->state, c, zones, ZONES_LISTED_MAX);
     jsonw_put_object(w, "clients");
     tally_write(
         w, &(struct rollout_tally){ SPAN_NONE, k.units, k.in, k.running, k.failed + k.looping });
@@ -226,10 +227,11 @@ static void gates_write(struct jsonw *w, const struct rest_call *call, const str
             g = r->plan.gates[i - ROLLOUT_BUILTIN_GATES];
         jsonw_object(w);
         jsonw_put_text_if_set(w, "gate", span_text(rollout_gate_name(g.kind)));
-        rollout_gate_write(w, &g);
+        rollout_gate_write_json(w, &g);
         if (jdoc_is(answers, JDOC_ARRAY) && i < answers->n) {
             copy_member(w, &answers->items[i], "verdict");
-            rollout_reason_write(w, call, "why", jdoc_get_text(&answers->items[i], "why"), arena);
+            rollout_write_redacted_reason(w, call, "why", jdoc_get_text(&answers->items[i], "why"),
+                                          arena);
         }
         jsonw_object_end(w);
     }
@@ -246,7 +248,7 @@ static void log_write(struct jsonw *w, const struct rest_call *call, const struc
         jsonw_put_number(w, "wave", e->wave);
         jsonw_put_text_if_set(w, "what", e->what);
         jsonw_put_text_if_set(w, "by", e->by);
-        rollout_reason_write(w, call, "why", e->why, arena);
+        rollout_write_redacted_reason(w, call, "why", e->why, arena);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -267,7 +269,7 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
     head_write(w, call, r, arena);
     if (call->dry_run) {
         jsonw_put_bool(w, "dry_run", true);
-        change_set_write_reach(w, call->rollout->start.set, kv, arena);
+        change_set_write_impact_json(w, call->rollout->start.set, kv, arena);
     }
     changes_write(w, call, r, kv, arena);
     waves_write(w, r, told->census, arena);
@@ -343,7 +345,7 @@ void rest_respond_rollout_clients(const struct rest_call *call, const struct rol
     jsonw_put_array(w, "items");
     for (int64_t i = ask->offset; i < (int64_t)census->n && i < ask->offset + ask->limit; i++) {
         const struct rollout_client *c = &census->clients[i];
-        size_t wave = rollout_first_wave_reaching(&r->state, c->place);
+        size_t wave = rollout_first_wave_for_client(&r->state, c->place);
         jsonw_object(w);
         jsonw_put_text_if_set(w, "client", c->client);
         jsonw_put_text_if_set(w, "instance", c->instance);
@@ -351,13 +353,13 @@ void rest_respond_rollout_clients(const struct rest_call *call, const struct rol
         jsonw_put_text_if_set(w, "zone", c->zone);
         jsonw_put_string(w, "has", c->flags & ROLLOUT_DELIVERED ? "new" : "old");
         jsonw_put_string(w, "state", client_state(c->flags));
-        rollout_reason_write(w, call, "error", c->error, arena);
+        rollout_write_redacted_reason(w, call, "error", c->error, arena);
         jsonw_put_text_if_set(w, "reporter", c->user);
         jsonw_put_number_if_set(w, "wave", (int64_t)wave);
         jsonw_put_bool(w, "connected", !(c->flags & (ROLLOUT_IS_GONE | ROLLOUT_POLLS)));
         if (c->flags & ROLLOUT_POLLS)
             jsonw_put_bool(w, "polls", true);
-        const struct rollout_process *p = rollout_roster_find(&r->state.roster, c);
+        const struct rollout_process *p = rollout_find_tracked_process(&r->state.roster, c);
         jsonw_put_number_if_set(w, "restarts", p ? p->restarts : 0);
         jsonw_put_number_if_set(w, "disconnects", p ? p->disconnects : 0);
         jsonw_object_end(w);

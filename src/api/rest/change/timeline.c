@@ -58,7 +58,7 @@ static enum err parse_count(struct query_parser *a, struct span value, int64_t m
                             const char *detail)
 {
     *a->detail = detail;
-    return query_number(value, 1, max, out);
+    return query_parse_int(value, 1, max, out);
 }
 
 static enum err parse_query_param(void *context, struct span name, struct span value)
@@ -135,7 +135,7 @@ static void write_change(struct jsonw *w, const struct timeline_change *c)
 {
     jsonw_object(w);
     jsonw_put_text_if_set(w, "kind", span_text(timeline_kind_name(c)));
-    jsonw_put_text_if_set(w, "action", span_text(timeline_action(c)));
+    jsonw_put_text_if_set(w, "action", span_text(timeline_action_name(c)));
     jsonw_put_text_if_set(w, scope_name(c), c->scope);
     jsonw_put_text_if_set(w, "name", c->name);
     jsonw_put_text_if_set(w, "about", c->more);

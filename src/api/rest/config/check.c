@@ -97,7 +97,7 @@ static void refuse_dry_run(const struct rest_call *call, const struct outcome *o
     http_build_error_begin(&w, &b, o->err, o->detail, arena);
     faults_write(&w, &o->faults);
     if (!o->faults.reaches.len)
-        config_write_txn_reach(&w, call->world, kv, &call->request.txn, arena);
+        config_write_txn_impact_json(&w, call->world, kv, &call->request.txn, arena);
     http_build_error_end(&w, &b, o->err, o->detail, arena, out);
 }
 
@@ -142,7 +142,7 @@ void schema_report_write(const struct rest_call *call, const struct kv *kv, stru
                          struct arena *arena, struct jsonw *w)
 {
     struct schema_survey s;
-    schema_survey(call->world, kv, call->key, text, arena, &s);
+    schema_validate_existing_configs(call->world, kv, call->key, text, arena, &s);
     jsonw_put_object(w, "values");
     jsonw_put_number(w, "checked", (int64_t)s.looked);
     jsonw_put_number(w, "broken", (int64_t)s.broken);

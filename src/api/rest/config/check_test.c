@@ -10,7 +10,7 @@ static struct kv_txn txn_of(struct drive *d, const struct wanted *w, size_t n)
 {
     struct kv_op *ops = ARENA_ARRAY(&d->arena, struct kv_op, n);
     for (size_t i = 0; i < n; i++) {
-        struct span key = config_key(&d->arena, SPAN("default"), span_text(w[i].key));
+        struct span key = config_build_store_key(&d->arena, SPAN("default"), span_text(w[i].key));
         if (w[i].value)
             ops[i] = (struct kv_op){
                 .type = KV_OP_PUT,

@@ -13,14 +13,14 @@ static enum err read_put(const struct http_request *http, struct arena *arena, s
     struct kv_op put = { .type = KV_OP_PUT };
     if (!http_body_is_json(http))
         return ERR_MEDIA_TYPE;
-    enum err e = conditions_read(http, c, detail);
+    enum err e = rest_parse_preconditions(http, c, detail);
     if (e == ERR_OK)
         e = value_read(http->body, arena, &put.put.value, &put.put.type, &c->why, &c->faults,
                        detail);
     if (e != ERR_OK)
         return e;
     put.put.key = key;
-    conditions_txn(c, key, put, arena);
+    rest_build_conditional_txn(c, key, put, arena);
     return ERR_OK;
 }
 
@@ -28,15 +28,15 @@ static enum err read_delete(const struct http_request *http, struct arena *arena
                             struct rest_call *c, struct span key, const char **detail)
 {
     struct kv_op del = { .type = KV_OP_DELETE, .del = { .key = key } };
-    enum err e = conditions_read(http, c, detail);
+    enum err e = rest_parse_preconditions(http, c, detail);
     if (e == ERR_OK)
-        conditions_txn(c, key, del, arena);
+        rest_build_conditional_txn(c, key, del, arena);
     return e;
 }
 
-enum err config_key_read(struct rest_call *c, struct arena *arena, const char **detail)
+enum err rest_parse_config_key(struct rest_call *c, struct arena *arena, const char **detail)
 {
-    enum err e = part_read(c, arena, &c->key, detail);
+    enum err e = rest_decode_path_param(c, arena, &c->key, detail);
     if (e != ERR_OK)
         return e;
     *detail = config_key_validation_error(c->key);
@@ -47,27 +47,27 @@ enum err rest_read_config(const struct http_request *http, struct arena *arena, 
                           const char **detail)
 {
     struct query q;
-    enum err e = query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_query(http, arena, c, &q, detail);
     if (e == ERR_OK)
-        e = config_key_read(c, arena, detail);
+        e = rest_parse_config_key(c, arena, detail);
     if (e != ERR_OK)
         return e;
-    struct span key = config_key(arena, c->environment, c->key);
+    struct span key = config_build_store_key(arena, c->environment, c->key);
     if (c->writes)
         return read_put(http, arena, c, key, detail);
     if (c->deletes)
         return read_delete(http, arena, c, key, detail);
     c->revision = q.revision;
     c->has_tag = http_header_find(http, "if-none-match", &c->tag);
-    return labels_read(http, arena, c, detail);
+    return rest_parse_client_labels(http, arena, c, detail);
 }
 
 /* ---- lookup with inheritance ---- */
 
-size_t config_levels(struct rest_call *c, const struct kv *kv, struct arena *arena)
+size_t rest_load_environment_chain(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     c->chain[0] = c->environment;
-    return c->own ? 1 : environment_load_chain(kv, c->environment, c->revision, arena, c->chain);
+    return c->own ? 1 : environment_load_ancestry(kv, c->environment, c->revision, arena, c->chain);
 }
 
 /* Reads from the nearest environment that has the config. If none has it, reads from the requested
@@ -79,17 +79,18 @@ enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena
     (void)detail;
     if (c->writes || c->deletes)
         return ERR_OK;
-    struct span own = config_key(arena, c->environment, c->key), key = own;
+    struct span own = config_build_store_key(arena, c->environment, c->key), key = own;
     const struct kv_version *v;
-    enum err e = kv_get_kept(kv, own, c->revision, &v);
-    const struct rollout_view *view = view_of_call(c, kv, arena);
+    enum err e = kv_get_from_retained_history(kv, own, c->revision, &v);
+    const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
     v = rollout_select_version(view, own, v);
-    size_t levels = e != ERR_OK || v ? 1 : config_levels(c, kv, arena);
-    if (levels > 1 && !environment_chain_is_retained(kv, c->revision, arena, c->chain, levels))
+    size_t levels = e != ERR_OK || v ? 1 : rest_load_environment_chain(c, kv, arena);
+    if (levels > 1 &&
+        !environment_ancestry_is_uncompacted(kv, c->revision, arena, c->chain, levels))
         return ERR_COMPACTED;
     for (size_t i = 1; i < levels && e == ERR_OK && !v; i++) {
-        key = config_key(arena, c->chain[i], c->key);
-        e = kv_get_kept(kv, key, c->revision, &v);
+        key = config_build_store_key(arena, c->chain[i], c->key);
+        e = kv_get_from_retained_history(kv, key, c->revision, &v);
         v = rollout_select_version(view, key, v);
     }
     c->request.type = REQUEST_RANGE;
@@ -156,7 +157,7 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
                         const struct kv_range_result *r, struct arena *arena,
                         struct http_answer *out)
 {
-    const struct rollout_view *view = view_of_call(call, kv, arena);
+    const struct rollout_view *view = rest_get_rollout_view(call, kv, arena);
     const struct kv_version *v =
         rollout_select_version(view, call->request.range.key, r->n ? r->items[0] : NULL);
     if (!v) {
@@ -168,7 +169,7 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
         resolved_answer(call, kv, view, v, arena, out);
         return;
     }
-    struct rollout_mark mark = rollout_mark(view, v);
+    struct rollout_mark mark = rollout_get_served_version_info(view, v);
     config_split_key(mark.key, &from, &key);
     from = span_equal(from, call->environment) ? SPAN_NONE : from;
     struct span tag = served_tag(mark, from, arena);
@@ -184,7 +185,7 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
 static void refused_answer(const struct rest_call *call, const struct kv_range_result *now,
                            struct arena *arena, struct http_answer *out)
 {
-    int64_t version = now->n ? kv_number(now->items[0]) : 0;
+    int64_t version = now->n ? kv_cumulative_version(now->items[0]) : 0;
     bool asked = call->has_version || call->must_exist || call->create_only;
     if (!asked) { /* an unconditional delete of a missing key */
         http_build_error(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
@@ -205,7 +206,8 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     if (call->writes) {
         CHECK(t->n_ops >= 2 && t->ops[1].range.n == 1);
         const struct kv_version *v = t->ops[1].range.items[0];
-        item_answer(call, kv, NULL, v, SPAN_NONE, version_tag(kv_number(v), SPAN_NONE, arena),
+        item_answer(call, kv, NULL, v, SPAN_NONE,
+                    version_tag(kv_cumulative_version(v), SPAN_NONE, arena),
                     kv_is_creation(v) ? 201 : 200, arena, out);
         return;
     }
@@ -221,7 +223,7 @@ void rest_answer_config(const struct rest_call *call, const struct kv *kv,
         read_answer(call, kv, &reply->range, arena, out);
 }
 
-enum err rest_author(const struct rest_call *c, struct span author)
+enum err rest_validate_author(const struct rest_call *c, struct span author)
 {
     bool config = c->route == ROUTE_CONFIG && c->writes;
     return config && author.len > CONFIG_AUTHOR_MAX ? ERR_AUTHOR_LONG : ERR_OK;

@@ -128,13 +128,14 @@ enum err rest_plan_diff(struct rest_call *c, const struct kv *kv, struct arena *
         struct span chain[ENVIRONMENT_LEVELS_MAX] = { s->environment };
         s->walk.revision = s->revision;
         s->walk.n = d->inherited
-                        ? environment_load_chain(kv, s->environment, s->revision, arena, chain)
+                        ? environment_load_ancestry(kv, s->environment, s->revision, arena, chain)
                         : 1;
         if (d->inherited &&
-            !environment_chain_is_retained(kv, s->revision, arena, chain, s->walk.n))
+            !environment_ancestry_is_uncompacted(kv, s->revision, arena, chain, s->walk.n))
             return ERR_COMPACTED;
         for (size_t i = 0; i < s->walk.n; i++) {
-            s->walk.prefixes[i] = (d->flags ? flagset_key : config_key)(arena, chain[i], d->name);
+            s->walk.prefixes[i] =
+                (d->flags ? flagset_key : config_build_store_key)(arena, chain[i], d->name);
             ops[n++] = look_at(d, s, i, arena);
         }
     }
@@ -157,10 +158,10 @@ struct writing {
 static void version_write(struct writing *g, const char *name, const struct kv_version *v)
 {
     struct jsonw *w = &g->w;
-    struct span by = kv_author(g->kv, v), why = change_log_of_version(g->kv, v);
+    struct span by = kv_author(g->kv, v), why = change_log_for_version(g->kv, v);
     jsonw_put_object(w, name);
     config_write_value_and_type(w, kv_value(v), v->type);
-    jsonw_put_number(w, "version", kv_number(v));
+    jsonw_put_number(w, "version", kv_cumulative_version(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
     jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
@@ -199,7 +200,7 @@ static void item(void *context, struct span rest, const struct kv_version *from,
         version_write(g, "from", from);
     if (to)
         version_write(g, "to", to);
-    change_diff(w, &a, &b, &g->budget, g->arena);
+    change_write_diff(w, &a, &b, &g->budget, g->arena);
     jsonw_object_end(w);
 }
 
@@ -217,7 +218,7 @@ static enum err nearest(const struct kv *kv, const struct change_walk *w,
     enum err e = ERR_OK;
     *out = NULL;
     for (size_t i = 0; i < w->n && e == ERR_OK && !*out; i++)
-        e = kv_get_kept(kv, w->prefixes[i], w->revision, out);
+        e = kv_get_from_retained_history(kv, w->prefixes[i], w->revision, out);
     return e;
 }
 
@@ -226,7 +227,7 @@ static enum err items_write(struct writing *g)
     const struct diff_call *d = g->d;
     const struct kv_version *x, *y;
     if (!d->key)
-        return change_scan_two_key_sets(g->kv, &d->from.walk, &d->to.walk, g->arena, item, g);
+        return change_merge_join_key_ranges(g->kv, &d->from.walk, &d->to.walk, g->arena, item, g);
     enum err e = nearest(g->kv, &d->from.walk, &x);
     if (e == ERR_OK)
         e = nearest(g->kv, &d->to.walk, &y);

@@ -34,7 +34,7 @@ const char *document_content_type(enum document_format format)
     return formats[format].content_type;
 }
 
-struct span document_complete_prefix(struct span prefix, struct arena *arena)
+struct span document_add_trailing_slash(struct span prefix, struct arena *arena)
 {
     bool complete = !prefix.len || prefix.data[prefix.len - 1] == '/';
     return complete ? prefix : ARENA_JOIN(arena, prefix, SPAN("/"));
@@ -63,8 +63,8 @@ static enum err parse_parameter(void *context, struct span name, struct span val
         valid = document_parse_format(value, &c->document->format);
     } else if (span_is(name, "wait_ms")) {
         *p->detail = "wait_ms must be a number from 0 to 600000";
-        valid = query_number(value, 0, DOCUMENT_WAIT_MAX_MS, &c->document->wait_ms) == ERR_OK;
-    } else { /* rest_call has parsed the consistency */
+        valid = query_parse_int(value, 0, DOCUMENT_WAIT_MAX_MS, &c->document->wait_ms) == ERR_OK;
+    } else { /* rest_parse_request has parsed the consistency */
         *p->detail = "unknown query parameter; known are: prefix environment format wait_ms "
                      "consistency max_staleness_ms";
         valid = span_is(name, "consistency");
@@ -88,9 +88,9 @@ enum err rest_read_document(const struct http_request *http, struct arena *arena
     if (c->document->wait_ms && c->consistency >= CONSISTENCY_HOME)
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "wait_ms works only within a region: remove it, or the consistency");
-    c->prefix = document_complete_prefix(c->prefix, arena);
+    c->prefix = document_add_trailing_slash(c->prefix, arena);
     c->has_tag = http_header_find(http, "if-none-match", &c->tag);
-    return labels_read(http, arena, c, detail);
+    return rest_parse_client_labels(http, arena, c, detail);
 }
 
 /* ---- errors ---- */

@@ -26,7 +26,7 @@ struct document {
 
 bool document_parse_format(struct span name, enum document_format *out);
 /* Adds a final slash to a prefix that is not empty and has none. */
-struct span document_complete_prefix(struct span prefix, struct arena *arena);
+struct span document_add_trailing_slash(struct span prefix, struct arena *arena);
 const char *document_content_type(enum document_format format);
 /* Appends the file to `out`. Fails with ERR_CONFLICT if the format cannot represent a config, or
  * with ERR_VIEW_TOO_LARGE. *detail is then in the arena, or NULL. */

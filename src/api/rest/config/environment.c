@@ -19,7 +19,7 @@ static enum err read_body(struct span body, struct arena *arena, struct rest_cal
     e = json_is_object(json) ? ERR_OK : ERR_BAD_REQUEST;
     json_object_foreach(json, member, value)
     {
-        struct span name = jsonr_span(value);
+        struct span name = jsonr_string_to_span(value);
         if (strcmp(member, "parent") != 0)
             e = member_fault(&call->faults, member, "is not known; known is parent", arena, detail);
         else if (json_is_string(value) && environment_name_is_valid(name))
@@ -36,16 +36,16 @@ enum err rest_read_environments(const struct http_request *http, struct arena *a
 {
     struct query q;
     c->filterable = true;
-    return json_query_read(http, arena, c, &q, detail);
+    return rest_parse_json_route_query(http, arena, c, &q, detail);
 }
 
 enum err rest_read_environment(const struct http_request *http, struct arena *arena,
                                struct rest_call *c, const char **detail)
 {
     struct query q;
-    enum err e = json_query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_json_route_query(http, arena, c, &q, detail);
     if (e == ERR_OK)
-        e = part_read(c, arena, &c->key, detail);
+        e = rest_decode_path_param(c, arena, &c->key, detail);
     if (e != ERR_OK)
         return e;
     *detail = ENVIRONMENT_RULE;
@@ -75,7 +75,7 @@ enum err rest_plan_environment(struct rest_call *c, const struct kv *kv, struct 
                                          &txn, detail);
     c->request.type = c->writes || c->deletes ? REQUEST_TXN : REQUEST_RANGE;
     if (c->request.type == REQUEST_RANGE)
-        c->request.range = (struct kv_range){ .key = environment_key(arena, c->key) };
+        c->request.range = (struct kv_range){ .key = environment_record_key(arena, c->key) };
     else if (e == ERR_OK)
         c->request.txn = txn;
     return e;
@@ -93,7 +93,7 @@ static void record_write(struct jsonw *w, const struct kv_version *v, struct are
         jsonw_text(w, parent);
     else
         jsonw_raw(w, SPAN("null"));
-    jsonw_put_number(w, "version", kv_number(v));
+    jsonw_put_number(w, "version", kv_cumulative_version(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_object_end(w);
 }
@@ -108,7 +108,7 @@ static void write_without_record(struct jsonw *w, struct span name)
 
 static bool has_configs(const struct kv *kv, struct span name, struct arena *arena)
 {
-    struct span found, from = config_key(arena, name, SPAN_NONE);
+    struct span found, from = config_build_store_key(arena, name, SPAN_NONE);
     return environment_iterate_names(kv, &from, arena, &found) && span_equal(found, name);
 }
 
@@ -122,7 +122,7 @@ static bool others_write(struct jsonw *w, const struct rest_call *call, const st
     for (int i = 0; environment_iterate_names(kv, &from, arena, &name); i++) {
         if (i == LOOKED_AT_MAX)
             return false;
-        struct span key = environment_key(arena, name);
+        struct span key = environment_record_key(arena, name);
         if (!environment_name_is_valid(name) || kv_get(kv, key, 0) || !filter_allows_key(call, key))
             continue;
         write_without_record(w, name);
@@ -146,7 +146,7 @@ void rest_answer_environments(const struct rest_call *call, const struct kv *kv,
     jsonw_array_end(&w);
     if (!all)
         jsonw_put_bool(&w, "more", true);
-    filter_write_mark(&w, call);
+    rest_write_filtered_field(&w, call);
     jsonw_object_end(&w);
     http_answer_set_body(out, 200, "application/json", &b, arena);
 }

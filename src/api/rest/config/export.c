@@ -94,7 +94,7 @@ static bool needs_wrapper(const struct kv_version *v, struct arena *arena)
     /* Most values need no parsing, because they have no dollar sign in either spelling. */
     return v->type == KV_JSON &&
            (memchr(text.data, '$', text.len) || memmem(text.data, text.len, "\\u0024", 6)) &&
-           jdoc_read(text, arena, &tree, &fault) == ERR_OK && file_value_needs_wrapper(tree);
+           jdoc_read(text, arena, &tree, &fault) == ERR_OK && export_value_needs_json_wrapper(tree);
 }
 
 static void json_value(struct jsonw *w, const struct kv_version *v, struct arena *arena)
@@ -270,7 +270,7 @@ static void write_yaml(const struct rest_call *c, const struct kv_version *v, st
     struct jdoc *tree;
     yaml_name(out, name_of(c, v), 0);
     if (v->type == KV_JSON && jdoc_read(kv_value(v), arena, &tree, &fault) == ERR_OK) {
-        bool wrapped = file_value_needs_wrapper(tree);
+        bool wrapped = export_value_needs_json_wrapper(tree);
         if (wrapped)
             buf_text(out, "\n  \"$json\":");
         export_respell_exponents(tree, arena);
@@ -498,7 +498,7 @@ enum err rest_export_write_page(struct rest_export *x, const struct kv *kv, stru
     *over = false;
     if (e != ERR_OK)
         return e;
-    const struct kv_range_result *r = configs_found(x->call, &reply, arena);
+    const struct kv_range_result *r = configs_from_list_reply(x->call, &reply, arena);
     size_t done;
     e = export_page(x, kv, r, out, &done);
     if (e != ERR_OK)
@@ -537,7 +537,7 @@ bool rest_export_needs_streaming(const struct rest_call *call, const struct repl
 {
     if (call->route != ROUTE_EXPORT)
         return false;
-    const struct kv_range_result *page = configs_found(call, reply, arena);
+    const struct kv_range_result *page = configs_from_list_reply(call, reply, arena);
     size_t bytes = 0;
     for (size_t i = 0; i < page->n; i++)
         bytes += page->items[i]->value_size;

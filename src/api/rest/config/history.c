@@ -8,21 +8,22 @@ enum err rest_read_history(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, const char **detail)
 {
     struct query q;
-    enum err e = query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_query(http, arena, c, &q, detail);
     if (e == ERR_OK)
-        e = config_key_read(c, arena, detail);
+        e = rest_parse_config_key(c, arena, detail);
     c->limit = q.limit ? q.limit : REST_PAGE_DEFAULT;
     c->revision = q.revision;
     c->request.type = REQUEST_RANGE; /* asks whether it may be read */
-    c->request.range = (struct kv_range){ .key = config_key(arena, c->environment, c->key),
-                                          .revision = c->revision,
-                                          .kept = true };
+    c->request.range =
+        (struct kv_range){ .key = config_build_store_key(arena, c->environment, c->key),
+                           .revision = c->revision,
+                           .kept = true };
     return e;
 }
 
 static void deletion_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v)
 {
-    struct span by = kv_author(kv, v), why = change_log_of_version(kv, v), environment, key;
+    struct span by = kv_author(kv, v), why = change_log_for_version(kv, v), environment, key;
     config_split_key(kv_key(v), &environment, &key);
     jsonw_object(w);
     jsonw_put_text(w, "key", key);
@@ -39,7 +40,7 @@ static void deletion_write(struct jsonw *w, const struct kv *kv, const struct kv
 void rest_answer_history(const struct rest_call *call, const struct kv *kv,
                          const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
-    struct span key = config_key(arena, call->environment, call->key);
+    struct span key = config_build_store_key(arena, call->environment, call->key);
     size_t limit = (size_t)call->limit;
     const struct kv_version **items = ARENA_ARRAY(arena, const struct kv_version *, limit + 1);
     size_t n = kv_versions(kv, key, call->revision, items, limit + 1);

@@ -16,7 +16,7 @@ void config_item_load_value(const struct rollout_view *view, const struct kv_ver
 {
     CHECK(v->type < KV_TYPE_COUNT && !v->tombstone);
     *out = (struct config_item){ .version = v,
-                                 .mark = rollout_mark(view, v),
+                                 .mark = rollout_get_served_version_info(view, v),
                                  .environment = environment,
                                  .value = kv_value(v),
                                  .type = v->type,
@@ -29,8 +29,8 @@ void config_item_load_history(const struct kv *kv, struct config_item *item)
     item->updated_by = kv_author(kv, item->version);
     if (item->mark.staged)
         return;
-    item->why = change_log_of_version(kv, item->version);
-    item->has_birth = kv_born(kv, item->version, &item->created_ms, &item->created_by);
+    item->why = change_log_for_version(kv, item->version);
+    item->has_birth = kv_get_creation_info(kv, item->version, &item->created_ms, &item->created_by);
 }
 
 void config_item_load(const struct kv *kv, const struct rollout_view *view,
@@ -40,7 +40,7 @@ void config_item_load(const struct kv *kv, const struct rollout_view *view,
     config_item_load_history(kv, out);
 }
 
-enum err config_item_resolve(struct resolving *r, struct config_item *item)
+enum err config_item_resolve_references(struct resolving *r, struct config_item *item)
 {
     struct span value;
     r->revealed = false;
@@ -61,7 +61,7 @@ enum err config_item_resolve(struct resolving *r, struct config_item *item)
     return e;
 }
 
-void mark_write(struct jsonw *w, struct rollout_mark mark)
+void rest_write_rollout_fields(struct jsonw *w, struct rollout_mark mark)
 {
     jsonw_put_number(w, "version", mark.number);
     if (mark.local)
@@ -81,12 +81,12 @@ static void write_history(struct jsonw *w, const struct config_item *i)
 {
     char time[RFC3339_BYTES + 2];
     time[0] = time[RFC3339_BYTES + 1] = '"';
-    rfc3339_write(i->updated_ms, time + 1);
+    rfc3339_format(i->updated_ms, time + 1);
     PUT(w, "updated_at", jsonw_raw, span_of(time, sizeof(time)));
     PUT(w, "updated_by", jsonw_text, i->updated_by.len ? i->updated_by : SPAN("anonymous"));
     if (i->has_birth) {
         if (i->created_ms != i->updated_ms)
-            rfc3339_write(i->created_ms, time + 1);
+            rfc3339_format(i->created_ms, time + 1);
         PUT(w, "created_at", jsonw_raw, span_of(time, sizeof(time)));
         PUT(w, "created_by", jsonw_text, i->created_by.len ? i->created_by : SPAN("anonymous"));
     }
@@ -107,7 +107,7 @@ void config_item_encode(struct jsonw *w, const struct config_item *i)
     if (i->secret)
         jsonw_put_bool(w, "secret", true);
     jsonw_put_string_if_set(w, "template_hash", i->template_hash);
-    mark_write(w, i->mark);
+    rest_write_rollout_fields(w, i->mark);
     PUT(w, "revision", jsonw_number, i->revision);
     write_history(w, i);
     jsonw_object_end(w);

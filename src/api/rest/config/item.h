@@ -29,7 +29,7 @@ void config_item_load_value(const struct rollout_view *view, const struct kv_ver
 void config_item_load_history(const struct kv *kv, struct config_item *item);
 /* Resolves the references of a loaded item. After an error it keeps the value as written, and
  * `unresolved` has the reason. */
-enum err config_item_resolve(struct resolving *r, struct config_item *item) MUST_CHECK;
+enum err config_item_resolve_references(struct resolving *r, struct config_item *item) MUST_CHECK;
 void config_item_encode(struct jsonw *w, const struct config_item *item);
 /* Calls config_item_load and then config_item_encode. */
 void config_item_load_and_encode(struct jsonw *w, const struct kv *kv,
@@ -60,11 +60,11 @@ void rest_respond_page_if_fits(const struct rest_call *call, struct buf *body, s
 
 /* ---- list_tag.c: these need a call whose `world` has list_tags ---- */
 
-uint64_t config_list_tag(const struct rest_call *call, const struct config_items *page);
-struct span config_list_tag_text(uint64_t tag, struct arena *arena);
+uint64_t config_list_compute_etag(const struct rest_call *call, const struct config_items *page);
+struct span config_list_format_etag(uint64_t tag, struct arena *arena);
 /* Responds with 304 and returns true if If-None-Match has this ETag. */
-bool config_list_is_unchanged(const struct rest_call *call, uint64_t tag, struct arena *arena,
-                              struct http_answer *out);
+bool config_list_respond_if_not_modified(const struct rest_call *call, uint64_t tag,
+                                         struct arena *arena, struct http_answer *out);
 /* Returns the cache key of a list request: a hash of the request, its caller and the current state.
  * Returns 0 if the request must not be cached. */
 uint64_t config_list_cache_key(const struct rest_call *call);

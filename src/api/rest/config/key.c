@@ -34,7 +34,7 @@ int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v)
     return (1 + (kv_version(v) - 1) % COUNTS) * DIGESTS + (int64_t)(hash % DIGESTS);
 }
 
-bool rest_key_plan_reads_value(const struct rest_call *c)
+bool rest_key_condition_needs_value(const struct rest_call *c)
 {
     return c->route == ROUTE_KEY && (c->writes || c->deletes) && c->has_version && c->version > 0 &&
            has_many_writers(c, c->key);
@@ -48,7 +48,7 @@ enum err rest_plan_key(struct rest_call *c, const struct kv *kv, struct arena *a
 {
     struct kv_txn *t = &c->request.txn;
     (void)detail;
-    if (!rest_key_plan_reads_value(c))
+    if (!rest_key_condition_needs_value(c))
         return ERR_OK;
     const struct kv_version *v = kv_get(kv, c->key, 0);
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, t->n_compares);
@@ -90,7 +90,7 @@ static enum err read_put_or_delete(const struct http_request *http, const struct
                                    struct rest_call *c, struct arena *arena, const char **detail)
 {
     struct kv_op op = { .type = KV_OP_DELETE, .del = { .key = c->key } };
-    enum err e = conditions_read(http, c, detail);
+    enum err e = rest_parse_preconditions(http, c, detail);
     if (e != ERR_OK)
         return e;
     if (c->writes)
@@ -99,7 +99,7 @@ static enum err read_put_or_delete(const struct http_request *http, const struct
     if (q->lease.len && (c->deletes || !lease_read(q->lease, &op.put.lease)))
         return http_refuse(detail, ERR_BAD_REQUEST,
                            c->deletes ? "a lease is for puts" : "lease must be the ID of a lease");
-    conditions_txn(c, c->key, op, arena);
+    rest_build_conditional_txn(c, c->key, op, arena);
     return ERR_OK;
 }
 
@@ -107,7 +107,7 @@ static enum err read_put_or_delete(const struct http_request *http, const struct
 static enum err read_query(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, struct query *q, const char **detail)
 {
-    enum err e = query_read(http, arena, c, q, detail);
+    enum err e = rest_parse_query(http, arena, c, q, detail);
     if (e == ERR_OK && (c->own || c->resolve || !span_is(c->environment, "default")))
         return http_refuse(detail, ERR_BAD_REQUEST, "plain keys are of no environment");
     return e;
@@ -119,7 +119,7 @@ enum err rest_read_key(const struct http_request *http, struct arena *arena, str
     struct query q;
     enum err e = read_query(http, arena, c, &q, detail);
     if (e == ERR_OK)
-        e = part_read(c, arena, &c->key, detail);
+        e = rest_decode_path_param(c, arena, &c->key, detail);
     if (e == ERR_OK && (*detail = key_error(c->key)) != NULL)
         e = ERR_BAD_REQUEST;
     if (e != ERR_OK)
@@ -184,7 +184,7 @@ static void write_metadata(struct jsonw *w, const struct kv *kv, const struct kv
     jsonw_put_number(w, "version", version);
     jsonw_put_number(w, "revision", v->mod_revision);
     if (kv_lease(v))
-        write_id(w, "lease", (uint64_t)kv_lease(v));
+        rest_write_id_field(w, "lease", (uint64_t)kv_lease(v));
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
     jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
 }
@@ -277,7 +277,7 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
     jsonw_put_number(&w, "revision", revision);
     if (more && last)
         jsonw_put_text(&w, "next_page_token", page_token(revision, kv_key(last), arena));
-    filter_write_mark(&w, call);
+    rest_write_filtered_field(&w, call);
     jsonw_object_end(&w);
     rest_respond_page_if_fits(call, &b, arena, out);
 }

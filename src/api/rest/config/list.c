@@ -8,15 +8,15 @@ enum err rest_read_configs(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, const char **detail)
 {
     struct query q;
-    enum err e = query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_query(http, arena, c, &q, detail);
     if (e == ERR_OK)
-        e = labels_read(http, arena, c, detail);
+        e = rest_parse_client_labels(http, arena, c, detail);
     if (e != ERR_OK)
         return e;
     /* Never filter a list with resolved references by permissions. Applications load their
      * configuration from it, so it must be complete. */
     if (c->route == ROUTE_CONFIG_LIST && !c->resolve)
-        c->filterable = !filter_is_application(http);
+        c->filterable = !rest_is_client_library_request(http);
     if (c->route == ROUTE_CONFIG_LIST)
         c->has_tag = http_header_find(http, "if-none-match", &c->tag);
     c->prefix = q.prefix;
@@ -32,9 +32,9 @@ enum err rest_read_configs(const struct http_request *http, struct arena *arena,
 static struct kv_range list_of(const struct rest_call *c, struct span environment,
                                struct arena *arena)
 {
-    struct span prefix = config_key(arena, environment, c->prefix), from = prefix;
+    struct span prefix = config_build_store_key(arena, environment, c->prefix), from = prefix;
     if (c->after.len) { /* start after the last key of the previous page */
-        struct span after = config_key(arena, environment, c->after);
+        struct span after = config_build_store_key(arena, environment, c->after);
         uint8_t *next = arena_alloc(arena, after.len + 1);
         memcpy(next, after.data, after.len);
         next[after.len] = 0;
@@ -54,11 +54,11 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
                            const char **detail)
 {
     (void)detail;
-    c->levels = config_levels(c, kv, arena);
+    c->levels = rest_load_environment_chain(c, kv, arena);
     if (c->levels > 1 &&
-        !environment_chain_is_retained(kv, c->revision, arena, c->chain, c->levels))
+        !environment_ancestry_is_uncompacted(kv, c->revision, arena, c->chain, c->levels))
         return ERR_COMPACTED;
-    const struct rollout_view *view = view_of_call(c, kv, arena);
+    const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
     bool merges = c->levels > 1 || view;
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->levels);
     for (size_t i = 0; i < c->levels; i++) {
@@ -86,8 +86,8 @@ static struct span own_key(const struct kv_version *v)
     return key;
 }
 
-void configs_merge(const struct kv_txn_result *t, size_t limit, struct arena *arena,
-                   struct kv_range_result *out)
+void configs_merge_inherited(const struct kv_txn_result *t, size_t limit, struct arena *arena,
+                             struct kv_range_result *out)
 {
     size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 };
     CHECK(t->n_ops <= ENVIRONMENT_LEVELS_MAX);
@@ -120,13 +120,15 @@ static void drop_unreadable(const struct rest_call *call, const struct rollout_v
 {
     size_t n = 0;
     for (size_t i = 0; i < r->n; i++)
-        if (filter_allows_key(call, rollout_mark(view, r->items[i]).key))
+        if (filter_allows_key(call, rollout_get_served_version_info(view, r->items[i]).key))
             r->items[n++] = r->items[i];
     r->n = n;
 }
 
-struct kv_txn_result configs_served(const struct rest_call *call, const struct rollout_view *view,
-                                    const struct kv_txn_result *found, struct arena *arena)
+struct kv_txn_result configs_apply_rollout_view(const struct rest_call *call,
+                                                const struct rollout_view *view,
+                                                const struct kv_txn_result *found,
+                                                struct arena *arena)
 {
     struct kv_txn_result out = *found;
     if (!view)
@@ -143,13 +145,14 @@ struct kv_txn_result configs_served(const struct rest_call *call, const struct r
 }
 
 /* Returns the configs in the reply to a list request, merged across environments. */
-const struct kv_range_result *configs_found(const struct rest_call *call, const struct reply *reply,
-                                            struct arena *arena)
+const struct kv_range_result *configs_from_list_reply(const struct rest_call *call,
+                                                      const struct reply *reply,
+                                                      struct arena *arena)
 {
     if (reply->type != REQUEST_TXN)
         return &reply->range;
     struct kv_range_result *merged = ARENA_NEW(arena, struct kv_range_result);
-    configs_merge(&reply->txn, (size_t)call->limit, arena, merged);
+    configs_merge_inherited(&reply->txn, (size_t)call->limit, arena, merged);
     return merged;
 }
 
@@ -184,7 +187,7 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
         config_item_load_value(view, v, call->environment, item);
         if (!call->resolve || !resolve_has_references(item->value))
             continue;
-        enum err e = config_item_resolve(&r, item);
+        enum err e = config_item_resolve_references(&r, item);
         revealed |= item->secret;
         if (e == ERR_PROVIDER)
             *failure = (struct list_failure){ e, r.detail };
@@ -221,17 +224,17 @@ static bool has_tags(const struct rest_call *call)
 static void respond_page(const struct rest_call *call, const struct kv *kv, struct config_items *x,
                          uint64_t cache_key, struct arena *arena, struct http_answer *out)
 {
-    uint64_t tag = has_tags(call) ? config_list_tag(call, x) : 0;
+    uint64_t tag = has_tags(call) ? config_list_compute_etag(call, x) : 0;
     if (has_tags(call)) {
         config_list_cache_put(call, cache_key, x, tag);
-        if (config_list_is_unchanged(call, tag, arena, out))
+        if (config_list_respond_if_not_modified(call, tag, arena, out))
             return;
     }
     for (size_t i = 0; i < x->n; i++)
         config_item_load_history(kv, &x->items[i]);
     config_items_respond(call, x, 200, arena, out);
     if (has_tags(call) && out->status == 200)
-        http_answer_add_header(out, "etag", config_list_tag_text(tag, arena));
+        http_answer_add_header(out, "etag", config_list_format_etag(tag, arena));
 }
 
 void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
@@ -241,15 +244,15 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
         has_tags(call) && call->route == ROUTE_CONFIG_LIST && reply->revision == kv_revision(kv);
     uint64_t tag, cache_key = current ? config_list_cache_key(call) : 0;
     bool repeated = current && config_list_cache_get(call, cache_key, &tag);
-    if (repeated && (config_list_is_unchanged(call, tag, arena, out) ||
+    if (repeated && (config_list_respond_if_not_modified(call, tag, arena, out) ||
                      config_list_respond_from_cache(call, cache_key, reply->revision, arena, out)))
         return;
     int64_t revision = call->revision > 0 ? call->revision : reply->revision;
-    const struct rollout_view *view = view_of_call(call, kv, arena);
+    const struct rollout_view *view = rest_get_rollout_view(call, kv, arena);
     struct reply served = *reply;
     if (reply->type == REQUEST_TXN)
-        served.txn = configs_served(call, view, &reply->txn, arena);
-    const struct kv_range_result *r = configs_found(call, &served, arena);
+        served.txn = configs_apply_rollout_view(call, view, &reply->txn, arena);
+    const struct kv_range_result *r = configs_from_list_reply(call, &served, arena);
     struct config_items *x = config_items_alloc(call, r->n, arena);
     struct list_failure failure = { ERR_OK, NULL };
     bool revealed = items_gather(call, kv, view, r, arena, x, &failure);

@@ -29,7 +29,7 @@ static uint64_t hash_item(const struct config_item *i, const struct config_list_
                      : hash_bytes(i->value, hash);
 }
 
-uint64_t config_list_tag(const struct rest_call *call, const struct config_items *page)
+uint64_t config_list_compute_etag(const struct rest_call *call, const struct config_items *page)
 {
     uint64_t hash =
         hash_bytes(page->next_page_token, hash_bytes(call->environment, page->filtered));
@@ -108,22 +108,22 @@ bool config_list_respond_from_cache(const struct rest_call *call, uint64_t key, 
     *out =
         (struct http_answer){ .status = 200, .body = ARENA_JOIN(arena, buf_all(&body->text), end) };
     http_answer_add_header(out, "content-type", SPAN("application/json"));
-    http_answer_add_header(out, "etag", config_list_tag_text(slot_of(call, key)->tag, arena));
+    http_answer_add_header(out, "etag", config_list_format_etag(slot_of(call, key)->tag, arena));
     return true;
 }
 
-struct span config_list_tag_text(uint64_t tag, struct arena *arena)
+struct span config_list_format_etag(uint64_t tag, struct arena *arena)
 {
     return span_text(arena_format(arena, "W/\"%016llx\"", (unsigned long long)tag));
 }
 
 /* If-None-Match may be a list, and its comparison ignores the "W/" (RFC 9110 13.1.2). */
-bool config_list_is_unchanged(const struct rest_call *call, uint64_t tag, struct arena *arena,
-                              struct http_answer *out)
+bool config_list_respond_if_not_modified(const struct rest_call *call, uint64_t tag,
+                                         struct arena *arena, struct http_answer *out)
 {
     if (!call->has_tag || !call->tag.len)
         return false;
-    struct span text = config_list_tag_text(tag, arena), quoted = span_from(text, 2);
+    struct span text = config_list_format_etag(tag, arena), quoted = span_from(text, 2);
     if (!span_is(call->tag, "*") && !memmem(call->tag.data, call->tag.len, quoted.data, quoted.len))
         return false;
     *out = (struct http_answer){ .status = 304 };

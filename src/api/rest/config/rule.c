@@ -23,7 +23,7 @@ static const struct rule_kind *kind_of(const struct rest_call *call)
 
 static enum err read_name(struct rest_call *c, struct arena *arena, const char **detail)
 {
-    enum err e = part_read(c, arena, &c->key, detail);
+    enum err e = rest_decode_path_param(c, arena, &c->key, detail);
     if (e != ERR_OK)
         return e;
     *detail = "the name is longer than 256 bytes, or has a control character";
@@ -37,13 +37,13 @@ static enum err read_write(const struct http_request *http, struct rest_call *c,
                            struct arena *arena, const char **detail)
 {
     struct kv_op op = { .type = KV_OP_DELETE, .del = { .key = key } };
-    enum err e = conditions_read(http, c, detail);
+    enum err e = rest_parse_preconditions(http, c, detail);
     if (c->writes) {
         op = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .type = KV_JSON } };
         op.put.value = arena_copy(arena, http->body);
     }
     if (e == ERR_OK)
-        conditions_txn(c, key, op, arena);
+        rest_build_conditional_txn(c, key, op, arena);
     return e;
 }
 
@@ -52,7 +52,7 @@ enum err rest_read_rules(const struct http_request *http, struct arena *arena, s
 {
     const struct rule_kind *kind = kind_of(c);
     struct query q;
-    enum err e = json_query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_json_route_query(http, arena, c, &q, detail);
     c->filterable = true;
     c->request.type = REQUEST_RANGE;
     c->request.range = (struct kv_range){ .key = keys_prefix(kind->keys),
@@ -66,7 +66,7 @@ enum err rest_read_rule(const struct http_request *http, struct arena *arena, st
                         const char **detail)
 {
     struct query q;
-    enum err e = json_query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_json_route_query(http, arena, c, &q, detail);
     if (e == ERR_OK)
         e = read_name(c, arena, detail);
     if (e != ERR_OK)
@@ -101,7 +101,7 @@ static void item(struct jsonw *w, const struct rule_kind *kind, const struct kv 
         arena_close(&arena);
         jsonw_put_raw(w, kind->member, good ? kv_value(v) : SPAN("null"));
     }
-    jsonw_put_number(w, "version", kv_number(v));
+    jsonw_put_number(w, "version", kv_cumulative_version(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
     jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
@@ -119,7 +119,7 @@ void rest_answer_rules(const struct rest_call *call, const struct kv *kv, const 
     }
     jsonw_array_end(w);
     jsonw_put_number(w, "revision", reply->revision);
-    filter_write_mark(w, call);
+    rest_write_filtered_field(w, call);
     http_json_end(w, 200, arena, out);
 }
 
@@ -129,7 +129,7 @@ static void one_answer(const struct rest_call *call, const struct kv *kv,
 {
     struct buf b;
     struct jsonw w;
-    struct span tag = version_tag(kv_number(v), SPAN_NONE, arena);
+    struct span tag = version_tag(kv_cumulative_version(v), SPAN_NONE, arena);
     if (call->has_tag && (span_equal(call->tag, tag) || span_is(call->tag, "*"))) {
         *out = (struct http_answer){ .status = 304 };
         http_answer_add_header(out, "etag", tag);
@@ -151,7 +151,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     const struct kv_txn_result *t = &reply->txn;
     if (!t->succeeded) {
         const struct kv_range_result *now = &t->ops[0].range;
-        int64_t version = now->n ? kv_number(now->items[0]) : 0;
+        int64_t version = now->n ? kv_cumulative_version(now->items[0]) : 0;
         bool asked = call->has_version || call->must_exist || call->create_only;
         if (asked)
             http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);

@@ -168,7 +168,7 @@ static enum err parse_parameter(void *context, struct span name, struct span val
 {
     struct spring_ask *a = context;
     bool known = a->format != SPRING_SOURCES && span_is(name, "resolvePlaceholders");
-    return known ? query_bool(value, &a->placeholders) : ERR_BAD_REQUEST;
+    return known ? query_parse_bool(value, &a->placeholders) : ERR_BAD_REQUEST;
 }
 
 enum err rest_read_spring(const struct http_request *http, struct arena *arena, struct rest_call *c,
@@ -176,7 +176,7 @@ enum err rest_read_spring(const struct http_request *http, struct arena *arena, 
 {
     struct spring_ask *a = ARENA_NEW(arena, struct spring_ask);
     struct span path;
-    enum err e = part_read(c, arena, &path, detail);
+    enum err e = rest_decode_path_param(c, arena, &path, detail);
     if (e == ERR_OK)
         e = parse_path(path, a, arena, detail);
     if (e != ERR_OK)
@@ -190,7 +190,7 @@ enum err rest_read_spring(const struct http_request *http, struct arena *arena, 
     c->spring = a;
     c->resolve = true;
     c->request.serializable = true;
-    return labels_read(http, arena, c, detail);
+    return rest_parse_client_labels(http, arena, c, detail);
 }
 
 /* ---- ranges ---- */
@@ -199,7 +199,7 @@ static struct kv_range range_of(const struct rest_call *c, struct span environme
                                 struct arena *arena)
 {
     const struct spring_ask *a = c->spring;
-    struct span prefix = config_key(
+    struct span prefix = config_build_store_key(
         arena, environment, ARENA_JOIN(arena, a->branch, application_of(a, source), SPAN("/")));
     return (struct kv_range){ .key = prefix,
                               .range_end = kv_prefix_end(prefix, arena),
@@ -251,16 +251,17 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
     a->n_environments = a->n_flat = 0;
     for (size_t p = a->n_profiles; p-- > 0;) {
         c->environment = a->profiles[p];
-        size_t levels = config_levels(c, kv, arena);
-        if (levels > 1 && !environment_chain_is_retained(kv, c->revision, arena, c->chain, levels))
+        size_t levels = rest_load_environment_chain(c, kv, arena);
+        if (levels > 1 &&
+            !environment_ancestry_is_uncompacted(kv, c->revision, arena, c->chain, levels))
             return ERR_COMPACTED;
         for (size_t i = 0; i < levels; i++)
             place_last(a, c->chain[i], a->profiles[p]);
         if (levels == 1 || span_is(c->chain[1], BASE))
             a->flat[a->n_flat++] = a->profiles[p];
         const struct kv_version *record = NULL;
-        if (kv_get_kept(kv, environment_key(arena, a->profiles[p]), c->revision, &record) !=
-            ERR_COMPACTED)
+        if (kv_get_from_retained_history(kv, environment_record_key(arena, a->profiles[p]),
+                                         c->revision, &record) != ERR_COMPACTED)
             undeclared = undeclared || !record;
     }
     if (undeclared && !span_list_contains(a->environments, a->n_environments, SPAN(BASE)) &&
@@ -370,7 +371,7 @@ static void emit(struct property_writer *x, enum spring_kind kind, struct span v
 {
     if (x->source) {
         x->work += SPRING_NAME_COPIES * (SPRING_NODE_COST + x->name.len) + value.len;
-        spring_source_set(x->source, buf_all(&x->name), kind, value, x->arena->alloc);
+        spring_set_property(x->source, buf_all(&x->name), kind, value, x->arena->alloc);
         return;
     }
     jsonw_key(&x->w, buf_all(&x->name));
@@ -460,7 +461,7 @@ static void write_property(struct property_writer *x, struct span key, struct sp
 static struct span relative_key(const struct property_writer *x, size_t source,
                                 const struct kv_version *v)
 {
-    return span_from(rollout_mark(x->resolving.view, v).key,
+    return span_from(rollout_get_served_version_info(x->resolving.view, v).key,
                      x->call->request.txn.success[source].range.key.len);
 }
 
@@ -543,7 +544,7 @@ static void write_properties(struct property_writer *x, const struct part *part)
     }
     for (size_t i = 0; i < found->n && may_continue(x); i++) {
         const struct kv_version *v = found->items[i];
-        struct span value, full = rollout_mark(r->view, v).key;
+        struct span value, full = rollout_get_served_version_info(r->view, v).key;
         if (!is_in_part(x, v) || is_left_out(x, source, v))
             continue;
         enum err e = resolve(r, full, r->chain[0], kv_value(v), v->type, &value);
@@ -780,15 +781,15 @@ static bool branch_exists(const struct property_writer *x)
 {
     const struct spring_ask *a = x->call->spring;
     struct span records = keys_prefix(KEYS_ENV);
-    if (keys_below(x, config_key(x->arena, SPAN(BASE), a->branch), 1).n)
+    if (keys_below(x, config_build_store_key(x->arena, SPAN(BASE), a->branch), 1).n)
         return true;
     for (size_t i = 0; i < a->n_environments; i++)
-        if (keys_below(x, config_key(x->arena, a->environments[i], a->branch), 1).n)
+        if (keys_below(x, config_build_store_key(x->arena, a->environments[i], a->branch), 1).n)
             return true;
     struct kv_range_result declared = keys_below(x, records, ENVIRONMENTS_MAX);
     for (size_t i = 0; i < declared.n; i++) {
         struct span name = span_from(kv_key(declared.items[i]), records.len);
-        if (keys_below(x, config_key(x->arena, name, a->branch), 1).n)
+        if (keys_below(x, config_build_store_key(x->arena, name, a->branch), 1).n)
             return true;
     }
     return false;
@@ -798,10 +799,10 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
                         struct arena *arena, struct http_answer *out)
 {
     const struct spring_ask *a = c->spring;
-    const struct rollout_view *view = view_of_call(c, kv, arena);
+    const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
     struct property_writer x = { .call = c,
                                  .arena = arena,
-                                 .found = configs_served(c, view, &reply->txn, arena),
+                                 .found = configs_apply_rollout_view(c, view, &reply->txn, arena),
                                  .resolving = { .world = c->world,
                                                 .kv = kv,
                                                 .arena = arena,

@@ -55,7 +55,7 @@ static struct span name_at(void *at)
 
 static struct span text_of(const json_t *value)
 {
-    return span_from(jsonr_span(value), 1);
+    return span_from(jsonr_string_to_span(value), 1);
 }
 
 /* Returns the index of the byte, or the length if there is none. */
@@ -65,8 +65,8 @@ static size_t index_of(struct span s, uint8_t byte)
     return at ? (size_t)(at - s.data) : s.len;
 }
 
-void spring_source_set(json_t *source, struct span name, enum spring_kind kind, struct span value,
-                       struct alloc *alloc)
+void spring_set_property(json_t *source, struct span name, enum spring_kind kind, struct span value,
+                         struct alloc *alloc)
 {
     struct buf b;
     buf_open(&b, alloc);
@@ -190,7 +190,7 @@ static void expand_all(struct merging *m, json_t *merged)
     struct buf b;
     buf_open(&b, m->file->arena->alloc);
     for (void *at = json_object_iter(merged); at; at = json_object_iter_next(merged, at)) {
-        struct span value = jsonr_span(json_object_iter_value(at));
+        struct span value = jsonr_string_to_span(json_object_iter_value(at));
         m->name = name_at(at);
         buf_reset(&b);
         buf_u8(&b, value.data[0]);
@@ -331,7 +331,7 @@ static void write_json(struct merging *m, struct jsonw *w, json_t *v)
         jsonw_array_end(w);
     } else if (json_is_null(v)) {
         jsonw_raw(w, SPAN("null"));
-    } else if (jsonr_span(v).data[0] == SPRING_TEXT) {
+    } else if (jsonr_string_to_span(v).data[0] == SPRING_TEXT) {
         jsonw_text(w, text_of(v));
     } else {
         jsonw_raw(w, text_of(v));
@@ -405,7 +405,7 @@ static void write_yaml_child(struct merging *m, json_t *v, int indent)
     buf_u8(out, ' ');
     if (json_is_null(v))
         buf_text(out, "null");
-    else if (jsonr_span(v).data[0] == SPRING_TEXT)
+    else if (jsonr_string_to_span(v).data[0] == SPRING_TEXT)
         write_yaml_text(out, text_of(v));
     else
         export_write_yaml_literal(text_of(v), out);

@@ -25,7 +25,7 @@ static json_t *read_sources(struct span text, struct alloc *alloc)
         json_array_append_new(sources, source);
         for (struct span line; (line = cut(&text, '\n')).len;) {
             struct span name = cut(&line, '=');
-            spring_source_set(source, name, SPRING_TEXT, line, alloc);
+            spring_set_property(source, name, SPRING_TEXT, line, alloc);
         }
     }
     return sources;

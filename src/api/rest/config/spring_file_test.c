@@ -20,8 +20,8 @@ TEST(spring_file_stops_when_the_budget_ends)
         buf_text(&text, i < LEVELS ? "${" : "}");
     struct spring_file file = { SPRING_PROPERTIES, true, json_array(), 0, &arena, &out };
     json_array_append_new(file.sources, json_object());
-    spring_source_set(json_array_get(file.sources, 0), SPAN("a"), SPRING_TEXT, buf_all(&text),
-                      &heap);
+    spring_set_property(json_array_get(file.sources, 0), SPAN("a"), SPRING_TEXT, buf_all(&text),
+                        &heap);
     for (file.budget = text.len / 2; file.budget < 3 * text.len; file.budget += text.len)
         EXPECT(spring_file_write(&file, &detail) == ERR_ANSWER_TOO_LARGE);
     json_decref(file.sources);

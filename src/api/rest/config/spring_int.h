@@ -25,8 +25,8 @@ struct spring_file {
 };
 
 /* Adds a property to an object of spring_file.sources. */
-void spring_source_set(json_t *source, struct span name, enum spring_kind kind, struct span value,
-                       struct alloc *alloc);
+void spring_set_property(json_t *source, struct span name, enum spring_kind kind, struct span value,
+                         struct alloc *alloc);
 /* Writes the merged file. Fails with ERR_ANSWER_TOO_LARGE, or with ERR_BAD_REQUEST if the format
  * cannot represent the properties. */
 enum err spring_file_write(const struct spring_file *file, const char **detail) MUST_CHECK;

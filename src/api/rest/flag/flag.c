@@ -194,7 +194,8 @@ static enum err write_txn(struct asking *a, struct kv_op write, struct span key)
         bool quoted = match.len >= 2 && match.data[0] == '"';
         struct span number = quoted ? span_of(match.data + 1, match.len - 2) : match;
         const uint8_t *slash = quoted ? memchr(number.data, '/', number.len) : NULL;
-        if (slash && !(write.type == KV_OP_PUT && flagset_kills(write.put.value, a->arena)))
+        if (slash &&
+            !(write.type == KV_OP_PUT && flagset_is_flag_switched_off(write.put.value, a->arena)))
             return refuse_served_tag(a, number);
         if (slash) /* a kill switch works also for who has read what a rollout serves */
             number.len = (size_t)(slash - number.data);
@@ -246,7 +247,7 @@ static enum err events(struct asking *a)
     struct span seen;
     int64_t revision = -1;
     if (http_header_find(a->http, "last-event-id", &seen) &&
-        !watch_token_read(seen, &a->call->token_region, &revision))
+        !watch_parse_resume_token(seen, &a->call->token_region, &revision))
         return http_refuse(a->detail, ERR_BAD_REQUEST, "last-event-id must be a revision");
     a->call->form = REST_REFETCH;
     a->call->request.type = REQUEST_WATCH_ADD;
@@ -354,9 +355,9 @@ enum err rest_plan_flag(struct rest_call *c, const struct kv *kv, struct arena *
     if (f->ask == FLAG_PUT || f->ask == FLAG_DELETE)
         return ERR_OK;
     f->levels[0] = f->environment;
-    f->n_levels = f->own || f->history
-                      ? 1
-                      : environment_load_chain(kv, f->environment, f->revision, arena, f->levels);
+    f->n_levels = f->own || f->history ? 1
+                                       : environment_load_ancestry(kv, f->environment, f->revision,
+                                                                   arena, f->levels);
     memcpy(c->chain, f->levels, f->n_levels * sizeof(*c->chain));
     c->levels = f->n_levels;
     c->revision = f->history ? 0 : f->revision;
@@ -408,7 +409,7 @@ enum err rest_read_flag(const struct http_request *http, struct arena *arena, st
 enum err rest_read_flags(const struct http_request *http, struct arena *arena, struct rest_call *c,
                          const char **detail)
 {
-    c->filterable = !filter_is_application(http);
+    c->filterable = !rest_is_client_library_request(http);
     return read_ask(http, arena, c, FLAG_LIST, detail);
 }
 
@@ -533,7 +534,7 @@ static void one_answer(struct answering *a, const struct kv_range_result *r,
         buf_close(&trace);
         return;
     }
-    if (ofrep && flag_result_defer(a->call, a->flag->name, &result, out))
+    if (ofrep && flag_result_defer_encoding(a->call, a->flag->name, &result, out))
         return;
     struct jsonw *w = open_body(a->arena);
     flag_result_write(w, a->flag->name, &result);
@@ -668,7 +669,7 @@ void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct ro
     char why[FLAG_WHY_MAX];
     struct arena arena;
     struct fval any;
-    mark_write(w, rollout_mark(view, v));
+    rest_write_rollout_fields(w, rollout_get_served_version_info(view, v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
     jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
@@ -719,7 +720,7 @@ static void item(struct answering *a, const struct kv_version *v, int status,
     struct jsonw *w = open_body(a->arena);
     definition_write(a, w, v);
     http_json_end(w, status, a->arena, out);
-    struct rollout_mark mark = rollout_mark(a->view, served_version(a, v));
+    struct rollout_mark mark = rollout_get_served_version_info(a->view, served_version(a, v));
     http_answer_add_header(out, "etag", served_tag(mark, from_of(a, v), a->arena));
 }
 
@@ -732,7 +733,7 @@ static void history_answer(struct answering *a, struct http_answer *out)
     struct jsonw *w = open_body(a->arena);
     jsonw_put_array(w, "items");
     for (; i < n && i < FLAG_HISTORY_MAX && w->out->len < FLAG_HISTORY_BYTES; i++) {
-        struct span why = change_log_of_version(a->kv, items[i]);
+        struct span why = change_log_for_version(a->kv, items[i]);
         jsonw_object(w);
         flag_definition_write(w, a->kv, NULL, items[i]);
         jsonw_put_bool(w, "deleted", items[i]->tombstone);
@@ -770,7 +771,7 @@ static void overridden(struct answering *a, int64_t revision, struct http_answer
     const struct kv_version *stored = kv_get(a->kv, put->key, 0);
     struct jsonw *w = open_body(a->arena);
     jsonw_put_text(w, "name", a->flag->name);
-    jsonw_put_number(w, "version", stored ? kv_number(stored) : 0);
+    jsonw_put_number(w, "version", stored ? kv_cumulative_version(stored) : 0);
     jsonw_put_number(w, "revision", revision);
     jsonw_name(w, "definition");
     jsonw_raw(w, put->value);
@@ -783,7 +784,7 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
 {
     if (!t->succeeded) {
         enum err e = a->flag->create_only ? ERR_PRECONDITION : ERR_FLAG_NOT_FOUND;
-        int64_t version = t->ops[0].range.n ? kv_number(t->ops[0].range.items[0]) : 0;
+        int64_t version = t->ops[0].range.n ? kv_cumulative_version(t->ops[0].range.items[0]) : 0;
         if (a->flag->create_only)
             http_error_with_version(e, NULL, version, a->arena, out);
         else
@@ -871,7 +872,7 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
     jsonw_put_number(w, "revision", reply->revision);
     if (v)
         jsonw_put_text(w, "next", name_of(last));
-    filter_write_mark(w, a->call);
+    rest_write_filtered_field(w, a->call);
     bool merged =
         !a->flag->own && !a->flag->after.len && !a->flag->prefix.len && !a->flag->revision;
     if (a->flag->rules && !a->call->filter) {
@@ -889,7 +890,7 @@ void rest_answer_flag(const struct rest_call *call, const struct kv *kv, const s
 {
     struct answering a = { .call = call, .flag = call->flag, .kv = kv, .arena = arena };
     if (a.flag->ask <= FLAG_GET && !a.flag->revision)
-        a.view = view_of_call(call, kv, arena);
+        a.view = rest_get_rollout_view(call, kv, arena);
     if (a.flag->ask == FLAG_PUT || a.flag->ask == FLAG_DELETE)
         written(&a, &reply->txn, reply->revision, out);
     else if (a.flag->ask == FLAG_LIST)

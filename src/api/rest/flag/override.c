@@ -10,13 +10,14 @@ static bool change_switches_off(const struct jdoc *change, struct arena *arena)
 {
     const struct jdoc *value = jdoc_get_typed(change, "value", JDOC_OBJECT);
     return value && span_is(jdoc_get_text(change, "kind"), "flag") &&
-           flagset_kills(jdoc_serialize(value, arena), arena);
+           flagset_is_flag_switched_off(jdoc_serialize(value, arena), arena);
 }
 
-bool rest_switches_flags_off(const struct rest_call *c, struct arena *arena)
+bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *arena)
 {
     if (c->route == ROUTE_FLAG)
-        return c->writes && flagset_kills(c->request.txn.success[0].put.value, arena);
+        return c->writes &&
+               flagset_is_flag_switched_off(c->request.txn.success[0].put.value, arena);
     if (c->route != ROUTE_TXN || c->change->services || !jdoc_is(c->change->list, JDOC_ARRAY) ||
         c->change->list->n > FLAG_OVERRIDES_PER_REQUEST)
         return false;

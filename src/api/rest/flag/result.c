@@ -52,8 +52,8 @@ static void write_result(const struct deferred *d, struct arena *scratch, struct
 
 /* Defers the encoding to a network thread; returns false if that is not possible. The strings are
  * copied, because a compiled flag can be freed at any time. */
-bool flag_result_defer(const struct rest_call *call, struct span name, const struct flag_result *r,
-                       struct http_answer *out)
+bool flag_result_defer_encoding(const struct rest_call *call, struct span name,
+                                const struct flag_result *r, struct http_answer *out)
 {
     size_t bytes = name.len + r->variant.len + r->value.len + r->metadata.len;
     if (!call->outbound || r->reason == FLAG_FAILED ||

@@ -66,8 +66,8 @@ static enum err take_query(struct asking *a,
 
 static enum err take_bool(struct asking *a, struct span value, bool *out, const char *error)
 {
-    return query_bool(value, out) == ERR_OK ? ERR_OK
-                                            : http_refuse(a->detail, ERR_BAD_REQUEST, error);
+    return query_parse_bool(value, out) == ERR_OK ? ERR_OK
+                                                  : http_refuse(a->detail, ERR_BAD_REQUEST, error);
 }
 
 static enum err take_subscribe(void *context, struct span name, struct span value)
@@ -90,7 +90,7 @@ static enum err take_subscribe(void *context, struct span name, struct span valu
     }
     if (span_is(name, "revision")) {
         m->has_revision = true;
-        return watch_token_read(value, &m->region, &m->revision)
+        return watch_parse_resume_token(value, &m->region, &m->revision)
                    ? ERR_OK
                    : http_refuse(a->detail, ERR_BAD_REQUEST,
                                  "revision must be a whole number, 0 or more");
@@ -121,13 +121,13 @@ static enum err subscribe_call(struct asking *a)
     if (e == ERR_OK)
         e = check_common(a);
     if (e == ERR_OK)
-        e = labels_read(a->http, a->arena, a->call, a->detail);
+        e = rest_parse_client_labels(a->http, a->arena, a->call, a->detail);
     if (e != ERR_OK)
         return e;
     /* An EventSource sends this header by itself. A resolved subscription starts over anyway. */
     if (!a->push->resolve && http_header_find(a->http, "last-event-id", &seen)) {
         a->push->has_revision = true;
-        if (!watch_token_read(seen, &a->push->region, &a->push->revision))
+        if (!watch_parse_resume_token(seen, &a->push->region, &a->push->revision))
             return http_refuse(a->detail, ERR_BAD_REQUEST, "last-event-id must be a revision");
     }
     bool asks = a->wants || a->push->secrets || a->push->resolve || a->push->has_runs ||
@@ -345,7 +345,7 @@ static void entry_write(struct jsonw *w, const struct delivery_entry *e)
     jsonw_put_text_if_set(w, "user", e->user);
     if (e->labels.len)
         jsonw_put_raw(w, "labels", e->labels);
-    write_id(w, "member", e->member);
+    rest_write_id_field(w, "member", e->member);
     jsonw_put_bool(w, "connected", e->connected);
     jsonw_put_time(w, e->connected ? "connected_at" : "gone_at", e->since_ms);
     jsonw_put_array(w, "subscriptions");
@@ -361,7 +361,7 @@ static void members_write(struct jsonw *w, const struct rest_delivery_member *me
     jsonw_put_array(w, "members");
     for (size_t i = 0; i < n; i++) {
         jsonw_object(w);
-        write_id(w, "id", members[i].id);
+        rest_write_id_field(w, "id", members[i].id);
         jsonw_put_text(w, "name", members[i].name);
         jsonw_put_bool(w, "answered", members[i].answered);
         jsonw_object_end(w);

@@ -60,7 +60,7 @@ static enum err wrong_member(struct reading *r, const char *name, const char *wh
 
 static struct span text_of(struct reading *r, const json_t *value)
 {
-    return arena_copy(r->arena, jsonr_span(value));
+    return arena_copy(r->arena, jsonr_string_to_span(value));
 }
 
 static enum err take_number(struct reading *r, const char *name, const json_t *value, bool *has,
@@ -75,10 +75,11 @@ static enum err take_number(struct reading *r, const char *name, const json_t *v
 /* A subscription may also resume from "REGION:REVISION". */
 static enum err take_revision(struct reading *r, struct push_message *m, const json_t *value)
 {
-    struct span text = jsonr_span(value);
-    m->has_revision = m->ask == PUSH_SUBSCRIBE && text.len &&
-                      watch_token_read(arena_copy(r->arena, text), &m->region, &m->revision) &&
-                      m->region.len;
+    struct span text = jsonr_string_to_span(value);
+    m->has_revision =
+        m->ask == PUSH_SUBSCRIBE && text.len &&
+        watch_parse_resume_token(arena_copy(r->arena, text), &m->region, &m->revision) &&
+        m->region.len;
     return m->has_revision ? ERR_OK
                            : take_number(r, "revision", value, &m->has_revision, &m->revision);
 }
@@ -110,7 +111,7 @@ static enum err take_named_secrets(struct reading *r, const json_t *list)
     bool good = json_is_array(list) && json_array_size(list) <= PUSH_NAMED_SECRETS_MAX;
     buf_open(&b, r->arena->alloc);
     for (size_t i = 0; good && i < json_array_size(list); i++) {
-        struct span name = jsonr_span(json_array_get(list, i));
+        struct span name = jsonr_string_to_span(json_array_get(list, i));
         good = push_split_secret_name(name, &name_space, &path);
         buf_sized(&b, name);
     }
@@ -348,7 +349,7 @@ size_t push_list_environments(const struct kv *kv, const struct delivery_scope *
                               struct arena *arena, struct span *out)
 {
     out[0] = s->environment;
-    return s->own ? 1 : environment_load_chain(kv, s->environment, revision, arena, out);
+    return s->own ? 1 : environment_load_ancestry(kv, s->environment, revision, arena, out);
 }
 
 size_t push_list_key_ranges(const struct delivery_scope *s, struct arena *arena,
@@ -701,7 +702,7 @@ void push_encode_welcome(int64_t revision, uint64_t member, const char *stream, 
     struct jsonw w;
     open_tell(&w, PUSH_WELCOME, NULL, out);
     jsonw_put_number(&w, "revision", revision);
-    write_id(&w, "member", member);
+    rest_write_id_field(&w, "member", member);
     jsonw_put_string_if_set(&w, "stream", stream);
     jsonw_put_number(&w, "ping_ms", ping_ms);
     jsonw_put_bool(&w, "waves", true);

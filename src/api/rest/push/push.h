@@ -128,8 +128,8 @@ struct push_view_reader {
 /* Calls on_config for each current config of the subscription, in name order. The caller must have
  * authorized the subscription's key ranges. Fails with ERR_VIEW_TOO_LARGE, or if a problem of this
  * member keeps it from resolving a reference. *detail is then a message in the arena, or NULL. */
-enum err push_read_view(const struct push_view_reader *reader, struct arena *arena,
-                        const char **detail) MUST_CHECK;
+enum err push_visit_configs_in_scope(const struct push_view_reader *reader, struct arena *arena,
+                                     const char **detail) MUST_CHECK;
 /* Appends the entry of a "view" message for a config that is gone. */
 void push_encode_deleted_config(struct span name, struct span environment, struct buf *out);
 

@@ -80,7 +80,7 @@ static bool is_overridden(const struct secret_user *u, size_t level, struct span
                           struct arena *arena)
 {
     for (size_t i = 0; i < level; i++) {
-        struct span key = config_key(arena, u->levels[i], name);
+        struct span key = config_build_store_key(arena, u->levels[i], name);
         if (rollout_select_version(u->view, key, kv_get(u->kv, key, 0)))
             return true;
     }
@@ -92,7 +92,7 @@ static bool is_overridden(const struct secret_user *u, size_t level, struct span
 static void examine_config(struct search *x, size_t level, const struct kv_version *v)
 {
     const struct secret_user *u = x->user;
-    struct span key = rollout_mark(u->view, v).key, environment, name, value;
+    struct span key = rollout_get_served_version_info(u->view, v).key, environment, name, value;
     struct arena scratch;
     arena_open(&scratch, x->arena->alloc);
     struct resolving r = { .world = u->world,
@@ -110,7 +110,7 @@ static void examine_config(struct search *x, size_t level, const struct kv_versi
 static void examine_environment(struct search *x, size_t level)
 {
     const struct secret_user *u = x->user;
-    struct kv_range range = { .key = config_key(x->arena, u->levels[level], u->text) };
+    struct kv_range range = { .key = config_build_store_key(x->arena, u->levels[level], u->text) };
     struct kv_range_result found;
     if (!u->exact)
         range.range_end = kv_prefix_end(range.key, x->arena);

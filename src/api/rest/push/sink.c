@@ -30,7 +30,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     if (span_is(name, "after") || span_is(name, "at")) {
         *r->detail = "after and at take the cursor of a page";
         r->query->snapshot = span_is(name, "at");
-        good = feed_cursor_read(value, &r->query->cursor);
+        good = feed_cursor_parse(value, &r->query->cursor);
     } else if (span_is(name, "from")) {
         r->query->from = value;
         good = true;
@@ -85,7 +85,7 @@ void rest_answer_feed(const struct rest_call *c, const struct kv *kv, const stru
     struct buf b;
     (void)reply;
     buf_open(&b, arena->alloc);
-    enum err e = sink_write_page(kv, c->changes, arena, &b);
+    enum err e = sink_encode_change_feed_page(kv, c->changes, arena, &b);
     if (e == ERR_OK) {
         http_answer_set_body(out, 200, "application/octet-stream", &b, arena);
         return;

@@ -23,8 +23,8 @@ static struct kv_range_result list_configs(const struct push_view_reader *reader
         rollout_apply_view_to_range(reader->rollouts, &range, arena, &levels.ops[i].range);
         total += levels.ops[i].range.n;
     }
-    configs_merge(&levels, total < PUSH_VIEW_CONFIGS_MAX ? total : PUSH_VIEW_CONFIGS_MAX, arena,
-                  &merged);
+    configs_merge_inherited(&levels, total < PUSH_VIEW_CONFIGS_MAX ? total : PUSH_VIEW_CONFIGS_MAX,
+                            arena, &merged);
     return merged;
 }
 
@@ -55,7 +55,7 @@ static enum err visit_config(const struct push_view_reader *reader, struct resol
      * of the rollout, so their copy of the ID would become stale. */
     if (!item.mark.staged)
         item.mark.id = 0;
-    enum err e = config_item_resolve(r, &item);
+    enum err e = config_item_resolve_references(r, &item);
     if (is_local_failure(e))
         return e;
     buf_reset(json);
@@ -74,8 +74,8 @@ static enum err visit_config(const struct push_view_reader *reader, struct resol
     return ERR_OK;
 }
 
-enum err push_read_view(const struct push_view_reader *reader, struct arena *arena,
-                        const char **detail)
+enum err push_visit_configs_in_scope(const struct push_view_reader *reader, struct arena *arena,
+                                     const char **detail)
 {
     struct arena scratch;
     struct buf json;
@@ -98,8 +98,9 @@ enum err push_read_view(const struct push_view_reader *reader, struct arena *are
         bytes += json.len;
         work += resolve_reset_limits(&r);
         if (e != ERR_OK)
-            *detail = resolve_error_message(&r, rollout_mark(reader->rollouts, v).key,
-                                            reader->scope->environment, arena);
+            *detail =
+                resolve_error_message(&r, rollout_get_served_version_info(reader->rollouts, v).key,
+                                      reader->scope->environment, arena);
         else if (bytes > PUSH_VIEW_BYTES_MAX || work > PUSH_VIEW_WORK_MAX)
             e = ERR_VIEW_TOO_LARGE;
     }

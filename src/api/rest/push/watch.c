@@ -10,7 +10,7 @@ enum err rest_read_watch(const struct http_request *http, struct arena *arena, s
     struct watch_request *w = &c->request.watch;
     struct query q;
     struct span seen;
-    enum err e = query_read(http, arena, c, &q, detail);
+    enum err e = rest_parse_query(http, arena, c, &q, detail);
     if (e != ERR_OK)
         return e;
     c->request.type = REQUEST_WATCH_ADD;
@@ -20,11 +20,11 @@ enum err rest_read_watch(const struct http_request *http, struct arena *arena, s
     *detail = "last-event-id must be a revision";
     if (http_header_find(http, "last-event-id", &seen)) {
         q.has_revision = true;
-        if (!watch_token_read(seen, &c->token_region, &q.revision))
+        if (!watch_parse_resume_token(seen, &c->token_region, &q.revision))
             return ERR_BAD_REQUEST;
     }
     *w = (struct watch_request){ .progress = true };
-    w->key = config_key(arena, c->environment, q.has_key ? q.key : q.prefix);
+    w->key = config_build_store_key(arena, c->environment, q.has_key ? q.key : q.prefix);
     if (q.has_prefix)
         w->range_end = kv_prefix_end(w->key, arena);
     w->start_revision = q.has_revision ? q.revision + 1 : 0;

@@ -92,7 +92,7 @@ static enum err take_data(struct reading *r, const json_t *body)
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "the body has only data; version and namespace are query parameters");
     buf_open(&b, r->arena->alloc);
-    jsonr_write_exact(data, &b);
+    jsonr_write_lossless(data, &b);
     enum err e = b.len > SECRET_DATA_MAX ? ERR_BODY_TOO_LARGE : ERR_OK;
     if (e == ERR_OK)
         r->ask->data = arena_copy(r->arena, buf_all(&b));
@@ -210,7 +210,7 @@ static enum err take_seal(struct reading *r, const json_t *body)
     if (share && !json_is_string(share))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "share is a text");
     if (share)
-        a->data = arena_copy(r->arena, jsonr_span(share));
+        a->data = arena_copy(r->arena, jsonr_string_to_span(share));
     if (a->verb == SECRET_MIGRATE && take_kind(r, body) != ERR_OK)
         return ERR_BAD_REQUEST;
     if (a->verb != SECRET_INIT)
@@ -262,8 +262,8 @@ static enum err read_body(struct reading *r)
     char why[JSONR_WHY_MAX];
     json_t *body;
     bool data = r->ask->verb == SECRET_PUT || r->ask->verb == SECRET_PATCH;
-    enum err e =
-        data ? jsonr_read_exact(r->http->body, &body, why) : jsonr_read(r->http->body, &body, why);
+    enum err e = data ? jsonr_read_lossless(r->http->body, &body, why)
+                      : jsonr_read(r->http->body, &body, why);
     if (e != ERR_OK)
         return e; /* why would quote what is secret */
     if (r->call->route == ROUTE_SEAL_ACTION && check_seal_fields(r, body) != ERR_OK)

@@ -36,15 +36,16 @@ static bool may_read(const struct response_writer *t, const struct catalog_servi
 
 /* ---- instances ---- */
 
-const char *service_id_prefix(struct span region, struct arena *arena)
+const char *service_region_id_prefix(struct span region, struct arena *arena)
 {
     return region.len ? arena_format(arena, "%.*s:", SPAN_ARG(region)) : "";
 }
 
 static struct span id_of(const struct catalog_instance *i, struct span region, struct arena *arena)
 {
-    return catalog_build_key(service_id_prefix(region, arena), catalog_agent_namespace(i->agent),
-                             i->service->key, i->agent->text, catalog_instance_id(i), arena);
+    return catalog_build_key(service_region_id_prefix(region, arena),
+                             catalog_agent_namespace(i->agent), i->service->key, i->agent->text,
+                             catalog_instance_id(i), arena);
 }
 
 /* Returns the registered address or, if there is none, the host that registered the instance. */
@@ -112,8 +113,8 @@ static void write_instance(struct jsonw *w, const struct catalog_instance *i,
     jsonw_put_text_if_set(w, "instance", r->instance);
 }
 
-void service_instance_write(struct jsonw *w, const struct catalog_instance *i, struct span region,
-                            struct arena *arena)
+void service_write_instance_json(struct jsonw *w, const struct catalog_instance *i,
+                                 struct span region, struct arena *arena)
 {
     struct catalog_record r;
     catalog_read_instance(i, arena, &r);
@@ -142,7 +143,7 @@ static void write_check(struct jsonw *w, const struct catalog_check *c, bool of_
         jsonw_put_number(w, "failures", c->failures ? c->failures : 1);
     }
     if (c->held)
-        jsonw_put_string(w, "held", catalog_hold_reason_text(c->held));
+        jsonw_put_string(w, "held", catalog_status_delay_reason_text(c->held));
     if (of_host)
         jsonw_put_bool(w, "of_host", true);
     jsonw_object_end(w);
@@ -221,7 +222,7 @@ static void explain(struct response_writer *t, const struct catalog_instance *i)
     write_instance(w, i, &r, &t->from, t->arena);
     jsonw_put_text(w, "why", explanation(t, i, &r, &host));
     jsonw_put_bool(w, "hidden", i->hidden);
-    jsonw_put_number(w, "registered_revision", catalog_mod_revision(i));
+    jsonw_put_number(w, "registered_revision", catalog_instance_mod_revision(i));
     jsonw_put_array(w, "checks");
     for (size_t k = 0; k < r.n_checks; k++)
         write_check(w, &r.checks[k], false, t->arena);
@@ -258,7 +259,7 @@ static void write_instances(struct response_writer *t, const struct catalog_serv
 
 static bool has_match(const struct response_writer *t, const struct catalog *c, struct span name)
 {
-    const struct catalog_service *s = catalog_service(c, t->ask->ns, name);
+    const struct catalog_service *s = catalog_find_service(c, t->ask->ns, name);
     for (uint32_t i = 0; s && i < s->instances.n; i++)
         if (matches_query(t->ask, s->instances.items[i]))
             return true;
@@ -379,7 +380,7 @@ static void write_services(struct response_writer *t,
     const struct catalog_service *s;
     struct catalog_walk walk;
     if (t->ask->name.len) {
-        write_service(t, catalog_service(t->from.catalog, t->ask->ns, t->ask->name));
+        write_service(t, catalog_find_service(t->from.catalog, t->ask->ns, t->ask->name));
         return;
     }
     catalog_iterate_services(t->from.catalog, t->ask->ns, &walk);

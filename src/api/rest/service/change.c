@@ -41,18 +41,18 @@ static enum err plan(struct change_set *c, const struct kv *kv, struct arena *ar
     const struct service_changes *s = c->services;
     enum err e = change_set_plan_from_list(c, kv, arena);
     for (size_t i = 0; i < s->n_faults; i++)
-        change_error(c, s->faults[i].err, s->faults[i].pointer, s->faults[i].detail);
+        change_set_add_error(c, s->faults[i].err, s->faults[i].pointer, s->faults[i].detail);
     for (size_t i = 0; i < s->n; i++)
         if (s->items[i].detail)
-            change_error(c, s->items[i].err, s->items[i].pointer, s->items[i].detail);
+            change_set_add_error(c, s->items[i].err, s->items[i].pointer, s->items[i].detail);
     return e;
 }
 
-void service_changes_read(struct change_set *c, struct arena *arena)
+void service_parse_txn_changes(struct change_set *c, struct arena *arena)
 {
     size_t n = 0;
     for (size_t i = 0; i < c->list->n; i++)
-        n += change_is_service(&c->list->items[i]);
+        n += change_item_targets_service(&c->list->items[i]);
     if (!n)
         return;
     struct service_changes *s = ARENA_NEW(arena, struct service_changes);
@@ -62,17 +62,17 @@ void service_changes_read(struct change_set *c, struct arena *arena)
     for (size_t i = 0; i < c->list->n; i++) {
         const struct jdoc *item = &c->list->items[i];
         struct config_faults faults = { .n = 0 };
-        if (!change_is_service(item))
+        if (!change_item_targets_service(item))
             continue;
         s->items[s->n++] =
-            (struct service_change){ .ask =
-                                         service_change_read(item, verb_of(item), arena, &faults),
+            (struct service_change){ .ask = service_parse_txn_item(item, verb_of(item), arena,
+                                                                   &faults),
                                      .pointer = change_format_json_pointer(c, i, NULL, arena) };
         save_errors(c, i, &faults, arena);
     }
 }
 
-void service_changes_write(struct jsonw *w, const struct change_set *c, struct arena *arena)
+void service_write_changes_json(struct jsonw *w, const struct change_set *c, struct arena *arena)
 {
     const struct service_changes *s = c->services;
     if (!s)

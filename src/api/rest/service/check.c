@@ -65,7 +65,7 @@ static const char *parse_number_field(const struct jdoc *v, struct check_parser 
     for (size_t i = 0; i < sizeof(numbers) / sizeof(numbers[0]); i++) {
         if (!span_is(v->name, numbers[i].name))
             continue;
-        bool ok = jdoc_count(v, numbers[i].out) && *numbers[i].out >= numbers[i].least &&
+        bool ok = jdoc_to_uint(v, numbers[i].out) && *numbers[i].out >= numbers[i].least &&
                   *numbers[i].out <= numbers[i].most;
         return ok ? NULL : numbers[i].rule;
     }

@@ -200,8 +200,9 @@ static enum err validate_request(struct request_parser *r)
 {
     struct mesh_rest_request *a = r->ask;
     if (((VERBS_WITH_SERVICE >> a->verb & 1) &&
-         !mesh_name_read(a->service, a->ns, r->arena, &a->name)) ||
-        (a->verb == MESH_EXPLAIN && !mesh_name_read(a->from, a->name.ns, r->arena, &a->caller)))
+         !mesh_parse_service_name(a->service, a->ns, r->arena, &a->name)) ||
+        (a->verb == MESH_EXPLAIN &&
+         !mesh_parse_service_name(a->from, a->name.ns, r->arena, &a->caller)))
         return REFUSE(r, "a service in the mesh is [NAMESPACE/]NAME, each 1 to %d of a-z 0-9 . _ -",
                       MESH_NAME_MAX);
     if (a->domain.len && !is_domain(a->domain))

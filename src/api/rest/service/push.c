@@ -23,7 +23,7 @@ static void write_instance(const struct catalog_instance *i, struct span region,
                            struct arena *arena, struct jsonw *w)
 {
     jsonw_object(w);
-    service_instance_write(w, i, region, arena);
+    service_write_instance_json(w, i, region, arena);
     jsonw_object_end(w);
 }
 
@@ -157,7 +157,7 @@ bool push_encode_service_update(const struct catalog *c, const struct service_to
     if (before && before->region != now->region)
         before = NULL; /* failover to another region replaces the whole list */
     const struct catalog_service *s =
-        catalog_service(other ? other->catalog : c, t->ns, t->service);
+        catalog_find_service(other ? other->catalog : c, t->ns, t->service);
     struct instance_change *lines =
         ARENA_ARRAY(scratch, struct instance_change, (s ? s->instances.n : 0) + 1);
     struct span ns = catalog_escape_name(t->ns, scratch),
@@ -178,7 +178,7 @@ bool push_encode_service_update(const struct catalog *c, const struct service_to
     jsonw_put_bool(&w, "full", !before);
     write_changes(&w, "up", INSTANCE_ADDED, lines, now->n, region, scratch);
     jsonw_put_array(&w, "down");
-    write_gone(&w, service_id_prefix(region, scratch), ns, key, before, now, scratch);
+    write_gone(&w, service_region_id_prefix(region, scratch), ns, key, before, now, scratch);
     jsonw_array_end(&w);
     write_changes(&w, "changed", INSTANCE_CHANGED, lines, now->n, region, scratch);
     write_unhealthy(&w, out_zones, n_out);

@@ -38,7 +38,7 @@ static bool parse_text(const struct jdoc *v, struct span *out)
 
 static bool parse_number(const struct jdoc *v, int64_t max, int64_t *out)
 {
-    return jdoc_count(v, out) && *out <= max;
+    return jdoc_to_uint(v, out) && *out <= max;
 }
 
 static bool parse_service(struct request_parser *r, const struct jdoc *v)
@@ -53,7 +53,7 @@ static bool parse_host(struct request_parser *r, const struct jdoc *v)
     struct catalog_address a;
     if (!parse_text(v, &r->ask->record.address) || v->text.len > SERVICE_HOST_MAX)
         return false;
-    if (!v->text.len || catalog_address_read(v->text, &a))
+    if (!v->text.len || catalog_parse_address(v->text, &a))
         return !span_is(v->text, "0.0.0.0") && !span_is(v->text, "::");
     for (size_t i = 0; i < v->text.len; i++) {
         uint8_t c = v->text.data[i];
@@ -169,7 +169,7 @@ static bool parse_instance_id(struct request_parser *r, const struct jdoc *v)
     if (v->type != JDOC_STRING)
         return false;
     struct span key = ARENA_JOIN(r->arena, span_text(CATALOG_SERVICES), v->text);
-    if (!catalog_key_read(key, CATALOG_SERVICES, &p) || !p.id.len)
+    if (!catalog_parse_key(key, CATALOG_SERVICES, &p) || !p.id.len)
         return false;
     r->ask->agent = p.agent;
     r->ask->id = p.id;
@@ -179,7 +179,7 @@ static bool parse_instance_id(struct request_parser *r, const struct jdoc *v)
 
 static bool parse_status(struct request_parser *r, const struct jdoc *v)
 {
-    return v->type == JDOC_STRING && catalog_status_read(v->text, &r->ask->status);
+    return v->type == JDOC_STRING && catalog_parse_status(v->text, &r->ask->status);
 }
 
 static bool parse_message(struct request_parser *r, const struct jdoc *v)
@@ -301,8 +301,8 @@ static enum err read_body(const struct http_request *http, struct arena *arena, 
     return e;
 }
 
-struct service_request *service_change_read(const struct jdoc *item, enum service_verb verb,
-                                            struct arena *arena, struct config_faults *faults)
+struct service_request *service_parse_txn_item(const struct jdoc *item, enum service_verb verb,
+                                               struct arena *arena, struct config_faults *faults)
 {
     struct rest_call *call = ARENA_NEW(arena, struct rest_call);
     const char *detail;
@@ -324,7 +324,7 @@ enum err rest_read_register(const struct http_request *http, struct arena *arena
         return e;
     /* Store the labels "client" and "instance", by which a rollout matches a client to this
      * instance's health. */
-    e = labels_read(http, arena, c, detail);
+    e = rest_parse_client_labels(http, arena, c, detail);
     c->service->record.client = rollout_get_label(c->labels, SPAN("client"));
     c->service->record.instance = rollout_get_label(c->labels, SPAN("instance"));
     return e;
@@ -373,7 +373,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         return a->any ? ERR_OK : ERR_BAD_REQUEST;
     } else if (span_is(name, "counts") && a->verb == SERVICE_NAMES) {
         *r->detail = "counts must be true or false";
-        return query_bool(value, &a->counts);
+        return query_parse_bool(value, &a->counts);
     } else if (span_is(name, "service") && a->verb == SERVICE_TARGETS) {
         a->name = value;
     } else if (span_is(name, "consistency")) {
@@ -401,7 +401,7 @@ static enum err read_query(const struct http_request *http, struct arena *arena,
     *detail = "a percent escape in the query is not valid";
     enum err e = http_query_each(http->query, arena, parse_query_param, &r);
     if (e == ERR_OK && verb != SERVICE_NAMES && verb != SERVICE_TARGETS) {
-        e = part_read(c, arena, &a->name, detail);
+        e = rest_decode_path_param(c, arena, &a->name, detail);
         if (e == ERR_OK && !a->name.len) {
             *detail = "a service is wanted: /v1/services/NAME";
             e = ERR_BAD_REQUEST;
