@@ -1,0 +1,54 @@
+/* task: an operator task as a chain of steps. The current step is called whenever something may
+ * have changed, until it selects the next step or ends the task. */
+#pragma once
+
+#include "node/replication/replication_int.h"
+
+enum {
+    RETRY_MS = 3000, /* how long a change is retried while another change is pending */
+    /* How long a finished change waits for the other regions to adopt it. */
+    ADOPTION_WAIT_MS = 3000,
+};
+
+typedef void task_step(struct region *r, struct region_task_run *t);
+
+struct region_task_run {
+    struct proposer proposer;
+    struct arena arena;
+    struct region_task task;
+    task_step *step;   /* NULL once the task has ended */
+    enum err proposed; /* the result of the task's last command */
+    int64_t step_ms, not_before_ms, begun_ms;
+    uint64_t epoch, origin, repairs, repaired; /* values when the task began */
+    uint64_t refused, conflicts, exposed;      /* counters for a drill's report */
+    struct span homes;
+    struct region_result result;
+    char detail[DETAIL_BYTES];
+    region_task_callback *done; /* NULL if already called or cancelled */
+    void *context;
+};
+
+#define EXPLAIN(t, ...) snprintf((t)->detail, sizeof((t)->detail), __VA_ARGS__)
+
+/* ---- task.c ---- */
+
+void task_end(struct region_task_run *t, enum err e);
+void task_set_step(struct region *r, struct region_task_run *t, task_step *step);
+/* Returns 0 if there is no region table. */
+uint64_t task_table_epoch(const struct region *r);
+/* Proposes a command. `next` runs once it is applied. */
+void task_propose(struct region *r, struct region_task_run *t, enum region_command_kind kind,
+                  bool flag, task_step *next);
+
+/* ---- task_table.c ---- */
+
+task_step task_change_check, task_change_begin, task_change_logged, task_await_adoption;
+void task_explain_awaited_region(struct region *r, struct region_task_run *t);
+/* True if this region is the home of any prefix. */
+bool task_runs_at_home(const struct region *r);
+/* Ends the task and returns true if only region `name` has some data, and there is no --force. */
+bool task_refuse_last_copy(struct region *r, struct region_task_run *t, struct span name);
+
+/* ---- task_drill.c ---- */
+
+task_step task_drill_begin;
