@@ -186,6 +186,8 @@ class QuotaTest(unittest.TestCase):
             self.assertIn("space", answer["detail"])
             path = "/v1/batches/" + re.search(r"batch (\d+)", answer["detail"])[1]
             self.assertGreater(call("GET", path)["left"], MANY)
+            metrics = Exchange(node.port, "GET", "/metrics", None, {}, 60).read().body
+            self.assertEqual(re.findall(rb"batches_stopped_total (\d+)", metrics), [b"1"])
             node.stop()
             node.args[node.args.index("4500000")] = "9000000"
             node.start()

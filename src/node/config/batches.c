@@ -33,7 +33,8 @@ struct running {
     int64_t id;
     struct buf from; /* The key at which the search for the batch's next stored step continues. */
     int flying;
-    int64_t again_ms; /* the batch is skipped until this time */
+    int64_t again_ms;        /* the batch is skipped until this time */
+    int64_t ending_revision; /* revision of the header that a proposed final state replaces */
 };
 
 struct batches {
@@ -148,10 +149,14 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
 }
 
 /* Proposes the batch's final state. No reply is needed, because the outcome is visible in the
- * store. */
+ * store. A lost proposal is repeated after RETRY_MS, but logged and counted only once. */
 static void put_state(struct node *n, const struct batch *b, enum batch_state state,
                       const char *why)
 {
+    struct running *running = running_of(n->state.config->batches, b->id);
+    if (!running)
+        return;
+    running->again_ms = loop_now_ms(n->loop) + RETRY_MS;
     struct batch next = *b;
     struct request r = { .type = REQUEST_TXN,
                          .author = kv_author(n->machine.kv, b->head),
@@ -159,8 +164,10 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
     next.state = state;
     next.why = why ? span_text(why) : SPAN_NONE;
     batch_build_put_header_txn(&next, &n->turn, &r.txn);
-    if (replica_propose(n, &r, NULL, 0) != ERR_OK)
+    if (replica_propose(n, &r, NULL, 0) != ERR_OK ||
+        running->ending_revision == b->head->mod_revision)
         return;
+    running->ending_revision = b->head->mod_revision;
     audit_log_internal_write(n, &r, "batch");
     n->metrics.batches_stopped += state == BATCH_STOPPED;
     n->metrics.batches_done += state == BATCH_DONE;
@@ -217,10 +224,8 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
             return false;
         bool from_begin = !r->from.len;
         buf_reset(&r->from); /* rescan from the start, since failed steps are still stored */
-        if (from_begin) {
-            r->again_ms = loop_now_ms(n->loop) + RETRY_MS;
+        if (from_begin)
             put_state(n, &b, BATCH_DONE, NULL);
-        }
         return !from_begin;
     }
     const char *why = make_step(n, &b, next, &request);
