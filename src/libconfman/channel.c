@@ -413,6 +413,8 @@ static struct h2_stream *ask_http(struct channel *k, struct rpc *call)
     headers[n++] = (struct http_header){ SPAN("x-confman-client"), buf_all(&c->labels) };
     if (call->id.len)
         headers[n++] = (struct http_header){ SPAN("idempotency-key"), buf_all(&call->id) };
+    if (call->policy)
+        headers[n++] = (struct http_header){ SPAN("x-confman-policy"), span_text(call->policy) };
     if (call->present)
         headers[n++] = (struct http_header){ SPAN("if-match"), SPAN("*") };
     struct h2_stream *s = h2_request(k->h2, headers, n, !call->body.len);

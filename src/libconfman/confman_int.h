@@ -173,6 +173,7 @@ struct rpc {
     struct alloc alloc; /* of the bufs */
     struct buf method, path, body, in, text;
     struct buf id;              /* Idempotency-Key; empty: none */
+    const char *policy;         /* X-Confman-Policy, a static text; NULL: none */
     int64_t about;              /* of what is said on the stream: a subscription's id, or 0 */
     bool grpc, stream;          /* stream: a call that goes on, never repeated */
     bool writes, repeats;       /* may be sent again though its fate is not known */

@@ -1,7 +1,7 @@
 /* The API for values that merge between regions (CRDTs). For such a key, a PUT to /v1/keys/KEY is
  * an operation on the value (docs/concepts/merging.md). An ordinary key would store the operation's
- * text as its value, so the type of the key's prefix is looked up first. That type never changes,
- * so the client caches it. */
+ * text as its value, so the type of the key's prefix is looked up first. The client caches the
+ * type and sends it with each request, which the server refuses if the type has changed. */
 #include <stdlib.h>
 #include "libconfman/confman_int.h"
 #include "wire/protobuf/protobuf.h"
@@ -27,6 +27,7 @@ struct merging {
     int64_t number;
     struct confman_value **out;
     enum confman_merging type;
+    bool outdated; /* the cached type may be wrong, and nothing was written */
 };
 
 void confman_value_free(struct confman_value *value)
@@ -55,6 +56,11 @@ static bool call_succeeded(struct merging *m, struct rpc *call)
 {
     if (!rpc_wait(m->work.c, call, m->work.error))
         return false;
+    if (call->policy && call->http == 412) {
+        m->outdated = !(call->writes && call->doubt);
+        error_set(m->work.error, m->outdated ? CONFMAN_TYPE : CONFMAN_UNKNOWN,
+                  "the key no longer has the policy %s", call->policy);
+    }
     if (m->work.error->code != CONFMAN_OK)
         rpc_free(call);
     return m->work.error->code == CONFMAN_OK;
@@ -113,10 +119,13 @@ static void look_up_type(struct merging *m)
 
 static bool check_type(struct merging *m)
 {
-    if (!find_cached_type(m))
+    bool cached = find_cached_type(m);
+    if (!cached)
         look_up_type(m);
-    if (m->work.error->code == CONFMAN_OK && !(m->types >> m->type & 1))
+    if (m->work.error->code == CONFMAN_OK && !(m->types >> m->type & 1)) {
         error_set(m->work.error, CONFMAN_TYPE, "the key has the policy %s", merging_name(m->type));
+        m->outdated = cached;
+    }
     return m->work.error->code == CONFMAN_OK;
 }
 
@@ -198,6 +207,7 @@ static void decode_value(struct merging *m, struct rpc *call)
 static void read_value(struct merging *m)
 {
     struct rpc *call = request("GET", "/v1/keys/", m->key);
+    call->policy = merging_name(m->type);
     if (call_succeeded(m, call))
         decode_value(m, call);
 }
@@ -225,6 +235,7 @@ static void write_value(struct merging *m)
         return;
     }
     buf_text(&call->id, m->id ? m->id : "");
+    call->policy = merging_name(m->type);
     call->writes = true;
     /* Whether the write can be retried safely. Only the region that applied a write knows its
      * idempotency id, so the id does not help if the client may fail over to another region. */
@@ -235,15 +246,28 @@ static void write_value(struct merging *m)
         read_after_repetition(m);
 }
 
-static void do_merging(void *context)
+static void attempt(struct merging *m)
 {
-    struct merging *m = context;
     if (!check_type(m))
         return;
     if (m->write)
         write_value(m);
     else
         read_value(m);
+}
+
+static void do_merging(void *context)
+{
+    struct merging *m = context;
+    struct confman *c = m->work.c;
+    attempt(m);
+    if (!m->outdated || m->work.error->code != CONFMAN_TYPE)
+        return;
+    monitor_enter(c->monitor);
+    c->typed_len = 0;
+    monitor_leave(c->monitor);
+    *m->work.error = (struct confman_error){ .code = CONFMAN_OK };
+    attempt(m);
 }
 
 static bool is_id(const char *id)

@@ -836,6 +836,26 @@ class Merging(unittest.TestCase):
                       "count counter/x 1 ä", "add set/x " + "x" * 257, "give bounded-counter/x 1"):
             self.assertRegex(d.ask("value", words), "^CONFMAN_INVALID ")
 
+    def test_a_prefix_changes_its_type(self):
+        def share(policy):
+            self.eu.cli("region", "share", "changed/", policy)
+            self.both.settle()
+
+        writer, reader, idle = (self.driver(self.eu.door.endpoint) for _ in range(3))
+        share("counter")
+        for d in writer, reader, idle:
+            d.ask("value count changed/k 1")
+        self.eu.cli("region", "unshare", "changed/", "--yes")
+        self.both.settle()
+        answer = writer.ask("value count changed/k 1")
+        self.assertEqual(self.eu.get("keys/changed/k"), 3)
+        self.assertRegex(answer, "^CONFMAN_TYPE ")
+        for r in self.eu, self.us:
+            r.do("DELETE", "keys/changed/k")
+        share("max")
+        self.assertEqual(idle.ask("value max changed/k 7"), OK + " 4 7")
+        self.assertEqual(reader.ask("value get changed/k"), OK + " 4 7")
+
     def test_a_lost_answer_does_not_count_twice(self):
         way = Swallow(self.eu.door.port)
         self.addCleanup(way.close)

@@ -158,6 +158,39 @@ bool routing_is_authenticated(struct call *call)
     return call_authorize_kv_request(call, &(struct request){ .type = REQUEST_TXN }) == ERR_OK;
 }
 
+/* ---- CRDT operations: after an unshare, the key would store one as its value ---- */
+
+static struct span crdt_type_of(const struct call *call)
+{
+    const struct regions *regions = call->node->machine.regions;
+    struct region_place place = region_get_key_placement(regions, call->rest->key);
+    const struct region_rule *rule =
+        place.group ? region_get_prefix_rule(regions_current_table(regions), place.rule) : NULL;
+    return rule && rule->type ? span_text(region_type_name(rule->type)) : SPAN_NONE;
+}
+
+/* Without the header, a put expects the type that its key has on arrival, because it may wait. */
+static void note_expected_type(struct call *call)
+{
+    struct span type = SPAN_NONE;
+    if (call->rest->route != ROUTE_KEY)
+        return;
+    if (!http_header_find(&call->http, POLICY_HEADER, &type) && call->rest->writes)
+        type = crdt_type_of(call);
+    if (type.len)
+        routing_get_call_state(call)->crdt_type = arena_copy(&call->arena, type);
+}
+
+static bool refuse_other_type(struct call *call)
+{
+    const struct regional *x = call->regional;
+    if (!x || !x->crdt_type.len || span_equal(x->crdt_type, crdt_type_of(call)) ||
+        !routing_is_authenticated(call))
+        return false;
+    call_refuse_http(call, ERR_PRECONDITION, "the key's prefix does not have the expected policy");
+    return true;
+}
+
 /* ---- the hooks ---- */
 
 /* Derives the request ID from an idempotency key, which is scoped to its user and request line. */
@@ -303,7 +336,8 @@ static bool on_rest_request(struct call *call, void (*go_on)(struct call *call))
         call_refuse_http(call, e, NULL);
         return true;
     }
-    if (routing_defer_rest_read_if_stale(call, go_on))
+    note_expected_type(call);
+    if (refuse_other_type(call) || routing_defer_rest_read_if_stale(call, go_on))
         return true;
     if (read_barrier_may_be_needed(call) &&
         (rest_needs_home_region(call->rest) || rest_accesses_plain_keys(call->rest) ||
@@ -516,6 +550,8 @@ static bool on_propose_shared(struct call *call, struct request *r)
 static bool on_propose(struct call *call, struct request *r)
 {
     bool overrides = call->rest && call->rest->override_region.len;
+    if (refuse_other_type(call))
+        return true;
     return overrides ? on_propose_override(call, r) : on_propose_shared(call, r);
 }
 

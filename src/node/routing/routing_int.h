@@ -24,6 +24,7 @@ enum {
 #define HOME_KEY SPAN("confman/config/")
 #define HOPS_HEADER "x-confman-hops"
 #define ID_HEADER "idempotency-key"
+#define POLICY_HEADER "x-confman-policy"
 #define AUTH_HEADER "x-confman-authenticated"
 #define METHOD_COMMAND "COMMAND" /* HTTP method of a forwarded command; see delegate.c */
 /* HTTP method of a forwarded conflict restore. The body carries the conflict, because the home
@@ -76,9 +77,10 @@ struct regional {
     uint64_t counted_key;
     bool has_id, proposed;
     uint8_t id[REGION_REQUEST_BYTES];
-    struct span id_key;   /* the idempotency key that id was derived from */
-    bool from_here;       /* forwarded by a member of this region */
-    struct span conflict; /* the conflict to restore in the home region */
+    struct span id_key;    /* the idempotency key that id was derived from */
+    bool from_here;        /* forwarded by a member of this region */
+    struct span conflict;  /* the conflict to restore in the home region */
+    struct span crdt_type; /* the type that a REST call expects its key to have; empty if any */
     struct quorum_call *quorum;
     struct region_need need; /* how current this member must be for a GLOBAL_QUORUM request */
     bool forwardable;
