@@ -27,6 +27,12 @@ def conflicts(region, prefix=""):
     return region.get("conflicts?prefix=" + prefix)["items"]
 
 
+def destroyed(region, path):
+    """For each version in the secret's conflict: whether it is destroyed."""
+    [c] = [c for c in conflicts(region) if c["key"] == "confman/secret/secret/" + path]
+    return ["destroyed" in version for version in c["summary"].split(",")]
+
+
 def delete_key(region, name):
     transit(region, "keys/%s/config" % name, deletion_allowed=True)
     a = vault(region, "transit/keys/" + name, "DELETE")
@@ -142,11 +148,6 @@ class TwoHomes(Readable):
     def test_a_removed_secret_leaves_the_conflicts(self):
         eu, us = self.eu, self.us
         paths = "during", "after", "recreated"
-
-        def destroyed(region, path):
-            [c] = conflicts(region, "confman/secret/secret/" + path)
-            return ["destroyed" in version for version in c["summary"].split(",")]
-
         for path in paths:
             put(eu, path)
         with self.two_homes():
@@ -162,6 +163,30 @@ class TwoHomes(Readable):
         for r in eu, us:
             eventually(lambda: all(destroyed(r, "after") + destroyed(r, "recreated")))
             self.assertEqual(destroyed(r, "during"), [True, False])
+
+    def test_a_removal_spares_the_versions_that_it_could_not_see(self):
+        eu, us = self.eu, self.us
+        for path in "unseen", "unseen-again", "witness":
+            put(eu, path)
+        with self.two_homes():
+            for path in "unseen", "unseen-again":
+                put(eu, path)
+                put(us, path)
+                us.do("DELETE", "secrets/%s?all=true" % path)
+            put(us, "unseen-again")
+            for r in eu, us:
+                put(r, "witness")
+        for r in eu, us:
+            for path in "unseen", "unseen-again":
+                eventually(lambda: destroyed(r, path)[0])
+                self.assertEqual(destroyed(r, path), [True, False])
+        revision = eu.do("PUT", "keys/local", "x").json["revision"]
+        a = request(eu.door.port, "POST", "/v3/kv/compaction",
+                    dict(revision=revision, physical=True))
+        self.assertEqual(a.status, 200, a)
+        us.do("DELETE", "secrets/witness?all=true")
+        eventually(lambda: all(destroyed(eu, "witness")))
+        self.assertEqual(destroyed(eu, "unseen"), [True, False])
 
 
 class Recovery(Readable):

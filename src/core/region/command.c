@@ -340,7 +340,9 @@ struct region_done region_execute_command(struct region_state *s, const struct r
     if (needs != ANYWHERE && !region_self_is_in_group(s, needs == IN_GROUP ? c->group : AUTH_GROUP))
         return (struct region_done){ .err = regions_current_table(s->table) ? ERR_REGION_ABSENT
                                                                             : ERR_REGION_NONE };
+    s->command_ms = now_ms;
     enum err err = kinds[c->kind].run(&x);
+    s->command_ms = 0;
     crdt_flush_pending_recompute(s, SPAN_NONE);
     return (struct region_done){ err, x.outcome, s->began };
 }

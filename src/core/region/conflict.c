@@ -122,6 +122,9 @@ static struct entry make_conflict(const struct region_state *s, uint32_t group,
     jsonw_put_number(&w, "type", lost->type);
     write_writer(s, &w, "lost", lost, lost->origin);
     write_writer(s, &w, "won", won, winner);
+    if (s->conflict_rules && span_starts(lost->key, keys_prefix(KEYS_SECRET)))
+        jsonw_put_number(&w, "recorded_ms",
+                         s->command_ms ? s->command_ms : region_hlc_ms(s->last_hlc));
     jsonw_object_end(&w);
     buf_u8(&body, '\n');
     if (lost->space == REGION_KEY) /* a user's value would expose the password hash */
@@ -237,6 +240,8 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena, struct r
     out->space = (uint8_t)jsonr_get_integer(line, "space");
     out->group = (uint32_t)jsonr_get_integer(line, "group");
     out->type = (uint8_t)jsonr_get_integer(line, "type");
+    out->recorded_ms = jsonr_get_integer(line, "recorded_ms");
+    out->after_removal = jsonr_get_bool(line, "after_removal");
     out->why = text_of(line, "why", arena);
     out->value = span_from(bytes, len + 1);
     bool good = base64_decode(text_of(line, "key_base64", arena), false, &key) && key.len &&

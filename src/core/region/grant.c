@@ -420,28 +420,58 @@ static bool winning_secret_was_removed(const struct region_state *s,
                   now.created_ms > c->won.time_ms);
 }
 
+/* Finds the key's last tombstone and the value before it. Each is NULL if it was compacted. */
+static void find_removal(const struct kv *kv, struct span key, const struct kv_version *out[2])
+{
+    const struct kv_version *now = kv_get(kv, key, 0);
+    out[0] = out[1] = NULL;
+    if (!kv_versions(kv, key, now ? kv_create_revision(now) - 1 : 0, out, 2) || !out[0]->tombstone)
+        out[0] = out[1] = NULL;
+}
+
+bool region_conflict_is_after_removal(const struct region_state *s, const struct region_conflict *c,
+                                      int64_t revision)
+{
+    const struct kv_version *removal[2];
+    if (!winning_secret_was_removed(s, c, revision))
+        return false;
+    find_removal(s->kv, c->key, removal);
+    /* A comparison removes a key without a time if the source has dropped the tombstone. */
+    int64_t removed_ms = removal[0] ? kv_updated_ms(removal[0]) : 0;
+    return removed_ms ? removed_ms < c->recorded_ms : c->after_removal;
+}
+
+/* Erases from e the versions that are destroyed in `other`. With `all`, erases its others too. */
+static void erase_versions(struct entry *e, struct span other, bool all, struct arena *arena)
+{
+    struct grants found;
+    struct map ids;
+    list(&(struct entry){ .key = e->key, .there = THERE_VALUE, .value = other }, false, arena,
+         &found);
+    for (size_t i = 0; all && i < found.ids.n; i++)
+        VEC_PUSH(&found.destroyed, arena->alloc, found.ids.items[i]);
+    index_ids(&ids, found.destroyed.items, found.destroyed.n, arena);
+    grants_remove_revoked(e, &ids, false, arena);
+    map_close(&ids);
+    grants_close(&found, arena);
+}
+
 struct span region_conflict_value_to_restore(const struct region_state *s,
                                              const struct region_conflict *c, int64_t revision,
                                              struct arena *arena)
 {
-    const struct kv_version *v = s ? kv_get(s->kv, c->key, 0) : NULL;
-    bool removed = winning_secret_was_removed(s, c, revision);
-    if (!v && !removed)
-        return c->value;
-    struct entry e = { .key = c->key,
-                       .there = THERE_VALUE,
-                       .value = removed ? c->value : kv_value(v) };
-    struct grants now;
-    struct map destroyed;
-    list(&e, false, arena, &now);
-    if (removed)
-        index_ids(&destroyed, now.ids.items, now.ids.n, arena);
-    else
-        index_ids(&destroyed, now.destroyed.items, now.destroyed.n, arena);
-    e.value = c->value;
-    grants_remove_revoked(&e, &destroyed, false, arena);
-    map_close(&destroyed);
-    grants_close(&now, arena);
+    struct entry e = { .key = c->key, .there = THERE_VALUE, .value = c->value };
+    const struct kv_version *now = s ? kv_get(s->kv, c->key, 0) : NULL, *removal[2];
+    if (now)
+        erase_versions(&e, kv_value(now), false, arena);
+    if (!s || !winning_secret_was_removed(s, c, revision))
+        return e.value;
+    /* Keep the losing write's own versions unless the remover could have reviewed the conflict. */
+    find_removal(s->kv, c->key, removal);
+    if (c->recorded_ms && !region_conflict_is_after_removal(s, c, revision))
+        erase_versions(&e, c->value, true, arena);
+    else if (removal[1])
+        erase_versions(&e, kv_value(removal[1]), true, arena);
     return e.value;
 }
 

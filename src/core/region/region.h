@@ -302,6 +302,9 @@ struct region_conflict {
     struct region_writer lost, won;
     uint8_t type;      /* enum kv_type */
     struct span value; /* the losing value */
+    /* For a secret: when the conflict was recorded, or 0 before cluster version 21. */
+    int64_t recorded_ms;
+    bool after_removal; /* region_conflict_is_after_removal was true at some time */
 };
 /* Decodes the value of a conflict key. Spans point into it or the arena. May return ERR_CORRUPT. */
 enum err region_conflict_decode(struct span bytes, struct arena *arena,
@@ -313,6 +316,11 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena,
 struct span region_conflict_value_to_restore(const struct region_state *s,
                                              const struct region_conflict *c, int64_t revision,
                                              struct arena *arena);
+
+/* True if the conflict's secret was removed before the conflict was recorded, and the removal
+ * arrived afterwards. Store the result as `after_removal`, since compaction drops the evidence. */
+bool region_conflict_is_after_removal(const struct region_state *s, const struct region_conflict *c,
+                                      int64_t revision);
 
 /* True if restoring the conflict could bring back a credential, permission, secret or transit key
  * that was revoked or destroyed. */

@@ -137,6 +137,7 @@ struct region_state {
     bool failover_rules;   /* see region_enable_failover_features */
     bool era_rules;        /* see region_enable_persistent_epochs */
     bool conflict_rules;   /* see region_set_conflict_rules */
+    int64_t command_ms;    /* the time of the region command that is running, or 0 */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;

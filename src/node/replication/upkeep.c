@@ -179,10 +179,13 @@ static void scrub_conflict(struct node *n, const struct kv_version *v)
         return;
     struct span value =
         region_conflict_value_to_restore(n->machine.region, &c, kv_create_revision(v), &n->turn);
-    if (value.len == c.value.len)
+    bool marks = !c.after_removal &&
+                 region_conflict_is_after_removal(n->machine.region, &c, kv_create_revision(v));
+    if (value.len == c.value.len && !marks)
         return;
     buf_open(&b, &n->alloc);
-    buf_span(&b, span_of(bytes.data, bytes.len - c.value.len));
+    buf_span(&b, span_of(bytes.data, bytes.len - c.value.len - strlen("}\n")));
+    buf_text(&b, marks ? ",\"after_removal\":true}\n" : "}\n");
     buf_span(&b, value);
     txn_require_mod_revision(&t, kv_key(v), v->mod_revision);
     txn_put(&t, kv_key(v), &b);
