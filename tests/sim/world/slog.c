@@ -58,3 +58,9 @@ void slog(enum slog_level level, const char *message, const char *format, ...)
         counts[COUNT_INSTALLED]++;
     trace("%s %s: %s", level == SLOG_ERROR ? "ERROR" : "log", message, rest);
 }
+
+bool slog_failure(const char *message, const char *why)
+{
+    slog(SLOG_ERROR, message, "error=%s", slog_quote(why));
+    return false;
+}
