@@ -124,6 +124,13 @@ class FlagCommandsTest(ServerTest):
             self.assertIn("no shared rule", done.stderr)
             self.assertIn("DISABLED", self.cli("flag", "eval", "f", "-e", "off"))
 
+    def test_missing_attribute_is_not_a_substring(self):
+        self.put("in", "f", flag({"if": [{"in": [WHO, "ann,7"]}, "on", "off"]}))
+        for context, value in (({}, False), ({"who": None}, False), ({"who": ["bob"]}, False),
+                               ({"who": {}}, False), ({"who": "ann"}, True), ({"who": 7}, True)):
+            answer = self.http("POST", "/v1/flags/f:evaluate?environment=in", {"context": context})
+            self.assertIs(answer.json["value"], value, context)
+
     def test_missing_variants(self):
         for rule in ({"if": [WHO, "onn"]}, {"if": [WHO, "on", {"?:": [WHO, "off", "onn"]}]},
                      {"fractional": [["on", 1], ["onn", 1]]}, {"fractional": [WHO, ["onn"]]},

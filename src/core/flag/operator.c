@@ -259,7 +259,8 @@ EAGER(in)
     size_t bytes = 0, bytes_max = ((size_t)r->steps + 1) * STEP_BYTES;
     (void)f;
     bool found = false;
-    if (n > 1 && a[1].type == FVAL_TEXT) {
+    /* run_text converts null, lists and objects to "", which every string contains. */
+    if (n > 1 && a[1].type == FVAL_TEXT && a[0].type != FVAL_NULL && a[0].type <= FVAL_TEXT) {
         struct span s = run_text(r, &a[0]);
         if (!s.data)
             return false;
