@@ -225,6 +225,14 @@ class RestTest(Rest):
         self.problem(self.call("DELETE", url), 404)
         self.problem(self.call("GET", url), 404)
 
+    def test_etag_of_a_deleted_plain_key_does_not_hide_its_new_value(self):
+        url = "/v1/keys/" + self.name("k")
+        etag = self.call("PUT", url, "-d", "old").headers["etag"]
+        self.call("DELETE", url)
+        self.call("PUT", url, "-d", "new")
+        got = self.call("GET", url, "-H", "if-none-match: " + etag)
+        self.assertEqual((got.status, got.body), (200, b"new"))
+
     def test_plain_keys_and_leases(self):
         url = "/v1/keys/" + self.name("k")
         lease = self.etcdctl("lease", "grant", "60").split()[1]

@@ -34,6 +34,16 @@ int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v)
     return (1 + (kv_version(v) - 1) % COUNTS) * DIGESTS + (int64_t)(hash % DIGESTS);
 }
 
+/* A recreated key starts at version 1 again, so a client may hold the same ETag for an older value.
+ * The earlier versions are visible only until they are compacted. */
+static bool version_may_repeat(const struct rest_call *c, const struct kv *kv,
+                               const struct kv_version *v)
+{
+    const struct kv_version *earlier;
+    return !has_many_writers(c, kv_key(v)) &&
+           kv_versions(kv, kv_key(v), kv_create_revision(v) - 1, &earlier, 1) > 0;
+}
+
 bool rest_key_condition_needs_value(const struct rest_call *c)
 {
     return c->route == ROUTE_KEY && (c->writes || c->deletes) && c->has_version && c->version > 0 &&
@@ -235,7 +245,8 @@ void rest_answer_key(const struct rest_call *call, const struct kv *kv, const st
     }
     const struct kv_version *v = reply->range.items[0];
     struct span tag = version_tag(rest_key_version(call, v), SPAN_NONE, arena);
-    bool same = call->has_tag && (span_equal(call->tag, tag) || span_is(call->tag, "*"));
+    bool same = call->has_tag && (span_is(call->tag, "*") ||
+                                  (span_equal(call->tag, tag) && !version_may_repeat(call, kv, v)));
     *out = (struct http_answer){ .status = same ? 304 : 200 };
     http_answer_add_header(out, "etag", tag);
     http_answer_add_header(out, "x-confman-revision", decimal(v->mod_revision, arena));
