@@ -25,7 +25,8 @@ static const struct cli_option options[] = {
     { "listen-dns", OPTION_TEXT, "ADDRESS",
       .text = "the loopback address for DNS (default: 127.0.0.1:8600)" },
     { "token-file", OPTION_TEXT, "FILE",
-      .text = "the token for the node, and for definitions that have no token" },
+      .text = "the token with which the agent registers this node, and any service or check whose "
+              "definition has no token" },
     { "default-token-file", OPTION_TEXT, "FILE",
       .text = "the token for clients' requests that have no token" },
     { "cacert", OPTION_TEXT, "FILE",

@@ -640,7 +640,7 @@ const struct cli_command flag_command = {
     .text = "manage the feature flags of an environment. The verbs eval and explain evaluate a "
             "flag for a context, given as fields such as targetingKey=ann. A field value that is "
             "valid JSON is parsed as JSON. The verb import reads a flagd file or another system's "
-            "export, and keeps every user in the same variant",
+            "export, and each user keeps the variant that the old system gave them",
     .example = "confman flag explain new-checkout targetingKey=user-7 email=a@example.com",
     .verbs = flag_verbs,
     .ignores = "own force now",

@@ -399,16 +399,20 @@ static const struct cli_option opt_preview = { "preview", OPTION_TEXT,
                                                .text =
                                                    "show which value this policy would have kept" };
 static const struct cli_option opt_restore_force = {
-    "force", OPTION_FLAG, .text = "overwrite a newer value, or undo a revocation"
+    "force", OPTION_FLAG,
+    .text = "restore even if the key has changed since, or if revoked access could come back"
 };
 static const struct cli_option opt_from = {
     "from", OPTION_TEXT, "NAME",
     .text = "the region to compare with, as an alternative to the NAME argument"
 };
-static const struct cli_option opt_rejoin_from = { "from", OPTION_TEXT, "NAME",
-                                                   .text = "the region whose state wins" };
+static const struct cli_option opt_rejoin_from = {
+    "from", OPTION_TEXT, "NAME", .text = "after a split, a region on the side whose data you keep"
+};
 static const struct cli_option opt_rejoin_force = {
-    "force", OPTION_FLAG, .text = "take over from standby without waiting for the other regions"
+    "force", OPTION_FLAG,
+    .text = "make this standby cluster the region's active cluster, even if the old cluster still "
+            "runs or a region is unreachable"
 };
 static const struct cli_option opt_drain_force = {
     "force", OPTION_FLAG, .text = "drain the region even if it has the last copy of a prefix"
@@ -432,7 +436,8 @@ static const struct cli_verb region_verbs[] = {
     { "status", VERB_READS, run_region,
       .text = "show the regions with their lag, shared prefixes and alarms" },
     { "add NAME", VERB_WRITES, run_region,
-      .text = "name this cluster as the first region, or add the cluster at --peer as a region",
+      .text = "make this cluster the first region and call it NAME, or add the cluster at --peer "
+              "as a region",
       .options = { &opt_peer, &opt_dry_run } },
     { "remove NAME", VERB_DESTROYS, run_region,
       .text = "remove a region after its writes are replicated; with --force, expel the region "
@@ -477,8 +482,10 @@ static const struct cli_verb region_verbs[] = {
       .options = { &opt_restore_force, &opt_reason },
       .would = "restore the writes of region $1 that await review" },
     { "discard-all NAME [PREFIX]", VERB_DESTROYS, region_discard_all_conflicts,
-      .text = "discard the writes that restore-all would restore", .ignores = "force",
-      .options = { &opt_reason }, .would = "delete the writes of region $1 that await review" },
+      .text = "discard the writes that a region made after it was expelled or replaced as the home "
+              "region",
+      .ignores = "force", .options = { &opt_reason },
+      .would = "delete the writes of region $1 that await review" },
     { "repair [NAME]", VERB_WRITES, run_region,
       .text = "compare the shared keys with one region or all regions, and repair differences",
       .options = { &opt_from }, .would = "compare regions and repair differences" },
@@ -490,11 +497,12 @@ static const struct cli_verb region_verbs[] = {
       .text = "cancel a change of the region table that other regions have not confirmed yet",
       .would = "withdraw the pending change of the region table" },
     { "accept-clock", VERB_WRITES, run_region,
-      .text = "let all regions apply writes that have future timestamps",
+      .text = "resume replication after a clock ran ahead, by making all regions accept the future "
+              "timestamps",
       .would = "accept writes with timestamps in the future" },
     { "restamp", VERB_WRITES, run_region,
-      .text = "give new timestamps to this region's writes that are blocked by a future timestamp; "
-              "correct the clock first",
+      .text = "resume replication after this region's clock ran ahead, by giving its blocked "
+              "writes the right time; correct the clock first",
       .would = "give the held writes of this region new timestamps" },
     { "rejoin", VERB_WRITES, run_rejoin, .confirms = true,
       .text = "bring this region back after a drain, removal or standby",

@@ -412,7 +412,9 @@ static const struct cli_option opt_hours = {
     .text = "when waves may begin, in UTC, such as 'mon-fri 08:00-15:00'"
 };
 static const struct cli_option opt_beside = {
-    "beside", OPTION_FLAG, .text = "do not wait for older rollouts below the same top-level prefix"
+    "beside", OPTION_FLAG,
+    .text = "start at once. By default, rollouts below one top-level prefix, such as app/, run one "
+            "at a time"
 };
 static const struct cli_option opt_errors_max = { "errors-max", OPTION_NUMBER, "N",
                                                   .text =
@@ -420,8 +422,8 @@ static const struct cli_option opt_errors_max = { "errors-max", OPTION_NUMBER, "
                                                       "--by) may report an error (default: 0)" };
 static const struct cli_option opt_reporters = {
     "reporters", OPTION_TEXT, "USER,...",
-    .text = "use only the reports of these users' clients; a trailing * is a wildcard (default: "
-            "all)"
+    .text = "monitor only the clients that log in as one of these users; a trailing * is a "
+            "wildcard (default: all)"
 };
 static const struct cli_option opt_restarts_percent = {
     "restarts-percent", OPTION_NUMBER, "N",

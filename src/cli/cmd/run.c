@@ -44,8 +44,8 @@ static const struct cli_option opt_follow_secrets = {
 };
 static const struct cli_option opt_spread = {
     "spread", OPTION_SECONDS, "DURATION",
-    .text = "with --follow-secrets: stagger the instances over this period when a secret has a new "
-            "version (default: 1m)"
+    .text = "with --follow-secrets: spread the instances' restarts or reloads over this period "
+            "when a secret changes (default: 1m)"
 };
 static const struct cli_option opt_client = {
     "client", OPTION_TEXT, "NAME",

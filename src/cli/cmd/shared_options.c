@@ -46,8 +46,9 @@ const struct cli_option opt_force = { "force", OPTION_FLAG,
                                               "refer to it" };
 const struct cli_option opt_dry_run = { "dry-run", OPTION_FLAG,
                                         .text = "show what would change, and change nothing" };
-const struct cli_option opt_confirm = { "confirm", OPTION_FLAG,
-                                        .text = "proceed even if a guard requires confirmation" };
+const struct cli_option opt_confirm = {
+    "confirm", OPTION_FLAG, .text = "allow deleting more configs than a guard's max_deleted_percent"
+};
 const struct cli_option opt_namespace = {
     "namespace", OPTION_TEXT, "NAME", .text = "the namespace of the secrets (default: \"secret\")"
 };

@@ -139,8 +139,8 @@ static const struct cli_verb value_verbs[] = {
       .text = "move N units of this region's share of a bounded counter to another region",
       .would = "give $2 of counter $1 to region $3" },
     { "reclaim KEY N REGION", VERB_WRITES, run_value,
-      .text = "take over N units of a removed region's share. Any of these units that the removed "
-              "region had already spent can be spent a second time",
+      .text = "take over N units of a removed region's share of a bounded counter. If that "
+              "region's last subtractions were not replicated, units can be spent twice",
       .would = "reclaim $2 of counter $1 from region $3" },
     { "add KEY ELEMENT...", VERB_WRITES, run_value, .text = "add elements to a set",
       .would = "add elements to set $1" },

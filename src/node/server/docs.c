@@ -119,6 +119,36 @@ static const char *const error_meanings[ERR_COUNT] = {
          "details. Register an instance, or add `force=true`."),
     [ERR_NO_PASSWORD_USER] = ("A user that was created with `--no-password` cannot be given a "
                               "password. Delete the user, and create it again with a password."),
+    [ERR_REGION_STALE] = ("Replication to this region lags by more than the request's "
+                          "`max_staleness_ms`. Try again, or allow older data."),
+    [ERR_SESSION_NOT_READY] = ("The request's session token shows that the client has seen writes "
+                               "that have not reached this region yet. Try again."),
+    [ERR_REGION_SPLIT] =
+        ("The regions have split into two sides that disagree on the region table, for example "
+         "because each side removed the other. See `confman region status`."),
+    [ERR_REGION_NOTHING] = ("`confman region withdraw` found no pending change to cancel, or the "
+                            "change that you were waiting for was withdrawn."),
+    [ERR_REGION_WAITING] = ("The command timed out while it waited for other regions. The change "
+                            "may still complete. See `confman region status`."),
+    [ERR_REGION_MINORITY] = ("After this removal, only a minority of the regions would remain. Use "
+                             "`--force` only if the removed regions are really gone."),
+    [ERR_REGION_AUTH_OFF] = ("One region has authentication disabled, while other regions have it "
+                             "enabled. Run `confman auth enable` in the region that lacks it."),
+    [ERR_REGION_TYPE_KEYS] = ("The prefix already has keys. Only an empty prefix can get a policy "
+                              "that merges values, such as `counter` or `set`."),
+    [ERR_REGION_RULE] = ("The prefix is not shared between regions. `confman region status` lists "
+                         "the shared prefixes."),
+    [ERR_JOURNAL_FULL] = ("The cluster has no quorum, and this member has no room for more service "
+                          "registry writes to commit later. Restore the quorum."),
+    [ERR_FLAG_OVERRIDES_FULL] =
+        ("While the home region is unavailable, a region can switch off at most 1000 flags "
+         "locally. Bring the home region back, or choose another with `confman region home`."),
+    [ERR_SCHEMA_VIOLATED] =
+        "The value does not match its schema. The `errors` field lists the violations.",
+    [ERR_SCHEMA_INVALID] = ("The JSON Schema is invalid, or uses an unsupported feature. The "
+                            "`errors` field has the details."),
+    [ERR_LEASE_PROVIDED] = "A put sets both `lease` and `ignore_lease`. Set only one of them.",
+    [ERR_VALUE_PROVIDED] = "A put sets both `value` and `ignore_value`. Set only one of them.",
 };
 
 static void print_errors(void)
