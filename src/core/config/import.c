@@ -93,8 +93,9 @@ static struct span pointer_of(const struct importer *i, const struct jdoc *v)
     return arena_take(i->arena, &b);
 }
 
-/* Escapes reference syntax in a binary value, because one that is valid UTF-8 is resolved like a
- * string. The file parser escapes strings, but saw this value only as base64. */
+/* Replaces "${" with "$${" in an imported binary value. If the value is valid UTF-8, the server
+ * would otherwise resolve that text as a reference. The file parser escapes strings itself, but saw
+ * this value only as base64. */
 static struct span escape_references(struct span bytes, struct arena *arena)
 {
     struct buf b;

@@ -15,8 +15,8 @@ struct level {
     struct span chain[2][ENVIRONMENT_LEVELS_MAX]; /* indexed by enum impact_side */
     size_t n_chain[2];
     bool flags_readable, rules_readable;
-    /* True if a change of parent connects this environment with one whose flags the caller cannot
-     * read. */
+    /* True if the write changes an environment's parent, and thereby relates this environment by
+     * inheritance to one whose flags the caller cannot read. */
     bool linked;
     struct fval rules;
     const struct shared_rules *index; /* NULL until the rules are parsed */
@@ -259,7 +259,9 @@ static bool flagset_is_denied(struct prerequisite_check *c, struct span text, st
 
 /* ---- flags ---- */
 
-/* In the flag's own environment, the permission is needed even if the prerequisite is missing. */
+/* True if the caller may not read the prerequisite flag `name` in one of the environments in
+ * c->scope. An environment that lacks the flag is skipped, except for `own`, the environment being
+ * written. */
 static bool prerequisite_is_denied(struct prerequisite_check *c, struct span name,
                                    const struct level *own)
 {
@@ -315,9 +317,10 @@ static struct span staged_definition(struct prerequisite_check *c, struct span k
                : SPAN_NONE;
 }
 
-/* True if a flag write adds a dependency that the caller may not read. If the caller can read the
- * flag's current definition, its dependencies are allowed. During a rollout, those of the
- * definition being rolled out are allowed as an alternative. */
+/* True if `text`, the new definition of the flag `name`, adds a prerequisite or shared rule that
+ * the caller may not read. If the caller can read the stored definition, only dependencies that it
+ * lacks count as added. During a rollout, the write is also allowed if it adds no unreadable
+ * dependency to the definition being rolled out. */
 static bool flag_write_is_denied(struct prerequisite_check *c, const struct level *own,
                                  struct span name, struct span text)
 {
@@ -463,13 +466,13 @@ size_t prerequisite_build_compares(const struct prerequisite_check *c, struct kv
         if (!l->linked)
             continue;
         if (n == PARENT_COMPARES_MAX || used + n + FENCE_COMPARES_MIN >= KV_OPS_MAX)
-            return 1; /* all flags and shared rules */
+            return 1; /* no room: use only out[0], which covers all flags and shared rules */
         struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
         out[n++] = fence_range_unchanged(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* The flags now have their own compares, so narrow the first compare to the shared rules. Its
-     * range must start within the flag prefix, or it would need read permission (see
-     * is_fence_compare). */
+    /* out[0] covers all flags and shared rules. The relevant flags now have their own compares, so
+     * move its start past the last flag. The start must stay inside the flag prefix, because
+     * is_fence_compare then exempts the compare from needing read permission. */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }
@@ -505,8 +508,8 @@ void prerequisite_add_raw_write_compares(const struct config_callbacks *world, c
 {
     struct prerequisite_check c = { .world = world, .kv = kv, .arena = arena };
     struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);
-    /* Add no compare if the guard check has added some, because those already detect a change of an
-     * environment's parent. */
+    /* Add a compare that fails if an environment's parent changes before the write commits. If the
+     * guard check has already added compares, they detect such a change too. */
     if (!fence->condition.n_compares && !raw_write_is_denied(&c, r) &&
         prerequisite_build_compares(&c, compare, KV_OPS_MAX - 1, arena))
         fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };

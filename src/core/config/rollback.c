@@ -213,8 +213,8 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, str
 {
     struct rollback_context u = { c, arena };
     c->n = c->n_faults = 0;
-    /* Look for this mistake only with a single key. A list of keys may well include one that never
-     * existed. */
+    /* Report an error if the user named a flag as if it were a config. Check this only for a single
+     * key, because a list of keys may legitimately include a config that never existed. */
     if (c->n_keys == 1 && report_flag_as_config(c, kv, c->keys[0], arena))
         return ERR_OK;
     enum err e = find_revision(c, kv, arena);

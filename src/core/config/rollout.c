@@ -158,7 +158,9 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
                                    struct arena *arena, const char **detail)
 {
     struct change_set *c = items_of(r, world, arena);
-    /* Only a guard that requires the rollout restricts who skips its stages. */
+    /* Choose the guards that decide who may run this command. For ROLLOUT_NEXT, which skips to the
+     * next wave, only guards that require a rollout count. For other commands, guards that require
+     * approvals count too. */
     enum guard_demand demand = verb == ROLLOUT_NEXT ? GUARD_ROLLOUT : GUARD_APPROVALS_OR_ROLLOUT;
     struct guard_demands demands = find_rollout_demands(r, c, kv, demand, arena);
     *detail = NULL;
@@ -293,8 +295,9 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
         (flags_from < p->n_waves && !guard_wave_has_limited_exposure(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
-    /* With "reporters", a wave's size is computed from those users' clients only. Until the cluster
-     * supports wave limits, such a wave could include all other clients. */
+    /* If the plan lists "reporters", a wave's hash range is sized by counting only those users'
+     * clients. The range could then cover all other clients at once. Wave limits prevent that, but
+     * need an upgraded cluster. Without them, the first wave must select by label. */
     if (!wave_limits && p->reporters && rollout_plan_has_flags_or_configs(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
@@ -352,8 +355,9 @@ static void check_free_slot(const struct config_callbacks *world, struct outcome
             "the remaining slots are kept for other users: finish or abort one of your rollouts");
 }
 
-/* Sets the compares of the start transaction, to which validation adds its own. The changed keys
- * need none, because a concurrent write to one of them voids the rollout anyway. */
+/* Sets the compares of the transaction that starts a rollout, so that it fails if another rollout
+ * starts or an environment changes first. Validation adds more compares later. The keys being
+ * rolled out are not compared, because a direct write to one of them cancels the rollout anyway. */
 static void set_start_compares(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, c->n_guards + 2);
@@ -390,14 +394,15 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
         check_free_slot(c->world, out);
 }
 
-/* Returns an error message if a guarded rollout changes a flag's prerequisites, or NULL. A plan
- * with one wave would serve the new definition at once, but no guard would protect a new
- * prerequisite until the rollout ends. */
+/* Returns an error message if a rollout changes the prerequisites of a guarded flag, or NULL. A
+ * guard covers a new prerequisite only once the rollout has ended. A plan with one wave serves the
+ * new definition before that, so the flag would depend on an unprotected flag. */
 static const char *check_prerequisites(const struct rollout_start *s, const struct kv *kv,
                                        struct arena *arena)
 {
     const struct rollout_plan *p = &s->rollout.plan;
-    /* A draft can have approvals that no guard requires. */
+    /* Approvals alone do not show that a guard applies, because any draft can be approved. So check
+     * whether a guard requires them. */
     bool guarded =
         p->guarded || (p->approvals && draft_required_approvals(s->set, kv, arena).approvals);
     for (size_t i = 0; i < p->n_changes && guarded; i++) {
@@ -412,8 +417,9 @@ static const char *check_prerequisites(const struct rollout_start *s, const stru
     return NULL;
 }
 
-/* True if the environment defines the flag, or inherits it and has shared rules of its own. Any
- * other environment that inherits the flag compiles it as its parent does. */
+/* True if the flag stored at `key` must be compiled separately for `environment`. That is the case
+ * if the environment defines the flag, or inherits it and has shared rules of its own. Any other
+ * inheriting environment gets the same result as its parent. */
 static bool compiles_flag(const struct kv *kv, struct span environment, struct span key,
                           struct arena *arena)
 {
@@ -535,7 +541,8 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
     bool links = false;
     for (size_t i = 0; i < r->plan.n_changes; i++)
         links |= r->plan.changes[i].flag && link_flag_may_refer(c->items[i].value);
-    /* Put the fence key, so that a concurrent write that adds a dependency on the rollout's keys is
+    /* Also write the fence key, which validated writes require to be unchanged (fence.c). A
+     * concurrent write that adds a dependency on the rollout's keys then fails its compare and is
      * validated again. */
     if (c->world->guards_11 && (links || config_rule_count(kv, KEYS_GUARD, arena) ||
                                 config_rule_count(kv, KEYS_SCHEMA, arena)))
@@ -708,7 +715,9 @@ const char *rollout_build_step_txn(const struct rollout *r, const struct rollout
         const char *why = check_may_advance(r, c, kv, arena);
         if (why)
             return why;
-        if (!done) { /* the final write gets these compares from its validation */
+        /* Fail the transaction if a guard or schema changes before it commits. The rollout's final
+         * write (`done`) gets such compares when it is validated. */
+        if (!done) {
             c->guards[c->n_guards++] = config_build_unchanged_compare(kv, KEYS_GUARD);
             c->guards[c->n_guards++] = config_build_unchanged_compare(kv, KEYS_SCHEMA);
         }

@@ -5,7 +5,8 @@
 
 bool schema_author_is_restricted_caller(const struct impact *m, const struct kv_version *schema)
 {
-    /* The callback sets the request's author. */
+    /* Ask whether the caller may read all configs. As a side effect, `permits` stores the caller's
+     * name in r.author. */
     struct request r = { .type = REQUEST_RANGE,
                          .range = { .key = keys_prefix(KEYS_CONFIG),
                                     .range_end = keys_prefix_end(KEYS_CONFIG) } };
@@ -31,7 +32,8 @@ bool schema_validation_would_leak_value(struct impact *m, const struct impact_va
     struct config_callbacks anybody = { .provides = m->world->provides,
                                         .context = m->world->context };
     if (!v->source[IMPACT_BEFORE].len && !resolve_has_references(v->stored[IMPACT_AFTER].value))
-        /* A newly inherited value is accepted even if invalid, so the result reveals nothing. */
+        /* The environment did not have this config before. A newly inherited value is accepted even
+         * if it violates the schema, so validation reveals nothing about it. */
         return false;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         struct resolving r = { .world = &anybody,

@@ -1,6 +1,6 @@
-/* Keeps one user from using up a limit that all users share. A user may take one more unit only
- * while more units are free than that user holds, so one user gets at most half of the limit, a
- * second half of the rest, and so on. */
+/* Keeps one user from using up a limit that all users share. A user may take another slot only
+ * while the free slots outnumber the slots that the user already holds. With a limit of 100, the
+ * first user can take 50, the second 25, and so on. */
 #include "core/config/share.h"
 #include "base/check.h"
 

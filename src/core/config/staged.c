@@ -70,8 +70,9 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
     return ERR_NOT_FOUND;
 }
 
-/* Resolves `v` for a client that is in the rollouts of the bit set `in`. Then recurses, adding
- * rollouts that are not in `decided`. */
+/* Visits the config `v` for each combination of rollouts that can affect its value. `in` is the bit
+ * set of the rollouts whose new values the client gets. `decided` has the rollouts that the
+ * recursion has already included or excluded. */
 static void visit_subsets(struct search *s, const struct impact_value *v, uint64_t in,
                           uint64_t decided)
 {
@@ -83,7 +84,9 @@ static void visit_subsets(struct search *s, const struct impact_value *v, uint64
     if (in) {
         x.rollout = s->rollouts->items[__builtin_ctzll(in)];
         x.err[IMPACT_BEFORE] = read_config(s, v, IMPACT_BEFORE, in, &x.read[IMPACT_BEFORE]);
-        s->write->structural = true; /* the result depends on the other keys that were read */
+        /* The resolved value depends on other stored keys, so the write must be serialized with
+         * concurrent writes (fence.c). */
+        s->write->structural = true;
         x.hidden = s->unreadable && (s->written || s->write->scanned);
         s->visit(s->context, &x);
     }
@@ -113,8 +116,9 @@ void impact_for_each_rollout_config(struct impact *write, struct impact *all,
     arena_open(&s.scratch, write->arena->alloc);
     arena_open(&arena, write->arena->alloc);
     visit_values(&s, all);
-    /* The reference index does not cover values that are being rolled out, so the impact `all` can
-     * miss configs that depend on the write through them. */
+    /* A value that is being rolled out may refer to a written key. Such references are not indexed,
+     * so `all` can miss affected configs. In that case, also visit every config that each rollout
+     * affects. */
     bool more = impact_is_referenced_by_rollouts(all);
     for (size_t i = 0; more && i < s.rollouts->n && !write->over; i++) {
         struct kv_txn txn;
@@ -227,8 +231,9 @@ static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span m
     return false;
 }
 
-/* Returns a rollout whose merged (old plus new) flag definition stops compiling in `e` because of
- * the write, or NULL. All users get that definition, and it can use a shared rule twice. */
+/* Returns a rollout whose flag would no longer compile in the environment `e` after the write, or
+ * NULL. During a rollout, all users get one definition that merges the old and the new. It needs
+ * its own check, because it can use a shared rule twice. */
 static const struct rollout *find_broken_mix(struct impact *all, const struct impact_environment *e,
                                              struct arena *arena)
 {
@@ -251,7 +256,9 @@ static const struct rollout *find_broken_mix(struct impact *all, const struct im
     return NULL;
 }
 
-/* True if the value is a shared rule that changes, or a rollout's flag that is newly inherited. */
+/* True if the change to `v` could break a flag definition that a rollout is serving. That is the
+ * case if `v` is a shared rule whose text changes, or if an environment starts to inherit a flag
+ * that is being rolled out. */
 static bool may_break_mix(const struct impact *all, const struct impact_value *v)
 {
     if (v->kind == LINK_RULE)

@@ -97,7 +97,8 @@ static bool inherits(struct surveyor *s, const struct lineage *e, struct span ow
     return false;
 }
 
-/* A value with references can resolve differently in each environment that inherits it. */
+/* Checks one stored config against the new schema. A value with references is checked again for
+ * each environment that inherits it, because it can resolve differently there. */
 static void survey_config(struct surveyor *s, const struct kv_version *v)
 {
     struct span owner, key;

@@ -25,12 +25,14 @@ struct variant_check {
     const struct kv *kv;
     struct rule_scope before, after;
     uint64_t searches;
-    size_t work; /* bytes parsed and rules visited on behalf of shared rules */
+    size_t work; /* cost of checking shared rules so far: bytes parsed plus rules visited */
 };
 
 struct search {
     struct variant_check *check;
-    struct rule_scope *scope; /* NULL: every $ref counts as a missing variant */
+    /* The shared rules in which $ref is looked up. If NULL, every $ref is assumed to return an
+     * undefined variant. */
+    struct rule_scope *scope;
     struct span environment, missing;
     const struct shared_rules *variants; /* used as an index of the variants' names */
 };
@@ -111,7 +113,9 @@ static const struct fval *result_argument(struct span op, const struct fval *arg
     bool last = i + 1 == args->n;
     if (span_is(op, "if") || span_is(op, "?:"))
         return i % 2 || last ? arg : NULL;
-    if (span_is(op, "fractional")) { /* Its first argument may be the value to split by. */
+    /* Each [variant, weight] pair yields its variant. A first argument that is not a list is the
+     * value to hash, and never a result. */
+    if (span_is(op, "fractional")) {
         if (arg->type == FVAL_LIST)
             return arg->n ? &arg->items[0] : NULL;
         return i ? arg : NULL;

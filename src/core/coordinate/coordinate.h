@@ -116,8 +116,8 @@ struct coordinate_result {
     struct coordinate_entry entry;
     bool with_value;
     bool absent; /* get-or-empty found no key, so the indexes are 0 */
-    /* True if the result comes from get-tree. No compare then detects that the key is deleted
-     * before the commit. */
+    /* True for a result of get-tree. The transaction has no compare that would detect this key's
+     * deletion before the commit; see consul_kv_drop_deleted_results. */
     bool unguarded;
 };
 
@@ -165,10 +165,12 @@ struct kv_txn consul_kv_plan_to_txn(const struct coordinate_plan *plan, struct a
 void consul_kv_drop_deleted_results(struct coordinate_plan *plan, const struct kv *kv,
                                     const struct kv_txn_result *result, struct arena *arena);
 
-/* Builds the transaction that releases a lock whose session is gone, which wakes blocking queries
- * on the key. If the key was deleted with its session, the lock delay must still be stored:
- * *free_ms is set to the time at which the delay ends, and the metadata key is attached to `lease`,
- * which the caller must grant. Otherwise *free_ms is 0. */
+/* Builds the transaction that releases the lock on `key` after its session has ended. The write
+ * wakes blocking queries on the key.
+ *
+ * Normally *free_ms is set to 0. But if the key was deleted with its session, its metadata must
+ * remain until the lock delay ends. Then *free_ms is set to that time, and the metadata is attached
+ * to `lease`, which the caller must grant. */
 enum err consul_kv_plan_lock_release(const struct kv *kv, int64_t now_ms, struct span key,
                                      int64_t lease, struct arena *arena,
                                      struct coordinate_plan *out, int64_t *free_ms) MUST_CHECK;

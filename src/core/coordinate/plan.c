@@ -15,8 +15,9 @@ enum {
     WRITES_PER_OP = 5,
     COMPARES_PER_OP = 4,
     NESTED_OPS_MAX = 32,
-    /* The next two constants limit the number of compares, so that nested operations still fit in
-     * KV_OPS_MAX. */
+    /* These two limits keep a transaction's compares few enough for its nested operations to fit in
+     * KV_OPS_MAX. With more than BLIND_SLOTS_MAX keys, each key gets one strict compare instead of
+     * several (guard_slot). At most SESSION_GUARDS_MAX sessions get a compare. */
     BLIND_SLOTS_MAX = 8,
     SESSION_GUARDS_MAX = 16,
     /* Limits the results that repeat keys of an earlier get-tree. Otherwise a small request could
@@ -33,9 +34,11 @@ struct slot {
     int64_t lease;         /* the lease that the key is attached to */
     /* there: the key exists; dirty: it changed; swept: a delete-tree covers it. */
     bool there, dirty, swept;
-    bool removed;  /* true if the key was deleted, so that a later write creates it anew */
-    bool read;     /* true if an operation depends on the key's value or index */
-    bool outlives; /* the key's metadata must survive the expiry of its lease */
+    bool removed; /* true if the key was deleted, so that a later write creates it anew */
+    bool read;    /* true if an operation depends on the key's value or index */
+    /* Store the metadata without the key's lease, so that the lock delay survives when the key
+     * expires. */
+    bool outlives;
     bool orphaned; /* see consul_kv_meta_is_orphaned */
 };
 
@@ -178,7 +181,8 @@ static void release_stale_lock(struct plan *p, struct slot *s)
         return;
     if (a->delay_ms > 0)
         a->free_ms = p->now_ms + a->delay_ms;
-    if (!s->there) /* The key was deleted with its session, so only the delay remains. */
+    /* If the key was deleted with its session, clear all metadata except the lock delay. */
+    if (!s->there)
         a->flags = a->lock_index = 0;
     a->session = SPAN_NONE;
     a->delay_ms = 0;
@@ -635,8 +639,9 @@ static void plan_open(struct plan *p, const struct kv *kv, int64_t now_ms, size_
     out->faults = p->faults = ARENA_ARRAY(arena, struct coordinate_error, COORDINATE_OPS_MAX);
 }
 
-/* Discards the writes of a failed transaction, except for releasing locks whose session is gone. A
- * lock delay starts when the lost session is first noticed. */
+/* Call after an operation has failed. Drops all planned writes, except those that release a lock
+ * whose session has ended. The release must still be stored, because the lock delay counts from the
+ * moment when the session's end is first noticed. */
 static void keep_only_releases(struct plan *p)
 {
     struct span keys[COORDINATE_OPS_MAX];

@@ -39,7 +39,8 @@ bool consul_is_uuid(struct span id)
 
 /* ---- reading ---- */
 
-/* Reads an unsigned integer. Semaphores use all 64 bits of the flags. */
+/* Reads an unsigned 64-bit field. The full range is needed, because Consul's semaphores use all
+ * bits of a key's flags. */
 static uint64_t number_of(const struct jdoc *object, const char *name)
 {
     const struct jdoc *v = jdoc_get(object, name);
@@ -158,8 +159,8 @@ bool consul_kv_meta_is_orphaned(const struct kv *kv, struct span key, struct are
     consul_kv_meta_get(kv, key, arena, &about);
     if (consul_kv_meta_is_empty(&about) || kv_get(kv, consul_kv_build_store_key(key, arena), 0))
         return false;
-    /* If the session is gone too, the metadata is not orphaned: it is needed to start the lock
-     * delay. */
+    /* The deleted key was locked. Its metadata is orphaned only if the session still exists. If the
+     * session has ended, the metadata is still needed to start the lock delay. */
     if (about.session.len)
         return kv_get(kv, consul_session_store_key(about.session, arena), 0) != NULL;
     /* A remaining lock delay needs a lease, or it would be stored for ever. */

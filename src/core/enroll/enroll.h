@@ -80,10 +80,10 @@ bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out)
 /* A machine that has used a token and has not started its server yet. */
 struct enroll_admission {
     struct span name, token_id;
-    struct span request_hash;    /* SHA-256 of its CSR, by which a repeated request is recognized */
-    uint64_t replaces;           /* ID of the member that the machine replaces, or 0 */
-    int64_t until_s;             /* 0 once the token of a new region is revoked */
-    uint64_t cluster;            /* the id of the cluster that admitted it */
+    struct span request_hash; /* SHA-256 of its CSR, by which a repeated request is recognized */
+    uint64_t replaces;        /* ID of the member that the machine replaces, or 0 */
+    int64_t until_s;          /* expiry time; set to 0 when a new region's join token is revoked */
+    uint64_t cluster;         /* the id of the cluster that admitted it */
     struct span region, founder; /* copied from the token if the machine starts a new region */
 };
 void enroll_encode_admitted_member(const struct enroll_admission *a, struct buf *out);

@@ -123,7 +123,9 @@ static bool put_value(struct sink *s, const struct fval *v)
     uint32_t order[MEMBERS_MAX];
     uint8_t byte = v->type == FVAL_TRUE ? TRUE : v->type == FVAL_FALSE ? FALSE : NULL_VALUE;
     if (v->type >= FVAL_LIST && s->n > FLAG_SCRATCH_BYTES)
-        return true; /* The value cannot fit, and measuring the rest may take exponential time. */
+        /* Stop descending once the output is too large for the scratch buffer. Computing the full
+         * size could take exponential time. */
+        return true;
     if (v->type == FVAL_NUMBER) {
         put_any_number(s, v->number);
     } else if (v->type == FVAL_TEXT) {

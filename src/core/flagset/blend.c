@@ -60,14 +60,15 @@ static bool falls_back_to_on(const struct fval *def)
         is_on = value->type == FVAL_TRUE;
     if (!is_on || is_disabled(def) || flagset_is_killed(def))
         return false;
-    /* The shorthands choose between "on" and the default variant. */
+    /* These three fields are shorthands for a rule that selects either "on" or the default
+     * variant. */
     bool shorthand = fval_find(def, SPAN("percentage")) || fval_find(def, SPAN("target_users")) ||
                      fval_find(def, SPAN("enabled"));
     return (targeting && targeting->n) || (shorthand && !span_is(default_variant(def), "on"));
 }
 
-/* Advances past the next number in the JSON text whose integer part a double may round, and returns
- * that part. Returns an empty span at the end. */
+/* Scans `json` from *at for the next number that may be too long for a double to hold exactly.
+ * Returns its integer part and advances *at. Returns an empty span if there is none. */
 static struct span next_long_integer(struct span json, size_t *at)
 {
     bool quoted = false;
@@ -272,9 +273,10 @@ static void exclude_foreign_variants(struct side *s, const struct side *other, s
     buf_close(&b);
 }
 
-/* Writes the rule of the old or the new definition, with a fallback to its own default variant if
- * that differs from the merged flag's default. The operator "or" cannot be used if a variant is
- * named "false", because a rule can select that variant by returning the boolean false. */
+/* Writes the targeting rule of `s`, the flag's old or new definition, into the merged flag. If the
+ * default variant of `s` differs from the merged default `common`, the rule becomes {"or": [rule,
+ * default]}. If a variant is named "false", an explicit test for null is used instead, because "or"
+ * would skip a rule that selects that variant with the boolean false. */
 static void side_write(const struct side *s, struct span common, struct buf *out)
 {
     int rule_len = (int)s->rule.len, first_len = (int)s->first.len;

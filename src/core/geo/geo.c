@@ -52,8 +52,9 @@ struct geo {
     bool needs_database;
     uint32_t learn_line; /* line of the "learn" directive, or 0 */
     struct trie by_rule;
-    /* The lookup trie: by_rule with equal region lists merged, four levels per node. `jumps` is a
-     * shortcut into it, indexed by the first 16 bits of an IPv4 address. */
+    /* The trie used for lookups. It is built from `by_rule` by merging siblings with equal region
+     * lists, and each node consumes four address bits. An IPv4 lookup skips the top of the trie by
+     * indexing `jumps` with the first 16 bits of the address. */
     VEC(struct stride) strides;
     uint32_t root, jumps[1 << JUMP_BITS];
     uint8_t jump_bits[1 << JUMP_BITS]; /* address bits consumed to reach each link in `jumps` */
@@ -135,7 +136,8 @@ static uint32_t descend(const struct trie *t, uint32_t link, const uint8_t addre
     return link;
 }
 
-/* Converts a subtree of a binary trie into strides. */
+/* Converts a subtree of a binary trie into 16-way nodes (struct stride), and returns the link to
+ * the new subtree. */
 static uint32_t build_strides(struct geo *g, const struct trie *t, uint32_t link)
 {
     struct stride s;

@@ -18,7 +18,8 @@ static struct {
     uint8_t bytes[32];
 } ends[KEYS_COUNT];
 
-/* For each first letter after "confman/", the index past the last row that has that letter. */
+/* An index into keys_rows, by the first letter after "confman/". Each item is one past the last row
+ * whose prefix has that letter. */
 static int rows_end[UINT8_MAX + 1];
 enum { INITIAL_AT = sizeof("confman/") - 1 };
 

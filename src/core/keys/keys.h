@@ -83,10 +83,10 @@ struct keys_buffer {
     struct span key; /* points into `bytes` */
 };
 
-/* A special permission is stored as write permission on a range of reserved keys. Computes that
- * range (`from`, `to`) for the keys [key, end), or for `key` alone if `end` is empty. `permission`
- * is a row of keys.def with KEYS_WHO_RIGHT. Returns false if the permission does not exist for
- * these keys. */
+/* Permissions other than read and write, such as "put", are stored as write permission on a
+ * reserved prefix, such as "confman/put/". Sets `from` and `to` to the reserved range that grants
+ * `permission` on [key, end), or on `key` alone if `end` is empty. `permission` must be a row of
+ * keys.def with KEYS_WHO_RIGHT. Returns false if the permission does not apply to these keys. */
 bool keys_get_permission_range(enum keys_name permission, struct span key, struct span end,
                                unsigned cluster_version, struct keys_buffer *from,
                                struct keys_buffer *to);

@@ -1,13 +1,13 @@
 /* Remembers when and by whom a key was created, even after compaction has dropped its first
  * version.
  *
- * The version that created the key holds this information. If that version is dropped while later
- * ones remain, the information moves to a separate note. A key needs at most one note even if it
- * was deleted and recreated, because versions are dropped oldest first.
+ * Normally the version that created the key has this information. If that version is dropped while
+ * later ones remain, the time and author are copied to a separate note. One note per key is enough
+ * even if the key was deleted and recreated, because versions are dropped oldest first.
  *
- * Members free versions at different times, but must answer alike. So if the first version was
- * compacted before notes were enabled, a note marks the creation as unknown, even on members that
- * still have that version in memory. */
+ * Members free compacted versions at different times, but must give the same answers. So if the
+ * first version was compacted before this feature was enabled, every member stores a note saying
+ * "unknown", even if it still has that version in memory. */
 #include "core/kv/kv_int.h"
 
 struct birth {

@@ -24,8 +24,9 @@ int64_t kv_oldest_retained_revision(const struct kv *kv)
 
 /* ---- which versions are kept ---- */
 
-/* Returns the index of the oldest version that a count limit keeps. A tombstone just before that
- * version is kept too. Otherwise a recreated key would look as if it had no earlier history. */
+/* Returns the index of the key's oldest version that is kept under `limit`, a maximum number of
+ * versions. If a deletion directly precedes that version, it is kept too. Otherwise a recreated key
+ * would look as if it had no earlier history. */
 static size_t first_within_count(const struct kv_cut *limit, const struct kv_key *key)
 {
     size_t n = key_before(key, limit->revision + 1, 0);
@@ -116,8 +117,9 @@ static void add_count_limit(struct kv_keeping *k, int64_t revision, int64_t vers
         gone++;
     r->n_cuts -= gone;
     memmove(r->cuts, r->cuts + gone, r->n_cuts * sizeof(*r->cuts));
-    /* The list of count limits fills up only if the limit is raised many times in a row. In that
-     * case, extend the last limit to this revision. */
+    /* Append the limit "keep `versions` versions per key, up to `revision`". The array fills up
+     * only if the limit is raised many times in a row. In that case, extend the last stored limit
+     * to `revision` instead. */
     if (r->n_cuts == KV_CUTS_MAX)
         r->cuts[KV_CUTS_MAX - 1].revision = revision;
     else
@@ -162,8 +164,8 @@ enum err kv_compact_with_retention(struct kv *kv, int64_t revision, const struct
     return ERR_OK;
 }
 
-/* Returns the day of the newest write. When retention is enabled, all existing versions count as
- * written on that day, so they may be kept too long but never too briefly. */
+/* Returns the day of the store's newest write. When history retention is first turned on, all
+ * existing versions are dated to that day. They may therefore expire late, but never early. */
 static int64_t newest_day(const struct kv *kv)
 {
     const struct kv_queue *q = &kv->history;
@@ -171,9 +173,11 @@ static int64_t newest_day(const struct kv *kv)
     return v && v->mod_revision >= kv->compact ? kv_updated_ms(v) / DAY_MS : 0;
 }
 
-/* Enables history retention. Versions that were already compacted stay gone. The version number of
- * a key deleted exactly at the compact revision is ignored, because only some members may still
- * have that version. */
+/* Starts keeping key histories beyond compaction. Versions that were already compacted stay gone.
+ *
+ * A key that was deleted exactly at the compact revision does not pass its version number on to a
+ * recreated key. Some members may already have freed that version, and all must assign the same
+ * numbers. */
 void kv_enable_history_retention(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;
@@ -238,8 +242,8 @@ int64_t kv_retention_on_delete(struct kv *kv, const struct kv_key *key)
     return ended;
 }
 
-/* Records the day of a write. If the last recorded day is in the future because the clock was
- * wrong, it is corrected. */
+/* Notes the first revision of each day, for the age limit on key histories. If the clock has moved
+ * back, the last noted day is corrected. */
 void kv_retention_on_write(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;
@@ -290,7 +294,7 @@ enum err kv_check_range_revision(const struct kv *kv, const struct kv_range *r)
     if (b.single)
         return !key || kv_key_has_history_at(kv, key, r->revision) ? ERR_OK : ERR_COMPACTED;
     struct kv_walk w = kv_keys_from(&kv->keys, b.begin, false);
-    int64_t n = 0; /* a page reads just one key beyond its limit */
+    int64_t n = 0; /* visible keys so far; a paged read stops one key after its limit */
     for (; (key = kv_walk_key(&w)) != NULL && !kv_bounds_past(&b, key); kv_walk_next(&w)) {
         if (!kv_key_has_history_at(kv, key, r->revision))
             return ERR_COMPACTED;

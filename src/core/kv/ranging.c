@@ -92,7 +92,8 @@ static void walk(struct kv_ranging *x, size_t *budget)
     }
 }
 
-/* Sorting starts in a later step, so no result is reordered in the step that finds it. */
+/* Scans or sorts about `budget` keys, and returns true if work remains. A call that scans never
+ * also sorts, so the keys that it found are still at the end of the result when it returns. */
 bool kv_range_cursor_step(struct kv_ranging *x, size_t budget)
 {
     if (x->next) {

@@ -18,7 +18,9 @@ struct kv_version {
     uint32_t type : 3; /* enum kv_type */
     bool tombstone : 1;
     bool leased : 1;
-    bool based : 1;   /* an offset is stored that turns etcd's version into the REST version */
+    /* True if an offset is stored with the value. The version number in the REST API is etcd's
+     * version plus that offset (kv_cumulative_version). */
+    bool based : 1;
     bool stamped : 1; /* a replication timestamp is stored, as the key is shared by regions */
     /* distance back to the key, in words; 0 if the version has a kv_detail */
     uint32_t embedded : 5;

@@ -94,7 +94,7 @@ static void describe_other(const struct machine *m, const struct request *r,
             out->more = format_quota(&r->limit, arena);
     } else if (r->type == REQUEST_LEVEL && m->level != before.level) {
         out->what = JOURNAL_LEVEL;
-        out->who = SPAN_NONE; /* the leader raises the cluster version by itself */
+        out->who = SPAN_NONE; /* no user: the cluster version is raised automatically */
         out->more = format_cluster_version(m, arena);
     }
 }

@@ -8,8 +8,9 @@ struct journaling_before {
     uint8_t level;
 };
 struct journaling_before journaling_capture_before_apply(const struct machine *m);
-/* Writes the journal entries of a command that was applied without an error. `changes` lists the
- * user and role changes that were made to reach the request's `goal`, if it has one. */
+/* Writes the journal entries for a command that was applied successfully. If the request gave the
+ * desired state of a user or role (request.goal), `changes` lists the individual changes that this
+ * took. */
 void journaling_on_applied(struct machine *m, const struct command *c,
                            struct journaling_before before, struct auth_changes changes,
                            struct arena *arena);

@@ -168,7 +168,7 @@ static void classify_changes(struct machine *m, struct machine_long *l)
         if (!c->now->tombstone)
             VEC_PUSH(&l->puts, m->alloc, *c);
         else if (c->replaced && kv_lease(c->replaced) &&
-                 !l->lease) /* a revoked lease drops its keys by itself */
+                 !l->lease) /* revoking a lease already detaches all of its keys */
             VEC_PUSH(&l->leased, m->alloc, *c);
     }
 }

@@ -2,7 +2,7 @@
  *
  * A command is planned (for quotas), written, and then becomes visible atomically: revision, digest
  * and applied index. Detaching the deleted keys from their leases follows in further steps, before
- * the next command. Until then, lease_keys_left reports which keys still count.
+ * the next command. Until then, machine_key_still_has_lease tells which keys are attached.
  *
  * The result equals that of machine_apply byte for byte, so members may use different steps or
  * none. */

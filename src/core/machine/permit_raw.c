@@ -32,12 +32,13 @@ static struct span move_below(struct span root, struct span key, struct keys_buf
     return span_of(out->bytes, root.len + len);
 }
 
-/* True if the caller's access to these change reasons comes only from an obsolete permission.
+/* True if the caller can access these change reasons (keys below "confman/log/") only by accident,
+ * through a permission from an earlier release.
  *
- * Earlier releases granted "confman/log/ENV/PREFIX" together with "confman/config/ENV/PREFIX". But
- * reasons are stored in "confman/log/KIND/ENV/". So for an environment named "config" or "flag",
- * that grant covers the reasons of all environments. A caller with permission on the changed keys,
- * or on all reasons, does not rely on it. */
+ * Those releases granted "confman/log/ENV/PREFIX" along with "confman/config/ENV/PREFIX". But
+ * reasons are stored in "confman/log/KIND/ENV/", where KIND is for example "config" or "flag". So
+ * the grant for an environment named "config" covers the reasons of all environments. Returns false
+ * if the caller has permission on the changed keys themselves, or on all reasons. */
 static bool relies_on_obsolete_grant(const struct needs *needs, enum auth_right right,
                                      struct span key, struct span end)
 {

@@ -36,7 +36,8 @@ static bool changes_role(const struct request *r)
 static enum err check_record_size(const struct machine *m, const struct request *r,
                                   const struct region_verdict *v)
 {
-    /* The replication record has no room for the extra put of the fence key. */
+    /* The server adds a put of "confman/fence" to some writes, to detect concurrent changes. Refuse
+     * the write if its replication record has no room for that extra operation. */
     if (r->fence && r->fence->puts && v->ops >= REGION_OPS_MAX)
         return ERR_REGION_MANY;
     return m->level >= MACHINE_LEVEL_RECORD_BYTES && v->bytes > REGION_OPS_BYTES_MAX

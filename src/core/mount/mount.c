@@ -141,8 +141,8 @@ static bool is_in_the_way(const struct mount *m, const struct mount *r)
         return has_path && strcmp(m->path, r->path) != 0;
     if (has_path && overlaps(m->path, r->path))
         return true;
-    /* A built-in mount with the same storage name is in the way too, because the new record would
-     * hide it. */
+    /* An active built-in mount also conflicts with `r` if they have the same storage name, because
+     * storing `r` would hide the built-in mount. */
     return (same_store && has_path && !m->recorded) ||
            mount_shares_role_storage(m, r->type, r->store);
 }
@@ -249,8 +249,9 @@ struct mount_table mount_table_read_records(const struct kv *kv, struct arena *a
 
 /* ---- mounts without a record ---- */
 
-/* Adds a mount that has no record, unless it is already in the table. `path` is the mount's path if
- * it may be a built-in mount. */
+/* Adds a mount that has no mount record to the table, unless it is already there. If it may be a
+ * built-in mount, `path` is the built-in path. Otherwise `path` is NULL, and the mount is listed as
+ * inactive. */
 static void add_unrecorded(struct reader *r, const char *type, const char *store, const char *path,
                            const char *uuid)
 {
@@ -289,9 +290,9 @@ static bool find_first(void *context, struct span key, const struct kv_version *
     return !v;
 }
 
-/* True if the storage name belongs to an auth method. Auth methods store credentials as transit
- * keys, and must not be mistaken for transit engines. The table is checked too, because the name
- * lacks the "auth:" prefix if the method's path is long. */
+/* True if the storage name `store` belongs to a Vault auth method. Auth methods store credentials
+ * as transit keys, and must not be mistaken for transit engines. Their storage names start with
+ * "auth:" unless the mount path is long, so the mount table is searched as well. */
 static bool is_auth_store(const struct mount_table *t, const char *store)
 {
     const struct mount *m = mount_next_with_storage_id(t, store, NULL);

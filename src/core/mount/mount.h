@@ -16,7 +16,7 @@
 #include "core/kv/kv.h"
 
 #define MOUNT_RECORDS "confman/mount/"
-/* prefix of one key for each storage name that a mount record has used */
+/* The key MOUNT_STORES + NAME records that a mount has used NAME as its storage name. */
 #define MOUNT_STORES "confman/vault/store/"
 #define MOUNT_TABLE_VERSION "confman/vault/mounts" /* serializes changes of the table */
 /* prefix of the listed name of a mount that a conflict has made inactive */
@@ -43,7 +43,8 @@ struct mount_table {
 
 /* Reads the mounts that have records. Everything is copied into the arena. */
 struct mount_table mount_table_read_records(const struct kv *kv, struct arena *arena);
-/* Also reads the mounts that have only data or an accessor. */
+/* Like mount_table_read_records, but also finds mounts that have no record, from their stored data
+ * or their accessor key. */
 struct mount_table mount_table_read(const struct kv *kv, struct arena *arena);
 
 /* Returns the mount whose record is at this path, even if a conflict has made it inactive. Returns

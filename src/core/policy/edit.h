@@ -1,11 +1,13 @@
-/* edit: repeats what an edit of an ACL policy took away on another version of that policy.
+/* edit: applies the access-reducing part of an ACL policy edit to another version of the policy.
  *
- * Any change of a rule can take access away. Even a new rule can, because it hides the less
- * specific rules of all the token's policies. So for each pattern that the edit changed, the result
- * allows only what both versions allow, and has a "deny" where no rule can express that.
+ * This is needed when two regions edit a policy concurrently and only one version wins.
+ *
+ * Any change of a rule can reduce access. Even a new rule can, because it hides the less specific
+ * rules of all the token's policies. So for each path pattern that the edit changed, the result
+ * allows only what both versions allow. If no rule can express that, the pattern is denied.
  *
  * The state machine uses these functions. Changing their results, policy_default, or the policies
- * that policy_parse_acl accepts takes a new cluster version. Pure. */
+ * that policy_parse_acl accepts requires a new cluster version. Pure. */
 #pragma once
 #include "core/policy/policy.h"
 

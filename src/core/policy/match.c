@@ -184,8 +184,9 @@ void policy_find_matching_rules(struct policy_match *m, json_t *policy)
         m->below = m->below || (capabilities && !(capabilities & POLICY_DENY));
         if (how == MATCH_BELOW || m->denied)
             continue;
-        /* A deny rule whose template expanded to a wildcard always wins. Otherwise the wildcard
-         * would make it less specific than other rules. */
+        /* If a template variable in a deny rule expanded to a wildcard, deny access without
+         * comparing patterns. The wildcard would otherwise make the deny rule lose to a more
+         * specific rule. */
         m->denied = kind != EXPANSION_PLAIN;
         int order = m->denied || !m->rules ? 1 : compare(pattern, m->pattern);
         if (order >= 0)
@@ -312,7 +313,8 @@ bool policy_denies_parameters(const struct policy_match *m, json_t *parameters)
     {
         struct parameter_rules denied = find_parameter(m, true, name, value);
         struct parameter_rules allowed = find_parameter(m, false, name, value);
-        /* The pattern "app-*" must not allow "app-a,admin", which is a list of two items. */
+        /* Reject a value that is explicitly denied. Also reject a list with an item that is not
+         * allowed: the pattern "app-*" must not admit "app-a,admin", which is two items. */
         if (denied.star || denied.listed ||
             (json_array_size(value) > 1 && allowed.named && !allowed.listed &&
              !is_listed_as_one_value(m, name, value)))

@@ -43,7 +43,7 @@ struct policy_match {
      * the result only to restrict access, never to grant it. */
     bool literal;
 
-    bool skipped;        /* a rule was skipped that would be used with `literal` */
+    bool skipped;        /* a rule was skipped only because `literal` was not set */
     struct span pattern; /* the most specific matching pattern so far */
     unsigned capabilities;
     struct policy_rule *rules; /* all rules with that pattern; NULL if none matches */

@@ -12,8 +12,9 @@ bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group)
         return false;
     if (regions_is_joining(s->table, group))
         return g->applied.n > 0;
-    /* Anti-entropy sends a key's older versions only along with a replicated version. So a region
-     * that shared a prefix cannot be a source until it has replicated its existing keys. */
+    /* After sharing a prefix, do not serve anti-entropy until we have replicated the keys that
+     * already existed there. Anti-entropy sends a key's history only if the key has a replicated
+     * version. */
     for (size_t i = 0; i < t->n_rules; i++)
         if (t->rules[i].group == group && region_must_send_initial_sync(s->table, &t->rules[i]))
             return false;
@@ -148,8 +149,9 @@ bool sync_history_hash_differs(const struct region_sync *y, uint32_t group, uint
            chain != tail.chain;
 }
 
-/* True if it cannot be verified that a peer's record `number` equals ours: not all regions have
- * confirmed the record, and its chain hash is not available. */
+/* True if we cannot check that a peer's copy of record `number` of the writer `origin` equals ours.
+ * We can check it if we still have the cumulative hash up to that record. A record that all regions
+ * have confirmed needs no check. */
 static bool record_is_unverified(const struct region_sync *y, uint32_t group, uint64_t origin,
                                  uint64_t number)
 {
@@ -159,9 +161,10 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
            !sync_lookup_history_hash(y, group, origin, number, &chain);
 }
 
-/* True if a peer reports a position in this region's own stream that cannot be verified. This is
- * treated as a fork, because no other region could detect that our disk was rolled back. renew.c
- * handles it as BRANCH_UNKNOWN. */
+/* True if a peer's copy of the records of the writer `origin`, which ends at `tail`, may differ
+ * from ours. Normally that means that the cumulative hashes differ. For our own records, we also
+ * assume a fork if we have lost the hash to compare, because no other region could detect that our
+ * disk was rolled back. renew.c calls that case BRANCH_UNKNOWN. */
 static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
                             struct tail tail)
 {
@@ -270,9 +273,9 @@ bool region_sync_may_send(const struct region_sync *y, struct span region, uint3
     return shares_group(y, p, group) && !p->groups[group].forked;
 }
 
-/* If the peer knows that all regions had a record which we now lack, our disk was rolled back. We
- * must not resume the stream then, because we may have missed deletions whose tombstones are
- * gone. */
+/* Refuses the peer's records if its heartbeat suggests that our disk was rolled back. One sign is
+ * that we lack a record which all regions, including ours, once confirmed. Continuing would be
+ * unsafe, because we may have missed deletions whose tombstones are gone. */
 bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -331,9 +334,10 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 
 /* ---- the stable vector: records that every region has ---- */
 
-/* True if a peer is behind in a stream, and we no longer have the hash that would prove that its
- * records match ours. Such records must not count as present in all regions, because anti-entropy
- * assumes that those are identical everywhere. */
+/* True if a peer's version vector `theirs` is behind ours for some writer, and we no longer have
+ * the hash to check that its records equal ours. The peer's records must then not count as
+ * confirmed by all regions, because anti-entropy assumes that confirmed records are identical
+ * everywhere. */
 static bool has_unverified_position(const struct region_sync *y, uint32_t group,
                                     const struct region_vector *theirs)
 {
@@ -347,9 +351,9 @@ static bool has_unverified_position(const struct region_sync *y, uint32_t group,
     return false;
 }
 
-/* A heartbeat may overtake the records that it reports, so its positions count only once those
- * records are applied here. One of the records could be an older write to a key whose tombstone the
- * heartbeat would allow us to drop. */
+/* Accepts a peer's reported progress (g->waiting) for tombstone collection, once we have applied
+ * every record that it names. A heartbeat can arrive before those records. If we dropped a
+ * tombstone at once, an older write that is still in transit could bring the deleted key back. */
 static void count_pending_heads(struct region_sync *y, struct peer_group *g, uint32_t group)
 {
     const struct region_state *s = *y->state;

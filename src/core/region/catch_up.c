@@ -18,8 +18,9 @@ void region_sync_schedule_repair(struct region_sync *y, struct span region)
     }
 }
 
-/* Schedules the repairs that other regions have requested. It does not reset `rechecks`, so two
- * regions that cannot agree eventually stop requesting repairs from each other. */
+/* Schedules the anti-entropy repairs that other regions have asked us to run. The retry counter
+ * `rechecks` is deliberately not reset. Otherwise two regions that cannot agree would ask each
+ * other for repairs forever. */
 static void schedule_asked_repairs(struct region_sync *y, struct region_state *s)
 {
     const struct region_table *t = state_table(s);
@@ -37,8 +38,8 @@ void region_sync_allow_catch_up_from(struct region_sync *y, struct span region)
         y->peers.items[i]->trusted = span_equal(region, name_of(&y->peers.items[i]->name));
 }
 
-/* True if this region lacks the last records of a retired origin (writer id). If the vector v is
- * not NULL, only origins whose final record is in v are considered. */
+/* True if this region has not applied all records of some retired writer id. If `v`, a peer's
+ * version vector, is not NULL, only ids for which that peer has the final record are considered. */
 static bool lacks_final_records(const struct region_state *s, uint32_t group,
                                 const struct region_vector *v)
 {
@@ -63,8 +64,9 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
     const struct region_state *s = *y->state;
     bool waited = y->needy_ms[group] && y->now_ms - y->needy_ms[group] > SOURCE_WAIT_MS;
     if (regions_is_joining(s->table, group)) {
-        /* An entry that was discarded after a fork may have overwritten any other entry, so prefer
-         * a source that has every record applied here. */
+        /* If we have discarded writes, prefer a source that has every record applied here. A
+         * discarded write may have overwritten any earlier value, which we then need to get
+         * back. */
         bool covers = region_vector_dominates(&g->heads.applied, &s->groups[group].applied);
         return covers || waited || !s->groups[group].voids ? 1 + 2 * covers + !g->comparing : 0;
     }

@@ -148,8 +148,8 @@ static enum err do_move(struct execution *x)
     enum err err = regions_prepare_home_move(s->table, &m, &home, &group, &s->scratch);
     if (err)
         return err;
-    /* Anti-entropy can deliver the handover of a home before the old home region's last writes have
-     * arrived. */
+    /* Do not take over as the home region while catching up. Anti-entropy can deliver the handover
+     * before the old home region's last writes. */
     if (m.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return ERR_REGION_JOINING;
     const struct region_rule *rule = region_get_prefix_rule(state_table(s), m.prefix);

@@ -25,7 +25,8 @@ enum region_command_kind {
     REGION_DO_RECORD,
     REGION_DO_MOVE,  /* Moves a prefix's home region. bytes: from region_home_move_encode. */
     REGION_DO_DRAIN, /* flag: true to refuse writes to shared keys, false to accept them again */
-    /* Rewrites, with the corrected clock, the records that no other region has applied. */
+    /* Recovers from a wrong clock: writes that no other region has applied yet are replicated again
+     * with corrected timestamps. */
     REGION_DO_RESTAMP,
     /* The leader's replication loop (sync.h) proposes the kinds from here on. */
     /* Advances the vector of records that all regions have. group: the replication group; number:

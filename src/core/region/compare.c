@@ -176,8 +176,8 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     c->theirs = h.applied;
     c->their_stable = h.stable;
     c->phase = BEGUN;
-    /* A source that lacks records which all regions had could resurrect a key whose tombstone we
-     * have dropped. */
+    /* Do not repair from a source region that lacks records which all regions once confirmed. It
+     * could bring back a deleted key whose tombstone we have dropped. */
     if (c->repair)
         return region_vector_dominates(&h.applied, &s->groups[c->group].stable) ? CONTINUING
                                                                                 : FAILED;
@@ -327,9 +327,10 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
 
-/* If a discarded local entry overwrote a value that is newer than the source's entry, restores that
- * value first. The source's entry then loses by last-writer-wins, and becomes a conflict if it is
- * new here. */
+/* Call before merging the source region's entry `theirs`. If our entry for the key is a discarded
+ * write, the value that it overwrote may be newer than `theirs`. In that case this proposes
+ * restoring that value first. `theirs` then loses by last-writer-wins, and becomes a conflict if we
+ * had not seen it before. */
 static void restore_hidden_winner(struct region_sync *y, const struct entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -421,9 +422,9 @@ static enum progress step_receive_lacks(struct region_sync *y, struct comparison
     return CONTINUING;
 }
 
-/* Returns what replaces a local entry that the source region lacks: normally an empty entry, which
- * removes the key. If the local entry was discarded, the value that it overwrote is restored
- * instead, unless the source has seen that value and has since deleted the key. */
+/* Returns the replacement for `e`, a local entry that the source region lacks. Normally that is an
+ * empty entry, which removes the key. But if `e` is a discarded write, the value that it overwrote
+ * is restored. The exception is a value that the source once had and has since deleted. */
 static struct entry replacement_entry(struct region_sync *y, const struct entry *e)
 {
     const struct comparison *c = y->comparison;
@@ -432,9 +433,9 @@ static struct entry replacement_entry(struct region_sync *y, const struct entry 
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
-    /* All regions had this entry when its prefix's sharing rule changed, so the source must have
-     * deleted it since. Replace it with a tombstone, which avoids a conflict. reshare.c later
-     * removes the tombstone as a leftover of the old rule. */
+    /* If our entry was replicated under the prefix's previous sharing rule, the source once had it
+     * too, and so must have deleted it. Replace it with a tombstone, so that no conflict is stored.
+     * reshare.c later removes that tombstone. */
     if (rule_change_entry_was_replicated(*y->state, &here) && c->theirs.n) {
         next.there = THERE_DELETED;
         next.hlc = here.hlc;
@@ -472,9 +473,10 @@ static bool visit_prune(void *context, const struct entry *e)
         struct entry next = replacement_entry(y, e);
         region_entry_encode(&next, sync_get_scratch_buffer(y));
         c->entries++;
-        /* If the source had deleted this value, it would keep the tombstone at least until all
-         * regions have the value's record. So if that point is not reached, the source never had
-         * the value, and its history has forked unnoticed. */
+        /* The source lacks our value: either it deleted the value, or it never had it. It keeps a
+         * tombstone at least until all regions have confirmed the deleted value's record. If they
+         * have not, the source never had the value, which means an unnoticed fork. The value is
+         * then saved as a conflict. */
         bool never_had = !e->fate && !entry_is_in_vector(e, &c->their_stable);
         propose_for(y, e, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
     }
@@ -500,8 +502,9 @@ static enum progress step_join(struct region_sync *y, struct comparison *c)
 
 /* ---- stepping ---- */
 
-/* Discards our history of a retired writer id, if it has diverged and the source has the history
- * that the region table names. */
+/* Handles the source region's reply that our records from some writer differ from its own. If the
+ * writer id is retired and the source's hash matches the one in the region table, our copy is the
+ * wrong one. This then proposes to discard it. */
 static void abandon_branch(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -551,9 +554,10 @@ static void finish(struct region_sync *y, struct comparison *c)
         return;
     }
     y->status.comparisons++;
-    /* Schedule a repair, because this run may have missed values. The source may have lacked a
-     * value that a discarded entry overwrote. After a fork, it may also have different values under
-     * record numbers that we had already applied. */
+    /* Schedule a repair if this anti-entropy run may have left wrong values behind. If we had
+     * discarded writes (`voids`), the source region may have lacked the values that they overwrote.
+     * If we could not verify the source's history, it may have different writes under record
+     * numbers that we had already applied. */
     if (c->voids || c->verification.unverified.n)
         region_sync_schedule_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;

@@ -52,10 +52,10 @@ static bool nothing_lost(const struct entry *lost, const struct entry *won)
            span_equal(lost->value, won->value);
 }
 
-/* True if the key that a discarded deletion removed may exist again. One case is that the
- * anti-entropy source lacks records that we have, one of which may bring the value back later. The
- * other is that this region has left the group, and cannot know whether the key still exists
- * there. */
+/* `lost` is a deletion whose record was discarded. Returns true if the deleted key may come back,
+ * although it is absent now. If the anti-entropy source lacks some of our records, one of them may
+ * restore the value later. If this region has left the group, it cannot know whether the other
+ * regions still have the key. */
 static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
                                    const struct entry *lost)
 {
@@ -73,9 +73,10 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
            (s->conflict_rules && span_starts(key, keys_prefix(KEYS_RESOLVED)));
 }
 
-/* True if the losing write takes effect anyway: the winner is equal to it, or a revocation marker
- * carries its change. The result depends on the cluster version, because older releases store a
- * conflict in these cases and all members must agree. */
+/* True if no conflict needs to be stored for `lost`, because its change survives although `won`
+ * replaced it. For example, both wrote the same value, or `lost` is a revocation that is enforced
+ * separately (revocation.c). The result depends on the cluster version, because older releases do
+ * store these conflicts and all members must agree. */
 static bool takes_effect(const struct region_state *s, uint32_t group, const struct entry *lost,
                          const struct entry *won)
 {
@@ -93,9 +94,10 @@ static bool takes_effect(const struct region_state *s, uint32_t group, const str
            span_equal(lost->value, won->value);
 }
 
-/* Builds a conflict entry. `winner` is the writer id whose region is shown as the winner. The
- * conflict's id is derived from `stored`, which differs from `lost` only for a part of a CRDT
- * value. */
+/* Builds the entry that records a conflict between `lost` and `won`. The region with the writer id
+ * `winner` is shown as the winner. `stored` is the losing write in its stored form, and determines
+ * the conflict's id. It equals `lost`, except that for a CRDT `lost` has been converted to a client
+ * operation. */
 static struct entry make_conflict(const struct region_state *s, uint32_t group,
                                   const struct entry *stored, const struct entry *lost,
                                   const struct entry *won, uint64_t winner, const char *why,
@@ -148,8 +150,8 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
     struct entry write = *lost;
     struct arena arena;
     bool revoked = why && !strcmp(why, "revoked");
-    /* Revoked versions of a transit key must no longer decrypt. So save them only in the conflict,
-     * and not in the key ring. */
+    /* The encryption keys in a losing write are normally archived, so that they can still decrypt.
+     * Revoked versions of a transit key must not decrypt, so they are kept only in the conflict. */
     bool revoked_key = s->failover_rules && revoked && keyring_is_transit_key(lost->key);
     bool may_exist = s->failover_rules && !won->there && deletion_may_be_undone(s, group, lost);
     if (nothing_lost(lost, won) ||
@@ -166,7 +168,10 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
         write.number = 0;
     }
     arena_open_small(&arena, s->alloc);
-    if (!revoked) /* the enforcing write has markers even for the versions that must be kept */
+    /* Keep a secret's destroyed versions out of the stored conflict. Skip this if the conflict
+     * comes from enforcing a revocation: that write has also marked as revoked the versions that
+     * the conflict must preserve. */
+    if (!revoked)
         revocation_erase_destroyed_versions(s, &write, &arena);
     struct entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);
     conflict_store_from_remote(s, &conflict);

@@ -6,8 +6,10 @@
 
 enum {
     ERA_RANKS = REGIONS_MAX,
-    ERA_TAKEOVERS_MAX = 1000, /* maximum home takeovers that one command writes */
-    ERA_MAX = 90000000,       /* keeps versions below 2^53, so that they are exact in JavaScript */
+    /* One command records at most this many home takeovers in order to raise a prefix's version
+     * range (era.h). */
+    ERA_TAKEOVERS_MAX = 1000,
+    ERA_MAX = 90000000, /* keeps versions below 2^53, so that they are exact in JavaScript */
 };
 
 /* Returns the name under which the prefix's forced moves are recorded: the prefix plus a NUL byte.
@@ -78,13 +80,13 @@ static const struct region_rule *rule_with_eras(const struct regions *r, struct 
     return row < 0 || keys_rows[row].region == KEYS_REGION_HOME ? rule : NULL;
 }
 
-/* The era is computed from the number of home takeovers, the table's epoch and the home region's
- * rank.
+/* Computes the era, the number of the version range that the key's home region uses (era.h). It has
+ * three inputs.
  *
- * A write arrives only after the takeovers and the table that its writer knew. So a home region's
- * era is higher than that of any earlier home whose writes it has. The rank separates two homes
- * that do not know of each other. The epoch keeps the era rising when an expelled region's
- * takeovers are discarded. */
+ * The number of home takeovers puts a new home above every earlier home whose writes it has,
+ * because a write never arrives before the takeovers and the table that its writer knew. The region
+ * table's version (epoch) keeps the era rising when an expelled region's takeovers are discarded.
+ * The rank of the home's name separates two homes that do not know of each other. */
 int64_t regions_get_key_failover_epoch(const struct regions *r, struct span key)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -105,7 +107,8 @@ static void write_takeover(struct region_state *s, uint32_t group, struct region
                                 region_write_record(s, group, region_next_hlc(s), &op, 1, &about));
 }
 
-/* Marks the prefix as moved by force, unless it already is. */
+/* Makes the prefix use a separate range of version numbers for each home region (era.h), by
+ * recording a forced move of its home. Does nothing if one is already recorded. */
 static void start_eras(struct region_state *s, const struct region_rule *rule, int64_t now_ms)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -126,8 +129,9 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
     return false;
 }
 
-/* A prefix that already uses eras needs no action: retiring the writer id raised the table's epoch,
- * which started a new era. */
+/* Only turns on separate version ranges (eras) for the prefix. If they are on already, a new range
+ * has begun automatically: the data loss retired a writer id, which raised the region table's
+ * version and with it the era. */
 void failover_epoch_bump_after_data_loss(struct region_state *s, const struct region_rule *rule,
                                          struct span earlier_home, int64_t now_ms)
 {
@@ -141,8 +145,9 @@ void failover_epoch_bump_after_data_loss(struct region_state *s, const struct re
         start_eras(s, rule, now_ms);
 }
 
-/* The current era's version numbers are unused on both sides of the fork, because switching to the
- * new writer id raised the table's epoch. */
+/* Takes the version number from the current range (era). Neither branch of the fork has used that
+ * range, because the switch to a new writer id raised the region table's version and with it the
+ * era. */
 void failover_epoch_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms)
 {
     const struct regions *r = s->table;
@@ -158,9 +163,10 @@ void failover_epoch_renumber_forked_write(struct region_state *s, struct entry *
     e->version = next.version;
 }
 
-/* Writes of a second home region are possible in two cases. If not all regions have a forced move
- * yet, writes made without knowledge of it can still arrive. If this region has discarded records,
- * it was expelled or rolled back, and may itself have acted as a home. */
+/* Two regions may both have acted as the key's home in two cases. First, the home was moved by
+ * force and not all regions have confirmed the move, so the old home's writes can still arrive.
+ * Second, this region has discarded writes (`voids`): it was expelled or rolled back, and may have
+ * kept acting as the home. */
 bool region_write_may_be_split_brain(const struct region_state *s, const struct entry *e)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -183,9 +189,10 @@ struct era_carry failover_epoch_before_rule_change(const struct region_state *s,
     return (struct era_carry){ arena_copy(arena, prefix), count_takeovers(s->table, prefix) };
 }
 
-/* A new sharing rule resets the count of home takeovers, from which the era is computed. So the
- * region that shares the prefix writes the old number of takeovers again, in the command that lets
- * it write. Regions of all releases then compute an era above the earlier ones. */
+/* Keeps a prefix's version numbers rising after its sharing rule was replaced. Their range (era.h)
+ * is computed from the number of home takeovers, which a new rule resets to 0. So the region that
+ * shares the prefix records `carry.takeovers` takeovers again, in the command that lets it write.
+ * This works for regions on older releases too. */
 void failover_epoch_after_rule_change(struct region_state *s, struct era_carry carry,
                                       int64_t now_ms)
 {
@@ -214,9 +221,10 @@ static bool note_version(void *context, struct span key, const struct kv_version
     return true;
 }
 
-/* If a key's version were above the current era, two home regions would both increment it and
- * produce equal versions. The keys must be scanned to find the highest era used, because the
- * takeover count is forgotten while a prefix has no home region. */
+/* Scans the prefix for its highest version number, and records home takeovers until the current
+ * version range (era) lies above it. Otherwise two home regions could both increment such a version
+ * and produce the same number. The scan is needed because the takeover count, which determines the
+ * era, is forgotten while a prefix has no home region. */
 void failover_epoch_raise_above_stored(struct region_state *s, const struct region_rule *rule,
                                        int64_t now_ms)
 {

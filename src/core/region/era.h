@@ -1,12 +1,13 @@
-/* era: keeps version numbers unique after a forced move, when two homes may write at once.
+/* era: keeps version numbers unique when two regions both act as the home of a prefix.
  *
- * Once a prefix has been moved by force, its home takes versions from a range that no other home
- * uses. The number of that range is the era. A key's first write in an era jumps into the range,
- * and later writes count on from there. Without a forced move the era is 0, and nothing jumps.
+ * That can happen after the home was moved by force, because the old home may still be writing.
+ * From then on, each home region takes version numbers from a range of its own. The number of that
+ * range is the era. A key's first write in an era jumps to the start of the range, and later writes
+ * count up from there. Without a forced move the era is 0, and versions never jump.
  *
- * A home that wrote after its disk was rolled back has two histories, like two homes. So it marks
- * the prefix as moved by force when it replicates those writes again. A home that may lack its own
- * last writes, as after a restore, marks the prefix before it writes. */
+ * A single home region can also reuse version numbers, so it records a forced move in two more
+ * cases. If it wrote after a disk rollback, it does so when it replicates those writes again. If it
+ * may have lost its last writes, as after a restore, it does so before it writes. */
 #pragma once
 #include <stdint.h>
 #include "base/span.h"

@@ -12,8 +12,8 @@ enum {
     /* How long tombstones are kept for a removed region. Regions try to reach it for the same
      * time. */
     HOLD_MS = 7 * 24 * 3600 * 1000,
-    /* Maximum tombstones kept per list for a removed region. Revocation markers are counted
-     * separately. */
+    /* While a region is removed, up to this many tombstones per list are kept in case it returns.
+     * The same limit applies separately to revocation markers. */
     HOLD_MAX = 50000,
 };
 
@@ -208,9 +208,10 @@ struct collection {
     size_t budget;
 };
 
-/* Drops a list's tombstones that are no longer needed. The scan starts at the end, so that the
- * newest are the ones kept for a removed region. Revocation markers have a separate limit, so that
- * deletions of plain keys cannot displace them. */
+/* Drops the tombstones in `list` that are no longer needed. While a region is removed (c->holds),
+ * the newest HOLD_MAX are kept in case it returns, so the scan runs from newest to oldest.
+ * Revocation markers are counted separately, so that deletions of plain keys cannot displace
+ * them. */
 static void collect_tombstones(struct region_state *s, const struct group *list,
                                struct collection *c)
 {

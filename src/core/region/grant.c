@@ -7,7 +7,7 @@
 #include "core/secret/secret.h"
 #include "wire/json/json.h"
 
-/* Part of the grants' ids: append, never renumber. */
+/* These values are hashed into grant ids, which are replicated: append, never renumber. */
 enum grant_kind {
     PASSWORD = 1,
     ROLE,
@@ -136,7 +136,8 @@ static void walk_account(struct walk *w, struct span value)
         return;
     a.disabled = a.disabled || !keeps(w, grant_id(ENABLED, SPAN_NONE, SPAN_NONE));
     for (size_t i = 0; i < a.n; i++) {
-        /* The expiry is part of the id, because a rotation revokes a key by shortening it. */
+        /* Hash the expiry time into the account key's grant id. A rotation retires the old key by
+         * moving its expiry earlier, which then counts as a revocation. */
         const struct account_key *k = &a.keys[i];
         struct siphash_key kind = { ACCOUNT_KEY, (uint64_t)k->expires_ms };
         if (keeps(w, siphash(kind, span_of(k->hash, ACCOUNT_HASH), SPAN_NONE)))
@@ -180,8 +181,9 @@ static uint64_t version_id(enum grant_kind kind, const struct secret_version *v)
                    SPAN_NONE);
 }
 
-/* True if the version is deleted at time_ms, or at the secret's last update if that is later. The
- * clock that timed the deletion may be ahead of the clock that supplied time_ms. */
+/* True if the secret's version `v` is deleted as of `time_ms`. If the secret's last update is
+ * later, that time is used instead, because the deletion may have been timed by a clock that runs
+ * ahead. */
 static bool is_deleted(const struct secret *s, const struct secret_version *v, int64_t time_ms)
 {
     return secret_deleted(v, time_ms > s->updated_ms ? time_ms : s->updated_ms);
@@ -276,9 +278,9 @@ bool grants_key_is_auth_identity(uint8_t space, struct span key)
                                   span_starts(key, SPAN("confman/vault/secret-id/"))));
 }
 
-/* Visits the entry's grants. Returns false if the entry must be deleted because its existence is
- * revoked. That never applies to root, because nobody could repair the damage. It never applies to
- * a secret either, because versions that another home region added must survive. */
+/* Visits the grants in `e`. Returns false if the entry as a whole is revoked and must be deleted.
+ * The root user and role are never deleted, because nobody could repair the damage. Secrets are not
+ * deleted here either, because versions that a second home region added must survive. */
 static bool walk_entry(struct walk *w, const struct entry *e)
 {
     int row = row_of(e->space, e->key);
@@ -362,8 +364,8 @@ void grants_for_each_change(const struct entry *before, const struct entry *afte
     struct map old, kept, destroyed;
     bool exists = after->there == THERE_VALUE;
     struct entry earlier = *before;
-    /* Evaluate both entries at the same time, so that a version that merely expired does not count
-     * as revoked. */
+    /* Use the same timestamp for the old and the new entry. Otherwise a secret's version that
+     * merely expired in between would look as if the write had revoked it. */
     earlier.time_ms = after->time_ms;
     list(&earlier, deletions && exists, arena, &was);
     list(after, deletions, arena, &is);
@@ -401,8 +403,9 @@ bool grants_entry_has_any(const struct entry *e, struct arena *arena)
     return any;
 }
 
-/* True if the conflict's winner was a secret, and a client has removed that secret since. A key can
- * also be absent because the winner was discarded, or has not been copied yet. */
+/* True if the write that won the conflict `c` was a secret that a client has since removed. A
+ * missing key does not prove that: the winning write may have been discarded, or may not have been
+ * copied here yet. */
 static bool winning_secret_was_removed(const struct region_state *s,
                                        const struct region_conflict *c, int64_t revision)
 {
@@ -475,9 +478,9 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
     return e.value;
 }
 
-/* Assume the worst for credentials and policies, because the conflict does not show whether access
- * was revoked. The tombstone may have been dropped, and a policy's text does not show whether an
- * edit reduced access. */
+/* Returns true for every lost value of a credential or policy, because we cannot tell whether
+ * access has been revoked since. A deletion's tombstone may be gone, and a policy's text does not
+ * show whether an edit reduced access. */
 bool region_restore_may_undo_revocation(const struct region_conflict *c)
 {
     int row = row_of(c->space, c->key);

@@ -1,13 +1,19 @@
-/* grant: what a replicated entry allows, as a set of grants that can be revoked one by one.
+/* grant: splits the access that a replicated entry gives into items that can be revoked singly.
  *
- * A grant is the existence of a user, role, service account, Vault policy or Vault login record; a
- * password; a user's role; one direction of a permission; a service account's key or its being
- * enabled; a policy of a Vault login; or a version of a secret that is not destroyed. Each has a
- * 64-bit id, which is replicated and so must never change. From cluster version 18 on, revocation.c
- * also tracks the existence of a transit key.
+ * Each of the following is one grant:
  *
- * If `deletions` is set, it is a further grant that a secret's version is not deleted at the
- * entry's time. Members below MACHINE_LEVEL_CASCADE do not know that grant. */
+ * - the existence of a user, role, service account, Vault policy or Vault login record
+ * - a user's password, and each of the user's roles
+ * - read access, or write access, in a permission
+ * - each key of a service account, and the fact that the account is enabled
+ * - each policy of a Vault login
+ * - each version of a secret that is not destroyed
+ * - the existence of a transit key, which revocation.c tracks from cluster version 18 on
+ *
+ * A grant has a 64-bit id, which is replicated and so must never change.
+ *
+ * If a function's parameter `deletions` is set, a secret's version has a second grant unless it is
+ * soft-deleted at the entry's time. Members below MACHINE_LEVEL_CASCADE do not know that grant. */
 #pragma once
 #include "core/region/state_int.h"
 
@@ -21,9 +27,9 @@ bool grants_are_tracked_for_key(uint8_t space, struct span key);
 /* True for users, roles, service accounts and the records of Vault auth methods. */
 bool grants_key_is_auth_identity(uint8_t space, struct span key);
 uint64_t grant_id_for_role(struct span role); /* Returns the grant id for membership in the role. */
-/* Returns the grant id for a secret's settings, which removing the secret revokes along with its
- * versions. The id is a hash of the settings, so the revocation does not apply if another home
- * region has changed them. */
+/* Returns the grant id that stands for the settings of the secret `e`. Removing a secret revokes
+ * this grant as well as the secret's versions. The id is a hash of the settings, so settings that a
+ * second home region changed concurrently are not revoked. */
 uint64_t grant_id_for_secret_settings(const struct entry *e, struct arena *arena);
 
 bool grants_entry_has_grant(const struct entry *e, uint64_t id, bool deletions,

@@ -150,8 +150,8 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
         row->chain = h->applied.chain;
         region_vector_copy(&row->seen, s->alloc, &h->seen);
     }
-    /* The source region has dropped the tombstones that all regions had, so this region will not
-     * receive them either. */
+    /* Adopt the source's vector of the records that all regions have. The source has dropped the
+     * tombstones of those records, so we did not receive them. */
     region_advance_stable_vector(s, c->group, &heads.stable);
     anti_entropy_abort_merge(s, c->group);
     regions_mark_joined(s->table, c->group);
@@ -187,9 +187,12 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
     return false;
 }
 
-/* The store records only the first of two consecutive deletions. So the time and author are
- * compared to verify that the discarded entry is the newest stored version. Older deletions have no
- * replication timestamp and count as valid. */
+/* Looks for the overwritten value among the entries saved by hidden.c, and then in the key's stored
+ * history.
+ *
+ * The history is usable only if its newest version is `here`. That is not certain, because deleting
+ * an already deleted key stores no version, so time and author are compared. Older deletions in the
+ * history have no replication timestamp, and are assumed to be valid. */
 bool merge_find_overwritten_value(const struct region_state *s, const struct entry *here,
                                   struct entry *out)
 {
@@ -208,8 +211,9 @@ bool merge_find_overwritten_value(const struct region_state *s, const struct ent
 static void replace(struct region_state *s, uint32_t group, const struct entry *here,
                     const struct entry *theirs, bool conflict)
 {
-    /* If all regions had our entry when the sharing rule changed, the source's entry is the same or
-     * newer, so replacing ours is no conflict. */
+    /* An entry that was replicated under the prefix's previous sharing rule can be replaced without
+     * a conflict. All regions had it when the rule changed, so the source's entry is the same or
+     * newer. */
     bool superseded = theirs->there && rule_change_entry_was_replicated(s, here);
     region_save_overwritten_entry(s, group, here, theirs);
     region_entry_store(s, group, theirs);
@@ -234,8 +238,9 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
     } else if (!here.there) {
-        /* The key has no entry here. If this region had applied the source's write, the key was
-         * deleted later and stays deleted, unless that deletion was discarded after a fork. */
+        /* We have neither a value nor a tombstone for the key. Store the source's write if it is
+         * new to us. If we applied it earlier, the key must have been deleted since. It then stays
+         * deleted, unless our deletion was discarded after a fork (`gave_up`). */
         bool gave_up =
             g->voids && !theirs->past && region_vector_dominates(&g->theirs, &g->applied);
         if (!known_here || gave_up)
@@ -291,10 +296,12 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
 
 /* ---- repair ---- */
 
-/* True if the source region's entry should replace ours. This region has applied the entry's record
- * and has dropped no tombstone since the source took its snapshot, so an older or missing local
- * entry means corruption. If two different values have equal timestamps, all regions keep the
- * greater value, and the other becomes a conflict. */
+/* True if a repair should replace our entry with the source region's entry `theirs`.
+ *
+ * If we have applied the record that wrote `theirs`, our entry should be at least as new, so an
+ * older or missing entry means corruption. A later deletion cannot explain a missing entry, because
+ * we have dropped no tombstones since the source took its snapshot. If the timestamps are equal but
+ * the values differ, the greater value wins in all regions and the other becomes a conflict. */
 bool merge_entry_needs_repair(const struct region_state *s, const struct entry *theirs)
 {
     struct entry here = region_entry_find(s, theirs->space, theirs->key);

@@ -1,7 +1,8 @@
-/* mount_marker: finds the records that a restriction of a Vault mount applies to.
+/* mount_marker: identifies a Vault mount by its UUID, so that restrictions survive a remount.
  *
- * A mount's record is named by its path, which another home may change. So from cluster version 20
- * on, a restriction (restriction.h) gets a second marker, whose key names the mount's UUID. */
+ * One home region may lower a mount's TTL while a second moves the mount to another path. The
+ * revocation marker for the TTL (restriction.h) names the old path, and would miss the moved mount.
+ * So from cluster version 20 on, a second marker names the mount's UUID. */
 #pragma once
 #include "core/region/parent.h"
 
@@ -13,7 +14,8 @@ struct span mount_revocation_marker_key(const struct region_state *s, const stru
                                         struct arena *arena);
 /* True if the write of a mount's record only moved the mount to this path. */
 bool mount_write_is_remount(const struct entry *before, const struct entry *after);
-/* Appends the keys of the mount records for which mount_revocation_marker_key may return `key`. */
+/* The inverse of mount_revocation_marker_key: given a UUID-based marker key, appends the keys of
+ * the mount records that may have that UUID. */
 void mount_list_keys_for_revocation(const struct region_state *s, struct span key,
                                     struct arena *arena, struct children *out);
 /* If the marker key names a built-in auth method that is active but has no stored record, returns

@@ -41,9 +41,9 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
     s->rewinds++;
 }
 
-/* True if this region has just learned that its writer id was retired, and may have written under
- * that id after a disk rollback. False for a region restored from backup, which stops writing at
- * once. */
+/* True if the new region table has retired `e`, the writer id that this region was using until now.
+ * After a disk rollback, we may have kept writing under that id without knowing. False for a region
+ * restored from a backup, because it stops writing at once. */
 static bool wrote_unaware(const struct region_state *s, const struct region_ended *e,
                           struct before_table before)
 {
@@ -66,12 +66,14 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
 }
 
-/* Discards a retired writer's records after the point where its history forked.
+/* Discards the records that the retired writer id `e` wrote after its history forked.
  *
- * If this region learns of its own fork only from the table, its disk was rolled back a second
- * time, perhaps to before the fork. All its unconfirmed records are then discarded. If it was
- * restored from backup, no conflicts are stored, because the other regions have both of its
- * histories. */
+ * The id may be this region's own although we know nothing of the fork. That means that our disk
+ * was rolled back again, perhaps to before the fork. We then discard all of our records that not
+ * every region has confirmed.
+ *
+ * A region restored from a backup stores no conflicts for the discarded records, because the other
+ * regions have both of its histories. */
 static void rewind_to_fork(struct region_state *s, const struct region_ended *e,
                            struct before_table before)
 {
@@ -86,9 +88,9 @@ static void rewind_to_fork(struct region_state *s, const struct region_ended *e,
               wrote_unaware(s, e, before) && stable.number < common.number ? stable : common, fate);
 }
 
-/* Discards the records after a retired writer's final record. If `unverified` is set, earlier
- * records may come from a history that diverged in a disk rollback. Then every record that not all
- * regions have confirmed is discarded too. */
+/* Discards the records of the retired writer id `e` that follow its agreed final record.
+ * `unverified` means that our earlier records may also differ from other regions' copies, after a
+ * disk rollback. In that case only the records that all regions have confirmed are kept. */
 static void rewind_to_end(struct region_state *s, const struct region_ended *e, bool unverified)
 {
     struct tail stable = { region_vector_get(&s->groups[e->group].stable, e->origin), 0 };
@@ -135,15 +137,16 @@ void writer_id_on_region_table_change(struct region_state *s, struct before_tabl
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         anti_entropy_abort_merge(s, group);
-        /* Check the tombstones again: a removed region for which they were kept may have
-         * rejoined. */
+        /* Schedule tombstone collection. Some tombstones are kept only while a region is removed,
+         * and the new table may have added that region back. */
         s->groups[group].unswept |= s->rewind_rules;
     }
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
             reconcile_row_with_table(s, s->rows.items[i], before);
-    /* This region may have lost its writer id while it was replicating discarded entries again.
-     * Turn the remaining ones into conflicts. */
+    /* FATE_REISSUE marks discarded writes that this region meant to replicate again. If the new
+     * table has interrupted that work by retiring our writer id, report the remaining writes as
+     * conflicts instead. */
     for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate == FATE_REISSUE && !s->table->reissuing) {
             row->fate = FATE_REVIEW;
@@ -157,15 +160,16 @@ void region_on_history_diverged(struct region_state *s, const struct region_comm
     const struct group *g = &s->groups[c->group];
     uint64_t applied = region_vector_get(&g->applied, c->origin);
     if (c->origin == s->table->origin) {
-        /* A peer has reported records of our writer id that differ from ours or that we lack. Stop
-         * writes only if that is still true: when the leader proposed this command, it may simply
-         * not have applied those records yet. */
+        /* A peer has records under our own writer id that differ from ours (c->flag) or that we
+         * lack. That indicates a disk rollback, so stop writing. Check again that the records are
+         * missing: the leader may simply not have applied them yet when it proposed this
+         * command. */
         if (!s->table->renewing && (c->flag || c->number > applied))
             region_table_freeze_writes(s->table, REGION_END_FORKED, now_ms);
         return;
     }
-    /* This region has a diverged history of a retired writer id, which was unknown when the id was
-     * retired. Discard that history. */
+    /* Our records from this retired writer id differ from the history that the regions agreed on,
+     * and nobody noticed when the id was retired. Discard all of them. */
     if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
         c->chain == region_last_chain_hash(s, c->group, c->origin) && s->rows.n < ROWS_MAX / 2)
         rewind_to(s, c->group, c->origin, (struct tail){ 0 }, FATE_REVIEW);
@@ -203,8 +207,10 @@ static bool endings_read(struct span bytes, struct ending *endings)
     return decoder_is_complete(&in);
 }
 
-/* Stores as conflicts the discarded records that may exist on both sides of a fork. Replicating
- * them again could bring back a value whose deletion all regions have applied and forgotten. */
+/* After a fork, it can be uncertain whether some of our discarded records are also in the surviving
+ * history. Marks those records to become conflicts instead of being replicated again. Other regions
+ * may have applied such a write, deleted the key and dropped the tombstone, so repeating it would
+ * bring the key back. */
 static void review_uncertain_records(struct region_state *s, uint64_t origin,
                                      const struct ending *endings)
 {
@@ -220,8 +226,9 @@ struct first_record {
     size_t n;
 };
 
-/* Builds the first record of a new origin (writer id): a REGION_OP_ORIGIN operation that lists the
- * prefixes whose home was the old origin, followed by the home moves from the discarded records. */
+/* Builds the first record that this region writes under a new writer id. It starts with
+ * REGION_OP_ORIGIN, which lists the prefixes that this region was the home of under its old id.
+ * Then it repeats any moves of a home region that were in discarded records. */
 static struct first_record first_record(struct region_state *s, uint32_t group,
                                         const struct ending *end, struct arena *arena)
 {

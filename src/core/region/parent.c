@@ -14,7 +14,8 @@
 /* Where to find the storage name of the Vault mount that a key belongs to. */
 enum naming { IN_KEY, IN_VALUE, IN_RECORD, BUILT_IN };
 
-/* The first matching row applies. */
+/* For each key prefix, how to find the Vault mount that a key belongs to. The first matching row
+ * applies. */
 static const struct place {
     const char *prefix;
     enum naming naming;
@@ -144,8 +145,9 @@ void revocation_list_child_objects(const struct region_state *s, struct parent p
     }
 }
 
-/* A put of KEYS_DISABLED_STORE counts only if none of the mount's keys remain. A tool that copies
- * or restores all keys also puts that key, and must not cause deletions. */
+/* Disabling a mount puts the key KEYS_DISABLED_STORE, but so does a tool that copies or restores
+ * all keys. Such a copy must not cause deletions, so also require that none of the mount's keys
+ * remain. */
 bool revocation_was_mount_disabled(const struct region_state *s, const struct entry *e,
                                    struct arena *arena, struct parent *out)
 {

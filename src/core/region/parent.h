@@ -1,12 +1,13 @@
 /* parent: the keys that are deleted together with a Vault mount or an AppRole.
  *
- * A home cannot delete what another home writes below such a parent at the same time. So the
- * parent's revocation marker (revocation.c) applies to all its children. An AppRole's children are
- * its secret IDs. A mount is identified by its storage name ("store"), and its children are its
- * data and its records in the mount table.
+ * After a forced move, two regions can both act as home. One may delete a mount or AppRole (the
+ * parent) while the other writes new keys that belong to it (its children). To delete those keys
+ * too, the parent's revocation marker (revocation.c) applies to all its children. An AppRole's
+ * children are its secret IDs. A mount is identified by its storage name ("store"), and its
+ * children are its data and its records in the mount table.
  *
  * A built-in mount has no record whose deletion would show that it was disabled. Therefore every
- * transaction that disables a mount puts the store's name into KEYS_DISABLED_STORE. */
+ * transaction that disables a mount writes the storage name to the key KEYS_DISABLED_STORE. */
 #pragma once
 #include "core/region/state_int.h"
 

@@ -1,11 +1,12 @@
 /* Iterates over a pinned snapshot of all entries of a group. */
 #include "core/region/state_int.h"
 
-/* A step must stay short even with large entries. If hashing them delayed this member's heartbeats,
- * the peer would drop it as an anti-entropy source and never catch up. */
+/* Limits on one step of the scan, which must stay short even with large entries. Long steps would
+ * delay this member's heartbeats. A region that is copying from us would then give up on us and
+ * never catch up. */
 enum {
     PIN_STEP = 4096,       /* entries visited per step */
-    PIN_ENTRY_BYTES = 256, /* a large entry counts as one more entry per this many bytes */
+    PIN_ENTRY_BYTES = 256, /* each PIN_ENTRY_BYTES of data count as one extra entry in a step */
 };
 
 struct region_pin *region_snapshot_open(struct region_state *s, uint32_t group)

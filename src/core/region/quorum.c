@@ -266,9 +266,10 @@ bool region_quorum_skipped_catch_up(const struct region_quorum *q)
 
 /* ---- after the request has run ---- */
 
-/* For a read of a single key, a majority must confirm only the record that last wrote the key.
- * Appends that record's position to `heads`. Appends no position for a key without an entry: it was
- * never written, or all regions have its deletion. */
+/* Shortcut for a read of a single key: a majority of regions need only have the record that last
+ * wrote that key. Appends that record's position to `heads`, or returns false if the shortcut does
+ * not apply. A key with neither value nor tombstone needs no position: it was never written, or all
+ * regions have its deletion. */
 static bool write_single_key_head(struct region_quorum *q, struct buf *heads)
 {
     const struct region_state *s = *q->y->state;
@@ -297,15 +298,19 @@ static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
     begin_round(q, CONFIRMS, now_ms);
 }
 
-/* Starts the next round after the request has run. A request that skipped the catch-up round must
- * still do it, unless the request wrote a replication record. A member that confirms a new record
- * has applied everything that its region committed earlier, so its vote is valid for the whole
- * region. */
+/* Starts the next round after the request has run. Normally that round waits for a majority of
+ * regions to confirm.
+ *
+ * A request that ran without catching up (`early`) must catch up now, unless it wrote a replication
+ * record. Confirming that new record is enough: a remote member that has applied it has also
+ * applied everything that its region committed earlier. */
 void region_quorum_on_request_executed(struct region_quorum *q, bool whole, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     CHECK(q->phase == RUNS);
-    if (!whole || !may_vote(s, q->group)) /* the stream positions do not match the local data */
+    /* Fail if our version vector may not describe the data that the request saw, for example while
+     * a checkpoint is loading. */
+    if (!whole || !may_vote(s, q->group))
         q->phase = FAILED;
     else if (q->early && !region_find_request_revision(s, q->request))
         begin_round(q, CATCHES_UP, now_ms);

@@ -18,8 +18,8 @@
 
 enum {
     REGION_QUORUM_MS = 5000, /* timeout of each round */
-    /* A write may skip the catch-up round only if this member has the state that a majority of
-     * regions had at most this long ago. */
+    /* A GLOBAL_QUORUM write may skip catching up only if this member lags a majority of regions by
+     * at most this long. */
     REGION_FRESH_MS = 1500,
 };
 

@@ -26,8 +26,9 @@ enum region_outcome region_predict_record_outcome(const struct region_state *s, 
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;
-    /* Also check the dependencies of the writer's earlier records: anti-entropy may have delivered
-     * those records without them. */
+    /* r->deps lists only the dependencies that are new since the writer's previous record. Check
+     * the older dependencies as well, because anti-entropy may have copied the writer's earlier
+     * records without them. */
     return region_has_applied_vector(s, group, &r->deps) &&
                    region_has_applied_vector(s, group,
                                              region_vector_seen_by_writer(s, group, origin))
@@ -58,8 +59,9 @@ enum region_admission region_check_record_admission(const struct region_state *s
         return REGION_WAIT;
     if (region_skew_wait_ms(s, a->record->hlc, a->wall_ms))
         return REGION_WAIT_CLOCK;
-    /* While records are proposed but not yet applied, a missing record or a hash mismatch may still
-     * resolve itself, so check only the dependencies. */
+    /* Earlier records are in the Raft log but not applied yet, so a gap or hash mismatch against
+     * the applied state proves nothing. Check only that this record's dependencies have been
+     * proposed. */
     if (a->proposed)
         return deps_proposed(s, a) ? REGION_PROPOSE : REGION_WAIT;
     if (outcome == REGION_DEPS)
@@ -67,9 +69,12 @@ enum region_admission region_check_record_admission(const struct region_state *s
     return outcome == REGION_APPLIED ? REGION_PROPOSE : REGION_RESUBSCRIBE;
 }
 
-/* True if the writer of `op` had seen the local entry. If the local entry's stream has forked, the
- * writer may have seen the discarded history instead. So a record written before the fork was
- * resolved is trusted only up to the fork point. */
+/* True if the region that wrote `op` had already applied the local entry `here`, so that the two
+ * writes are not concurrent.
+ *
+ * Record numbers are ambiguous if the history of the writer of `here` has forked, because both
+ * branches use them. If `op` was written before the fork was resolved, only entries from before the
+ * fork count as seen. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct entry *op,
                      const struct region_record *r, const struct entry *here)
 {
@@ -104,8 +109,8 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
         return;
     }
     region_save_losing_entry(s, group, &here, op);
-    /* An entry that anti-entropy copied ahead of its stream may have been written after this
-     * operation, in which case there is no conflict. */
+    /* Losing to the local entry `here` is not always a conflict. Anti-entropy may have copied
+     * `here` from a region that had already applied `op`, so `here` may simply be a later write. */
     bool came_ahead = !entry_is_in_vector(&here, &s->groups[group].applied) &&
                       op->number <= region_find_stream(s, group, op->origin)->ahead.number;
     if (order < 0 && !came_ahead)

@@ -115,7 +115,8 @@ bool region_read_length_prefixed(struct span *in, struct span *out)
     return region_read_varint(in, &len) && len <= in->len && span_take(in, (size_t)len, out);
 }
 
-/* Reads a version count, which must be small enough to keep growing without overflow. */
+/* Reads a key's version number. Huge values are rejected, so that later increments cannot
+ * overflow. */
 static bool read_version_count(struct span *in, int64_t *out)
 {
     uint64_t v = 0;

@@ -133,8 +133,9 @@ struct region_record {
     uint64_t epoch;  /* epoch of the writer's region table */
     uint64_t hlc;
     struct region_vector deps; /* changes in the writer's vector since its previous record */
-    /* True if the record was written during anti-entropy. Then `deps` names all records that the
-     * writer may have read, and `applied` those that it had certainly seen. */
+    /* True if the writing region was in the middle of anti-entropy, and so had only some of the
+     * writes that it was copying. `deps` then covers every record that it may have read, and
+     * `applied` only those that it certainly had. */
     bool ahead;
     struct region_vector applied;
     int64_t time_ms; /* wall-clock time shown to users */
@@ -245,9 +246,12 @@ bool region_key_awaits_initial_sync(const struct region_state *s, struct span ke
  * ERR_REGION_ABSENT if the region was removed and deletes its copy, or ERR_REGION_JOINING if it is
  * new and still copying. */
 enum err region_check_configs_complete(const struct region_state *s) MUST_CHECK;
-/* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. Entries copied
- * by anti-entropy are discarded if their source region is lost, and their keys then need the
- * previous values. Use the limit when proposing, not when applying: members may disagree on it. */
+/* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. An unfinished
+ * anti-entropy run holds compaction back: if its source region is lost, the copied keys must revert
+ * to their previous versions.
+ *
+ * Members may compute different limits, so check it when proposing a compaction, not when applying
+ * one. */
 int64_t region_max_compactable_revision(const struct region_state *s);
 /* Returns the users whose logins the last command invalidated, because another region deleted them
  * or changed their password. */
@@ -346,8 +350,10 @@ struct region_verdict {
     struct span other_key;  /* for ERR_REGION_MIXED: a key that cannot be written with `key` */
     struct span other_home; /* the home region of `other_key` */
     size_t deletions;       /* upper bound on deleted shared keys */
-    size_t ops;             /* upper bound on the record's ops, excluding puts to CRDT keys */
-    size_t bytes;           /* upper bound on the encoded size of those ops */
-    bool typed;             /* true if the request writes a CRDT key */
-    bool needs_home;        /* true if it writes a key that only the prefix's home may write */
+    /* Upper bound on the number of operations in the write's replication record. Puts to CRDT keys
+     * are not counted. */
+    size_t ops;
+    size_t bytes;    /* upper bound on the encoded size of those ops */
+    bool typed;      /* true if the request writes a CRDT key */
+    bool needs_home; /* true if it writes a key that only the prefix's home may write */
 };

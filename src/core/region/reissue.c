@@ -18,10 +18,11 @@ static void reissue(struct region_sync *y, uint8_t space, struct span key)
         y, (struct region_command){ .kind = REGION_DO_REISSUE, .number = space, .bytes = key });
 }
 
-/* True if replicating e again could undo a revocation. An entry changed after a disk rollback may
- * hold grants that the lost records revoked, and their revocation markers may be gone. Such an
- * entry becomes a conflict instead. Revocations made by that change still take effect through their
- * own markers. */
+/* True if the discarded write `e` should become a conflict instead of being replicated again,
+ * because it could undo a revocation. For example, a disk rollback brings back a user's revoked
+ * role, and the user is then edited. Replicating that edit would restore the role everywhere, as
+ * the revocation's marker may be gone. Anything that the edit itself revoked still takes effect,
+ * through its own markers. */
 static bool may_undo_revocation(const struct regions *t, const struct entry *e)
 {
     int row = e->space == REGION_KEY ? keys_find_reserved_prefix(e->key) : -1;
@@ -72,9 +73,12 @@ static void reissue_users_and_roles(struct region_sync *y)
     arena_close(&arena);
 }
 
-/* Rewrites the revocation markers, oldest first, and returns true if there were any. They must
- * precede the other entries, because REGION_DO_RESTAMP gives everything new timestamps. A marker
- * with a later timestamp than a recreated entry would revoke that entry. */
+/* Replicates again the revocation markers whose records were discarded, oldest first. Returns true
+ * if there were any.
+ *
+ * Call it before replicating other entries again, because REGION_DO_RESTAMP assigns new timestamps
+ * in that order. If a user was deleted and recreated, for example, a marker with a later timestamp
+ * would delete the recreated user. */
 static bool reissue_markers(struct region_sync *y, const struct region_state *s)
 {
     bool found = false;

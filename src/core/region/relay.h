@@ -69,10 +69,10 @@ enum region_admission {
     REGION_RESUBSCRIBE,  /* the record does not follow the writer's last applied record */
 };
 
-/*
- * Decides whether the leader may propose a received record now. Except for REGION_WAIT_CLOCK, it
- * never holds back a record that region_predict_record_outcome would apply: nothing else would
- * deliver that record, so replication would stall for good.
- */
+/* Decides whether the leader may now append another region's record to the Raft log.
+ *
+ * A record that could be applied now (region_predict_record_outcome) must be admitted, unless its
+ * timestamp is in the future (REGION_WAIT_CLOCK). Nothing else would deliver that record, so
+ * holding it back would stall replication forever. */
 enum region_admission region_check_record_admission(const struct region_state *s,
                                                     const struct region_arrival *a);

@@ -67,8 +67,9 @@ static bool end_is_verified(const struct region_sync *y, const struct region_end
     uint64_t chain;
     if (e->last <= region_vector_get(region_stable_version_vector(s, e->group), e->origin))
         return true;
-    /* Missing records are harmless, except in our own stream: this region may write different
-     * records under those numbers before the table takes effect here. */
+    /* We lack the last records of this retired writer id. That is harmless if the id is another
+     * region's. If it is our own, we might still write different records with the same numbers
+     * before the new region table takes effect here. */
     if (e->last > region_vector_get(region_applied_version_vector(s, e->group), e->origin))
         return e->origin != s->table->origin;
     return sync_lookup_history_hash(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
@@ -108,8 +109,8 @@ bool region_sync_would_lose_deletions(const struct region_sync *y, struct span g
 
 /* ---- restamping ---- */
 
-/* True if another region's last heartbeat shows that it has applied the record. The timestamp in
- * that heartbeat then accounts for the record. */
+/* True if some other region's last heartbeat shows that it has applied the record `dot`. The
+ * highest timestamp reported in that heartbeat is then at least the record's timestamp. */
 static bool is_reported(const struct region_sync *y, uint32_t group, struct region_dot dot)
 {
     for (size_t i = 0; i < y->peers.n; i++) {
@@ -134,8 +135,9 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *y)
     return floor;
 }
 
-/* True if region_sync_max_replicated_hlc accounts for every record that is kept when the old writer
- * id's streams end at `endings`. */
+/* True if every record that survives the switch to a new writer id appears in some peer's
+ * heartbeat. Only then is region_sync_max_replicated_hlc known to cover all surviving timestamps.
+ * `endings` gives our own last surviving record in each group. */
 static bool floor_is_complete(const struct region_sync *y, const struct ending *endings)
 {
     const struct region_state *s = *y->state;
@@ -152,9 +154,12 @@ static bool floor_is_complete(const struct region_sync *y, const struct ending *
     return true;
 }
 
-/* Proposes the switch to a new writer id. If the switch corrects a wrong clock, it first waits for
- * heartbeats that report the surviving records. If none arrive, the clock for write timestamps is
- * not set back. */
+/* Proposes the switch to a new writer id.
+ *
+ * If the switch corrects a clock that ran ahead, it also sets the clock for write timestamps back,
+ * but not below any timestamp that other regions have applied. Their heartbeats report those
+ * timestamps. If reports are still missing after FLOOR_ATTEMPTS tries, the clock is not set
+ * back. */
 static void propose_origin(struct region_sync *y, const struct bisection *b)
 {
     enum { FLOOR_ATTEMPTS = 3 };
@@ -229,9 +234,9 @@ static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t f
     return false;
 }
 
-/* Begins the search for the fork point in one group. If another region has a different history of
- * our stream, its history is kept and ours is discarded, because only we can rewrite our discarded
- * records. */
+/* Starts the search for the record at which this region's own history forked, in one group. If
+ * another region has a different copy of our records, its copy wins and ours is discarded. That way
+ * we can replicate the discarded writes again, which no other region could do. */
 static void begin_group(struct region_sync *y, struct bisection *b)
 {
     const struct regions *t = (*y->state)->table;
@@ -259,9 +264,10 @@ static void end_group(struct region_sync *y, struct bisection *b)
     struct ending *e = &b->endings[b->group];
     e->common = (struct tail){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
-    /* After a fork, reissue.c does not replicate discarded users, roles and credentials again. So
-     * the group must be marked as having discarded entries. Any nonzero `uncertain` does that, and
-     * 1 affects only the stream's first record. */
+    /* After a fork, discarded users, roles and credentials are not replicated again (reissue.c), so
+     * the group must be flagged as still having discarded entries. Any nonzero `uncertain` sets
+     * that flag. Use 1, because `uncertain` is a record number and 1 affects only the first
+     * record. */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
         regions_are_all_upgraded(t))
         e->uncertain = 1;
@@ -282,17 +288,19 @@ static void end_group(struct region_sync *y, struct bisection *b)
     b->begun = false;
 }
 
-/* Returns the record number to compare next. The highest number comes first, because the histories
- * agree there if nothing was written after the rollback. */
+/* Returns the next record number to compare in the binary search for a fork. The first probe is the
+ * highest number. It ends the search at once if nothing was written after the disk rollback. */
 static uint64_t next_probe(const struct bisection *b, uint64_t serial)
 {
     return serial == 1 ? b->high : b->low + (b->high - b->low + 1) / 2;
 }
 
-/* Narrows the binary search for the fork point by one reply. If a chain hash is missing, the search
- * continues at higher record numbers, because regions keep their newest hashes. A restored region
- * has only its last hash. Unless that hash differs, the backup is assumed to be part of the
- * surviving history. */
+/* Processes one reply in the binary search for the fork point, by comparing the peer's cumulative
+ * hash with ours. If either hash is no longer available, the search moves to higher record numbers,
+ * because regions keep their newest hashes.
+ *
+ * A region restored from a backup has only the hash of its last record. Unless that hash differs,
+ * all records in the backup are assumed to precede the fork. */
 static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;

@@ -33,9 +33,9 @@ bool region_key_was_local_before_sharing(const struct region_state *s, const str
     if (!s->failover_rules || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    /* A key with a replication timestamp can still be local, because keys keep their timestamps
-     * when a prefix is unshared. If the prefix is shared again, only the keys of the region that
-     * shares it are replicated. */
+    /* A key without a replication timestamp was local. A key with one may have been local too,
+     * because keys keep their timestamps when sharing ends. If the prefix is later shared again,
+     * only the keys of the region that shares it (`founder`) are replicated. */
     const struct region_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
@@ -82,10 +82,13 @@ bool region_sync_encode_restore_marker(struct region_sync *y, struct buf *out)
     return true;
 }
 
-/* True if the restore from `backup` is the only relevant failure since that backup was taken. This
- * region has then confirmed every newly shared prefix, which it does only if it has no keys there
- * or replicates them itself. Another region's failure is relevant only if the prefix's rule was
- * replaced, which may have left the only copy in that region. */
+/* True if the region table shows no failure since `backup` was taken, except this region's restore
+ * from it.
+ *
+ * In that case, restored local keys below a prefix that was shared after the backup are safe to
+ * replace. This region must have agreed to the sharing, which it does only if it has no keys there
+ * or replicates them itself. Other regions' failures count only if the prefix's rule was replaced,
+ * because the failed region may then have had the only copy. */
 static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
                                     const struct region_rule *rule)
 {
@@ -145,8 +148,9 @@ void rule_change_regroup_crdt_items(struct region_state *s)
                 regroup_item(s, x);
 }
 
-/* True if neither replication nor anti-entropy will replace any more entries left over from the
- * prefix's earlier rule. */
+/* True once the change to the sharing rule `rule` is complete in this region. Entries that remain
+ * from the prefix's earlier rule will then never be replaced by replication or anti-entropy, and
+ * can be deleted. */
 static bool is_settled(const struct region_state *s, const struct region_rule *rule)
 {
     if (s->table->renewing || regions_removal_reason(s->table))
@@ -216,8 +220,9 @@ void rule_change_activate_if_ready(struct region_sync *y)
     if (region_is_catching_up(s, group) ||
         !peers_are_frozen(y, group, &(struct region_vector){ 0 }))
         return;
-    /* Capture the vector that the peers must reach only once. Writes to the group's other prefixes
-     * would otherwise keep moving it. */
+    /* Peers must catch up to our version vector before the rule changes. Copy that vector only once
+     * per table version. Other prefixes of the group are still being written, so peers might never
+     * reach the live vector. */
     if (y->frozen_epoch != t->epoch)
         region_vector_copy(&y->frozen, y->alloc, &s->groups[group].applied);
     y->frozen_epoch = t->epoch;
@@ -249,8 +254,9 @@ static bool visit_leftover(void *context, const struct entry *e)
     return y->pending < REGION_SYNC_WINDOW / 2;
 }
 
-/* Returns the groups that have replaced sharing rules, all of which pass is_settled. Bit (id - 1)
- * stands for a group. */
+/* Returns the replication groups in which entries left over from an old sharing rule can now be
+ * deleted. A group qualifies if at least one of its prefixes has a changed rule, and is_settled is
+ * true for all such prefixes. Bit (id - 1) stands for a group. */
 static uint32_t settled_groups(const struct region_state *s)
 {
     const struct region_table *t = state_table(s);

@@ -1,11 +1,15 @@
-/* reshare: finds the keys that a region still has because it missed the sharing of their prefix. */
+/* reshare: finds unreplicated local keys below a prefix that is now shared between regions.
+ *
+ * A region can have such keys if it missed the change that shared the prefix, for example because
+ * it was restored from an older backup. */
 #pragma once
 #include "core/region/state_int.h"
 
 /* True if e already existed as a local key of this region when its prefix became shared. Always
  * false below cluster version 18. */
 bool region_key_was_local_before_sharing(const struct region_state *s, const struct entry *e);
-/* True if e is a key below a shared prefix that replication would neither send nor remove. */
+/* True if `e` is a local key below a shared prefix that replication does not know about. It would
+ * never be sent to other regions, and never be removed here. */
 bool region_entry_is_orphaned(const struct region_state *s, const struct entry *e);
 
 struct region_sync;

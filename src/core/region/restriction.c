@@ -35,7 +35,7 @@ struct field {
     const char *name;
     rule *repeat;
     const char *nothing; /* for a list that must not be empty: an item that allows nothing */
-    const char *partner; /* for a token role's policy allowlist: the other allowlist field */
+    const char *partner; /* pairs "allowed_policies" with "allowed_policies_glob" */
     int64_t zero;        /* for a numeric field: the value that 0 stands for */
     const char *strict;  /* for a field with fixed choices: the stricter value */
     const char *unset;   /* for a field with fixed choices: the default value */
@@ -140,15 +140,17 @@ static json_t *repeat_allowed(const struct change *c, json_t *current)
     return kept;
 }
 
-/* Like repeat_allowed, for a list that allows everything if it is empty. */
+/* Like repeat_allowed, but for a list in which empty means "no restriction", such as
+ * token_bound_cidrs. */
 static json_t *repeat_bound(const struct change *c, json_t *current)
 {
     return json_array_size(c->new) ? repeat_allowed(c, current) : json_incref(current);
 }
 
-/* Reapplies a change to a token role's allowed policies. Only removals are reapplied, because an
- * added policy would grant access. An emptied list gets "default", because a role without an
- * allowlist passes on all the caller's policies. */
+/* Applies the change `c` to `current`, another version of a token role's list of allowed policies.
+ * Only removals are applied, because an added policy would grant access. If no allowed policy
+ * remains, "default" is added: a role with no allowlist would let tokens have any of the caller's
+ * policies. */
 static json_t *repeat_policies(const struct change *c, json_t *current)
 {
     json_t *kept = without_removed(c, current);
@@ -246,8 +248,8 @@ static bool means_the_same(json_t *a, json_t *b)
     return json_equal(a, b) || (is_unset(a) && is_unset(b));
 }
 
-/* Reapplies a change to a setting for which no value is stricter than another. Any change revokes
- * the old value. */
+/* Applies the change `c` to `current`, another version of the same setting. This is for settings in
+ * which no value is stricter than another, so any change counts as revoking the old value. */
 static json_t *repeat_replaced(const struct change *c, json_t *current)
 {
     bool revoked = means_the_same(current, c->old) && !means_the_same(current, c->new);
@@ -301,7 +303,9 @@ static const struct field fields[] = {
     { "token_max_ttl", repeat_limit, .zero = INT64_MAX },
     { "token_explicit_max_ttl", repeat_limit, .zero = INT64_MAX },
     { "token_num_uses", repeat_limit, .zero = INT64_MAX },
-    { "token_period", repeat_limit, .zero = 0 }, /* only a periodic token can live forever */
+    /* Here 0 is the strictest value: it means "not periodic", and only a periodic token can live
+     * forever. */
+    { "token_period", repeat_limit, .zero = 0 },
     { "token_no_default_policy", repeat_choice, .strict = "true", .unset = "false" },
     { "alias_metadata", .repeat = repeat_members },
 
@@ -507,9 +511,12 @@ static void find_denying_policies(const struct region_state *s, json_t *was, jso
     json_decref(old);
 }
 
-/* Blocks all logins through the record if it lacks one of the named policies, which contain deny
- * rules. Adding the policy instead would be unsafe: it may also grant access, and its text may have
- * been discarded. */
+/* `names` lists policies with deny rules that a concurrent write added to a Vault role or user. If
+ * `record` lacks one of them, blocks all its logins by binding it to no address. Returns true if
+ * that changed the record.
+ *
+ * Adding the missing policy would be unsafe: it may also grant access, and its text may have been
+ * discarded. */
 static bool require_policies(json_t *record, json_t *names)
 {
     json_t *listed = set_of(json_object_get(record, "token_policies"));

@@ -1,14 +1,17 @@
-/* restriction: what a write took away from a role, user or config of a Vault auth method. From
- * cluster version 18 on, also from a Vault policy, a mount's TTLs or a transit key's settings.
+/* restriction: keeps a tightened Vault setting in force when a concurrent write overwrites it.
  *
- * Most fields of such a record cannot be listed as grants (grant.h): an empty list of networks
- * allows every address, and a limit is a number. So a write that narrows such fields gets one
- * revocation marker, which holds their old and new values as a JSON object:
+ * A restriction is the part of a write that reduces access, such as a lower token TTL. It is
+ * tracked for the roles, users and configs of Vault auth methods. From cluster version 18 on, it is
+ * also tracked for Vault policies, a mount's TTLs and a transit key's settings.
+ *
+ * Most such fields cannot be revoked item by item like grants (grant.h): an empty list of networks
+ * allows every address, and a limit is a number. So the write gets one revocation marker, which
+ * holds the old and new values as a JSON object:
  *
  *     {"FIELD": {"old": VALUE, "new": VALUE}}
  *
- * A policy's marker holds its edit (core/policy/edit.h).
- * The home repeats that change on a record whose writer had not seen the marker. */
+ * A policy's marker holds the changed rules instead (core/policy/edit.h). The home region applies
+ * the same change to any version of the record that was written without knowledge of the marker. */
 #pragma once
 #include "core/region/state_int.h"
 
@@ -21,8 +24,8 @@ bool acl_restriction_applies_to_key(const struct region_state *s, struct span ke
  * Returns an empty span if it does not reduce access. */
 struct span acl_restriction_from_write(const struct region_state *s, const struct entry *before,
                                        const struct entry *after, struct arena *arena);
-/* `text` is the last field in the key of one of e's revocation markers. Returns true if it is a
- * restriction, and false if it is a password hash. */
+/* A revocation marker's key can end with either a new password hash or a restriction. Returns true
+ * if `text`, that ending in a marker for `e`, is a restriction. */
 bool revocation_marker_has_restriction(const struct region_state *s, const struct entry *e,
                                        struct span text);
 /* Applies the restriction to e's value, and returns true if that changed it. */

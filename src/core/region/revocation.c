@@ -161,11 +161,13 @@ struct change {
     const struct entry *entry;
 };
 
-/* Handles a grant that is given again after a revocation. Its revocation markers are obsolete, and
- * must not be replicated again if this region is expelled.
+/* Call when a write gives `e` the grant `id`. If that grant was revoked earlier, adds a REGRANTED
+ * marker and removes the old revocation markers. They would otherwise be replicated again if this
+ * region were expelled.
  *
- * Two kinds of marker are kept. That of a deleted role still applies to other users. That of a
- * deleted entry still applies, because a recreated entry must not get the old password or keys. */
+ * Two kinds of marker are not removed. A deleted role's marker still applies to other users. The
+ * marker for the deletion of `e` itself keeps the recreated entry from getting its old password or
+ * keys back. */
 static void note_grant(struct region_state *s, const struct entry *e, uint64_t id)
 {
     struct items found = { 0 };
@@ -192,10 +194,12 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
                                                .grant = grant_id_for_role(c->entry->key) });
 }
 
-/* Prepares the revocation markers for a write that reduces a Vault record's access (a restriction).
- * The id is the write's timestamp in big-endian order, so that restrictions are applied and
- * replicated again in write order. A later write that lifts part of a restriction does not remove
- * the marker, because the rest must survive if this region is expelled. */
+/* Prepares revocation markers for a write that narrows a Vault record's access (restriction.h). A
+ * marker's id is the write's timestamp, big-endian, so that markers sort in write order. They are
+ * applied and replicated again in that order.
+ *
+ * A write that relaxes an earlier restriction adds a REGRANTED marker, but keeps the earlier
+ * marker. Its other fields must still be enforced if this region is expelled. */
 static void note_restrictions(struct region_state *s, const struct entry *before,
                               const struct entry *after, struct arena *arena)
 {
@@ -295,8 +299,9 @@ static bool was_regranted(const struct region_state *s, const struct entry *e, u
     return regranted;
 }
 
-/* True if e's writer had certainly not seen the marker. `before` is the version vector from before
- * the record or the anti-entropy comparison that has just been applied, or NULL. */
+/* True if `e` was certainly written without knowledge of the revocation `marker`. `before` may be
+ * NULL. Otherwise it is our version vector before the record or anti-entropy run that was just
+ * applied, and shows whether `e` arrived here earlier than the marker. */
 static bool was_unseen(const struct region_state *s, const struct entry *e,
                        const struct entry *marker, const struct region_vector *before)
 {
@@ -310,12 +315,13 @@ static bool was_unseen(const struct region_state *s, const struct entry *e,
            !entry_is_in_vector(marker, region_vector_seen_by_writer(s, AUTH_GROUP, e->origin));
 }
 
-/* True if the revocation marker applies to e, because e's writer had not seen it.
+/* True if the revocation `marker` must be enforced on `e`, because `e` was written without
+ * knowledge of it.
  *
- * The writer's version vector can overstate what it had seen: the vector may come from a later
- * record, or include records that were still being copied. So the vector is trusted only for a
- * marker that all regions have, which the writer may have dropped. For any other marker, a writer
- * that had seen it would have left a REGRANTED marker. */
+ * The writer's version vector alone cannot prove knowledge. It may date from a later write, or
+ * include records that were still being copied. So we also require a REGRANTED marker, which a
+ * writer leaves when it knowingly restores a revoked grant. The exception is a revocation that all
+ * regions have: the writer may already have dropped its marker, so the vector is trusted. */
 static bool applies(const struct region_state *s, const struct entry *e, const struct entry *marker,
                     uint64_t grant, const struct region_vector *before)
 {
@@ -338,12 +344,12 @@ static void find_parent_markers(const struct region_state *s, const struct entry
     arena_close(&arena);
 }
 
-/* True if e was written without knowledge that its Vault mount or AppRole was deleted. Sets `cause`
- * to that deletion's marker.
+/* True if `e` belongs to a deleted Vault mount or AppRole, and its writer did not know of the
+ * deletion. Sets *cause to the deletion's revocation marker.
  *
- * Returns false when in doubt. Older releases leave no marker when they write below a recreated
- * parent, and a wrong guess would delete their secrets. An entry that anti-entropy copied early is
- * checked when its record arrives, because its writer's version vector is unknown until then. */
+ * When in doubt, returns false. An older release may have recreated the mount without leaving a
+ * marker, and a wrong guess would delete its secrets. If anti-entropy copied `e` before its record
+ * arrived, we cannot tell yet what the writer knew, so `e` is checked when the record arrives. */
 static bool is_orphan(const struct region_state *s, const struct entry *e,
                       const struct region_vector *before, struct entry *cause)
 {
@@ -374,10 +380,12 @@ bool revocation_cascades_to_winner(const struct region_state *s, const struct en
     return deletes;
 }
 
-/* Writes the key that reserves a deleted Vault policy's name. Without it, the policy's tokens would
- * get the permissions of a role with that name. The key holds the policy's last text, which keeps
- * restricting those tokens (node/vault/policy.c). The deleting region wrote the key too, but that
- * write may have an older text, or may have been discarded when the region was expelled. */
+/* Writes the key that reserves the name of a deleted Vault policy. Without it, tokens with that
+ * policy would get the permissions of a role of the same name. The key holds `last_text`, the
+ * policy's last text, which keeps restricting those tokens (node/vault/policy.c).
+ *
+ * The region that deleted the policy has written this key already. But its copy may have an older
+ * text, or may have been discarded when that region was expelled. */
 static void reserve_policy_name(struct region_state *s, const struct entry *deletion,
                                 struct span last_text)
 {
@@ -435,9 +443,9 @@ static bool is_removed_secret(const struct region_state *s, const struct entry *
            map_get(revoked, grant_id_for_secret_settings(e, arena));
 }
 
-/* Removes from e the grants that e's revocation markers revoke. If there were any, returns true and
- * sets `cause` to the newest such marker. With `foresee`, it also uses markers that an expelled
- * region has yet to replicate again. */
+/* Removes from `e` all access that a revocation marker revokes. If anything was removed, returns
+ * true and sets *cause to the newest such marker. Markers that were discarded when a region was
+ * expelled count only if `foresee` is set, which anticipates that they will be replicated again. */
 static bool remove_revoked(const struct region_state *s, struct entry *e,
                            const struct region_vector *before, bool foresee, struct arena *arena,
                            struct entry *cause)
@@ -547,7 +555,8 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     if (is_secret(&e))
         lost.value = next.value;
     bool orphan = is_orphan(s, &e, before, &cause);
-    /* If this deletes a mount, the keys that the mount's writer stored below it are deleted too. */
+    /* The key may itself stand for a Vault mount or AppRole. If it is deleted here, `deleted` is
+     * used to delete the keys that belong to it as well. */
     struct parent deleted = { key, revocation_is_mount_storage_key(key) ? GRANT_CONTENTS
                                                                         : GRANT_EXISTS };
     if (orphan) {
@@ -589,8 +598,9 @@ static void create_key(struct region_state *s, struct span key, const char *valu
         overwrite(s, &(struct entry){ .key = key }, &e, cause);
 }
 
-/* Reapplies a restriction to a built-in auth method that has no mount record. The record from its
- * first tuning was discarded when the writing region was expelled. */
+/* Enforces a restriction, such as a lowered TTL, on a built-in Vault auth method by creating its
+ * mount record. A built-in method gets a record only when it is first tuned. That record is missing
+ * if the region that tuned it was expelled and its writes were discarded. */
 static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
 {
     struct entry e = mount_default_record_for_built_in(s, key, arena), next = e, cause = { 0 };
@@ -657,10 +667,13 @@ static bool has_grant(const struct region_state *s, struct restriction_check *c,
                : grants_entry_has_grant(c->entry, m->grant, s->cascade_rules, s->alloc);
 }
 
-/* Adds the REGRANTED markers that a received entry e lacks. Its writer may have dropped a
- * revocation marker that we still have, and so gave the grant again without marking it. Call it
- * before the writer's next record is applied, because it uses the writer's version vector as of
- * e. */
+/* Detects that another region's write `e` deliberately restores revoked access: `e` has a grant
+ * although its writer had seen that grant's revocation. Adds a REGRANTED marker, so that we do not
+ * revoke the grant again. The writer normally sends that marker itself, but not if it had already
+ * dropped the revocation marker.
+ *
+ * Call before applying the writer's next record, which would change what the writer is known to
+ * have seen. */
 static void note_received_grants(struct region_state *s, const struct entry *e)
 {
     const struct region_vector *seen = region_vector_seen_by_writer(s, AUTH_GROUP, e->origin);
@@ -681,9 +694,10 @@ static void note_received_grants(struct region_state *s, const struct entry *e)
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-/* Enforces the revocation markers in a newly applied record. All entries applied before the record
- * count as written without knowledge of those markers, unless anti-entropy had copied the markers
- * earlier. */
+/* Enforces the revocations in `r`, a record from another region that was just applied. Entries that
+ * arrived before `r` cannot have been written with knowledge of those revocations, so their version
+ * vector is passed on as `before`. That reasoning fails if anti-entropy had already copied the
+ * contents of `r`. */
 static void enforce_new_markers(struct region_state *s, uint64_t origin,
                                 const struct region_record *r)
 {
@@ -723,10 +737,11 @@ void revocation_on_remote_record(struct region_state *s, uint64_t origin,
         enforce_new_markers(s, origin, r);
 }
 
-/* The marker of a disabled mount or of a restriction is replicated again only if the other regions
- * never accepted its record. After a disk rollback, accepted records are discarded too. The other
- * regions may since have lifted the restriction or enabled the mount again, and a new marker would
- * delete the mount's data. */
+/* A revocation marker whose record was discarded is normally replicated again. The exception is a
+ * marker that disables a mount or restricts a Vault record, if the other regions had already
+ * accepted it. (A disk rollback discards accepted records too.) They may since have lifted the
+ * restriction or enabled the mount again, and repeating the marker would then delete the mount's
+ * new data. */
 bool revocation_needs_rereplication(const struct region_state *s, struct span marker)
 {
     struct entry e = region_entry_find(s, REGION_KEY, marker);
@@ -742,8 +757,9 @@ bool revocation_needs_rereplication(const struct region_state *s, struct span ma
     return !end || e.number > end->last;
 }
 
-/* Replicates again the markers whose records were discarded, as after an expulsion. Adjacent
- * markers of one write share a record, so that the home overwrites their entry once. */
+/* Replicates revocation markers again after their records were discarded, for example because this
+ * region was expelled. Consecutive markers from the same write go into one record, so that the home
+ * region rewrites the affected entry only once. */
 static void reissue_markers(struct region_state *s, const struct items *markers)
 {
     for (size_t i = 0; i < markers->list.n; i++) {

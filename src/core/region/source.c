@@ -243,8 +243,9 @@ static void send_older_versions(struct region_source *x, const struct entry *new
     VEC_CLOSE(&past, s->alloc);
 }
 
-/* True if the peer lacks one of the conflict's two writes. A region that has both has found the
- * conflict itself, and may have resolved it. */
+/* True if the stored conflict `e` should be sent to the peer, because the peer lacks the winning or
+ * the losing write. A peer that has both has detected the conflict itself, and may already have
+ * resolved it. */
 static bool conflict_missing(struct region_source *x, const struct entry *e)
 {
     struct region_conflict c;
@@ -273,8 +274,8 @@ static bool peer_lacks_entry(struct region_source *x, const struct entry *e)
 static bool visit_entry(void *context, const struct entry *e)
 {
     struct region_source *x = context;
-    /* Our entry was discarded after a fork and we do not know what it overwrote, so the peer must
-     * keep its own entry. */
+    /* Our entry comes from a write that was discarded after a fork, so we have no valid value for
+     * this key. Send the key without a value, which tells the peer to keep its own entry. */
     if (e->fate && !entry_is_conflict(e)) {
         region_entry_encode(&(struct entry){ .key = e->key, .space = e->space }, &x->body);
         return x->body.len < x->sync->set.answer_bytes;

@@ -156,8 +156,9 @@ static void drop_hashes(struct region_state *s, struct hash_run *run, uint64_t l
     memmove(run->hashes.items, run->hashes.items + n, run->hashes.n * sizeof(uint64_t));
 }
 
-/* Keeps both the oldest and the newest hashes of unconfirmed records. A region that has long been
- * cut off is still near the oldest such record, while the other regions are near the newest. */
+/* If there are too many unconfirmed records to keep all their hashes, those in the middle are
+ * dropped. Hashes are needed at the positions that peers report. A peer that has long been cut off
+ * is near the oldest record, and the others are near the newest. */
 void region_save_local_record_hash(struct region_state *s, struct row *row, uint64_t number)
 {
     bool full = row->newest.hashes.n || row->oldest.hashes.n >= OWN_HASHES_MAX;
@@ -341,8 +342,8 @@ bool region_request_may_have_conflicted(const struct region_state *s, const uint
                                         struct arena *arena)
 {
     const struct request_memo *m = find_request(s, id);
-    /* Also search at the request's own revision, because the conflict may have been deleted
-     * since. */
+    /* Look for the conflict in the current store, and then in the store as of the request's
+     * revision, in case the conflict has been deleted since. */
     return m && (has_conflict_at(s, m, kv_revision(s->kv), arena) ||
                  has_conflict_at(s, m, m->revision, arena));
 }
@@ -388,8 +389,8 @@ bool region_key_awaits_initial_sync(const struct region_state *s, struct span ke
     const struct region_rule *rule = s ? region_find_prefix_rule_for_key(s->table, key) : NULL;
     if (!rule || !region_self_is_in_group(s, rule->group))
         return false;
-    /* Only a region without any applied records lacks a copy. One that is catching up after an
-     * outage or a restore has an old copy. */
+    /* A region that is catching up awaits its first copy only if it has applied no records at all.
+     * After an outage or a restore, it already has a copy, although an old one. */
     if (regions_is_joining(s->table, rule->group) && !s->groups[rule->group].applied.n)
         return true;
     return rule->previous_group && !region_self_is_in_group(s, rule->previous_group) &&

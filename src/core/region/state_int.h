@@ -13,9 +13,11 @@ enum {
     ROW_BITS = 16,
     ROWS_MAX = 1 << ROW_BITS,
     OWN_HASHES_MAX = 1 << 16,
-    HASH_RUN_MAX = OWN_HASHES_MAX + 8192, /* the slack lets old hashes be dropped in batches */
-    AUTH_GROUP = 1,                       /* the replication group that carries users and roles */
-    AUTH_LIST = 0, /* index in `groups` of the list of users and roles; no real group has id 0 */
+    /* Capacity of a struct hash_run. The extra 8192 slots let old hashes be dropped in batches
+     * instead of one per write. */
+    HASH_RUN_MAX = OWN_HASHES_MAX + 8192,
+    AUTH_GROUP = 1, /* the replication group that carries users and roles */
+    AUTH_LIST = 0,  /* index in `groups` of the list of users and roles; no real group has id 0 */
 };
 
 /* Flag in an item's `space`: the item saves an entry that anti-entropy overwrote (hidden.c). */
@@ -35,7 +37,8 @@ enum fate {
     FATE_UNSTAMPED,
 };
 
-/* The chain hashes of consecutive records, from the record `first` on. */
+/* The cumulative hash of a writer's history after each of a series of consecutive records, starting
+ * with record number `first`. */
 struct hash_run {
     VEC(uint64_t) hashes;
     uint64_t first;
@@ -47,18 +50,20 @@ struct hash_run {
  * records with equal numbers stay distinct. */
 struct row {
     uint64_t origin, chain;
-    /* The records that the writer had seen.
+    /* The writer's version vector: the records that it had seen.
      *
-     * If `fate` is FATE_REISSUE, this instead names the discarded records that may also be in the
-     * surviving history. Those records are treated as FATE_REVIEW. */
+     * A row with FATE_REISSUE reuses this field for the discarded records that may also exist in
+     * the surviving history. They become conflicts (FATE_REVIEW) instead of being replicated
+     * again. */
     struct region_vector seen;
     struct tail ahead; /* the furthest record whose writes were copied here by anti-entropy */
     uint64_t cut;      /* records after this number were discarded, if `fate` is nonzero */
-    /* The newest record whose tombstones this region has dropped, if `fate` is zero. */
+    /* Number of this writer's newest record whose tombstones we have dropped. Valid only if the row
+     * is not discarded (`fate` is 0). */
     uint64_t forgotten;
-    /* The chain hashes of this region's own records that some region has not confirmed yet. They
-     * reveal a disk rollback even if the on-disk replication log is lost. `newest` is used once
-     * `oldest` is full. */
+    /* Cumulative hashes of this region's own records that some region has not confirmed yet.
+     * Comparing them with peers' hashes reveals a disk rollback, even if the on-disk replication
+     * log is lost. Hashes are added to `oldest` until it is full, and then to `newest`. */
     struct hash_run oldest, newest;
     uint32_t group;
     uint8_t fate;
@@ -79,7 +84,7 @@ struct non_kv_item {
     uint32_t author_len;
     uint32_t value_len; /* 0 for a tombstone */
     uint8_t space, list;
-    bool held; /* counted in region_state.held */
+    bool held; /* a tombstone kept only for a removed region; counted in region_state.held */
     uint8_t bytes[];
 };
 
@@ -124,7 +129,8 @@ struct region_state {
     VEC(struct non_kv_item *) ended; /* removed entries that an open snapshot may still visit */
     size_t held; /* the tombstones that are kept only because a region was removed */
     struct region_counts counts;
-    uint32_t repairs_asked; /* table positions of the regions that have asked for a repair */
+    /* the regions that asked for a repair, as a bit mask of table indexes */
+    uint32_t repairs_asked;
     /* The store's revision before the unfinished anti-entropy comparisons began; 0 if unknown. */
     int64_t settled_revision;
 
@@ -157,7 +163,8 @@ struct region_state {
 struct row *region_find_stream(const struct region_state *s, uint32_t group, uint64_t origin);
 /* Returns the index of the writer's replication state in s->rows, adding a row if needed. */
 uint32_t region_add_stream(struct region_state *s, uint32_t group, uint64_t origin);
-/* Keeps row->chain as the hash of this region's record `number`. */
+/* Saves the current cumulative hash (row->chain) as the hash for this region's record `number`, so
+ * that it can later be compared with other regions' copies. */
 void region_save_local_record_hash(struct region_state *s, struct row *row, uint64_t number);
 /* Returns the kept hash of the record, or 0. */
 uint64_t region_find_local_record_hash(const struct row *row, uint64_t number);
@@ -270,7 +277,8 @@ void non_kv_items_free_removed(struct region_state *s); /* does nothing while a 
 /* Drops a batch of the tombstones that every region of the group has, and of the overwritten
  * entries that hidden.c saved. The group must not be catching up. */
 void region_gc_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms);
-/* Restores region_state.held for an item that was loaded from a checkpoint. */
+/* Call for each item loaded from a checkpoint. If `x` is a tombstone that all current regions have,
+ * counts it in s->held, the number of tombstones kept only for a removed region. */
 void non_kv_item_recount_after_load(struct region_state *s, struct non_kv_item *x);
 
 /* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
@@ -279,7 +287,9 @@ void non_kv_item_recount_after_load(struct region_state *s, struct non_kv_item *
  * anti-entropy replaces it with `theirs`. */
 void region_save_overwritten_entry(struct region_state *s, uint32_t group, const struct entry *here,
                                    const struct entry *theirs);
-/* Call when an applied record's entry loses to the local entry `here`. */
+/* Call when a replicated write `loser` loses to the local entry `here`. If an unfinished
+ * anti-entropy run copied `here`, saves `loser` as the value to restore should the run be aborted,
+ * unless a newer value is already saved. */
 void region_save_losing_entry(struct region_state *s, uint32_t group, const struct entry *here,
                               const struct entry *loser);
 /* Finds the saved entry that anti-entropy overwrote with `here`. */
@@ -334,20 +344,22 @@ void conflict_store_from_remote(struct region_state *s, const struct entry *e);
 
 /* ---- keyring.c ---- */
 
-/* Saves the encryption keys in a write that lost a conflict. Returns true if nothing else in the
- * write is lost, so that no conflict needs to be stored. */
+/* If `lost`, the losing write of a conflict, contains encryption keys that `won` lacks, archives
+ * them so that data encrypted with them stays readable. Returns true if nothing else is lost, so
+ * that no conflict needs to be stored. */
 bool keyring_save_keys_of_losing_write(struct region_state *s, const struct entry *lost,
                                        const struct entry *won);
-/* Call when another region's write `next` replaces an entry `here` that its writer had seen. If the
- * write destroys transit key versions that a second home region may have used, `here` is saved as a
- * conflict. */
+/* Call when another region's write `next` replaces `here` in the normal order, without a conflict.
+ * If `next` destroys versions of a transit key while two regions may both be acting as home, saves
+ * `here` as a conflict anyway. The other home may have encrypted data with those versions. */
 void keyring_retain_destroyed_versions(struct region_state *s, const struct entry *here,
                                        const struct entry *next);
 
 /* ---- write.c ---- */
 
 uint64_t region_next_hlc(const struct region_state *s);
-/* Gives e the stamp of this region's next record. */
+/* Sets the timestamp, writer id and record number of `e` to those of the next record that this
+ * region will write. */
 void region_stamp_new_entry(const struct region_state *s, uint32_t group, uint64_t hlc,
                             struct entry *e);
 struct region_op region_op_from_entry(const struct entry *e);
@@ -370,9 +382,12 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
 /* Returns the operation that records a forced move of the prefix to this region. */
 struct region_op region_build_forced_failover_op(const struct regions *r, struct span prefix,
                                                  struct arena *arena);
-/* Starts a new range of version numbers (era.h) if writes to the rule's prefix may have been lost,
- * by this region or by `earlier_home` (which may be empty). Does nothing unless this region is the
- * prefix's home. Call it in the command that lets this region write as the home. */
+/* Moves the prefix to a new range of version numbers (era.h) if writes to it may have been lost, so
+ * that their numbers are not reused. The loss may be in this region or in the previous home region,
+ * `earlier_home` (may be empty).
+ *
+ * Call in the command that lets this region write as the prefix's home. Does nothing in any other
+ * region. */
 void failover_epoch_bump_after_data_loss(struct region_state *s, const struct region_rule *rule,
                                          struct span earlier_home, int64_t now_ms);
 /* Gives an entry that is replicated again after a fork a version number from a new range (era.h).
@@ -420,7 +435,8 @@ bool revocation_cascades_to_winner(const struct region_state *s, const struct en
  * secret `won`. */
 bool revocation_covers_secret_change(const struct region_state *s, const struct entry *lost,
                                      const struct entry *won);
-/* Erases from a secret that becomes a conflict the versions that another home has destroyed. */
+/* Call before storing the secret `lost` as a conflict. Erases the versions that another home region
+ * has destroyed, so that the conflict does not preserve their data. */
 void revocation_erase_destroyed_versions(const struct region_state *s, struct entry *lost,
                                          struct arena *arena);
 /* True if the deletion e has a revocation marker, so that it takes effect even if it loses to a
@@ -469,8 +485,9 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
                                    struct arena *arena);
 void anti_entropy_abort_merge(struct region_state *s, uint32_t group);
 bool merge_entry_needs_repair(const struct region_state *s, const struct entry *theirs);
-/* If `here` is a discarded entry from another region, finds the valid value that `here` overwrote.
- * Discarded entries remain when anti-entropy is aborted because its source region was lost. */
+/* Finds the value that the local entry `here` overwrote, if `here` is another region's write that
+ * has since been discarded. This happens when anti-entropy copies a write and the source region is
+ * lost before the run completes. Returns false if there is no such value. */
 bool merge_find_overwritten_value(const struct region_state *s, const struct entry *here,
                                   struct entry *out);
 bool merge_must_discard_entry(const struct region_state *s, uint32_t group,
@@ -481,9 +498,11 @@ enum err merge_apply_repair_command(struct region_state *s, const struct region_
 
 /* What this region knew before a new version of the region table took effect. */
 struct before_table {
-    uint64_t origin;     /* this region's writer id */
-    uint64_t unverified; /* the result of region_sync_maybe_diverged_groups for the new table */
-    bool restored;       /* this region was restored from a backup, and has written nothing since */
+    uint64_t origin; /* this region's writer id */
+    /* Bit mask of the groups in which our records from a retired writer id may differ from other
+     * regions' copies (region_sync_maybe_diverged_groups). */
+    uint64_t unverified;
+    bool restored; /* this region was restored from a backup, and has written nothing since */
 };
 /* Call when a new version of the region table takes effect. */
 void writer_id_on_region_table_change(struct region_state *s, struct before_table before);
@@ -506,8 +525,8 @@ const struct region_rule *region_entry_find_prefix_rule(const struct region_stat
  * last replaced. */
 bool region_entry_predates_prefix_rule(const struct region_state *s, uint32_t group,
                                        const struct entry *e);
-/* True if, when the prefix's sharing rule was replaced, all regions that shared the prefix had this
- * entry. */
+/* True if `e` was replicated under an earlier sharing rule of its prefix. Every region under that
+ * rule had `e`, because a rule is replaced only once they all have the same writes. */
 bool rule_change_entry_was_replicated(const struct region_state *s, const struct entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */

@@ -30,7 +30,7 @@ struct region_io {
 
 enum {
     REGION_SYNC_WINDOW = 2000,
-    REGION_ANSWER_BYTES = 2 << 20, /* a reply ends with the first entry that exceeds this */
+    REGION_ANSWER_BYTES = 2 << 20, /* a reply is closed once its size exceeds this */
     REGION_PIN_MS = 600000,        /* the longest that anti-entropy may hold back compaction */
 };
 
@@ -73,12 +73,12 @@ void region_sync_on_reply(struct region_sync *y, struct span from, struct span r
 void region_encode_heartbeat(const struct region_state *s, struct span to, struct buf *out);
 enum err region_sync_on_heartbeat(struct region_sync *y, struct span from, struct span beat,
                                   int64_t now_ms) MUST_CHECK; /* may return ERR_CORRUPT */
-/* Like region_sync_on_heartbeat, for a heartbeat that a third region relayed. Such a heartbeat does
- * not make its sender eligible for requests. */
+/* Like region_sync_on_heartbeat, for a heartbeat that a third region relayed. It does not show that
+ * `from` is directly reachable, so it does not cause requests to be sent there. */
 enum err region_sync_on_relayed_heartbeat(struct region_sync *y, struct span from, struct span beat,
                                           int64_t now_ms) MUST_CHECK;
-/* Call right after region_sync_on_heartbeat if the heartbeat's delay is known. The heartbeat
- * describes the sender's state at state_ms or later. */
+/* Records how fresh the last heartbeat of region `from` is: it shows that region's state at
+ * `state_ms` or later. Call right after region_sync_on_heartbeat, if the transit time is known. */
 void region_sync_set_heartbeat_time(struct region_sync *y, struct span from, int64_t state_ms);
 void region_sync_set_rtt(struct region_sync *y, struct span region, int64_t rtt_ms);
 /* Call when the connection that carries our requests to the region has closed. */
@@ -102,15 +102,15 @@ void region_sync_on_records_unavailable(struct region_sync *y, struct span regio
  * of that writer may differ from other regions' records with the same numbers. Returns a bit mask
  * of the groups in which the chain hashes cannot prove that they match. */
 uint64_t region_sync_maybe_diverged_groups(const struct region_sync *y, struct span gossip);
-/* True if adopting the other side's table after a split brain would silently undo deletions or
- * revocations. That happens if their records are discarded and their tombstones are already
- * gone. */
+/* After a split brain, adopting the region table in `gossip` discards our side's writes since the
+ * split. Returns true if that would silently undo deletions or revocations, because we have already
+ * dropped their tombstones. */
 bool region_sync_would_lose_deletions(const struct region_sync *y, struct span gossip);
 
 /* ---- operator requests ---- */
 
-/* Returns the highest timestamp that REGION_DO_RESTAMP would leave in place, because other regions
- * have applied it. Later writes must be stamped higher. */
+/* Returns the highest write timestamp that another region has already applied. Correcting a wrong
+ * clock (REGION_DO_RESTAMP) cannot change such timestamps, so later writes must get higher ones. */
 uint64_t region_sync_max_replicated_hlc(const struct region_sync *y);
 /* Schedules an anti-entropy repair against the named region, or against every region if the name is
  * empty. */
@@ -123,7 +123,9 @@ struct region_sync_status {
     bool repairing;                /* a repair is running or scheduled */
     bool no_source;                /* this region must catch up, but no other region can serve it */
     uint64_t comparisons, repairs; /* anti-entropy runs that this member has completed */
-    uint64_t rollbacks;            /* catch-ups that began because confirmed records were missing */
+    /* How often this region had to catch up because it lacked records that it had once confirmed,
+     * which indicates a disk rollback. */
+    uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
     uint64_t entries;    /* entries received by anti-entropy comparisons and repairs */
 };
@@ -137,9 +139,10 @@ struct region_peer_status {
     bool drained;     /* true if the peer region refuses writes */
     bool other_seal;  /* the peer has a different seal key */
     uint64_t lost;    /* records that the peer wrote and that no remaining region received */
-    /* Records that the peer wrote before its removal and that no other region received; `lost`
-     * excludes them. They become conflicts on the peer if it rejoins with its data. The count is
-     * not reset then, because other regions cannot distinguish that from a rejoin from a backup. */
+    /* Number of records that the peer wrote before it was removed and that no other region
+     * received. They are not counted in `lost`, because they become conflicts on the peer if it
+     * rejoins with its data. The count stays after a rejoin, because we cannot tell whether the
+     * peer kept its data or was restored from a backup. */
     uint64_t left_behind;
 };
 struct region_peer_status region_sync_get_peer_status(const struct region_sync *y,

@@ -10,7 +10,8 @@ enum {
     SYNC_RETRY_MS = 1000,
     SYNC_SILENT_MS = 5000,  /* a region that is silent for longer gets no requests */
     SYNC_ANSWER_MS = 30000, /* timeout for the reply to a request */
-    /* Timeout for the first request, which is quick to answer but may have found no connection. */
+    /* Timeout for the first request of an exchange. It is short because the request is cheap to
+     * answer, and is lost if the region is not connected. */
     SYNC_OPEN_MS = 3000,
     SYNC_RETURN_S = 60, /* how long a pending rejoin may block other table changes */
     /* How many times a peer with wrong entries is asked to repair itself and is then checked
@@ -46,12 +47,13 @@ struct peer_group {
     bool gone;       /* the peer cannot send the next records, so anti-entropy must catch up */
     bool repair;     /* an anti-entropy repair against the peer is scheduled */
     bool differs;    /* the last repair found entries that only the peer can correct */
-    int rechecks;    /* repairs run since `differs` was set, to see if the peer is now correct */
+    /* How often we have asked the peer to repair its wrong entries and scheduled another check; at
+     * most SYNC_RECHECKS. */
+    int rechecks;
     int64_t recheck_ms;
-    /*
-     * Replication positions that the peer reported. They count for tombstone removal once this
-     * region has applied those records too.
-     */
+    /* The peer's reported replication progress, which decides when tombstones can be dropped. A
+     * report stays in `waiting` until this region has applied all records that it names, and then
+     * moves to `counted`. */
     struct buf waiting;
     struct region_vector counted;
     uint64_t counted_epoch;
@@ -94,7 +96,7 @@ struct bisection {
     bool diverged;      /* some hash has differed */
     uint64_t low, high; /* records after `high` differ; no difference is known up to `low` */
     uint64_t common;    /* the records up to this number are the same in both histories */
-    size_t report;      /* index of the table report of the region being queried */
+    size_t report;      /* the region being queried, as an index into regions.reports */
     struct ending endings[REGION_GROUPS_MAX + 1];
 };
 
@@ -113,7 +115,9 @@ struct region_sync {
     struct region_settings set;
     struct backup_note {
         uint64_t revision, epoch, origin;
-    } backup; /* what region_sync_on_backup_restored recorded and is not stored yet, or zeros */
+        /* Describes the backup that this region was restored from, until that is stored in
+     * REGION_BACKUP_KEY. Otherwise zero. */
+    } backup;
     struct prng random;
     VEC(struct peer *) peers;
     bool leads;
@@ -173,9 +177,9 @@ bool sync_lookup_history_hash(const struct region_sync *y, uint32_t group, uint6
  */
 bool sync_history_hash_differs(const struct region_sync *y, uint32_t group, uint64_t origin,
                                struct tail tail);
-/* Returns the id of a writer whose history in `h` has a different hash from ours, or 0. This
- * region's own id takes priority. It is also returned if the hash needed to check our own history
- * is lost. */
+/* Compares a peer's replication positions `h` with ours. Returns the id of a writer whose
+ * cumulative hash differs, or 0. If several differ, this region's own id is preferred. Our own id
+ * is also returned if we have lost the hash needed to check it. */
 uint64_t sync_find_diverged_writer(const struct region_sync *y, uint32_t group,
                                    const struct heads *h);
 /* True if this region can serve the group to a region that is catching up. */
@@ -199,19 +203,21 @@ struct verification {
     struct peer *source;
     uint32_t group;
     struct heads theirs;
-    int64_t deadline_ms;    /* an unreachable writer is awaited until this time */
+    int64_t deadline_ms;    /* deadline for reaching the region that wrote the records */
     size_t next;            /* the index in theirs.items of the stream that is being verified */
     int attempts;           /* requests sent for that stream */
     uint64_t source_serial; /* serial number of the last request to the source region */
-    struct region_vector unverified; /* our positions that no region has confirmed */
+    /* Our last record from each writer whose cumulative hash no other region could confirm. */
+    struct region_vector unverified;
 };
 /* Call while the exchange is not waiting. Returns true once all streams have been checked. */
 bool history_check_step(struct region_sync *y, struct verification *v);
 /* Directs further requests to the anti-entropy source again, after a request went to the region
  * that wrote a stream. */
 void history_check_switch_to_source_peer(struct region_sync *y, const struct verification *v);
-/* True if the source region may never have had the local entry e, although the source's version
- * vector includes e's record. */
+/* True if the local entry `e` comes from a writer whose history we could not verify against the
+ * source region's. The source then may never have had `e`, even though it has applied a record with
+ * the same number. */
 bool history_check_failed_for_entry(const struct region_sync *y, const struct verification *v,
                                     const struct entry *e);
 

@@ -150,7 +150,8 @@ static bool read_groups(struct span *s, struct arena *arena, struct region_table
     return true;
 }
 
-/* Reads the fields that relate a rule to the one that it replaced. */
+/* Reads the fields that a prefix rule gets when it replaces an earlier rule: `since`, `heir` and
+ * `previous_group`. */
 static bool read_replacement(struct span *s, struct region_rule *r)
 {
     uint64_t group;

@@ -85,8 +85,8 @@ struct region_rule {
     /* Entries with timestamps up to this value were written under an earlier rule of the prefix; 0
      * if there was none. */
     uint64_t since;
-    /* Another region that has the keys from the earlier rule. It becomes the founder if the founder
-     * is removed. */
+    /* The fallback for `founder`: another region that has the prefix's keys from the earlier rule.
+     * It replicates them if the founder is removed. */
     struct span heir;
     uint32_t previous_group; /* the group of the rule that this one replaced, or 0 */
 };
@@ -299,7 +299,9 @@ struct regions_context {
     bool (*has_keys)(void *context, struct span prefix);
     /* Returns the number of the writer's last record that is applied here. */
     uint64_t (*last)(void *context, uint32_t group, uint64_t origin);
-    uint64_t cluster_id; /* from the command; becomes the writer id of a region that has none */
+    /* The cluster id that the log command carries. A region without a writer id uses it as its
+     * first one. */
+    uint64_t cluster_id;
     /* Returns the cumulative hash of the writer's records that are applied here. */
     uint64_t (*chain)(void *context, uint32_t group, uint64_t origin);
     int64_t now_ms; /* the command's time */
@@ -312,8 +314,10 @@ enum region_change_kind {
     REGION_CHANGE_FOUND = 1,
     REGION_CHANGE_ADD,
     REGION_CHANGE_REMOVE, /* removes `name` and any `names`; a region leaves by naming itself */
-    REGION_CHANGE_RULE,   /* shares a prefix; with `names` or `force`, also changes its rule */
-    REGION_CHANGE_URLS,   /* replaces a region's peer addresses */
+    /* Starts sharing `prefix` between regions. If it is already shared, its rule is changed only
+     * when `names` or `force` is set. */
+    REGION_CHANGE_RULE,
+    REGION_CHANGE_URLS, /* replaces a region's peer addresses */
     /* Withdraws this region's proposal or, if there is none, the pending rule in
      * region_table.target. */
     REGION_CHANGE_WITHDRAW,

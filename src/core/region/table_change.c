@@ -197,8 +197,9 @@ static enum err end_origin(struct draft *d, int at, enum region_end why)
     return ERR_OK;
 }
 
-/* Updates the sharing rules when the named region is removed. In rules that it founded, the `heir`
- * region becomes the founder. A pending rule change that it started is cancelled. */
+/* Updates the prefix rules when the region `name` is removed. A rule's founder is the region that
+ * replicates the prefix's existing keys. Where `name` had that job, the rule's fallback region
+ * (`heir`) takes over. A pending rule change that `name` started is cancelled. */
 static void replace_founder(struct draft *d, struct span name)
 {
     for (struct region_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++)
@@ -248,8 +249,8 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
 {
     const struct region_table *was = &r->now.table;
     struct span returning = region_get_rejoining_name(r);
-    /* Cancel another region's pending rejoin, as that region may be gone again. If it is alive, it
-     * will retry. */
+    /* If a removed region is in the middle of rejoining, cancel that by retiring its writer id. The
+     * region may have failed again, and if it is alive it will retry. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {
         d->ended[d->table.n_ended++] = (struct region_ended){ .origin = r->proposer,
                                                               .group = 1,
@@ -278,8 +279,9 @@ static enum err renew(const struct regions *r, struct draft *d, int64_t now_ms)
     return err;
 }
 
-/* Marks the final record of a retired origin (writer id) as unknown again, after the only region
- * that had its last records lost them or left. */
+/* The region table names the final record of each retired writer id. Wherever this region lacks
+ * that record, resets its number to "unknown", so that the regions determine it again. This is
+ * needed when the only region that had the last records has lost them or left. */
 static enum err reopen_ended_origins(const struct regions *r, struct draft *d,
                                      const struct regions_context *around)
 {
@@ -324,7 +326,8 @@ static enum err named_regions(const struct region_table *t, const struct region_
     return ERR_OK;
 }
 
-/* True if a removed region would enter the group when it rejoins or is replaced. */
+/* True if a former member of `group` is no longer in the region table. That region, or its
+ * replacement, would be put back into the group when it joins. */
 static bool awaits_removed_region(const struct region_table *t, uint32_t group)
 {
     for (size_t i = 0; t->upgraded && group > 1 && i < t->n_ended; i++)
@@ -548,9 +551,9 @@ static enum err build_draft(struct regions *r, const struct region_change *c, st
     }
 }
 
-/* True if a proposal to remove a region may replace the pending proposal. It may if the pending
- * proposal is this region's own, which may be waiting for the lost region, or was made by the
- * region being removed. */
+/* True if the proposed table `t`, which removes a region, may replace the proposal that is already
+ * pending. That is allowed in two cases. The pending proposal is our own, and so may be stuck
+ * waiting for the lost region. Or it came from the region that `t` removes. */
 static bool replaces_proposal(const struct regions *r, const struct region_table *t)
 {
     return r->proposer == r->origin || region_find_retired_writer_id(t, 0, r->proposer);

@@ -187,7 +187,8 @@ static bool has_confirmable_proposal(const struct regions *r, const struct gossi
            !(r && r->refused == w->proposer && r->refused_serial == w->serial);
 }
 
-/* True if the proposal logged here removes the sender, and the sender did not propose it. */
+/* True if our pending proposal for the region table removes the sender of the gossip message `w`
+ * against its will, that is, another region proposed the removal. */
 static bool expels_sender(const struct regions *r, const struct gossip *w)
 {
     return w->origin != r->proposer && was_removed(&r->next.table, w->origin);
@@ -203,14 +204,14 @@ static bool rejoin_must_yield(const struct regions *r, const struct gossip *w)
 
 static bool sender_has_priority(const struct regions *r, const struct gossip *w)
 {
-    /* A proposal to remove a region has priority, because other proposals may be waiting for the
-     * lost region. */
+    /* Of two competing proposals, prefer one that removes a region. The other proposal may be stuck
+     * waiting for that region's confirmation. */
     size_t now = r->now.table.n_regions;
     size_t theirs = w->next.n_regions < now ? w->next.n_regions : now;
     size_t ours = r->next.table.n_regions < now ? r->next.table.n_regions : now;
     bool first = theirs != ours ? theirs < ours : w->origin < r->origin;
-    /* The proposal of a rejoining region has priority, because that region cannot confirm a table
-     * that omits it. */
+    /* The sender's proposal also wins if the sender is a removed region that wants to rejoin. It
+     * could not confirm our proposed table, which omits it. */
     return first ||
            (ours == now && region_find(&r->now.table, w->from) < 0 && !regions_removal_reason(r));
 }
@@ -236,8 +237,9 @@ static enum step evaluate_as_proposer(const struct regions *r, const struct goss
                : STEP_NOTHING;
 }
 
-/* This region has confirmed another region's proposal. It keeps that proposal until the proposer
- * withdraws or replaces it, or is expelled. */
+/* Decides how to handle the gossip message `w` while this region has confirmed another region's
+ * proposed table. We stay with that proposal until its proposer withdraws it, replaces it or is
+ * expelled. */
 static enum step evaluate_as_confirmer(const struct regions *r, const struct gossip *w)
 {
     bool stands = w->next.epoch && w->proposer == r->proposer && w->serial == r->serial;
@@ -519,8 +521,7 @@ enum err regions_gossip_apply(struct regions *r, struct span word, struct arena 
     }
     for (int i = 0; i < 3 && err == ERR_OK && step != STEP_NOTHING; i++) {
         apply_step(r, &w, step, arena, around);
-        step =
-            evaluate(r, &w); /* A newly adopted table may come with a proposal that builds on it. */
+        step = evaluate(r, &w); /* a newly adopted table may come with a proposal */
     }
     return err;
 }

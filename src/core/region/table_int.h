@@ -58,9 +58,8 @@ struct report {
     struct tail tail;
 };
 
-/*
- * Where the records of this region's retired writer id end in one group: see struct region_ended.
- */
+/* Describes, for one replication group, at which record this region's old writer id ends. The
+ * fields correspond to those of struct region_ended. */
 struct ending {
     struct tail last, common;
     /* The records after `common`, up to this number, may exist on both sides of the fork; 0 if

@@ -207,9 +207,12 @@ void region_table_mark_joining(struct regions *r, uint32_t group)
 
 /* ---- origins ---- */
 
-/* A region's new origin (writer id) is only slightly greater than its old one. This keeps the
- * tie-breaking order between regions the same for rewritten entries. It also lets a region
- * distinguish its own later ids from those of another cluster with the same name. */
+/* A region's new writer id is its old id plus a pseudo-random step of at most ORIGIN_STEP_BITS
+ * bits. Ids less than 2^LINEAGE_BITS apart are taken to belong to the same region.
+ *
+ * The step is small for two reasons. Writer ids break ties between writes, so a new id should not
+ * change the order of regions. And a region must be able to tell its own later ids from those of
+ * another cluster with the same name. */
 enum { ORIGIN_STEP_BITS = 32, LINEAGE_BITS = 44 };
 
 uint64_t region_generate_writer_id(const struct regions *r, int64_t now_ms)
@@ -223,8 +226,9 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b)
     return (a > b ? a - b : b - a) >> LINEAGE_BITS == 0;
 }
 
-/* Stops writes to shared keys. The state's version number jumps to the current time, because other
- * regions may remember a higher version than this rolled-back disk has. */
+/* Stops writes to shared keys until this region has a new writer id. Also raises r->version, the
+ * change counter in our gossip messages, to at least the current time. After a disk rollback, other
+ * regions may remember a higher counter than we have. */
 void region_table_freeze_writes(struct regions *r, enum region_end why, int64_t now_ms)
 {
     r->renewing = (uint8_t)why;
@@ -243,8 +247,8 @@ static void follow_origin(struct regions *r, const struct region_table *t, int64
         r->drained = false;
         region_table_freeze_writes(r, REGION_END_NONE, now_ms);
     } else if (at >= 0 && t->regions[at].origin != r->origin) {
-        /* The table has a newer writer id for this region than this disk does, so the disk was
-         * rolled back. */
+        /* The table lists a newer writer id for this region than the one that we have stored, so
+         * our disk was rolled back. Stop writing shared keys. */
         r->origin = t->regions[at].origin;
         region_table_freeze_writes(r, REGION_END_FORKED, now_ms);
     }

@@ -79,9 +79,10 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *t, str
  * named a different key, that key's merged value is now written to the store.
  */
 void crdt_flush_pending_recompute(struct region_state *s, struct span next);
-/* Converts a CRDT part that lost a conflict into the client write that would redo it, for the
- * conflict list. Returns false if there is nothing to keep. `may_exist` means that other regions
- * may have the part although `won` is empty. */
+/* Rewrites `lost`, an internal part of a CRDT value that lost a conflict, as a client operation
+ * such as {"add": 5}. Users can then read and redo it from the conflict list. Returns false if
+ * there is nothing to report. Set `may_exist` if other regions may still have the part although
+ * `won` is empty. */
 bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won,
                            bool may_exist);
 

@@ -84,9 +84,11 @@ struct crdt_part *crdt_part_upsert(struct crdt *t, struct crdt_part name)
     return &t->parts[at];
 }
 
-/* Counts the parts of a CRDT key, and appends them to t in order unless t is NULL. A subtree that
- * lies between two parts of the key holds no other key, so keys are compared only along two paths
- * of the tree. */
+/* Walks the search tree and counts the CRDT parts that belong to `key`. Also appends them to `t` in
+ * order, unless `t` is NULL.
+ *
+ * `before` and `after` say that a matching node is known to sort before or after this subtree. If
+ * both are true, every node in the subtree matches, so key comparisons are skipped. */
 static size_t collect(struct tree_node *node, struct span key, bool before, bool after,
                       struct crdt *t)
 {

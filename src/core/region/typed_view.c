@@ -192,8 +192,8 @@ void crdt_flush_pending_recompute(struct region_state *s, struct span next)
 static void write_lost_operation(const struct crdt_part *p, struct span writer, int64_t kept,
                                  bool exact, struct jsonw *w)
 {
-    /* Subtract the surviving amount only if it is exact. After a fork, it is unknown how much of a
-     * counter's total the two histories share. */
+    /* The lost amount is the discarded total minus `kept`, the total that survived. If `exact` is
+     * false, it is unknown how much the two totals overlap, so report the whole discarded total. */
     int64_t amount = (int64_t)((uint64_t)p->amount - (exact ? (uint64_t)kept : 0));
     jsonw_object(w);
     if (p->tag == TAG_TOTAL) {
@@ -213,8 +213,9 @@ static void write_lost_operation(const struct crdt_part *p, struct span writer, 
     jsonw_object_end(w);
 }
 
-/* True if the CRDT part was deleted because a newer write replaced it. Offering that deletion as a
- * removal in the conflict list would undo the write. */
+/* True if the CRDT part `gone` was deleted only because its writer stored a newer part in its
+ * place, as when a set element is added again. The conflict list must not show such a deletion as a
+ * removal, because restoring it would undo the newer write. */
 static bool was_replaced(struct region_state *s, struct span key, const struct crdt_part *gone,
                          const struct entry *lost)
 {
@@ -226,14 +227,15 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
     return false;
 }
 
-/* True if the losing CRDT part is a discarded, later state of the winning part. The lost amount is
- * then exactly the difference between the two. */
+/* `lost` is a counter's per-writer total that was discarded, and `won` is the total that survives.
+ * Returns true if `lost` was reached by adding to `won`. The lost amount is then exactly their
+ * difference. */
 static bool continues_winner(const struct region_state *s, const struct entry *lost,
                              const struct entry *won)
 {
     uint32_t group = region_entry_group_id(s, lost);
-    /* A region that has left the replication group cannot know which amount the other regions
-     * kept. */
+    /* Return false if this region has left the replication group. It then cannot know how much of
+     * the counter's total the other regions kept. */
     if (s->failover_rules && lost->fate == FATE_REVIEW && !region_self_is_in_group(s, group))
         return false;
     if (!s->recovery_rules || lost->fate != FATE_REVIEW || !won->there)

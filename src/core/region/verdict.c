@@ -35,8 +35,9 @@ static bool check_key(struct check *j, struct span key, bool lease)
     struct region_place place = region_get_key_placement(j->state->table, key);
     bool ours;
     if (place.kind == REGION_LOCAL) {
-        /* By confirming a proposal to share a prefix, this region promised to have no keys below
-         * it. The region that proposed it promised to have no keys with a lease there. */
+        /* The key is still local, but a pending proposal may be about to share its prefix. If so,
+         * refuse writes that break the conditions for sharing: only the proposing region may have
+         * keys there, and no key may have a lease. */
         if (region_proposal_replicates_key(j->state->table, key, &ours) && (lease || !ours))
             refuse(j, lease ? ERR_REGION_LEASE : ERR_REGION_JOINING, key);
         j->local = key;
@@ -143,8 +144,8 @@ static void check_delete(struct check *j, const struct kv_delete *d)
             kv_scan(j->state->kv, rule == &t->rules[i] ? d->key : j->prefix, 0, visit_shared, j);
     }
     bool within = rule && ends_within(d->range_end, rule->prefix);
-    /* Check the range even if it is empty here: the home region may have keys in it that have not
-     * arrived yet. */
+    /* A deleted range inside a shared prefix counts as a write to that prefix even if the scan
+     * found no keys. The home region may have keys in the range that have not arrived here yet. */
     if (j->out->ops == before && within)
         check_key(j, d->key, false);
     else if (j->out->ops == before)
@@ -213,8 +214,9 @@ struct search {
     bool leases, found;
 };
 
-/* Seal keys do not count as existing keys: every cluster creates root keys when it is unsealed, and
- * the home region's keys replace them. */
+/* Scan callback that looks for a key below x->prefix (a leased key, if x->leases is set).
+ * Region-local keys are skipped. So are the seal's keys: every cluster creates them when it is
+ * unsealed, and the home region's keys will replace them. */
 static bool search_key(void *context, struct span key, const struct kv_version *v)
 {
     struct search *x = context;

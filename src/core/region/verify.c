@@ -5,8 +5,9 @@
  * stream. */
 #include "core/region/sync_int.h"
 
-/* One request goes to the anti-entropy source. Two go to the region that wrote the stream, because
- * its connection may have only just come up. */
+/* Number of requests for a writer's cumulative hash. The first goes to the region that we copy
+ * from. The other two go to the region that wrote the records, whose connection may have only just
+ * come up. */
 enum { VERIFY_ATTEMPTS = 3 };
 
 /* True if some region has verified that all regions had this record. */
@@ -55,8 +56,9 @@ static bool verify_stream(struct region_sync *y, struct verification *v, const s
         h->origin, region_vector_get(region_applied_version_vector(s, v->group), h->origin)
     };
     uint64_t chain = region_last_chain_hash(s, v->group, h->origin);
-    /* A stream without a chain hash needs no check: its records were discarded, so its fork is
-     * already known. */
+    /* No request is needed if the source is not ahead of us, its hash matches, or all regions have
+     * confirmed our last record. Nor is one needed if our hash is 0, which means that we already
+     * found a fork and discarded the records. */
     if (last.number >= h->applied.number || !chain || answer == chain || is_stable(y, v, last))
         return true;
     if (!v->attempts) {

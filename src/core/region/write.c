@@ -178,9 +178,9 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
     buf_close(&all);
 }
 
-/* When a role is created, replicates again the users whose replicated entry still names a deleted
- * role of that name. Such entries can remain after a forced move of the home region. Other regions
- * would otherwise give those users the new role. */
+/* Call when `role` is created. After a forced move of the home region, a user's replicated entry
+ * can still list a deleted role of the same name. Other regions would give the new role to that
+ * user, so this replicates the current state of each such user again. */
 static void drop_former_members(struct region_state *s, struct span role,
                                 const struct region_write_info *about)
 {

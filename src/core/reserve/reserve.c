@@ -7,7 +7,8 @@
 #include "core/rollout/rollout.h"
 #include "core/secret/secret.h"
 
-enum { FIELD_BYTES = 32 }; /* growth of a record in which one flag or time changes */
+/* Bytes by which a stored record may grow when one boolean or timestamp field changes. */
+enum { FIELD_BYTES = 32 };
 
 /* One put of the transaction that is being classified. */
 struct write {
@@ -45,7 +46,8 @@ static bool updates_instance(const struct write *w)
            w->put->value.len <= w->old->value_size + CATALOG_OUTPUT_MAX;
 }
 
-/* Putting a host into maintenance also creates the host's own record, if it has none. */
+/* True if the put writes a host's registry record in a transaction that also turns on maintenance
+ * mode. Putting a host into maintenance creates that record if it is missing. */
 static bool adds_host_for_maintenance(const struct write *w)
 {
     struct catalog_key_parts host;
@@ -71,8 +73,9 @@ static const struct kv_version *current_flag(const struct write *w)
     return found;
 }
 
-/* True if the write switches a flag off and changes nothing else. For an inherited flag the write
- * adds a copy, but at most one per environment. */
+/* True if the write switches a flag off and changes nothing else. If the environment only inherited
+ * the flag, the write stores a new copy of it. That growth is limited to one copy per
+ * environment. */
 static bool only_switches_off(const struct write *w)
 {
     const struct kv_version *current = current_flag(w);
@@ -99,8 +102,8 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
     return false;
 }
 
-/* True if the flag is already off, and the write neither sets another field that switches it off
- * nor ends a rollout. */
+/* True if switching the flag off is redundant, because it is already off. The write is not
+ * redundant if it switches the flag off by a second field, or if it ends a rollout of the flag. */
 static bool was_off(const struct write *w)
 {
     if (!w->old || !flagset_is_flag_switched_off(kv_value(w->old), w->arena))
@@ -156,8 +159,9 @@ static bool rejects_draft(const struct write *w)
     return false;
 }
 
-/* The puts that a full store accepts; the first matching row applies. A `bounded` put adds only a
- * limited amount per existing object, so it is also exempt from prefix quotas. */
+/* The puts that a full store still accepts; the first matching row applies. `bounded` means that
+ * the put adds only a limited amount of data for each object that already exists, such as a flag.
+ * Such a put is also exempt from prefix quotas. */
 static const struct rule {
     enum keys_name keys;
     bool (*fits)(const struct write *w);
@@ -206,8 +210,9 @@ static const struct rule *find_rule(const struct write *w, int keys)
     return NULL;
 }
 
-/* True for the records that accompany another change: its reason, the fence, the marker that keeps
- * the name of a deleted policy reserved, and the name of a disabled mount. */
+/* True for the bookkeeping keys that the server writes along with another change: the change's
+ * reason, the key that serializes validated writes (KEYS_FENCE), and the names of a deleted policy
+ * or a disabled mount. */
 static bool is_companion(struct span key, int keys)
 {
     return keys == KEYS_LOG || keys == KEYS_FENCE ||

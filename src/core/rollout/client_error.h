@@ -1,7 +1,8 @@
-/* client_error: restricts a client's error text to users who may read what the client reads.
+/* client_error: hides a client's error message from users who may not read that client's configs.
  *
- * The text may quote the client's values. It is copied into gate results, region reports and the
- * rollout's log, always as the end of a reason. A tag in front of it names the client's keys. */
+ * The message may quote config values. It is copied into gate results, region reports and the
+ * rollout's log, always at the end of the text. A tag in front of the message names the keys that a
+ * user must be able to read in order to see it. */
 #pragma once
 #include "base/arena.h"
 #include "base/span.h"

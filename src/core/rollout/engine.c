@@ -38,8 +38,9 @@ static int64_t bake_end_ms(const struct rollout *r, const struct rollout_leader_
 
 /* ---- results of query and hook gates ---- */
 
-/* Returns the earliest request time of a usable gate result. A result can open the next wave only
- * if it was requested after the bake time ended. */
+/* Returns the time from which gate results count; a result that was requested earlier is too old.
+ * To start the next wave, a result must have been requested after the current wave's observation
+ * period ended. */
 static int64_t fresh_from_ms(const struct rollout *r, const struct rollout_leader_state *m,
                              int64_t now_ms)
 {
@@ -61,7 +62,7 @@ void rollout_gate_record_result(const struct rollout *r, struct rollout_leader_s
     bool once = r->plan.gates[gate].kind == ROLLOUT_QUERY && !m->outside[gate];
     struct rollout_gate_result *kept = &m->gates[ROLLOUT_BUILTIN_GATES + gate];
     if (kept->verdict == ROLLOUT_BREAKS)
-        return; /* a failed gate stays failed */
+        return; /* never overwrite a gate's failure with a later result */
     if (bad && (once || !r->state.n_waves))
         answer.verdict = ROLLOUT_HOLDS;
     m->outside[gate] = bad;
@@ -179,8 +180,9 @@ static void set_goal(struct step_context *x, int64_t goal)
     x->s->final_goal = stop < goal ? goal : 0;
 }
 
-/* Continues a wave that paused for observation because an environment had missed an earlier
- * wave. */
+/* Lets the current wave grow towards its full size after a pause partway through. The pause
+ * observes an environment whose clients missed an earlier, smaller wave
+ * (rollout_next_bake_threshold). */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);
@@ -199,8 +201,9 @@ static int64_t adopt_wave(struct step_context *x, const struct rollout_region_re
     return report->goal;
 }
 
-/* Adds to the next wave the client group that each other region needs in order to get an
- * acknowledgement. Returns the hash bound `goal`, raised to include those groups. */
+/* Makes sure that the next wave includes a client that sends acknowledgements in each other region.
+ * A region names such a client group in its report (`canary`). Returns `goal`, the wave's hash
+ * bound, raised to cover those groups. */
 static int64_t pick_remote_canaries(struct step_context *x, int64_t goal)
 {
     struct rollout_selection *all = &x->s->selection;
@@ -244,8 +247,9 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
     *grown = *x->s;
     grown->n_waves--;
     grown->goal = rollout_select_next_wave_clients(&x->r->plan, grown, x->f->census);
-    /* Always raise the hash bound, because that is how timers, guards and other regions detect that
-     * the wave has gained clients. */
+    /* Raise the wave's hash bound by at least 1, even if the added clients are below it. Timers,
+     * guards and other regions detect that a wave has gained clients only by a change of the
+     * bound. */
     if (grown->goal <= bound)
         grown->goal = bound + 1;
     grown->bounds[grown->n_waves++] = grown->goal;
@@ -253,9 +257,12 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
            rollout_count_client_groups(grown, x->f->census).in > x->k->in;
 }
 
-/* Returns the selection of `grown`, without the client groups that would exceed the limit on
- * concurrent restarts. fill_wave cannot pace them, because newly selected groups below the current
- * hash bound get the new values at once. */
+/* `grown` is the rollout's state after replacement clients were selected for the current wave.
+ * Returns that selection, reduced so that not too many clients restart at once.
+ *
+ * Normally fill_wave paces restarts by raising the wave's hash bound gradually. That does not help
+ * here: a newly selected client whose hash is already below the bound gets the new values
+ * immediately. */
 static struct rollout_selection limit_refill(const struct step_context *x,
                                              struct rollout_state grown)
 {
@@ -292,9 +299,10 @@ static bool refill_wave(struct step_context *x)
     return fill_wave(x);
 }
 
-/* True if adding clients to the wave is blocked by anything other than its missing
- * acknowledgements. A query gate that uses $in or $out is ignored while no host runs the new
- * values, because it cannot have a result. */
+/* For a wave in which no client sends acknowledgements, returns true if something else also blocks
+ * the rollout: an unresponsive member, another region's report or a gate. A Prometheus query that
+ * uses the host lists $in or $out is ignored while no host runs the new values, because it cannot
+ * have a result. */
 static bool is_blocked_besides_silence(const struct step_context *x)
 {
     if (x->f->census->silent.len ||
@@ -310,9 +318,9 @@ static bool is_blocked_besides_silence(const struct step_context *x)
     return false;
 }
 
-/* If only polling clients are left in the wave, extends it to the next client group that sends
- * acknowledgements. The polling clients may be gone: they cannot announce a shutdown, and stay
- * counted long afterwards. */
+/* If the wave has only clients that poll for configs, extends it to a client group that sends
+ * acknowledgements. Returns true if it did. Waiting for the polling clients could be futile: they
+ * cannot announce a shutdown, so they stay listed long after they have exited. */
 static bool replace_departed_pollers(struct step_context *x)
 {
     if (!x->k->wave_untried || is_blocked_besides_silence(x))

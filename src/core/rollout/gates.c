@@ -38,9 +38,12 @@ static int64_t duration_true_ms(int64_t *since_ms, bool holds, int64_t now_ms)
     return holds ? now_ms - *since_ms : -1;
 }
 
-/* True if client groups with the new values disconnect at a higher rate than those with the old
- * values. If no group has the old values, a tracked process that has disappeared counts as a
- * failure. */
+/* True if the new values seem to make clients disconnect: groups with the new values disconnect at
+ * a higher rate than groups with the old.
+ *
+ * If no group has the old values, there is nothing to compare with. The result is then true if more
+ * than 10% have disconnected, or if a tracked process has disappeared and the failures exceed
+ * errors_max. */
 static bool has_excess_disconnects(const struct rollout *r, const struct rollout_counts *k)
 {
     const struct rollout_state *s = &r->state;

@@ -72,9 +72,11 @@ void rollout_keep_worse_result(struct rollout_gate_result *a, struct rollout_gat
         *a = by;
 }
 
-/* A rollout is put on hold if none of a wave's clients in this region sends acknowledgements. If
- * that could happen to the next wave, returns the hash bucket + 1 of its first client group that
- * does send them. Otherwise returns 0. */
+/* Finds a client group in this region that must join the next wave so that someone acknowledges the
+ * new values. Without an acknowledgement, the rollout would be put on hold.
+ *
+ * Returns the hash bucket + 1 of the first matching group that sends acknowledgements. Returns 0 if
+ * there is no such group, or if it is first in line for the wave anyway. */
 static int64_t find_canary(const struct rollout_state *s, const struct rollout_census *c)
 {
     struct rollout_unit u;
@@ -104,8 +106,9 @@ struct span rollout_build_region_report(const struct rollout *shared,
     if (!is_current(own, s)) {
         if (f->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
-        /* Clients that disappeared since the last report may have crashed because of the new
-         * values, so they are counted as having had them. */
+        /* If there are fewer client groups than in our last report, the new values may have crashed
+         * the missing ones. So count the missing groups among those that received the new
+         * values. */
         int64_t fewer = own->tally.units > k.units ? own->tally.units - k.units : 0;
         rollout_store_client_group_counts(s, &k);
         s->units += fewer;
@@ -175,7 +178,9 @@ struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout 
             &all,
             rollout_make_gate_result(ROLLOUT_BREAKS, "%lld units of all regions report errors",
                                      (long long)failed));
-    if (r->stopped) /* this region stopped the rollout before it became the home region */
+    /* A gate failed here while another region was still the home and drove the rollout. That
+     * failure still counts. */
+    if (r->stopped)
         rollout_keep_worse_result(
             &all, rollout_make_gate_result(ROLLOUT_BREAKS, "this region has stopped it"));
     return all;

@@ -220,13 +220,16 @@ struct rollout_roster {
     uint32_t restarts, disconnects;
     uint32_t rebakes; /* counts the process restarts that reset the wave's observation period */
     bool partial;     /* true if the list is incomplete */
-    bool populated;   /* the wave had clients at grown_ms */
+    bool populated;   /* the wave was not empty when it last grew (grown_ms) */
     bool vacated;     /* a process has shut down cleanly since grown_ms */
 };
 
-/* Keeps a small wave from including many uncounted clients. A hash bound that is high enough for
- * the wave's few counted clients could also cover most other readers. So each wave has a limit: at
- * or above that hash value, it includes only the buckets listed in `picks`. */
+/* Caps the range of client hashes that each wave covers.
+ *
+ * A wave gives the new values to all clients whose hash is below a bound, but the bound is chosen
+ * from the clients that the rollout counts. If the only counted client hashes to 90% of the range,
+ * a wave of one would also reach 90% of all uncounted readers. So at or above limits[wave], a wave
+ * includes only the hashes listed in `picks`. */
 struct rollout_selection {
     uint64_t limited; /* a bit for each wave that has a limit */
     int64_t limits[ROLLOUT_ALL_WAVES_MAX];
@@ -241,12 +244,13 @@ struct rollout_state {
     size_t n_waves; /* waves started so far */
     int64_t bounds[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_selection selection;
-    /* Target for the current wave's hash bound. The bound rises to it gradually if clients restart
-     * to apply the new values. */
+    /* Clients whose hash is below a wave's bound get the new values. This is the bound that the
+     * current wave should reach. It is approached gradually if clients restart to apply the
+     * values. */
     int64_t goal;
-    /* If not 0, this is the wave's final hash bound, and `goal` is an intermediate stop for an
-     * environment that missed an earlier wave. The stop has its own observation period, like a
-     * wave. */
+    /* Nonzero if the current wave grows in stages. It then pauses at `goal` for a full observation
+     * period before it continues to this hash bound. The pause is for an environment whose clients
+     * missed an earlier, smaller wave. */
     int64_t final_goal;
     /* Numbers of connected client groups with the new values (units) and without them (others) when
      * the current wave last grew. */
@@ -427,8 +431,8 @@ struct rollout_registrants {
 const struct kv_version *rollout_find_registration(struct rollout_index *x, const struct kv *kv,
                                                    struct span client, struct span instance,
                                                    const struct rollout_registrants *trusted);
-/* Returns, in header syntax, the zone and metadata of the client's registry record that are not
- * among its labels. */
+/* Returns extra labels for a client, taken from the zone and metadata of its service registration.
+ * Names already in `labels` are skipped. The result has the form "; name=value; ...". */
 struct span rollout_labels_from_registry(struct rollout_index *x, const struct kv *kv,
                                          struct span labels,
                                          const struct rollout_registrants *trusted,
@@ -451,7 +455,7 @@ enum rollout_client_flag {
     /* Bits 16 to 23 are reserved: on the wire they carry the length of the user name. */
     ROLLOUT_HEALTH_UNKNOWN = 512,
     /* The remaining flags are sent from MACHINE_LEVEL_ROSTER on. */
-    ROLLOUT_HAS_PROCESS = 1 << 10, /* the fields process and gone_ms are sent */
+    ROLLOUT_HAS_PROCESS = 1 << 10, /* the encoded client includes `process` and `gone_ms` */
     ROLLOUT_HAS_BOOT_ID = 1 << 11, /* `process` differs after each restart */
     ROLLOUT_LEFT = 1 << 12,        /* the client is gone after an orderly shutdown */
     ROLLOUT_LEFT_LATELY = 1 << 13, /* it shut down after clients were last added to the wave */
@@ -460,7 +464,7 @@ enum rollout_client_flag {
     ROLLOUT_POLLS = 1 << 15,    /* the client reads configs without subscribing */
     ROLLOUT_HAS_READ = 1 << 24, /* a polling client has read, or failed to read, the new values */
     /* These are sent only for a plan that lists environments. */
-    ROLLOUT_HAS_ENVIRONMENT = 1 << 25, /* the field environment is sent */
+    ROLLOUT_HAS_ENVIRONMENT = 1 << 25, /* the encoded client includes `environment` */
     /* The client reads in none of the plan's environments, so waves do not count it. */
     ROLLOUT_UNGUARDED = 1 << 26,
     /* The client's user is not in the plan's "reporters". Sent only before the rollout starts, from
@@ -493,7 +497,8 @@ struct rollout_census {
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
     uint32_t only;      /* if not 0, only clients with this environment hash are counted */
-    bool limits;        /* the cluster version allows waves with limits */
+    /* The cluster version supports capping the hash range of a wave (struct rollout_selection). */
+    bool limits;
     /* After rollout_sort_and_dedup_clients: all clients, including those with ROLLOUT_UNCOUNTED. */
     const struct rollout_client *all;
     size_t n_all;
@@ -525,9 +530,9 @@ struct rollout_counts {
     int64_t unnamed, registered, health_unknown;
     /* True if the current wave has clients, but none of them sends acknowledgements. */
     bool wave_silent;
-    /* True if wave_silent is set, but the new values are unlikely to be the cause. The wave has
-     * polling clients, none of them has read the values yet, and no client group has failed or
-     * disconnected. */
+    /* True if the wave has no acknowledgements (wave_silent), but probably only because no client
+     * has tried the new values yet. That means that it has polling clients, none of which has read
+     * the values, and that no client group has failed or disconnected. */
     bool wave_untried;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
@@ -601,7 +606,9 @@ struct rollout_leader_state {
     int64_t bound;  /* the current wave's hash bound when the timers below were last reset */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
     int64_t census_ms, empty_ms, unregistered_ms;
-    uint32_t rebakes; /* sum of all regions' rollout_roster.rebakes at the previous step */
+    /* Client restarts that reset the observation period, summed over all regions at the previous
+     * step (rollout_roster.rebakes). */
+    uint32_t rebakes;
     struct rollout_gate_result gates[ROLLOUT_BUILTIN_GATES + ROLLOUT_GATES_MAX];
     int64_t asked_ms[ROLLOUT_GATES_MAX]; /* when the latest result was requested */
     bool outside[ROLLOUT_GATES_MAX];     /* the query's latest result was outside its thresholds */
@@ -655,10 +662,11 @@ struct rollout_region_report {
     int64_t units, others;
     /* Hash bound that the next wave needs in that region; 0 if the wave matches no client there. */
     int64_t goal;
-    /* The hash limit and the individually selected buckets that go with `goal`; NULL if the wave
-     * has no limit. */
+    /* Which clients the next wave would cover in that region, along with `goal`. NULL if it covers
+     * all matching clients whose hash is below `goal`. */
     const struct rollout_selection *selection;
-    /* Hash bucket + 1 of a client group that the next wave must include in that region, or 0. */
+    /* A client group in that region that the next wave must include, so that someone acknowledges
+     * the new values. Holds the group's hash bucket + 1, or 0 if none is needed. */
     int64_t canary;
     enum rollout_verdict verdict;
     struct span why;

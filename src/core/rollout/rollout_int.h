@@ -85,9 +85,9 @@ void rollout_encode_client_selection(struct jsonw *w, const struct rollout_selec
  * includes all of them, or 0 if no client matches the wave. */
 int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct rollout_state *s,
                                          const struct rollout_census *c);
-/* If an environment missed an earlier wave, the current wave must pause for observation once that
- * environment reaches the earlier wave's size. Returns the hash bound for that pause, or
- * ROLLOUT_BOUND_ALL if none is needed. */
+/* Returns the hash value at which the current wave must pause for observation, or ROLLOUT_BOUND_ALL
+ * for no pause. This keeps an environment from skipping a wave. For example, if it had no clients
+ * during the 10% wave, the 50% wave pauses once 10% of its clients have the new values. */
 int64_t rollout_next_bake_threshold(const struct rollout_plan *p, const struct rollout_state *s,
                                     const struct rollout_census *c);
 /* Returns how far the current wave's hash bound can rise without restarting too many instances of

@@ -206,8 +206,9 @@ static void count_restart(struct update *u, struct rollout_process *p)
     p->left_ms = 0;
     p->flags &= ROLLOUT_WAS_HEALTHY;
     u->roster->restarts++;
-    /* Stop resetting the observation period once the process is in a crash loop. Otherwise a loop
-     * that errors_max tolerates would keep the wave from ever ending. */
+    /* Each restart of a client starts the wave's observation period over, unless the process is in
+     * a crash loop. The plan's errors_max may tolerate the loop, and the wave would then never
+     * end. */
     u->roster->rebakes += p->streak <= ROLLOUT_CRASH_LOOP_RESTARTS;
     u->changed = true;
 }
@@ -215,7 +216,8 @@ static void count_restart(struct update *u, struct rollout_process *p)
 static void on_connected(struct update *u, struct rollout_process *p,
                          const struct rollout_client *c)
 {
-    /* Without a boot_id, a client that returns under the same name may be a new process. */
+    /* Count a restart if a client without a boot_id label comes back after it was gone. Without
+     * that label, a reconnect cannot be told from a new process. */
     if ((p->left_ms || p->flags & ROLLOUT_WAS_DISCONNECTED) && !(c->flags & ROLLOUT_HAS_BOOT_ID))
         count_restart(u, p);
     p->left_ms = 0;
@@ -224,9 +226,9 @@ static void on_connected(struct update *u, struct rollout_process *p,
     p->flags |= c->flags & ROLLOUT_CRITICAL ? ROLLOUT_WAS_CRITICAL : 0U;
 }
 
-/* Records the shutdown or disconnection of a tracked process. A connection that ended before the
- * previous count of clients is no disconnection: it is left from an earlier move to another
- * member. */
+/* Records that the tracked process `p` has shut down or lost its connection. `elapsed_ms` is the
+ * time since the clients were last counted. A connection that ended before that count is ignored,
+ * because it is left over from the client's move to another member. */
 static void on_gone(struct update *u, struct rollout_process *p, const struct rollout_client *c,
                     int64_t elapsed_ms)
 {
@@ -301,7 +303,7 @@ static void on_unknown(struct update *u, const struct rollout_client *c, bool an
             continue;
         undecided = u->f->census->silent.len && !s.gone && !p->left_ms;
         if (undecided)
-            continue; /* it may be connected to the member that does not answer */
+            continue; /* a member did not report, and the process may be connected to it */
         p->id = c->process;
         count_restart(u, p);
         on_connected(u, p, c);
@@ -356,8 +358,9 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
     return u.changed;
 }
 
-/* Processes that have disappeared are dropped, because the gates have passed or were skipped. If
- * not all processes fit in the roster, those of the newest wave have priority. */
+/* Updates the list of tracked client processes (the roster) after a wave has gained clients.
+ * Processes that disappeared earlier are forgotten, because the gates have since passed or were
+ * skipped. If the list cannot hold all processes, those of the newest wave have priority. */
 void rollout_track_new_wave_processes(struct rollout_state *s, const struct rollout_inputs *f,
                                       struct arena *arena)
 {

@@ -194,7 +194,7 @@ int64_t rollout_find_blocker_id(const struct rollout_set *s, const struct rollou
 
 struct rollout_index {
     struct alloc *alloc;
-    /* One holds the current set and one the previous; they swap on reload. */
+    /* Memory for the rollout sets `now` and `before`. Each reload reuses the older arena. */
     struct arena arenas[2];
     size_t current_arena;
     const struct rollout_set *now, *before;
@@ -229,8 +229,9 @@ void rollout_index_close(struct rollout_index *x)
     mem_free(x->alloc, x, sizeof(*x));
 }
 
-/* Returns the revision at which the last rollout or override ended, or 0 if there was none. The key
- * "confman/pending/" is written whenever an override is deleted. */
+/* Returns the revision at which a rollout or a local flag override last ended, or 0 if none has.
+ * For overrides this is the revision of the key "confman/pending/", which is written whenever one
+ * is deleted. */
 static int64_t last_end(const struct kv *kv, struct arena *arena)
 {
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);

@@ -1,6 +1,7 @@
-/* Determines the waves of a rollout and their hash bounds. A percentage refers to the actual client
- * groups (units), not to the hash range. With ten groups, 10% of the hash range would contain none
- * of them in a third of all cases. */
+/* Determines the waves of a rollout, and the range of client hashes that each covers.
+ *
+ * A wave of 10% gets 10% of the actual client groups, not 10% of the hash range. With ten groups, a
+ * tenth of the range would be empty about a third of the time. */
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/rollout/rollout_int.h"
@@ -85,8 +86,9 @@ static int64_t lowest_bound(const struct rollout_plan *p, const struct rollout_s
     return lowest ? lowest : bound_for_units(p, s, c);
 }
 
-/* Returns the highest hash value below which the next wave matches no more client groups than
- * planned. */
+/* Returns the hash value at which the next wave must stop in order not to exceed its planned size.
+ * For a wave of 3 client groups, that is the hash of the 4th matching group. Returns
+ * ROLLOUT_BOUND_ALL if all matching groups fit. */
 static int64_t limit_for_units(const struct rollout_wave *w, const struct rollout_state *s,
                                const struct rollout_census *c)
 {
@@ -98,9 +100,9 @@ static int64_t limit_for_units(const struct rollout_wave *w, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-/* Lists the next wave's planned client groups in s->selection.picks, plus its first group that
- * sends acknowledgements. A quarter of the list is reserved for such extra groups. Returns false if
- * a group did not fit. */
+/* Adds client groups to s->selection.picks until the next wave has its planned size. If none of
+ * them sends acknowledgements, also adds the first group that does. A quarter of the array is
+ * reserved for such extra groups. Returns false if a group did not fit. */
 static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
                        const struct rollout_census *c)
 {
@@ -125,8 +127,9 @@ static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
     return fits;
 }
 
-/* Raises the next wave's hash limit to at most `limit`. Client groups above the limit that an
- * environment needs are selected individually. Returns false if there are too many to list. */
+/* Selects the client groups of the next wave. First it widens the wave's hash range as far as
+ * possible without exceeding `limit`, or the planned size in any environment. If an environment
+ * needs more groups, they are then listed individually. Returns false if that list is full. */
 static bool select_units(const struct rollout_wave *w, struct rollout_state *s,
                          const struct rollout_census *c, int64_t limit)
 {
@@ -155,11 +158,15 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     if (!c->limits || w->flags || rollout_wave_covers_all(w) || (!w->count && !w->share) ||
         !count_matching_units(c, s->n_waves))
         return lowest_bound(p, s, c);
-    if (!(x->limited >> s->n_waves & 1)) /* a wave that began without a limit keeps its clients */
+    /* If the wave has no hash limit yet, start the limit at the wave's current bound, so that no
+     * client loses the new values. */
+    if (!(x->limited >> s->n_waves & 1))
         x->limits[s->n_waves] = s->bounds[s->n_waves];
     size_t n_picks = x->n_picks;
     if (!select_units(w, s, c, ROLLOUT_BOUND_ALL * w->share / ROLLOUT_SHARE_SCALE) && w->count) {
-        x->n_picks = n_picks; /* too many client groups to list; raise the hash limit instead */
+        /* The wave has too many client groups to list individually. Undo the new picks and cover
+         * the groups with a wider hash range. */
+        x->n_picks = n_picks;
         select_units(w, s, c, ROLLOUT_BOUND_ALL);
     }
     int64_t bound = x->limits[s->n_waves];
@@ -169,10 +176,12 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     return bound;
 }
 
-/* Returns the current wave's hash bound at which `want` client groups that match one of `waves`
- * have the new values. At least one of these groups must send acknowledgements, if any can. Returns
- * ROLLOUT_BOUND_ALL if no pause is needed, because enough groups have the values already or the
- * wave has no further groups. */
+/* Finds where the current wave should pause. Clients get the new values in hash order, and the
+ * result is the hash value at which `want` client groups have them. Only groups that match a wave
+ * in the bit mask `waves` count. If possible, they include one that sends acknowledgements.
+ *
+ * Returns ROLLOUT_BOUND_ALL if no pause is needed: enough groups have the values already, or the
+ * wave would end there anyway. */
 static int64_t bound_to_reach(const struct rollout_state *s, const struct rollout_census *c,
                               uint64_t waves, int64_t want)
 {
@@ -208,8 +217,9 @@ int64_t rollout_next_bake_threshold(const struct rollout_plan *p, const struct r
         for (size_t i = 0; i + 1 < s->n_waves; i++) {
             const struct rollout_wave *w = &p->waves[i];
             int64_t want = planned_units(w, count_matching_units(&one, i));
-            /* If the earlier wave has no size or matches no client here, treat its size as one
-             * client group. */
+            /* Pause when this environment reaches the planned size of the earlier wave i. If that
+             * wave has no size or matches none of the environment's clients, pause after one client
+             * group. */
             int64_t bound = want && count_matching_units(&one, i)
                                 ? bound_to_reach(s, &one, UINT64_C(1) << i, want)
                                 : bound_to_reach(s, &one, UINT64_MAX, 1);
@@ -284,7 +294,8 @@ struct wave_builder {
     struct span label; /* the client label whose distinct values fill the `zones` array */
     struct rollout_tally zones[ROLLOUT_WAVES_MAX];
     struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
-    /* `end` is the limit on the wave count n for the current kind (config or flag). */
+    /* `n` counts the items in `waves`, and may not exceed `end`. Config waves and flag waves each
+     * get their own `end`. */
     size_t n_zones, n, end;
     bool over;
 };
@@ -376,9 +387,9 @@ static bool groups_by(const struct rollout_plan *p, const char *label)
     return false;
 }
 
-/* True if the plan's "by" lists labels besides "client", and the client has none of them. The
- * client's labels are not available here, but in that case its hash bucket equals that of its name
- * alone. */
+/* True if the plan groups clients by labels other than "client", and the client `x` has none of
+ * those labels. Only the client's hash is available here, not its labels. So compare it with the
+ * hash of a client that has the same name and no other labels. */
 static bool lacks_unit_labels(const struct rollout_plan *p, const struct rollout_client *x,
                               struct arena *arena)
 {
@@ -392,8 +403,9 @@ static struct span host_or_instance(const struct rollout_client *x)
     return x->host.len ? x->host : x->instance;
 }
 
-/* True if the first wave has a size, but the labels in "by" do not distinguish the hosts: they are
- * missing on all clients, or equal on all clients of the only region. */
+/* True if the first wave should reach only some clients, but the plan's "by" labels cannot tell the
+ * hosts apart. That happens if no client has those labels, or if there is one region and all its
+ * clients have the same values. */
 static bool hosts_are_inseparable(const struct wave_builder *b,
                                   const struct rollout_client *clients, size_t n)
 {
@@ -415,8 +427,8 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
         }
         spans_hosts = spans_hosts || !span_equal(host_or_instance(x), host_or_instance(unit));
     }
-    /* Equal labels count only with a single region, because other regions' clients are unknown here
-     * and may have different labels. */
+    /* If all local clients have the same labels, report a problem only when there are no other
+     * regions. Clients in other regions are unknown here and may have different labels. */
     return spans_hosts && (missing || (equal && b->regions.n <= 1));
 }
 
@@ -447,9 +459,9 @@ static const char *add_for_configs(struct wave_builder *x)
     return NULL;
 }
 
-/* Call when the plan's first wave does not apply to flags. If a guard requires the rollout, adds a
- * first wave for the flags with the same share, but at most 1%. Adds nothing if the next wave is
- * already that small. */
+/* Gives flags a small first wave of their own when the plan's first wave applies only to configs.
+ * This is done only if a guard requires the rollout. The new wave has the share of the plan's first
+ * wave, but at most 1%. It is omitted if the following wave (`next_share`) is no larger. */
 static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
     if (!x->asked->guarded || !x->asked->n_waves)

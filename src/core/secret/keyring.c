@@ -8,8 +8,8 @@
 
 #define RESERVED SPAN("confman/")
 
-/* Excludes the credentials of Vault's auth methods. They are stored as transit keys, but encrypt
- * nothing. */
+/* Returns false for the credentials of Vault's auth methods. They are stored like transit keys, but
+ * encrypt nothing. */
 bool keyring_is_transit_key(struct span key)
 {
     return span_starts(key, SPAN(SECRET_TRANSIT)) &&
@@ -106,8 +106,9 @@ struct keyring_loss keyring_find_keys_lost_in_conflict(struct span at, struct sp
     return out;
 }
 
-/* Some of Vault's clients hold a version in 32 bits, so late eras get narrow ranges. A key that has
- * used up its narrow range continues in a wide one above 2^31. */
+/* Each era (core/region/era.h) has its own range of version numbers. Some Vault clients store a
+ * version in 32 bits, so eras from WIDE_ERAS on get only NARROW_VERSIONS numbers each. A key that
+ * uses them up continues in a full-size range above 2^31. */
 int64_t keyring_next_version(int64_t last, int64_t era)
 {
     enum { WIDE_ERAS = 10000, NARROW_VERSIONS = 1000 };

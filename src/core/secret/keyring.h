@@ -1,19 +1,21 @@
-/* keyring: names and selects the encryption keys that regions keep for good.
+/* keyring: archives encryption keys, so that a conflict between regions cannot lose them.
  *
- * A key ring is one value of the store, so the last writer wins. After a forced move, the ring of
- * one home can replace keys that the other home has used. A key that leaves a ring in this way, or
- * by a rotation, is therefore copied to an entry of its own below "confman/keyring/". An entry is
- * named after its ring and a hash of its contents, which include random nonces, so two homes never
- * use one name for different keys. A ring together with its entries is thus a union that does not
- * depend on the order in which writes arrive.
+ * A key ring is a list of encryption keys in one store value, so the last writer wins. After a
+ * forced move of the home region, one region's ring can overwrite keys with which another has
+ * encrypted data. So a key that leaves a ring in this way, or by rotation, is copied to an archive
+ * entry below "confman/keyring/". The entry is named after the ring and a hash of its contents,
+ * which include random nonces, so different keys never share a name. A ring and its archive
+ * together hold the same keys whatever the order in which writes arrive.
  *
  * Several keys of a ring can then have the same number. A reader tries each of them, and the
  * authentication tag shows which is the right one. Pure. */
 #pragma once
 #include "core/secret/secret.h"
 
-#define KEYRING_KEPT "confman/keyring/"      /* replicated to all regions */
-#define KEYRING_NEW "confman/keyring-new/"   /* local, until the leader moves it to KEYRING_KEPT */
+#define KEYRING_KEPT "confman/keyring/" /* replicated to all regions */
+/* Encryption keys that are archived in this region only. The leader moves them to KEYRING_KEPT,
+ * which is replicated. */
+#define KEYRING_NEW "confman/keyring-new/"
 #define KEYRING_SEALS KEYRING_KEPT "config/" /* the configuration of each seal, by its key's id */
 #define KEYRING_DELETED KEYRING_KEPT "deleted/" /* fingerprints of deleted transit keys */
 
@@ -28,11 +30,13 @@ struct span keyring_entry_key_prefix(const char *root, struct span at, struct ar
 struct keyring_entry {
     struct span name, value; /* both empty if there is nothing to keep */
 };
-/* Encodes keys of the ring `at` as an entry below `root`. */
+/* Encodes encryption keys for archiving. `at` is the store key of their key ring, and `root` is the
+ * prefix under which the returned entry is to be stored. */
 struct keyring_entry keyring_encode_entry(const char *root, struct span at,
                                           const struct secret_keys *keys, struct arena *arena);
 
-/* Returns the transit key version after `last` for a home in this era (core/region/era.h). */
+/* Returns the next version number of a transit key whose newest version is `last`. `era` selects
+ * the range of numbers reserved for the current home region (core/region/era.h). */
 int64_t keyring_next_version(int64_t last, int64_t era);
 /* Identifies a version of a transit key, whichever root key encrypts it. */
 uint64_t keyring_key_fingerprint(const struct secret_key *k);

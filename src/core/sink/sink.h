@@ -10,9 +10,9 @@
 
 enum {
     SINK_STATUS_BYTES_MAX = 4096,
-    /* A page ends with the first complete revision that reaches one of these limits. A revision is
-     * split across pages only if the page reaches FEED_CHANGES_MAX changes, or SINK_SPLIT times the
-     * limit on bytes or writes. */
+    /* Soft limits on a page of changes. Once one is reached, the page ends after the current
+     * revision. A page ends within a revision only at FEED_CHANGES_MAX changes, or at SINK_SPLIT
+     * times the limit on bytes or writes. */
     SINK_PAGE_CHANGES = 3840,
     SINK_PAGE_BYTES = 1 << 20,
     SINK_PAGE_WRITES = 20000, /* writes scanned, including those out of scope */
@@ -50,7 +50,8 @@ struct sink_status {
     const struct jdoc *report; /* the latest status report of the sink's process */
     int64_t revision, reported_ms;
     int64_t lag_revisions, lag_ms;
-    /* Entries that checks of the sink's target have repaired, or found to be extra. */
+    /* Results of comparing the sink's target with the store: entries that were repaired, and
+     * entries that exist only in the target. */
     int64_t repaired, extra;
     bool unchecked; /* the sink does not check its target periodically */
     bool lost;      /* the sink has no position, or its position was compacted */

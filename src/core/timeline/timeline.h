@@ -18,8 +18,8 @@ enum timeline_action { TIMELINE_CREATED, TIMELINE_CHANGED, TIMELINE_DELETED };
  * 0. */
 struct timeline_position {
     int64_t at_ms, revision;
-    /* Orders the non-key events that have the same time and revision. It is the same in every
-     * query. */
+    /* Tie-breaker for events that are not key changes and have the same time and revision. An event
+     * has the same rank in every query. */
     int64_t rank;
 };
 

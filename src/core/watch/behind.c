@@ -8,8 +8,9 @@
 #include "core/watch/watch_int.h"
 
 enum {
-    /* A lagging watcher joins a set of watchers (struct run) that is reading history up to this
-     * many revisions behind it. Waiting for that set is cheaper than reading history separately. */
+    /* A lagging watcher can share a scan of the history (struct run) with other watchers, if the
+     * scan is at most this many revisions behind it. Waiting for that scan is cheaper than starting
+     * another. */
     JOIN_DISTANCE_MAX = 10000,
     MOVE_MAX = 500, /* watchers moved between indexes per step */
     INITIAL_STEP = 128,
@@ -282,9 +283,9 @@ bool watch_is_range(const struct watcher *w)
     return ((const struct entry *)(const void *)w)->group->kind != GROUP_SINGLE;
 }
 
-/* Removes a batch of watchers from a set whose read position has been compacted. A watcher whose
- * own revision is compacted is reported as compacted. The other watchers return to the waiting
- * list. */
+/* Call when the history that the watchers in `r` were reading has been compacted. Removes up to
+ * MOVE_MAX of them from `r`. A watcher that still needs a compacted revision is reported in
+ * news->compacted. The others go back to the waiting list. */
 static void evict_from_run(struct watch_hub *hub, struct run *r, int64_t compact,
                            struct watch_news *news)
 {
@@ -305,8 +306,9 @@ static void sync_run(struct watch_hub *hub, struct run *r, int64_t now, struct w
     }
 }
 
-/* Reads the next part of a revision that is too large for one step. The matches so far stay valid
- * only as long as nothing is compacted. */
+/* Matches the next LONG_STEP changes of one very large revision against the watchers in `r`. A
+ * compaction between two steps invalidates the matches collected so far, so the revision is then
+ * read again from its start. */
 static void read_large_revision(struct watch_hub *hub, struct run *r, const struct kv *kv,
                                 struct arena *arena, struct watch_news *news)
 {

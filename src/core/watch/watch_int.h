@@ -12,7 +12,7 @@ struct run {
     size_t look; /* history entries per step; fewer if each matches many watchers */
     /* State for reading a revision that is too large for one step. No watcher joins this set until
      * the revision is delivered. */
-    struct match *match;     /* NULL if no such revision is in progress */
+    struct match *match;     /* the matches so far; NULL unless a large revision is being read */
     struct kv_cursor cursor; /* where to continue reading */
     int64_t compact;         /* the store's compact revision at the start */
     struct arena arena;      /* freed in the step after delivery */
