@@ -123,6 +123,22 @@ class TwoHomes(Readable):
             transit(us, path)
         self.assertEqual([t for t in texts if t[0] == "old" and decrypts(us, *t)], [])
 
+    def test_a_home_whose_seal_change_lost_returns_to_the_key_file(self):
+        eu, us = self.eu, self.us
+        secrets = [put(eu, "before")]
+        # The tombstone goes once eu knows that us has all earlier writes. Then the seal may change.
+        put(eu, "marker")
+        eu.do("DELETE", "secrets/marker?all=true")
+        eventually(lambda: not eu.get("regions")["tombstones"])
+        self.all.settle()
+        with self.all.without(eu):
+            take_home(us)
+            new_shares(eu, renew=True)
+            secrets.append(put(eu, "late?namespace=only-eu"))
+            us.cli("seal", "rotate")
+        eventually(lambda: eu.get("seal")["type"] == "static")
+        self.expect_readable((eu, us), secrets)
+
     def test_an_expelled_home_brings_its_keys_back(self):
         eu, us = self.eu, self.us
         secrets, texts = [put(eu, "before")], [encrypt(eu, "old")]

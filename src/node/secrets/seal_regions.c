@@ -42,10 +42,10 @@ const struct kv_version *seal_find_config(struct node *n)
      * writes. */
     if (!id || describes(own, id) || (!n->machine.regions && !key_archive_count(n)))
         return own;
+    /* `own` is for a seal that was replaced or lost a conflict. The replicated configuration of a
+     * key file is empty, or missing if that file was the first seal. */
     const struct kv_version *shared = secrets_store_get(n, shared_config_key(n, id));
-    if (!shared)
-        return own;
-    return kv_value(shared).len ? shared : NULL;
+    return shared && kv_value(shared).len ? shared : NULL;
 }
 
 void seal_replicate_config(struct node *n, struct txn *t, const uint8_t *id, struct span config)
