@@ -111,6 +111,30 @@ class RegionsByToken(unittest.TestCase):
         wait_until(lambda: "no longer has the cluster CA" in us.root("doctor", status=None).stdout,
                    WAIT_S, "doctor reports it")
 
+    def test_restoring_a_conflict_does_not_replace_the_ca(self):
+        site = self.enterContext(Site())
+        eu, us = map(site.machine, ("eu1", "us1"))
+        eu.init()
+        eu.start()
+        us.join(eu.token("--region", "us", "--this-region", "eu"))
+        us.start()
+        for machine in eu, us:
+            wait_until(lambda: certificates(machine) == ["current"] * 2, WAIT_S, "both report")
+        us.stop()
+        eu.root("ca", "rotate")
+        eu.stop()
+        us.start()
+        wait_until(lambda: succeeds(us, "region", "home", "confman/", "us", "--force"), WAIT_S,
+                   "us takes over")
+        wait_until(lambda: succeeds(us, "ca", "rotate"), WAIT_S, "us rotates too")
+        ca = us.root("ca", "status").stdout.splitlines()[0]
+        eu.start()
+        wait_until(lambda: certificates(us) == ["current"] * 2, WAIT_S, "eu follows the CA of us")
+        for force in [], ["--force"]:
+            self.assertIn("would replace the cluster CA",
+                          us.root("region", "restore-all", "eu", *force, status=1).stderr)
+        self.assertIn(ca, us.root("ca", "status").stdout)
+
     def test_refusals_and_a_join_that_is_not_started_change_nothing(self):
         site = self.enterContext(Site())
         eu, us, other = map(site.machine, ("eu1", "us1", "other"))

@@ -425,6 +425,12 @@ static struct span remote_writer(const struct node *n, struct span key)
     return best;
 }
 
+/* Only a rotation may replace the cluster CA, because it keeps the current CA trusted. */
+static bool would_replace_cluster_ca(const struct machine *m, const struct region_conflict *c)
+{
+    return span_equal(c->key, keys_prefix(KEYS_CLUSTER_CA)) && kv_get(m->kv, c->key, 0);
+}
+
 static void restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;
@@ -435,6 +441,10 @@ static void restore(struct call *call, const struct region_conflict *c)
                                                        : secret_restore_objection(call, c);
     if (c->space != REGION_KEY) {
         call_refuse_http(call, ERR_BAD_REQUEST, "users and roles are not kept: change them again");
+    } else if (would_replace_cluster_ca(m, c)) {
+        call_refuse_http(call, ERR_PRECONDITION,
+                         "restoring this write would replace the cluster CA, and lock out members "
+                         "and clients: discard the conflict, and use confman ca rotate if needed");
     } else if (is_restored_with_mount(m->kv, c)) {
         discard(call, (struct conflict *)call->work);
     } else if (!call->rest->regions->force && region_restore_may_undo_revocation(c)) {
