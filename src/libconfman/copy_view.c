@@ -76,8 +76,9 @@ void resolved_view_on_error(struct confman_copy *copy, const struct told *t)
         return;
     error_set(&error, CONFMAN_UNAVAILABLE, "%.*s", SPAN_ARG(utf8_truncate(t->detail, 200)));
     copy_failed(copy, &error);
-    /* Without a leader, do not fall back to a list request, which would fail too. Subscribe again,
-     * and forget the updates that the application has not seen yet. */
+    /* After an error the copy is normally reloaded with a list request, but that would fail too
+     * while there is no leader. Subscribe again instead, at another endpoint if possible, from the
+     * last revision that the application has seen. */
     if (span_is(code, err_code(ERR_NO_LEADER))) {
         copy->phase = COPY_FOLLOW;
         copy->seen[OF_CONFIGS] = copy->shown[OF_CONFIGS];

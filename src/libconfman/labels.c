@@ -56,7 +56,8 @@ const char *labels_init_from_options(struct confman *c, const char *given, const
     add_label(&c->labels, SPAN("host"), span_text(host));
     if (!fits(buf_all(&c->labels)))
         return "there are more than 29 labels, or 2048 bytes of them";
-    /* This label lets rollouts distinguish a restart from a reconnection. */
+    /* Add a random boot_id label if it fits. It stays the same across reconnections, so a rollout
+     * can tell from a new value that the application has restarted. */
     size_t without = c->labels.len;
     buf_format(&c->labels, "; boot_id=%08x", (unsigned)(c->random >> 16));
     if (!fits(buf_all(&c->labels)))

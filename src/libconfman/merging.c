@@ -212,8 +212,9 @@ static void read_value(struct merging *m)
         decode_value(m, call);
 }
 
-/* Reads the value after the server reported that an earlier attempt was already applied. Even if
- * the read fails, the caller must not repeat the operation. */
+/* Called when a retried write turns out to have been applied by an earlier attempt. Reads the
+ * current value, to return it as the result. Even if this read fails, the write has taken effect
+ * and the application must not repeat it. */
 static void read_after_repetition(struct merging *m)
 {
     struct confman_error *error = m->work.error;
@@ -237,8 +238,9 @@ static void write_value(struct merging *m)
     buf_text(&call->id, m->id ? m->id : "");
     call->policy = merging_name(m->type);
     call->writes = true;
-    /* Whether the write can be retried safely. Only the region that applied a write knows its
-     * idempotency id, so the id does not help if the client may fail over to another region. */
+    /* Allow a retry only if the write cannot count twice. An idempotency id ensures that only
+     * within one region, because the other regions do not know the id. So it is not enough if the
+     * client has fallback endpoints, which may be in another region. */
     call->repeats = m->write == write_number || (m->id && c->n_preferred == c->n_endpoints);
     if (call_succeeded(m, call))
         decode_value(m, call);

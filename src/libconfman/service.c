@@ -95,8 +95,9 @@ bool service_on_stream_message(struct confman *c, const struct told *t, struct a
     return true;
 }
 
-/* Handles an oversized message. A service with too many instances must not break the other
- * subscriptions on the same stream. */
+/* Handles a pushed message that is too large to parse. If it lists a service's instances, fails
+ * only that service's subscription and returns true. The other subscriptions on the stream
+ * continue. */
 bool service_on_unparsable_line(struct confman *c, struct span line)
 {
     static const char head[] = "data: {\"type\":\"services\",\"id\":";

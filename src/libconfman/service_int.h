@@ -49,8 +49,8 @@ struct seat {
 struct stripe {
     /* Number of threads that use this counter set and are reading a load-balancing table now. */
     _Alignas(BALANCE_CACHE_LINE) _Atomic int32_t inside;
-    /* This counter set's part of the total numbers of calls (`calls`) and retries (`again`) in
-     * flight. */
+    /* Calls (`calls`) and retries (`again`) in flight that were counted in this stripe. Each is
+     * only one part of the service's total. */
     _Atomic int32_t calls, again;
     _Atomic uint32_t turn;
     _Atomic uint64_t random;
@@ -77,7 +77,8 @@ struct policy {
 struct confman_service {
     struct stripe stripes[STRIPES];
     struct balance_table *_Atomic table; /* NULL until the instances are known */
-    /* Calls in flight, excluding those that are still counted in the per-thread stripes. */
+    /* Approximate number of calls in flight. Threads count calls in `stripes` first, and add them
+     * to this total a few at a time. */
     _Atomic int32_t calls;
     /* Set when an instance has failed often enough to be ejected from load balancing. */
     _Atomic bool alarm;
@@ -115,7 +116,9 @@ struct confman_service {
     VEC(struct seat *) seats;
     struct {
         struct lookup *lookup; /* NULL if the slot is free */
-        uint64_t seat; /* the instance's key; it may have been removed or moved during the lookup */
+        /* The instance's key in `by_id`. The instance may be removed, or get another host name,
+         * while the lookup runs. */
+        uint64_t seat;
     } lookups[SERVICE_LOOKUPS_MAX];
     struct retired *retired;
     struct target *gone;

@@ -12,8 +12,8 @@
 enum {
     /* A thread's local count of calls is added to the shared total when it reaches this size. */
     STRIPE_FLUSH_AT = 4,
-    /* The low bits of the pointer confman_target.inside hold the number of earlier tries; this mask
-     * extracts them. */
+    /* The pointer confman_target.inside is tagged: its low bits count the attempts already made for
+     * the application's call. This mask extracts that count. */
     TRIES_MASK = 15,
 };
 

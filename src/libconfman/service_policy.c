@@ -51,9 +51,10 @@ void service_set_mesh_policy(struct confman_service *s, const struct jdoc *told)
 {
     static const enum balance_policy ways[] = { [MESH_PICK_LEAST] = BALANCE_LEAST,
                                                 [MESH_PICK_ROUND] = BALANCE_ROUND,
-                                                /* The mesh's hash policy is mapped to least-loaded,
-                                                 * because only the application knows whether it
-                                                 * passes a hash with each call. */
+                                                /* Treat the mesh's hash-based balancing as
+                                                 * least-loaded. Hashing works only if the
+                                                 * application passes a hash with each call, so the
+                                                 * application has to enable it itself. */
                                                 [MESH_PICK_HASH] = BALANCE_LEAST };
     struct policy *old = s->policy, *p = read_policy(s, told);
     const struct mesh_traffic *t = &p->traffic;

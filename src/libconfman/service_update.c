@@ -12,8 +12,8 @@ enum {
     RESOLVE_RUNNING = -1,    /* the value of resolve_ms while a lookup is running */
 };
 
-/* Reads the clock directly, because the caller may be an application thread that is opening a
- * service. */
+/* Reads the system clock instead of the event loop's cached time, because this may run on an
+ * application thread that is opening a service. */
 static int64_t clock_ms(void)
 {
     return loop_clock_us() / 1000;

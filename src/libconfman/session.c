@@ -1,9 +1,9 @@
-/* Tracks the client's cross-region session token, and which region the client is connected to.
+/* Tracks the client's cross-region session tokens, and which region the client is connected to.
  *
- * Tokens are opaque. The token in a response supersedes all tokens that its request carried.
- * Concurrent requests yield several tokens, which are all sent until a response supersedes them.
- * The token of a pushed change supersedes only those of earlier pushed changes, so it is stored
- * separately. */
+ * Tokens are opaque, so the client cannot compare them. It only knows that the token in a response
+ * replaces all tokens that were sent with the request. After concurrent requests it therefore holds
+ * several tokens, and sends them all with the next request. Changes that the server pushes carry a
+ * token too. That token replaces only the previous pushed token, so it is stored separately. */
 #include <stdio.h>
 #include "libconfman/confman_int.h"
 
@@ -72,8 +72,9 @@ void session_on_response_header(struct channel *k, const struct rpc *call,
         drop_tokens_before(c, call->session_end);
         if (call->n_pushed == c->n_pushed)
             c->pushed[0] = 0;
-        /* Ignores the token if the request was sent before confman_session_set, because it would
-         * bring back the replaced session. */
+        /* Store the response's session token, unless the application has called confman_session_set
+         * since the request was sent. The token would then belong to the session that the
+         * application replaced. */
         if (call->session_end >= c->session_set)
             append_token(c, h->value);
         monitor_leave(c->monitor);

@@ -183,8 +183,8 @@ static void send_lease_request(struct tenure *t)
         t->asking = new_call(t, "/etcdserverpb.Lease/LeaseRevoke", timeout_ms, on_revoked);
         pb_lease_revoke_request_encode(&revoke, &t->asking->body);
     } else if (t->lease) {
-        /* The timeout is at most a third of the TTL, because the renewed TTL is counted from the
-         * first attempt. */
+        /* Give up on a renewal after at most a third of the TTL. The client counts the new TTL from
+         * when it first sent the request, so a late response would leave little of it. */
         t->asking = new_call(t, "/etcdserverpb.Lease/LeaseKeepAlive",
                              t->ttl_s * 1000 / 3 < timeout_ms ? t->ttl_s * 1000 / 3 : timeout_ms,
                              on_renewed);

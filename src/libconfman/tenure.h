@@ -16,7 +16,8 @@ struct tenure {
     bool held;     /* the server has confirmed the lock or leadership */
     bool over;     /* the lease has expired, and will not be replaced */
     int64_t lease; /* lease ID, or 0 */
-    /* The lease is valid at least until this time, on the clock of loop_lasting_ms. */
+    /* The lease is valid at least until this time. Compare it with loop_lasting_ms, a clock that
+     * keeps running while the machine is suspended. */
     int64_t until_ms;
     struct buf key; /* the lock's key */
     struct confman_error error;

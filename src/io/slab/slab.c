@@ -103,7 +103,9 @@ void slabs_stop_prefaulting(struct slabs *s)
     a->unwanted = true;
     thread_drain(a->thread);
     thread_close(a->thread);
-    add_slabs(s, a->mapping, true); /* slabs_release_free_pages will return the pages */
+    /* Add the unused prefaulted mapping to the empty slabs, so that slabs_release_free_pages
+     * returns its pages to the system. */
+    add_slabs(s, a->mapping, true);
     *a = (struct slabs_ahead){ .loop = NULL };
 }
 

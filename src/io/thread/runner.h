@@ -20,8 +20,9 @@ struct runner_ops {
     /* Called on the new thread at the end of each loop iteration. A message in the inbox triggers
      * an iteration. */
     enum runner_next (*turn)(void *context);
-    /* Called on the event loop that opened the runner, in each iteration while the outbox is not
-     * empty. It is scheduled like a callback of loop_watch_patient. */
+    /* Called on the thread that started the runner, once per loop iteration while messages from the
+     * runner are waiting. It has low priority: it runs after the loop's other callbacks, within a
+     * time budget (see loop_watch_patient). */
     void (*mail)(void *context);
 };
 

@@ -46,7 +46,7 @@ void tls_request_mesh_client_cert(struct tls_context *c, SSL *ssl)
 {
     SSL_CTX_set_cert_verify_callback(c->ctx, verify, c);
     if (c->o.ask && !c->o.ca_file)
-        return; /* the listener already requests any certificate */
+        return; /* The listener already asks clients for a certificate from any CA. */
     STACK_OF(X509_NAME) *names = SSL_dup_CA_list(c->mesh_roots);
     const STACK_OF(X509_NAME) *own = SSL_CTX_get_client_CA_list(c->ctx);
     for (int i = 0; i < sk_X509_NAME_num(own); i++)

@@ -60,8 +60,9 @@ void tls_append_intermediates(const SSL *ssl, struct buf *out)
     OPENSSL_free(data);
 }
 
-/* Stores the chain's expiry and intermediate CAs in a new ticket. A resumed session keeps those
- * from its own ticket. */
+/* Called when OpenSSL creates a TLS session ticket. Stores the expiry time and the intermediate CAs
+ * of the client's certificate chain in the ticket. A resumed session already has this data from its
+ * previous ticket. */
 static int write_ticket(SSL *ssl, void *context)
 {
     (void)context;

@@ -61,7 +61,8 @@ static bool has_header(const struct probe_options *w, const char *name)
  * does. Existing escapes are kept. */
 static void write_path(struct span path, struct buf *out)
 {
-    if (span_starts(path, SPAN("?"))) /* as in http://host?query */
+    /* A URL such as http://host?query has no path, but the request line needs one. */
+    if (span_starts(path, SPAN("?")))
         buf_u8(out, '/');
     bool in_query = false;
     for (size_t i = 0; i < path.len; i++) {

@@ -33,7 +33,8 @@ static void read_ping(struct probe_exchange *t)
         const uint8_t *head = t->in.data + t->looked;
         size_t len = (size_t)head[0] << 16 | (size_t)head[1] << 8 | head[2];
         if (t->looked == 0 && head[3] != 4)
-            t->judged = true; /* a server must begin with SETTINGS */
+            /* Fail the check, because an HTTP/2 server's first frame must be SETTINGS (type 4). */
+            t->judged = true;
         if (t->in.len - t->looked < FRAME_HEAD + len)
             return;
         t->passes = !t->judged && head[3] == FRAME_PING && head[4] & FRAME_ACK;
@@ -144,8 +145,9 @@ void probe_append_script_output(struct buf *output, struct span more)
     buf_span(output, more);
     if (output->len <= PROBE_SCRIPT_OUTPUT_MAX)
         return;
-    /* Drop UTF8_BYTES_MAX - 1 extra bytes, because the cut may then move back that far to the start
-     * of a character. */
+    /* Keep only the end of the output, with `mark` in front of it. utf8_truncate may move the cut
+     * back by up to UTF8_BYTES_MAX - 1 bytes to avoid splitting a character, so cut that much more
+     * to stay within the limit. */
     size_t cut = output->len - PROBE_SCRIPT_OUTPUT_MAX + mark.len + UTF8_BYTES_MAX - 1;
     buf_consume(output, utf8_truncate(buf_all(output), cut).len - mark.len);
     memcpy(output->data, mark.data, mark.len);

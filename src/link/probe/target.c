@@ -130,7 +130,8 @@ static struct span remove_dot_segments(struct span path, struct arena *arena)
     uint8_t *out = arena_alloc(arena, path.len + 1);
     size_t end = length_until(path, "?"), len = 0;
     for (size_t at = 0; at < end;) {
-        struct span segment = span_of(path.data + at, 1); /* with its leading slash */
+        /* Each segment includes its leading slash. */
+        struct span segment = span_of(path.data + at, 1);
         segment.len += length_until(span_from(path, at + 1), "/?");
         at += segment.len;
         bool up = span_is(segment, "/..");

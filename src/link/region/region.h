@@ -14,7 +14,8 @@
 enum {
     FEED_VERSION = 3, /* the newest protocol version that this build supports */
     FEED_VERSION_MIN = 1,
-    FEED_VERSION_UPGRADED = 2, /* offered only by a cluster that has cluster version 12 */
+    /* A region offers this protocol version only once its cluster version is at least 12. */
+    FEED_VERSION_UPGRADED = 2,
     FEED_VERSION_TABLE_RELAY = 3,
     FEED_NAME_MAX = 63,
     FEED_TEXT_MAX = 512,
@@ -60,7 +61,8 @@ enum feed_fault {
     FEED_WRONG_CLOCK,
     FEED_FENCED, /* a home region that is not confirmed by a majority of regions */
     FEED_FAULTS,
-    /* Sent by a cluster on standby, whose heartbeats do not describe its region. */
+    /* The sender is a cluster on standby, for example after a restore. It does not yet act as its
+     * region, so its heartbeats say nothing about that region's state. */
     FEED_STANDBY = 128,
     FEED_DUPLICATE, /* the sender knows that another cluster is running as the same region */
 };

@@ -68,10 +68,10 @@ void sink_encode_message(const struct feed_change *c, struct buf *out)
     buf_u8(out, '}');
 }
 
-/* Returns the offset of the last occurrence of a field name in a JSON message, or the message's
- * length if there is none. The config's value could contain the same name, but it precedes the
- * numeric fields. Only strings follow those fields, and their quotes are escaped, so the last
- * occurrence is the real field. */
+/* Finds the numeric field `name` in a JSON message without parsing the message. Returns its offset,
+ * or the message's length if it is missing. The search runs backwards, because the config's value
+ * comes earlier and may contain a field with the same name. Nothing later can match: only strings
+ * follow the numeric fields, and quotes inside them are escaped. */
 static size_t last_field(struct span text, struct span name)
 {
     for (size_t at = text.len; at-- > 0;)

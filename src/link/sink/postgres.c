@@ -217,7 +217,8 @@ uint64_t sink_postgres_change_digest(const struct feed_change *c, bool definitio
         buf_open(&columns[k], arena->alloc);
     put_value(columns, c, arena);
     for (size_t k = VALUE; k <= last; k++)
-        texts[k] = span_from(buf_all(&columns[k]), 4); /* without the element's length */
+        /* Skip the 4-byte length that precedes each element of a binary array. */
+        texts[k] = span_from(buf_all(&columns[k]), 4);
     uint64_t digest = sink_postgres_row_digest(texts + VALUE, last + 1 - VALUE);
     for (size_t k = VALUE; k < SINK_COLUMNS_MAX; k++)
         buf_close(&columns[k]);

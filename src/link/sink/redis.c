@@ -21,9 +21,10 @@ static void begin_key(struct writer *w, const struct feed_change *c, struct span
     buf_span(&w->key, infix);
 }
 
-/* Appends the command that stores or deletes one Redis key. The value of a config named "version:a"
- * would overwrite the version key of the config "a", so a colon or percent sign after a leading
- * "version" is percent-encoded. */
+/* Appends the command that stores or deletes one Redis key. A config has two keys: config:NAME:ENV
+ * for its value and config:version:NAME:ENV for its version. A config named "version:a" would
+ * collide with the version key of "a", so a ":" or "%" after a leading "version" in the name is
+ * percent-encoded. */
 static void store(struct writer *w, const struct feed_change *c, struct span infix,
                   struct span value)
 {

@@ -74,7 +74,8 @@ static bool splits_password(const struct sink_url *u)
         return true;
     if (strncmp(u->scheme, "http", 4) == 0)
         return later_at && has_invalid_port(at ? at : u->hosts);
-    /* libpq ends the credentials at the first @ that precedes any slash, even in the query. */
+    /* An "@" in the query of a PostgreSQL URL without a path is unsafe too. libpq treats everything
+     * up to the first "@" as credentials, unless a slash comes before it. */
     if (!at)
         return later_at && (strchr(u->hosts, ':') || (postgres && !u->path[0]));
     return (postgres && strchr(u->hosts, '@') != at) || (has_password && strchr(u->path, '@'));
@@ -156,7 +157,8 @@ static const char *unknown_setting_error(const char *name, struct arena *arena)
     for (size_t i = 0; i < SETTINGS; i++)
         names[i] = table[i].name;
     const char *near = nearest_word(name, names, SETTINGS);
-    for (size_t i = 0, len = strlen(name); i < SETTINGS; i++) /* suggest "ttl_s" for "ttl" */
+    /* Prefer a setting that only adds a suffix to the given name, such as "ttl_s" for "ttl". */
+    for (size_t i = 0, len = strlen(name); i < SETTINGS; i++)
         if (span_starts(span_text(names[i]), span_text(name)) && names[i][len] == '_')
             near = names[i];
     return near ? arena_format(arena, "unknown setting \"%.60s\"; did you mean %s?", name, near)

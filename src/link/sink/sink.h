@@ -74,7 +74,9 @@ struct sink_entry {
     struct sink_entry *next, *same_hash;
     struct span environment, key;
     bool flag, present;
-    bool verified; /* the cluster has, or had, exactly this version */
+    /* Set when a comparison with the cluster has accounted for this entry of the sink's target, for
+     * example by finding the same version there. */
+    bool verified;
     int64_t version, updated_ms;
     uint64_t digest; /* a hash of the value, in the form in which the target stores it */
     /* Kafka only: where and when the newest record was written. */
@@ -115,8 +117,9 @@ uint64_t sink_postgres_change_digest(const struct feed_change *c, bool definitio
 
 /* ---- Redis ---- */
 
-/* Appends the commands that store and publish the changes, and returns their number. If `publish`
- * is false, this is a refresh: existing keys only have their expiry updated. */
+/* Appends the Redis commands that store and publish the changes, and returns the number of
+ * commands. If `publish` is false, nothing is published, and keys that already exist only get a new
+ * expiry time. */
 size_t sink_redis_write_commands(const struct sink_settings *s, const struct feed_change *changes,
                                  size_t n, bool publish, struct buf *out);
 /* Parses a Redis key without its key prefix. Returns false if the key does not hold a value. */

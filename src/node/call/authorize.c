@@ -13,7 +13,6 @@ struct call_resource call_prefix_resource(enum call_verb verb, struct span prefi
     return (struct call_resource){ verb, prefix, kv_prefix_end(prefix, arena) };
 }
 
-/* Returns a key-value request that needs exactly the permission that the resource names. */
 struct request call_resource_to_request(struct call_resource item)
 {
     switch (item.verb) {

@@ -171,7 +171,8 @@ static void backups_tick(struct node *n)
     b->busy = true;
     b->began_ms = loop_now_ms(n->loop);
     b->now_s = loop_wall_ms(n->loop) / 1000;
-    b->found_s = b->newest_s; /* in case the scan fails */
+    /* If the scan of the folder fails, the known time of the newest backup stays in effect. */
+    b->found_s = b->newest_s;
     b->interval_s = n->params.backup_interval_s;
     b->wanted_bytes = member_bytes + (scans ? size : 0);
     /* If the clock may be wrong, still write the backup, but do not delete older backups in its

@@ -74,8 +74,10 @@ struct call {
     struct reach *reach;
     /* Cross-region routing state, in the call's arena; NULL unless regions are involved. */
     struct regional *regional;
-    struct http_request http; /* over HTTP/2, copied to the arena; its body is in `body` */
-    struct buf body;          /* the REST request body, or buffered gRPC messages */
+    /* The HTTP request. Over HTTP/2 it is a copy in the call's arena, and the request body is
+     * collected in `body`. */
+    struct http_request http;
+    struct buf body; /* the REST request body, or buffered gRPC messages */
     struct watch_stream *watch;
     unsigned changing; /* number of transactions proposed so far (node/rest) */
     bool begun;        /* the response headers have been sent */
@@ -185,10 +187,10 @@ void call_prepare_rest(struct call *call);
 /* Validates a REST write and may rewrite its request. Returns false if the call has been answered
  * instead (a refusal or a dry run). */
 bool call_validate_write(struct call *call);
-/* Makes the checks of a raw write that the state machine cannot make: access to the server's own
- * records, prerequisites of flags, and guards (ERR_GUARD_RAW). A refusal is written to the audit
- * log. Sets *fence if the write needs extra compares against concurrent changes. *fence is valid
- * for this loop iteration. */
+/* Validates a raw write before it is proposed. It checks what the state machine cannot: access to
+ * the server's own records, prerequisites of flags, and guards (ERR_GUARD_RAW). A refusal is
+ * written to the audit log. If a concurrent write could invalidate these checks, `*fence` is set to
+ * extra compares that must be proposed with the write. They are valid for this loop iteration. */
 enum err call_check_raw_write(struct call *call, const struct request *r,
                               const struct request_fence **fence) MUST_CHECK;
 /* Marks a call that may stay open indefinitely, so that it is ended when the node stops. */

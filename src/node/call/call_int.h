@@ -65,9 +65,10 @@ struct serve {
     size_t answer_bytes, answer_bytes_max; /* memory of unsent large responses, and its limit */
     size_t queue_bytes_max;                /* limit on the memory of all connection queues */
     bool status_is_public;                 /* an address of --listen-metrics is not loopback */
-    bool auth_needed;                      /* a public listener relies on auth being enabled */
-    size_t body_bytes_max;                 /* request body limit, except for imports */
-    char body_limit[200];                  /* the limit as text for error messages */
+    /* True if a listener on a non-loopback address would be unprotected without authentication. */
+    bool auth_needed;
+    size_t body_bytes_max; /* request body limit, except for imports */
+    char body_limit[200];  /* the limit as text for error messages */
     struct ws_limits ws_limits, gate_ws_limits;
     struct gateway_access access;
     /* The call whose REST response is being encoded, and whether a secret was left out of that
@@ -75,10 +76,12 @@ struct serve {
     struct call *answering;
     bool secret_withheld;
     bool told_ready;
-    bool checks_only, awaits_certificate; /* see listen.h */
-    int64_t slow_requests;                /* slow requests since the last tick */
+    /* `checks_only`: validate the listener settings without opening sockets. `awaits_certificate`:
+     * the member is not ready, because it is waiting for its certificate. */
+    bool checks_only, awaits_certificate;
+    int64_t slow_requests; /* slow requests since the last tick */
     struct net_date_header date;
-    int64_t age_ms; /* the value that `age` holds as text */
+    int64_t age_ms; /* The staleness, in milliseconds, that was last formatted into `age`. */
     char age[24];
     size_t age_len; /* 0 until `age` is first formatted */
 };
@@ -171,7 +174,8 @@ void call_end_download(struct call *call, enum err e);
 /* True if the call requires a leader and there has been none for too long. */
 bool call_lacks_leader(const struct call *call);
 void call_end_leaderless(struct node *n);
-/* Answers the physical compactions, once their memory has been freed. */
+/* Responds to the Compact requests with etcd's `physical` flag, which wait until the compacted
+ * versions have been freed. */
 void call_finish_compactions(struct node *n);
 void call_on_disconnect(
     struct call *call); /* Called when the call's connection or stream has closed. */

@@ -34,7 +34,8 @@ static bool depends_on_state(const struct call *call)
         return false;
     if (call->method)
         return call_method_needs_loaded_state(call->method);
-    /* An HTTP/2 request that is still arriving is checked when it is complete. */
+    /* Leave an HTTP/2 request alone while its body is still arriving. Whether the state is loaded
+     * is tested again once the request is complete. */
     return !call->stream || call->input_over;
 }
 

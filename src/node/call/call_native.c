@@ -3,7 +3,8 @@
 #include "api/confman/confman.h"
 #include "node/call/call_int.h"
 
-/* Saves the client ID header until the message arrives, because rollouts depend on it. */
+/* Saves the request headers that are needed when the gRPC message arrives: the dry-run marker, and
+ * X-Confman-Client, which determines the client's wave in a rollout. */
 void call_native_grpc_on_headers(struct call *call, const struct http_request *head)
 {
     struct span client;

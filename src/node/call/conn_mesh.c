@@ -7,10 +7,13 @@ void listen_set_mesh_ca_roots(struct node *n, struct span roots)
 {
     if (n->state.serve->tls)
         tls_context_set_mesh_roots(n->state.serve->tls, roots);
-    /* Spreads the checks over several seconds, because each one verifies a signature. */
+    /* Schedule each connection's mesh certificate to be verified against the new roots. The
+     * connections are spaced 10 ms apart, because verifying a signature is slow. */
     int64_t at_ms = loop_wall_ms(n->loop);
     for (struct conn *c = n->state.serve->conns; c; c = c->next) {
-        c->from.mesh_changed = c->from.mesh; /* a new request triggers the check at once */
+        /* If a request arrives before the scheduled time, verify the mesh certificate right
+         * then. */
+        c->from.mesh_changed = c->from.mesh;
         if (c->from.mesh && c->mesh_until_ms > at_ms) {
             c->mesh_until_ms = at_ms;
             at_ms += 10;
@@ -32,7 +35,8 @@ bool conn_authenticate_cert(struct conn *c, bool mesh, struct span peer)
     struct span name;
     c->from.tls = true;
     c->from.mesh = mesh;
-    /* Only the mesh CA may issue a service identity. */
+    /* Use the certificate's name as the user name, unless it starts with MESH_USER. Those names
+     * belong to mesh services, and only the mesh CA may vouch for them. */
     if (!mesh && span_sized(&peer, SIZE_MAX, &name) && !span_starts(name, SPAN(MESH_USER)))
         buf_span(&c->from.author, name);
     buf_span(&c->from.certificate, peer);

@@ -38,7 +38,8 @@ static int rest_route(const struct call *call)
 static bool takes_several_steps(const struct call *call, const struct request *r)
 {
     int route = rest_route(call);
-    /* Before it writes a secret, the node creates any missing encryption keys. */
+    /* On these routes, a write by the server itself creates missing encryption keys. The write of
+     * the secret would follow as a second step. */
     if (route == ROUTE_SECRET || route == ROUTE_SECRETS)
         return r->auth_revision == REQUEST_BY_NODE;
     if (route == ROUTE_ACCOUNT || route == ROUTE_ROLE)
@@ -46,8 +47,9 @@ static bool takes_several_steps(const struct call *call, const struct request *r
     return route == ROUTE_MESH_ADMIT;
 }
 
-/* If the dry run's write to a flag or sink would have no effect, passes a simulated reply to the
- * route and returns true. These routes detect that case only from the transaction's reply. */
+/* Handles a dry run of a flag or sink write that would change nothing, such as deleting a sink that
+ * does not exist. These routes learn of that only from the transaction's reply, so this simulates
+ * the reply and passes it to the route. Returns true if it has done so. */
 static bool answer_if_ineffective(struct call *call, const struct request *r)
 {
     struct kv *kv = call->node->machine.kv;

@@ -69,9 +69,10 @@ static bool can_share(const struct evaluation *e, bool flagd, struct span enviro
            span_equal(e->text, text);
 }
 
-/* Creates an evaluation. Returns NULL if the JSON encoding of the evaluation context exceeds its
- * limits. The request's own check is not enough: our encoding can be longer than the client's, and
- * gRPC clients do not send JSON. */
+/* Creates a bulk flag evaluation. `text` is the evaluation context, which the server has encoded as
+ * JSON. Returns NULL if `text` exceeds the limits for a context. That can happen even though the
+ * request passed validation: our encoding can be longer than the client's, and gRPC clients do not
+ * send JSON. */
 static struct evaluation *create_evaluation(struct node *n, bool flagd, struct span environment,
                                             struct span text)
 {
@@ -230,7 +231,7 @@ static void answer_next(struct evaluation *e)
 bool bulk_flag_eval_run_pending(struct node *n)
 {
     if (!n->state.serve->evaluations.n ||
-        transfer_is_loading_snapshot(n)) /* there is no state to evaluate */
+        transfer_is_loading_snapshot(n)) /* The store is empty while a checkpoint loads. */
         return false;
     loop_spend(n->loop, EVALUATING_US);
     do {

@@ -52,8 +52,9 @@ bool export_stream_begin(struct call *call, const struct reply *reply)
     return true;
 }
 
-/* Ends an export with an error. Once output has begun, this aborts the stream. Content that cannot
- * be exported is detected before that point. */
+/* Ends an export with an error. After the response has started, the only way to report an error is
+ * to abort the stream. Data that cannot be exported is detected earlier, and gets a normal error
+ * response. */
 static void fail_export(struct export_stream *x, enum err e)
 {
     struct call *call = x->call;

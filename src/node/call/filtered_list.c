@@ -18,7 +18,8 @@ static enum err read_parts(const struct machine *m, struct span user, const stru
         struct kv_range range = *whole;
         struct kv_range_result found;
         *permitted = true;
-        /* Lists use a count-only range just to check the permission, so skip the counting. */
+        /* A count-only request is made only to learn whether the caller may read anything in the
+         * range. That is now known, and the count itself is not used. */
         if (whole->count_only)
             break;
         range.key = part.key;

@@ -19,13 +19,16 @@ struct request;
 struct secret_ask;
 struct watch_stream;
 
-/* A secret or an external provider's value, which a stream reads to resolve a reference in a
- * config. The read is authorized, but never waits. It is not audited, because the stream audits
- * what it sends. */
+/* Arguments and results for looking up a secret that a config refers to, on behalf of a stream. The
+ * secret is in this cluster, an external Vault or an environment variable. The lookup checks
+ * permissions but never waits. It writes no audit record, because the stream audits what it
+ * sends. */
 struct referenced_secret {
     struct span provider; /* "vault" or "env"; empty for a secret of this cluster */
     struct span name_space, path;
-    int64_t waited_ms; /* a cached value that was valid this long ago is accepted */
+    /* How long the call has already been waiting. A cached secret is accepted if it was still valid
+     * when that wait began. */
+    int64_t waited_ms;
     /* The results. `data` is in the iteration's arena, and the caller must wipe it. */
     struct span data;
     const char *why;
@@ -39,10 +42,11 @@ struct referenced_secret {
 struct rest_handler {
     /* Called once call->rest is parsed and planned, in the region that runs the request. */
     void (*start)(struct call *call);
-    /* Receives the store's replies. If NULL, call_answer_rest passes them to the route's
-     * rest_answer_x. */
+    /* Receives the store's replies. If NULL, call_answer_rest encodes the reply with the route's
+     * own response function, such as rest_answer_config. */
     void (*replied)(struct call *call, const struct reply *reply);
-    /* If set, call_answer_rest calls it with the response to a successful reply. */
+    /* If set, call_answer_rest calls this with the HTTP response that it has built, provided that
+     * the request to the store succeeded. */
     void (*answering)(struct call *call, const struct http_answer *answer);
     /* If true, a member that may lag waits for a read index before it plans a write. */
     bool catches_up;

@@ -7,9 +7,10 @@
 /* One range of the request. */
 struct range_part {
     struct kv_ranging *work;
-    size_t measured, size;  /* pairs measured so far, and their encoded size */
-    struct span head, tail; /* encoded bytes before and after the pairs */
-    size_t made;            /* pairs encoded so far */
+    size_t measured, size; /* pairs measured so far, and their encoded size */
+    /* The encoded parts of the response that come before and after the key-value pairs. */
+    struct span head, tail;
+    size_t made; /* pairs encoded so far */
 };
 
 struct long_range {
@@ -137,8 +138,9 @@ static enum err open_parts(struct long_range *x, const struct request *r)
     return e;
 }
 
-/* True if a new read must let a compaction free memory first. It need not wait if something else
- * pins the store anyway. */
+/* True if a new large read must wait until a pending compaction has freed its memory. Running reads
+ * pin old versions, so overlapping reads could otherwise delay that forever. Waiting is pointless
+ * if something other than these reads pins the store. */
 static bool has_to_wait(const struct node *n)
 {
     struct kv_stats stats;

@@ -27,7 +27,8 @@ enum {
 
 /* True if the request is large enough to be read in steps. */
 bool chunked_range_is_large_request(const struct call *call, const struct request *r);
-/* True if a request that was read inline produced a reply large enough to be redone in steps. */
+/* True if a read that was executed in one go has such a large result that it should be discarded,
+ * and the read repeated in steps. */
 bool chunked_range_is_large_reply(const struct call *call, const struct reply *reply);
 /* Starts the read; the call is answered at the end of this iteration at the earliest. `message` is
  * the encoded request and may be call->body. */

@@ -216,8 +216,8 @@ static void advance(struct call_request *request)
         return;
     request->call->audited = false;
     enum err e = authenticate(request);
-    /* An anonymous caller is authorized before the read index, because no newer state could grant
-     * it a permission. */
+    /* Authorize an anonymous caller early, so that a refusal need not wait for the read index.
+     * Catching up could not give such a caller more permissions. */
     if (e == ERR_OK && request->auth_enabled && !request->user.len && !request->ops->describe)
         e = authorize(request);
     if (e == ERR_OK) {
@@ -258,7 +258,9 @@ static bool raise_quota_alarm(struct call *call)
     n->metrics.quota_refused++;
     bool proposed = !alarm_is(&n->machine.alarms, which) &&
                     replica_propose(n, &raise, &call->waiter, 0) == ERR_OK;
-    call->audited = false; /* The refused write still needs its own audit record. */
+    /* Proposing the alarm must not count as having audited this call. The refused write still needs
+     * its own audit record. */
+    call->audited = false;
     return proposed;
 }
 
@@ -298,8 +300,9 @@ static enum err propose(struct call *call, const struct request *r)
         return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
         call_await_physical_compaction(call);
-    /* Add the extra compares only now that the write will not be forwarded, because their revisions
-     * mean nothing in another region. */
+    /* Attach the compares that protect the guard check only now that the write is known to stay in
+     * this region. They contain local revisions, which would mean nothing to a region that the
+     * write is forwarded to. */
     if (fence) {
         fenced = *r;
         fenced.fence = fence;
@@ -329,7 +332,8 @@ static void renew(struct call *call, int64_t lease)
 static enum err check_write(struct node *n, const struct request *r)
 {
     enum err e = request_check(r, &n->turn);
-    /* etcd's clients may not delete and put one key in a transaction, but the node may. */
+    /* As in etcd, a client's transaction must not write the same key twice. Transactions that the
+     * server builds itself are exempt, so that they can delete a key and put it again. */
     return e == ERR_KEY_DUPLICATE && r->auth_revision == REQUEST_BY_NODE ? ERR_OK : e;
 }
 
@@ -401,7 +405,8 @@ static void retry(struct call_request *request)
 static void on_reply(struct call *call, const struct reply *reply)
 {
     struct call_request *request = (struct call_request *)call->work;
-    /* The reply belongs to a nested request that has already been removed from the call. */
+    /* Ignore the reply if this request is not waiting for a commit. It was then meant for another
+     * request on the same call, which has since been removed from the work stack. */
     if (request->stage != CALL_COMMITTING)
         return;
     request->stage = CALL_RUNNING;
@@ -435,8 +440,8 @@ void call_refuse(struct call_request *request, enum err e)
         call_end(call, e);
 }
 
-/* True if the REST call is a write for audit purposes. Acknowledgements and logins use POST too,
- * but write nothing for the caller. */
+/* True if the REST call counts as a write for the audit log. Logins and a subscriber's
+ * acknowledgements of pushed changes do not count, although they use POST. */
 static bool is_rest_write(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
@@ -464,7 +469,8 @@ static void on_read_index(struct call *call, enum err e)
     CHECK(request->stage == CALL_AT_BARRIER);
     request->stage = CALL_RUNNING;
     request->barrier_skipped = !call->current;
-    /* This authenticates again, which detects a credential revoked in the meantime. */
+    /* advance() restarts the pipeline at authentication, so it notices a credential that was
+     * revoked during the wait. */
     if (call->current || request->barrier == CALL_AVAILABLE)
         advance(request);
     else
@@ -549,7 +555,8 @@ void call_accept_http(struct call *call, const struct http_request *http,
         call_reject_oversized(call);
         return;
     }
-    call->http = *http; /* The request's buffers live as long as the call. */
+    /* A shallow copy is enough, because the request's buffers live as long as the call. */
+    call->http = *http;
     login_authenticate_from_headers(call, &call->http);
     if (!login_is_pending(call))
         call_on_authenticated(call);
@@ -658,7 +665,8 @@ static bool reads_state(const struct request *r)
 static bool store_is_ready(const struct call *call, const struct request *r)
 {
     const struct node *n = call->node;
-    /* Unsealing is the only seal action with this request type. */
+    /* This condition identifies an unseal request: no other action on the seal route has the type
+     * REQUEST_AUTH_STATUS. */
     if (r->type == REQUEST_AUTH_STATUS && call->rest && call->rest->route == ROUTE_SEAL_ACTION)
         return can_unseal(n);
     if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
@@ -756,7 +764,8 @@ static void change_members(struct call *call, const struct request *r, struct sp
         store_barrier(call, message);
         return;
     }
-    /* Audit the request. With ERR_OK it is logged as "asked", not as rejected. */
+    /* Record in the audit log that the membership change was requested. Despite the function's
+     * name, passing ERR_OK logs the outcome "asked", not a rejection. */
     if (!call->waiter.dry_run)
         audit_log_rejected_request(call, r, ERR_OK);
     call_change_members(call, r);

@@ -123,7 +123,9 @@ struct call_request {
     bool credential_optional; /* An invalid credential makes the caller anonymous. */
     /* True for an unseal request. It needs no permissions, so it may run before they are loaded. */
     bool unseals;
-    bool keeps_author; /* call_commit keeps the author of a REQUEST_BY_NODE write. */
+    /* If true, call_commit does not replace the author of a REQUEST_BY_NODE write with the
+     * caller. */
+    bool keeps_author;
 
     /* The pipeline sets these before it calls ops. */
     struct call *call;
@@ -168,9 +170,10 @@ void call_refuse(struct call_request *request, enum err e);
  * REQUEST_BY_NODE, the node writes on the caller's behalf, and the only authorization is that of
  * the request's resources. */
 void call_commit(struct call_request *request, const struct request *r);
-/* Proposes one of many transactions that the node writes on behalf of an authorized request.
- * Several may be in flight. The replies go to the work item that is stacked on the request. That
- * item must answer the call if this function fails. */
+/* Proposes a transaction with the server's own permissions, for an authorized request that writes
+ * many of them. Unlike with call_commit, several may be in flight at once. The caller must have
+ * pushed its own work item (work.h), which receives the replies. If this function fails, the caller
+ * must answer the call. */
 enum err call_commit_pipelined_txn(struct call_request *request,
                                    const struct kv_txn *txn) MUST_CHECK;
 
@@ -237,5 +240,6 @@ enum err authorize_user_kv_request(const struct node *n, struct span user,
 /* Like authorize_user_kv_request, but against the users and roles of any state machine. */
 enum err authorize_user_against_machine(const struct machine *m, struct span user,
                                         struct request *r) MUST_CHECK;
-/* Returns a request to the store that needs exactly the permission that the resource names. */
+/* Converts `resource` to a store request that needs the same permission, so that the state
+ * machine's permission check can be applied to it. */
 struct request call_resource_to_request(struct call_resource resource);

@@ -47,8 +47,8 @@ struct regional_hooks {
     bool (*delegate)(struct call *call, const struct request *r);
     /* Called before a batch that deletes `count` configs or flags. */
     bool (*deletes)(struct call *call, size_t count);
-    /* For a dry run of a call that has rest->override_region: checks that r only switches flags
-     * off. */
+    /* Validates the dry run of a request that overrides flags in one region only
+     * (rest->override_region). Such a request may only switch flags off. */
     enum err (*overrides)(struct call *call, const struct request *r);
     /* Forwards a Consul API request to another region, on behalf of its caller. `done` gets the
      * response, or NULL with ERR_REGION_UNREACHABLE or ERR_HOME_SILENT. The hook may also reject
@@ -63,7 +63,8 @@ struct regional_hooks {
     size_t (*headers)(struct call *call, struct http_header *out);
 };
 
-/* True if a watch token's region is set and is not this region. */
+/* True if `region`, taken from the token with which a client resumes a watch, names another region.
+ * An empty name gives false. */
 bool call_is_other_region(const struct call *call, struct span region);
 
 /* ---- calls relayed from another region, without a socket ---- */

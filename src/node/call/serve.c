@@ -38,7 +38,8 @@ static bool calls_step(struct node *n)
 
 static bool calls_run(struct node *n)
 {
-    if (n->state.serve->standing.n) /* Health watchers are among these calls. */
+    /* `standing` lists the long-lived calls, which include the gRPC health watches. */
+    if (n->state.serve->standing.n)
         call_notify_health_watchers(n);
     bool more = chunked_range_run_pending(n);
     return bulk_flag_eval_run_pending(n) || more;
@@ -92,7 +93,8 @@ static void open_limits(struct node *n)
 {
     const struct params *p = &n->params;
     struct serve *s = n->state.serve;
-    /* Allows the largest gRPC message in base64, plus the surrounding JSON. */
+    /* The limit for HTTP bodies must fit a request to etcd's JSON API: the largest gRPC message in
+     * base64, plus the JSON around it. */
     s->body_bytes_max = ((size_t)p->request_bytes_max + SLACK_BYTES) / 3 * 4 + GATE_EXTRA_BYTES;
     snprintf(s->body_limit, sizeof(s->body_limit),
              "a request may have %lld bytes (request-bytes-max, and some more), a file to import "
@@ -187,7 +189,8 @@ static void connections_tick(struct node *n)
 {
     conn_tick(n);
     listen_tick(n);
-    n->state.room = true; /* memory may have been freed */
+    /* Let calls that wait for send buffer space try again, since memory may have been freed. */
+    n->state.room = true;
 }
 
 static void connections_measure(struct node *n, struct gauges *g)

@@ -12,7 +12,8 @@ enum {
     COARSE_FROM_US = 100000,
 };
 
-/* Every request reads the clock twice, so the cheaper clock is used if the threshold allows it. */
+/* Returns the time for measuring a request. This runs twice for every request, so it uses the
+ * cheaper, less precise clock if --slow-request-us is large enough. */
 static int64_t clock_us(const struct call *call)
 {
     return call->node->params.slow_request_us >= COARSE_FROM_US ? loop_coarse_clock_us()

@@ -1,4 +1,5 @@
-/* Counts the bytes that the ranges of a transaction return more than once. */
+/* Limits the size of a transaction's response, by counting the bytes that overlapping ranges in it
+ * return more than once. */
 #include "node/call/txn_size.h"
 #include "node/call/admit.h"
 

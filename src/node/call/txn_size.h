@@ -7,7 +7,8 @@
  * bytes. */
 enum { TXN_REPEATED_BYTES_MAX = 64 << 20 };
 
-/* True if a transaction's results repeat more data than TXN_REPEATED_BYTES_MAX allows. */
+/* True if a transaction's response would be too large because its ranges return the same keys many
+ * times. TXN_REPEATED_BYTES_MAX defines the limit. */
 bool txn_result_is_too_large(const struct kv *kv, const struct kv_txn_result *result,
                              struct alloc *alloc);
 /* Predicts the result of txn_result_is_too_large from the current state, ignoring the transaction's

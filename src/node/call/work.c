@@ -27,7 +27,9 @@ void work_pop_all(struct call *call)
         const struct work_ops *ops = call->work->ops;
         struct work *below = call->work->below;
         if (ops->late && call->waiter.waiting)
-            return; /* Keep the work item, which still has to receive the pending reply. */
+            /* A proposal is still pending. Keep this work item, so that its `late` callback gets
+             * the reply. */
+            return;
         if (ops->gone)
             ops->gone(call);
         call->work = below;

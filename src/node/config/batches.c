@@ -27,8 +27,9 @@ struct flight {
 };
 
 struct running {
-    /* True if the previous step writes the fence key (core/config/fence.c). The next step must then
-     * wait until that step is applied. */
+    /* True if the last proposed step writes "confman/fence", as structural changes such as a new
+     * reference do (core/config/fence.c). Every validated write requires that key to be unchanged,
+     * so the next step must wait until this one is applied. */
     bool fenced;
     int64_t id;
     struct buf from; /* The key at which the search for the batch's next stored step continues. */
@@ -133,7 +134,9 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     if (out.kind != OUTCOME_WRITES)
         return rejection_text(n, &out);
     struct kv_op *ops = ARENA_ARRAY(&n->turn, struct kv_op, r->txn.n_success + 2);
-    /* The put of the fence key must remain the transaction's last operation. */
+    /* Insert the two bookkeeping operations after the changes. If the transaction ends with a put
+     * of the fence key, which orders guarded writes (core/config/fence.c), that put must stay
+     * last. */
     size_t changes = r->txn.n_success - machine_puts_fence(r);
     memcpy(ops, r->txn.success, changes * sizeof(*ops));
     memcpy(ops + changes, bookkeeping, 2 * sizeof(*ops));
@@ -143,7 +146,8 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     r->txn.n_success += 2;
     r->author = asker.author;
     r->auth_revision = REQUEST_BY_NODE;
-    /* Do not raise the NOSPACE alarm, because it would block the write that stops the batch. */
+    /* If the step would exceed the storage quota, fail it without raising the NOSPACE alarm. The
+     * alarm would also block the write that marks the batch as stopped. */
     e = replica_is_over_quota(n, r) ? ERR_NOSPACE : request_check(r, &n->turn);
     return e == ERR_OK ? NULL : err_native_text(e);
 }
@@ -223,7 +227,10 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
         if (r->flying)
             return false;
         bool from_begin = !r->from.len;
-        buf_reset(&r->from); /* rescan from the start, since failed steps are still stored */
+        /* No step is left after the cursor. Scan again from the batch's start, because a step whose
+         * proposal failed is still in the store. The batch is done when such a scan finds
+         * nothing. */
+        buf_reset(&r->from);
         if (from_begin)
             put_state(n, &b, BATCH_DONE, NULL);
         return !from_begin;

@@ -51,8 +51,9 @@ void audit_submit_searches(struct audit *a);
 struct batches;
 
 struct pace {
-    /* Request counters. `own` counts the requests of bulk writes. `others` is the number of all
-     * other requests at the last check. */
+    /* Used to detect whether other clients are active during a bulk write, such as an import. `own`
+     * counts the bulk writes' own requests. `others` is the count of all other requests when it was
+     * last sampled. */
     uint64_t own, others;
     int64_t busy_ms; /* other clients count as active until this time */
 };

@@ -8,8 +8,10 @@
 /* How long other clients count as active after one of them has sent a request. */
 enum { BUSY_MS = 250 };
 
-/* In a cluster of several members this is always true, because the leader cannot see the clients of
- * the other members, and those members also have to apply each step of the bulk write. */
+/* True if a bulk write, such as an import, should pause between its steps to leave time for other
+ * clients. A single server pauses only if it has had other requests recently. A cluster always
+ * pauses: every member has to apply each step, and the leader cannot see whether the others are
+ * busy. */
 bool throttle_should_pause_bulk_write(struct node *n)
 {
     struct pace *p = &n->state.config->pace;

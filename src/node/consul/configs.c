@@ -11,7 +11,9 @@ struct config_query {
     bool is_document;
     enum document_format format;
     bool has_waited;
-    uint64_t tag; /* tag of the configs at the time when the query began to wait */
+    /* Identifies the configs' contents when the query began to wait. A different tag means that
+     * they have changed. */
+    uint64_t tag;
 };
 
 /* Returns --consul-config-prefix without a trailing slash. */
@@ -136,8 +138,9 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     }
     int64_t index = config_poll_last_change_revision(p, r),
             known = ahead ? 0 : (int64_t)asked->index;
-    /* Report a change if the client's index is older than the loaded checkpoint. A restore that
-     * raised the revision may have undone the write that the client saw. */
+    /* If the client's index predates the checkpoint that this member loaded, report the configs as
+     * changed at the checkpoint's revision. The checkpoint may come from a restore with
+     * --bump-revision, and the client may then hold a value that the restore has undone. */
     int64_t loaded = call->node->state.consul->waits.loaded;
     if (!c->has_waited && index < known && known < loaded)
         index = loaded;

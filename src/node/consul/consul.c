@@ -226,8 +226,8 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
                                   wait_ms);
 }
 
-/* If the client has seen a later result than this member has, the member gets a moment to catch
- * up. */
+/* Answers a catalog read, or blocks it until the result changes. If the client's index is ahead of
+ * this member's, waits briefly for the member to catch up. */
 static void read_catalog(struct consul_query *q, const struct catalog *c)
 {
     uint64_t index = index_for_client(q, c);
@@ -270,7 +270,8 @@ static bool may_read_item(struct consul_query *q, struct span item)
                registry_instance_acl_resource(SPAN(CATALOG_NS), service, q->agent, id, turn).key);
 }
 
-/* Returns the response's CONSUL_READABLE_HEADER. */
+/* `list` names the instances that `confman agent` is asking about. Returns those that the caller
+ * may read, or "*" for all, in the format of CONSUL_READABLE_HEADER. */
 static struct span select_readable(struct consul_query *q, struct span list)
 {
     struct arena *arena = &q->owner->arena;
@@ -310,8 +311,8 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
     buf_close(&body);
 }
 
-/* Waits while a newly started member builds its catalog, because clients back off for longer after
- * an error. */
+/* Holds the query while a newly started member builds its catalog. Failing it would delay the
+ * client more, because Consul clients back off after an error. */
 static void wait_for_catalog(struct consul_query *q)
 {
     if (q->unready_ms >= CONSUL_UNREADY_MS || q->owner->node->state.stopping) {
@@ -326,7 +327,9 @@ static void look_at_catalog(struct consul_query *q)
 {
     const struct catalog *c = consul_get_catalog_for_query(q);
     if (q->call.kind == CONSUL_PREPARED && registry_is_loading_remote_catalogs(q->owner->node))
-        c = NULL; /* A prepared query may have to fail over to another region. */
+        /* Treat the catalog as not ready until the other regions' catalogs are loaded, because a
+         * prepared query may fail over to them. */
+        c = NULL;
     /* Time spent waiting for the catalog to be built does not count as the client's wait time. */
     if (c && q->unready_ms) {
         q->unready_ms = 0;
@@ -446,9 +449,10 @@ static void describe_lookup(struct consul_query *q)
     q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
 }
 
-/* Sets the rate limiting of a registration. registry_write authorizes and rate-limits the
- * write to each instance. catalog/register writes the node first, so the service's rate limit is
- * applied here, before any write. */
+/* Describes a registration to the pipeline. Normally authorization and rate limits are left to
+ * registry_write, which applies them to each instance. But /v1/catalog/register writes the node
+ * before the service. Its service's rate limit is therefore applied up front, so that a refused
+ * request has not changed the node. */
 static void describe_registration(struct consul_query *q)
 {
     bool service = q->call.entry && q->call.entry->has_service;
@@ -541,12 +545,12 @@ static bool is_abandoned_write(const struct consul_query *q)
            tcp_peer_has_closed(call->from->fd);
 }
 
-/* Treats the request as coming from the node that a `confman agent` names in CONSUL_NODE_HEADER.
- * Returns false after responding with an error.
+/* A `confman agent` names its node in CONSUL_NODE_HEADER. If that header is present, treats the
+ * request as coming from that node. Returns false after responding with an error.
  *
- * For most nodes this allows no more than catalog/register does. A node that is identified by an IP
- * address is different, because members probe that address. Only the host at that address may act
- * for such a node. */
+ * In general any node may be named, as with /v1/catalog/register. But if the node is identified by
+ * an IP address, the request must come from that address, because members send health probes
+ * there. */
 static bool adopt_agent_node(struct consul_query *q)
 {
     /* Cluster version that agents need. An older leader does not end the sessions of a failed
@@ -599,7 +603,8 @@ static void decode(struct call *call)
     }
     if (q->call.kind != CONSUL_STATE && !call->from->relayed)
         q->agent = registry_caller_host(call, &call->http);
-    /* `confman agent` uses this endpoint to read its node's maintenance state. */
+    /* Note which node a `confman agent` is calling for. The agent reads that node's maintenance
+     * state from /v1/health/node. */
     else if (q->call.op == CONSUL_HEALTH_NODE)
         (void)http_header_find(&call->http, CONSUL_NODE_HEADER, &q->agent_node);
     if (q->agent.len && !adopt_agent_node(q))
@@ -628,9 +633,10 @@ static struct span find_token(struct call *call, const struct http_request *r)
     return found ? http_trim(span_from(token, scheme.len)) : SPAN_NONE;
 }
 
-/* Consul clients also send their token in X-Consul-Token or in the query. Rewrites it as
- * "Authorization: Bearer", which the rest of the server expects. The secret of an imported token
- * becomes the key of its service account. */
+/* Consul clients may send their token in X-Consul-Token or in the query string. This rewrites it as
+ * an "Authorization: Bearer" header, which the rest of the server expects. An ACL token imported
+ * from Consul is stored as a service account, so such a token is first converted to that account's
+ * key. */
 static void adopt_consul_token(struct call *call, struct http_request *r)
 {
     struct span token = find_token(call, r);

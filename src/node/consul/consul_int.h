@@ -39,7 +39,8 @@ struct consul_query {
     struct call_resource resource;
     struct consul_topic *topic; /* NULL unless the query is blocked on a topic */
     struct consul_query *next, *prev;
-    /* Revision of a change under the prefix that the query waited on; 0 if none is known. */
+    /* For a blocking query on a key prefix: the revision of a change under that prefix, set when
+     * the query is woken. It saves a scan of the keys. 0 if no change is known. */
     int64_t prefix_revision;
     int unready_ms;      /* time spent waiting for the catalog to be built */
     int64_t deadline_ms; /* see consul_remaining_wait_ms; 0 before the first wait */
@@ -49,8 +50,9 @@ struct consul_query {
     /* auth_permissions_stamp of the caller when it began to wait, and at the last check. */
     uint64_t first_permissions, last_permissions;
     struct consul_registration *entering;
-    /* Used by key, session and event requests. */
-    /* Bytes of the results of earlier attempts, which the call's arena still holds. */
+    /* The remaining fields are used by key, session and event requests. */
+    /* Total size of the results from earlier attempts at this write. They stay in the call's arena,
+     * so they still count against the memory budget for responses. */
     size_t earlier_bytes;
     void (*step)(struct consul_query *q,
                  const struct reply *reply); /* Called with the reply to the query's proposal. */
@@ -95,7 +97,8 @@ struct consul_waits {
     int64_t next_auth_check_ms;
     struct map topics; /* keyed by the hash of their subject */
     struct consul_topic *due, **due_end;
-    uint32_t trees[CONSUL_TREE_MAX + 1];          /* number of topics for each prefix length */
+    /* trees[n] is the number of key prefixes of length n that blocking queries are waiting on. */
+    uint32_t trees[CONSUL_TREE_MAX + 1];
     struct consul_deletion gone[CONSUL_GONE_MAX]; /* ring buffer */
     size_t gone_at;
     int64_t gone_since; /* The ring buffer `gone` holds every deletion after this revision. */
@@ -106,7 +109,8 @@ struct consul_waits {
 /* Suspends a blocking query. It runs again when its result may have changed, or after wait_ms. */
 void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kind kind,
                                    struct span ns, struct span name, int64_t wait_ms);
-/* Returns what is left of the client's wait time, for a query that may wake without a result. */
+/* Returns how much of the client's ?wait time is left. A blocking query that wakes up and finds
+ * nothing new waits again for this long. */
 int64_t consul_remaining_wait_ms(struct consul_query *q);
 /* Returns how much longer the query may wait for this member to reach the client's index. A query
  * uses either this function or consul_remaining_wait_ms, never both. */
@@ -115,8 +119,9 @@ int64_t consul_remaining_catch_up_ms(struct consul_query *q);
  * checkpoint's revision, because a checkpoint does not show what was deleted, or undone by a
  * restore. */
 void consul_reset_change_history(struct node *n);
-/* True if the key (CONSUL_OF_KEY), or any key with that prefix, was deleted after revision `since`.
- * Also true if that is no longer known. */
+/* True if `key` was deleted after revision `since`. Unless `kind` is CONSUL_OF_KEY, `key` is a
+ * prefix and any deletion under it counts. Also returns true if the record of recent deletions does
+ * not reach back to `since`. */
 bool consul_was_deleted_since(struct node *n, enum consul_topic_kind kind, struct span key,
                               int64_t since);
 /* Returns an upper bound on the revision of the last change to any Consul key. */

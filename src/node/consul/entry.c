@@ -217,9 +217,10 @@ static bool put_check(struct call *call)
     return false;
 }
 
-/* True if the instance may be updated to its node's new address. Both the caller and the user who
- * set that address must be allowed to write the instance. The second check is needed because a
- * concurrent request may have moved the node before the instance existed. */
+/* Instances that use their node's address are rewritten when that address changes. True if this may
+ * be done for instance `i`. The caller needs write permission on the instance. If a concurrent
+ * request set `address`, its user needs that permission too: the instance may not have existed when
+ * that request was authorized. */
 static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
 {
     const struct consul_query *q = consul_of(call);
@@ -310,8 +311,9 @@ static void next_stage(struct call *call, enum err e)
 static void on_removed(struct call *call, enum err e)
 {
     bool none = e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND;
-    /* Every node implicitly has CONSUL_HOST_CHECK, so removing it needs write permission on the
-     * node even if the check is not stored. */
+    /* Deregistering something that does not exist normally succeeds. But every node counts as
+     * having the check "serfHealth", even if it is not stored, so deregistering that check always
+     * needs write permission on the node. */
     if (none && span_is(consul_of(call)->call.entry->check_id, CONSUL_HOST_CHECK) &&
         !may_write_node(call))
         finish(call, ERR_PERMISSION_DENIED);
@@ -390,10 +392,10 @@ static bool checks_have_instances(struct call *call)
     return true;
 }
 
-/* True if the request must be refused because it names another host by a loopback, link-local or
- * other special address. Members trust a node name that is an IP address, because it normally is
- * the source address of a registration. A member's own node may be named in this way, but only by a
- * request that adds no active checks. */
+/* True if the request must be refused because its node name `ip` is a loopback, link-local or other
+ * special address, and is not the caller's own. Health checks trust a node name that is an IP
+ * address, because such a name normally is the source address of a registration. As an exception, a
+ * request that adds no active checks may name a cluster member's node in this way. */
 static bool claims_special_address(struct call *call, const struct catalog_address *ip)
 {
     const struct consul_query *q = consul_of(call);

@@ -6,8 +6,8 @@
 /* Each event name has a ring of SLOTS keys, of which the newest LISTED_MAX are listed. The spare
  * keys let concurrent writers pick different slots. */
 enum { LISTED_MAX = 256, SLOTS = LISTED_MAX + 64 };
-/* For this long, an event cannot be pushed out of the list by another user who already owns half of
- * the listed events. */
+/* When the event list is full, a new event evicts the oldest. A user who owns at least half of the
+ * list may not evict another user's event that is younger than this. */
 enum { PROTECTED_MS = 60 * 1000 };
 
 /* Returns "confman/event/NAME/", or the prefix of all events if name is empty. */

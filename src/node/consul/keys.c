@@ -52,7 +52,8 @@ static bool is_empty_prefix(const struct consul_query *q)
     return !kv_count(n->machine.kv, place, kv_prefix_end(place, &n->turn));
 }
 
-/* Returns the store prefix of the folder that contains the query's prefix. */
+/* Returns the store key prefix for the parent folder of the queried prefix. For example, the parent
+ * of both "a/b/" and "a/b" is "a/". */
 static struct span parent_folder_of(const struct consul_query *q)
 {
     struct span name = q->call.name;
@@ -62,9 +63,10 @@ static struct span parent_folder_of(const struct consul_query *q)
     return consul_kv_build_store_key(name, &q->owner->node->turn);
 }
 
-/* True if any Consul key has changed since the client's index. In Consul, an empty prefix reports
- * the index of the newest change to any key. Clients that watch several prefixes in turn, such as
- * Spring Cloud Consul, rely on this to move on to the next prefix. */
+/* True if any Consul key has changed since the client's index. For a prefix that has no keys,
+ * Consul returns the index of the newest change to any key, so every write ends a blocking query on
+ * it. Clients that watch several prefixes in turn, such as Spring Cloud Consul, rely on this to
+ * move on to the next prefix. */
 static bool any_key_is_newer(const struct consul_query *q)
 {
     return q->call.index < (uint64_t)consul_newest_key_revision(q->owner->node);
@@ -73,7 +75,8 @@ static bool any_key_is_newer(const struct consul_query *q)
 bool consul_keys_have_changed(const struct consul_query *q)
 {
     if (q->call.op == CONSUL_EVENT_LIST)
-        return true; /* the event list is simply read again */
+        /* Always report a change for the event list, so that the query reads the list again. */
+        return true;
     struct node *n = q->owner->node;
     struct span place = store_key_of(q);
     int64_t since = q->call.index < INT64_MAX ? (int64_t)q->call.index : INT64_MAX - 1;
@@ -94,8 +97,9 @@ bool consul_keys_have_changed(const struct consul_query *q)
            kv_range(n->machine.kv, &r, &n->turn, &found) != ERR_OK || found.n > 0;
 }
 
-/* A single key reports its own revision, which clients compare with the one they know. Everything
- * else reports the store's revision. */
+/* Returns the X-Consul-Index for a key read. For a single existing key this is its modification
+ * revision, which clients compare with the one that they last saw. For a prefix or a missing key it
+ * is the store's revision. */
 static uint64_t index_of(const struct consul_query *q)
 {
     struct node *n = q->owner->node;
@@ -247,8 +251,9 @@ static void ops_written(struct consul_query *q, const struct reply *reply)
     respond_with_outcome(q, reply->revision);
 }
 
-/* An older leader refuses a forwarded transaction that deletes and puts one key. The put alone has
- * the same effect, except that the key keeps its CreateIndex. */
+/* Removes each delete that is directly followed by a put of the same key, because a leader that
+ * runs an older release refuses such a transaction. The put alone has the same effect, except that
+ * the key keeps its CreateIndex. */
 static void drop_deletes_before_puts(struct coordinate_plan *p)
 {
     size_t kept = 0;
@@ -336,8 +341,9 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
     const struct catalog_agent *a =
         c ? catalog_find_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
     const struct catalog_instance *i = consul_find_session_check(n, a, id, &at, &n->turn);
-    /* CONSUL_HOST_CHECK normally counts as passing if it is not stored. A session of a `confman
-     * agent` requires the stored check, so that the session ends when the agent's host fails. */
+    /* A node that has no stored "serfHealth" check is normally treated as healthy. That does not
+     * apply when a `confman agent` creates a session for its own node. The check must then exist,
+     * because its failure is what ends the session when the host dies. */
     if (!i && span_is(id, CONSUL_HOST_CHECK) &&
         !(q->agent_node.len && span_equal(q->session.agent, q->agent)))
         return CHECK_IMPLIED;
@@ -385,10 +391,10 @@ static bool count_session(void *context, struct span key, const struct kv_versio
     return true;
 }
 
-/* True if the user may not create another session. The total is limited to ENTRIES_MAX, the most
- * that can be listed. A user may create a session only while holding fewer sessions than there are
- * free slots. That is always so while more than half of the slots are free, so the count is then
- * skipped. */
+/* True if the user may not create another session. This keeps one user from taking all ENTRIES_MAX
+ * sessions, the most that can be listed. A user must hold fewer sessions than there are free slots.
+ * While more than half of the slots are free, that is true for everyone, so the user's sessions are
+ * not counted. */
 static bool session_share_is_used_up(struct consul_query *q)
 {
     struct node *n = q->owner->node;
@@ -403,7 +409,8 @@ static bool session_share_is_used_up(struct consul_query *q)
     return c.own + total >= ENTRIES_MAX;
 }
 
-/* Consul's rule: a session lives up to twice its TTL. */
+/* Creates a Consul session. As in Consul, a session that is not renewed may last up to twice its
+ * TTL. */
 static void create_session(struct consul_query *q)
 {
     struct node *n = q->owner->node;

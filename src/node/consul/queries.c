@@ -5,7 +5,9 @@
 
 void consul_queries_set_acl_resources(struct consul_query *q)
 {
-    /* The key of a query is known only once it has been found, so each handler authorizes it. */
+    /* Require no specific permission here, only an authenticated user for writes. The key to
+     * authorize depends on the prepared query, so each handler checks it after looking the query
+     * up. */
     q->request.writes = !span_is(q->owner->http.method, "GET");
     q->resource =
         call_key_resource(q->request.writes ? CALL_USER : CALL_ANYONE, SPAN(PREPARED_KEYS));
@@ -28,8 +30,9 @@ static void respond_with_text(struct consul_query *q, int status, struct span te
 
 /* ---- executing ---- */
 
-/* Returns the other regions, or NULL. A region has no catalog if its copy is older than the request
- * allows. */
+/* Returns the other regions that a prepared query can fail over to, or NULL. If our copy of a
+ * region's catalog is staler than the request allows, that region's `catalog` is NULL in the
+ * result. */
 static const struct catalog_regions *usable_regions(const struct consul_query *q)
 {
     struct node *n = q->owner->node;
@@ -60,7 +63,8 @@ void consul_execute_prepared_query(struct consul_query *q, const struct catalog 
         respond_with_text(q, 404, SPAN("Query not found"));
         return;
     }
-    /* A caller without read permission on the service must not learn which region has it. */
+    /* Fail over to other regions only if the caller may read the service. Otherwise the response
+     * would reveal which region runs it. */
     bool readable = registry_authorize_read(&q->request, SPAN(CATALOG_NS),
                                             catalog_escape_name(found.service, &n->turn));
     arena_open(&scratch, &n->alloc);
@@ -151,7 +155,8 @@ static void read_all(struct consul_query *q)
     respond_with_json(q, &b);
 }
 
-/* True if no query has changed since the index of a blocking request. */
+/* True if this is a blocking request that must wait, because no prepared query has changed since
+ * the client's index. */
 static bool must_wait(struct consul_query *q)
 {
     struct node *n = q->owner->node;

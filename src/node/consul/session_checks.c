@@ -15,8 +15,9 @@ struct session_check {
     struct map leases;     /* Maps the hash of each session's ID to its lease ID. */
     /* Whether the check is queued in `due` or `failed`. */
     enum { CHECK_IDLE, CHECK_DUE, CHECK_FAILED } state;
-    /* For a node's heartbeat check: true if a session or an earlier node record shows that the
-     * check once existed. */
+    /* True if the node's "serfHealth" check is known to have been stored at some time. If it is
+     * missing now, it then counts as failed. A host without an agent never has that check, and its
+     * sessions must not end for that reason. */
     bool was_stored;
 };
 
@@ -158,8 +159,9 @@ static void set_checks_due(struct node *n, struct span agent, const struct kv_ve
     }
 }
 
-/* When an instance's registration or health changes, schedules its current and previous checks for
- * evaluation. */
+/* When an instance's registration or health changes, queues its checks to be tested, since sessions
+ * that depend on them may have to end. This includes the checks of the replaced registration, which
+ * may no longer exist. */
 static void instance_changed(struct node *n, const struct kv_change *change)
 {
     struct arena *scratch = &index_of(n)->scratch;
@@ -247,8 +249,9 @@ static void revoke_leases(struct node *n, const struct session_check *c)
     }
 }
 
-/* A failed check is evaluated each second until its sessions are gone. That covers proposals that
- * were refused or lost, and a change of leader. */
+/* Tests whether a health check that sessions depend on has failed. If it has, the leader ends those
+ * sessions by revoking their leases. The test is repeated every second until the sessions are gone,
+ * because a revocation can be refused or lost, or the leader can change. */
 static void evaluate(struct node *n, uint64_t key)
 {
     struct session_check *c = map_get(&index_of(n)->checks, key);

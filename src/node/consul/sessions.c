@@ -16,7 +16,9 @@ static void free_key(struct node *n, struct span key)
     mem_free(&n->alloc, (void *)(uintptr_t)key.data, key.len);
 }
 
-/* True if the deletion of this store key leaves a Consul key to clean up, which it sets in *key. */
+/* True if a Consul key must be cleaned up now that the store key `deleted` is gone; `*key` is then
+ * that Consul key. There are two cases: `deleted` recorded a session's lock on the key, or it was
+ * the key itself and its metadata is left behind. */
 static bool needs_cleanup(struct node *n, struct span deleted, struct span *key)
 {
     struct span session, keys = SPAN(COORDINATE_KEYS);
@@ -40,8 +42,9 @@ void consul_sessions_on_applied(struct node *n, const struct machine_done *d)
     }
 }
 
-/* Does not wait for the outcome. If another writer was faster, the key has changed anyway, and the
- * next client to lock it does the remaining cleanup. */
+/* Proposes the write that releases an ended session's lock on `key`, without waiting for the
+ * result. If it loses to a concurrent write, that write wakes the blocking queries instead. The
+ * next client to lock the key then does the remaining cleanup. */
 static void release(struct node *n, struct span key)
 {
     struct coordinate_plan p;

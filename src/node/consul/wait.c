@@ -22,7 +22,8 @@ static struct consul_waits *waits_of(struct node *n)
     return &n->state.consul->waits;
 }
 
-/* A hash collision only causes spurious wakeups. */
+/* Returns the hash that identifies what a blocking query waits for. A collision is harmless: it
+ * only wakes queries whose result has not changed. */
 static uint64_t key_of(enum consul_topic_kind about, struct span ns, struct span service)
 {
     return hash_bytes(service, hash_bytes(ns, (uint64_t)about + 1));
@@ -68,7 +69,9 @@ static struct consul_topic *topic_of(struct node *n, uint64_t key, size_t tree)
     return t;
 }
 
-/* Longer prefixes are truncated and share a topic, which only causes spurious wakeups. */
+/* Cuts a watched key prefix to CONSUL_TREE_MAX bytes. Blocking queries whose prefixes differ only
+ * after that point are woken together. This is harmless, because each query then checks whether its
+ * own result has changed. */
 static struct span truncate_prefix(struct span key)
 {
     return span_of(key.data, key.len < CONSUL_TREE_MAX ? key.len : CONSUL_TREE_MAX);
@@ -191,7 +194,9 @@ static void wake_key_topics(struct node *n, const struct kv_version *now)
         if (!w->trees[len])
             continue;
         struct consul_topic *t = wake_topic(n, CONSUL_OF_TREE, SPAN_NONE, span_of(key.data, len));
-        /* Skip a prefix that may be truncated, because the key may not match the full prefix. */
+        /* Record that a key under the watched prefix has changed, so that the woken queries need
+         * not scan for it. Skip this for a prefix of the maximum length. It may have been
+         * truncated, and the key may not match the query's full prefix. */
         if (t && len < CONSUL_TREE_MAX)
             t->revision = now->mod_revision;
     }
@@ -205,7 +210,8 @@ static bool is_coordinate(struct span key)
 
 void consul_wake_affected_queries(struct node *n, const struct catalog *c)
 {
-    const struct catalog_touch *list; /* registry_subsystem has already seen this change */
+    /* The registry subsystem runs first, so the catalog already lists what this change affects. */
+    const struct catalog_touch *list;
     size_t count = catalog_get_invalidated_queries(c, &list);
     for (size_t i = 0; i < count; i++) {
         if (list[i].service.len)
@@ -247,9 +253,10 @@ void consul_wake_all_queries(struct node *n)
     }
 }
 
-/* Wakes the query if its user's permissions have changed, but only once two consecutive checks find
- * the same permissions. Below cluster version MACHINE_LEVEL_AUTH_UPDATE, a role is replaced in
- * several steps, and a query that woke in between could return an empty list. */
+/* Ends a blocking query's wait if its user's permissions have changed and have since stayed the
+ * same for two consecutive calls. The delay is needed below cluster version
+ * MACHINE_LEVEL_AUTH_UPDATE, where a role is updated by revoking and then granting. A query that
+ * was answered in between could return an empty list. */
 static void check_permissions(struct node *n, struct consul_query *q)
 {
     uint64_t stamp = auth_permissions_stamp(n->machine.auth, q->request.user);

@@ -12,7 +12,8 @@ static const struct {
     404, "Unknown service ID \"", "\". Ensure that the service ID is passed, not the service name."
 #define UNKNOWN_CHECK                                                                              \
     404, "Unknown check ID \"", "\". Ensure that the check ID is passed, not the check name."
-/* Older Spring clients register again only on this status, and other clients match this text. */
+/* The response to a TTL update for an unknown check. Clients depend on its exact form: older Spring
+ * clients re-register their service only on status 500, and other clients match the text. */
 #define UNKNOWN_TTL 500, "CheckID \"", "\" does not have associated TTL"
     { CONSUL_SERVICE_REGISTER, CATALOG_REGISTER, UNKNOWN_SERVICE },
     { CONSUL_SERVICE_DEREGISTER, CATALOG_DEREGISTER, UNKNOWN_SERVICE },
@@ -79,7 +80,8 @@ static void on_written(struct call *call, enum err e)
     } else if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND ||
                (e == ERR_PERMISSION_DENIED && id.len && c->op != CONSUL_SERVICE_REGISTER &&
                 !may_read_target(consul_of(call), id))) {
-        /* A caller without read permission must not learn whether the instance exists. */
+        /* Answer "unknown ID". A denied caller who cannot read the instance gets this answer too,
+         * so that it cannot tell whether the instance exists. */
         consul_format_response(&call->arena, rows[row].unknown, &a, "%s%.*s%s", rows[row].before,
                                (int)id.len, (const char *)id.data, rows[row].behind);
     } else {
@@ -128,7 +130,8 @@ void consul_handle_agent_write(struct call *call)
     struct http_answer a;
     if (c->op == CONSUL_SERVICE_REGISTER) {
         ask.id = c->id;
-        /* Replacing the checks also ends maintenance mode, which is a check in Consul. */
+        /* A registration that replaces the existing checks also ends maintenance mode, because
+         * Consul implements that mode as a check. */
         ask.on = ask.replace;
         fault = catalog_validate_record(&c->record, c->id);
         check = registry_validate_checks(call->node, &c->record);

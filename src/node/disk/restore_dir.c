@@ -190,8 +190,9 @@ static void ignore_file(void *context, const char *name)
     (void)context, (void)name;
 }
 
-/* The replacement directory gets the suffix ".ready" once the old data files are gone from `dir`.
- * After a crash, the suffix shows whether the data files in `dir` are old or new. */
+/* Moves the old data files out of `dir`, and the files of the replacement directory into it.
+ * Between these steps the replacement directory is renamed with the suffix ".ready". After a crash,
+ * that suffix shows whether the files in `dir` are old or new. */
 enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *kept, char *why)
 {
     char next[PATH_BYTES], path[PATH_BYTES];

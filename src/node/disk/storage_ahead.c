@@ -6,7 +6,7 @@
 
 enum { GROUP_BYTES = 1 << 20, GROUP_PIECES = 8 };
 
-/* A group of consecutive pieces. */
+/* Consecutive pieces of the checkpoint file, which the read-ahead thread reads in one job. */
 struct piece_group {
     struct job job; /* must be first, so that a cast recovers this struct */
     struct storage_load *load;

@@ -10,8 +10,10 @@
 #include "node/dns/dns.h"
 
 enum {
-    DNS_SOCKETS_MAX = 16,   /* maximum addresses in --listen-dns */
-    DNS_STREAMS_MAX = 1000, /* TCP connections; one more evicts the longest idle */
+    DNS_SOCKETS_MAX = 16, /* maximum addresses in --listen-dns */
+    /* Maximum number of TCP connections. At the limit, a new connection evicts the one that has
+     * been idle longest. */
+    DNS_STREAMS_MAX = 1000,
     DNS_STREAM_IDLE_MS = 10000,
     DNS_STREAM_BYTES = 4096,     /* maximum size of a query over TCP */
     DNS_LOG_INTERVAL_MS = 60000, /* minimum time between log lines about refused clients */
@@ -77,8 +79,9 @@ bool dns_server_is_client_allowed(struct dns_server *d, const uint8_t address[16
 void dns_tcp_accept(void *context, int listener, int events);
 void dns_tcp_tick(struct dns_server *d);
 void dns_tcp_close_all(struct dns_server *d);
-/* Sends the response of `len` bytes at d->room + 2 that the stream has waited for, and continues
- * with its next queries. May close the stream. */
+/* Sends the response to a forwarded query on TCP connection `s`, and then handles the connection's
+ * next queries. The `len` bytes of the response must be at offset 2 of the server's buffer `room`,
+ * which leaves space for the length prefix. May close the connection. */
 void dns_tcp_respond_and_resume(struct dns_stream *s, size_t len);
 
 /* forward.c */

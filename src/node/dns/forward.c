@@ -20,7 +20,9 @@ struct dns_waiter {
     struct udp_sender sender;
     struct zone_forward forward;
     size_t query_len;
-    uint8_t bytes[]; /* the query, and then the incomplete response */
+    /* The client's query (`query_len` bytes), followed by the partial response that the recursor's
+     * reply will complete. */
+    uint8_t bytes[];
 };
 
 /* One question on its way through the recursors. */
@@ -89,8 +91,9 @@ static void respond(struct dns_server *d, const struct dns_waiter *w, struct spa
         dns_tcp_respond_and_resume(w->stream, len);
 }
 
-/* Responds to the waiters, with SERVFAIL if reply is empty, and frees the exchange. It is unlinked
- * first, because a stream that resumes may ask the same question again. */
+/* Sends `reply` to all clients that wait for this upstream query, or SERVFAIL if it is empty, and
+ * frees `x`. `x` is removed from the pending list first: a TCP client's next query may be the same
+ * question, and must not join an exchange that has finished. */
 static void finish(struct dns_exchange *x, struct span reply)
 {
     struct dns_server *d = x->server;

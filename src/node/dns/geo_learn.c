@@ -116,8 +116,8 @@ static int by_network_and_time(const void *left, const void *right)
     return order ? order : span_compare(a->region, b->region);
 }
 
-/* Copies what all regions have published, as pairs of region and value, for use by the loader
- * thread. */
+/* Copies the round-trip measurements of all regions from the store to `out`, as pairs of region
+ * name and stored value. The thread that loads the GeoDNS map reads this copy. */
 static void gather(struct node *n, struct buf *out)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);

@@ -1,5 +1,5 @@
-/* geo_add_measured_network: round trips to clients, measured here and in the other regions, for
- * GeoDNS. */
+/* geo_learn: collects the round-trip times to clients that each region measures, so that GeoDNS can
+ * find a client's nearest region. */
 #pragma once
 #include "base/vec.h"
 #include "node/call/call.h"

@@ -173,9 +173,10 @@ static bool on_iteration(struct node *n)
 
 /* ---- asking ---- */
 
-/* Returns a member's state before it has sent its facts. A member that cannot be asked for facts
- * counts as up only if Raft has received messages from it, because a frozen process keeps its
- * connections open. */
+/* Returns the state to report for a member if it does not answer the doctor's request for facts.
+ * That is normally "down". A member with an older release cannot answer, and counts as up if Raft
+ * has recently received messages from it. An open connection is not enough, because a frozen
+ * process keeps its connections. */
 static enum doctor_state state_before_answer(const struct node *n, const struct member *member,
                                              const struct doctor_member *m)
 {

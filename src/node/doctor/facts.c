@@ -7,8 +7,10 @@
 #include "node/params/slog.h"
 
 enum {
-    SAMPLE_TICKS = 150, /* so "recent" means the last 2.5 to 5 minutes */
-    SYNCS_MIN = 5,      /* minimum number of syncs needed to judge the disk's latency */
+    /* The counters are sampled every this many seconds. Their growth since the older of two samples
+     * is reported, which covers the last 2.5 to 5 minutes. */
+    SAMPLE_TICKS = 150,
+    SYNCS_MIN = 5, /* minimum number of syncs needed to judge the disk's latency */
     WARNING_INTERVAL_MS = 86400000,
 };
 

@@ -346,9 +346,9 @@ static const char *advise_on_certificate(struct doctor_report *r, const struct d
                         x->option);
 }
 
-/* True if another member can be expected to renew its certificate by itself. An early expiry alone
- * is no problem, because that member may have a shorter --managed-tls-ttl, and it would report a
- * failed renewal. */
+/* True if member `m` can be expected to renew the certificate that expires at `end_s` by itself, so
+ * that no warning is needed. A near expiry alone does not show a problem, because `m` may have a
+ * shorter --managed-tls-ttl than this member. If a renewal had failed, `m` would report it. */
 static bool will_renew(const struct doctor_cluster *c, const struct doctor_member *m, int64_t end_s)
 {
     return m != c->self && end_s == m->managed_end_s && end_s < m->facts.peer_ca_end_s &&
@@ -381,8 +381,8 @@ static void check_certificates(struct doctor_report *r, const struct doctor_memb
     }
 }
 
-/* Returns the member with the median clock, so that one wrong clock is blamed on its own member,
- * whichever member answers. */
+/* Returns the member with the median clock, against which the other clocks are compared. If the
+ * local clock were the reference and were wrong, all other members would be reported instead. */
 static const struct doctor_member *find_median_clock(const struct doctor_cluster *c)
 {
     FOR_MEMBERS(m, c)
@@ -628,7 +628,9 @@ static void check_regions(struct doctor_report *r)
                       span_is(a->kind, "clock_skew") || span_is(a->kind, "removed") ||
                       (c->standby && span_is(a->kind, "duplicate"));
         if (blocks && !r->unwritable)
-            r->unwritable = f->action; /* The alarm's text starts with the cause. */
+            /* Use the alarm's text as the reason why writes fail, since it starts with the
+             * cause. */
+            r->unwritable = f->action;
     }
     for (size_t i = 0; i < c->n_regions; i++) {
         const struct doctor_region *o = &c->regions[i];

@@ -90,16 +90,18 @@ struct doctor_cluster {
     unsigned version;
     int64_t revision;
     int64_t ca_end_s,
-        /* Expiry times of the current and the former cluster CA, or 0. They are used to recognize
-         * these CAs in trust files. */
+        /* Expiry times of the current and the former cluster CA, or 0. A certificate that a member
+         * reports with one of these times is taken to be that CA. */
         former_ca_end_s;
     bool auth_enabled;
     bool has_ca, ca_rotating; /* the CA that `confman init` creates */
     bool needs_ca;            /* the local member renews its certificate with the cluster CA */
     /* True if this cluster was removed from the region table, which deletes the cluster CA. */
     bool region_removed;
-    bool copy;              /* the cluster was restored with --copy */
-    bool standby;           /* the cluster does not count as its region */
+    bool copy; /* the cluster was restored with --copy */
+    /* True if the cluster is on standby: it was restored or replaced, and is not acting as its
+     * region (node/replication/standby.c). */
+    bool standby;
     bool forced;            /* the answering member has --force-new-cluster */
     enum clock_state clock; /* state of the local member's clock */
     const struct alarms *alarms;

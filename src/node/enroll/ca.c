@@ -286,8 +286,8 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
     struct enroll_admission a;
     struct buf b;
     buf_open(&b, arena->alloc);
-    /* List localhost first, so that the error message names it if the CA works for no host at
-     * all. */
+    /* Put localhost first. If the CA cannot issue a certificate for any host, the error message
+     * then names localhost, and does not suggest a problem with one member's address. */
     buf_format(&b, "localhost,%s", enroll_local_cert_hosts(n, arena));
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
         enroll_append_address_hosts(m->info.peer_url, arena, &b);
@@ -496,9 +496,9 @@ static enum err refuse_second_rotation(struct enroll_call *c)
                          "same subject and key; see docs/start/production.md");
 }
 
-/* Replaces the new CA's certificate during a rotation. The key and subject must stay the same:
- * members may already have certificates from that key, and the former CA's key is no longer
- * stored, so no other cross-certificate can be made. */
+/* Lets the operator correct the new CA's certificate while a rotation is in progress. The key and
+ * subject must stay the same, for two reasons. Members may already have certificates signed by that
+ * key. And the former CA's key is no longer stored, so it cannot cross-sign a different CA. */
 static enum err correct_new_ca(struct enroll_call *c, const struct enroll_ca *stored,
                                struct new_ca *fresh)
 {

@@ -21,7 +21,8 @@
 #include "node/secrets/secrets.h"
 
 struct enroll {
-    /* The renewal of this member's certificate. */
+    /* The first group of fields tracks the renewal of this member's certificate. `barrier` is the
+     * read barrier after which `current` is set. */
     uint64_t barrier;
     /* True once this member has applied everything that was committed before it started. */
     bool current;
@@ -132,7 +133,9 @@ bool enroll_read_admitted_member(const struct node *n, const struct kv_version *
                                  struct enroll_admission *out);
 struct span enroll_admitted_peer_address(const struct kv_version *admission);
 enum err enroll_handle_join(struct enroll_call *c);
-const char *enroll_admit_member(struct node *n, struct span peer_url); /* see member_admission */
+/* Called when a new server at `peer_url` asks to join. The callback type member_admission describes
+ * the result. */
+const char *enroll_admit_member(struct node *n, struct span peer_url);
 
 /* ---- region.c ---- */
 

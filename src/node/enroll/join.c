@@ -208,7 +208,8 @@ static void write_members(struct enroll_call *c, uint64_t replaced)
     jsonw_array_end(&c->w);
 }
 
-/* A new region has a store of its own, so it also needs the seal's stored settings. */
+/* Adds the fields of a join response that only a new region needs. A new member receives the seal's
+ * settings with the cluster's store, but a new region starts with a store of its own. */
 static void write_region(struct enroll_call *c, struct span name)
 {
     struct span config;
@@ -277,8 +278,9 @@ enum err enroll_handle_join(struct enroll_call *c)
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token has already been used; get a new one with confman "
                              "join-token create");
-    /* Do not overwrite the join record of a region that is being added at this address. The leader
-     * needs that record to withdraw the pending change of the region table. */
+    /* Refuse the join while a region is being added at the same address. Join records are keyed by
+     * address, so this join would overwrite the region's record. The leader needs that record if it
+     * has to cancel adding the region. */
     if (e == ERR_OK && enroll_is_region_add_pending(n, peer))
         return enroll_refuse(c, ERR_JOIN_CONFLICT,
                              "a region is being added at %.*s; choose another address, or run "

@@ -1,17 +1,19 @@
-/* Keeps this member's certificate and trusted CAs in --managed-tls-dir up to date, and reports the
- * certificate to the cluster. The TLS listeners reload the files by themselves.
+/* Keeps this member's certificate and trusted CAs in --managed-tls-dir up to date, and records the
+ * certificate in the store. The TLS listeners reload the files by themselves.
  *
- * A member that replays its log or catches up passes through old states, whose CA may have been
- * replaced long ago. So the files follow the stored CA only after a read barrier has passed. Before
- * that, the member only renews a certificate with the CA that signed it, or that CA's successor.
- * This lets it reconnect after its certificate expired while it was down. */
+ * While a member replays its log or catches up, its store may show a CA that was replaced long ago.
+ * So the files are updated to match the stored CA only after a read barrier. There is one
+ * exception, so that a member whose certificate expired while it was down can reconnect. It may
+ * renew the certificate early if the stored CA is the one that signed it, or that CA's
+ * successor. */
 #include "io/file/file.h"
 #include "io/tcp/tcp.h"
 #include "node/call/call.h"
 #include "node/enroll/enroll_int.h"
 
 enum { CHECK_MS_MAX = 60000, CHECKS_PER_TTL = 10, LOG_INTERVAL_MS = 600000 };
-/* How far a certificate's remaining lifetime may exceed --managed-tls-ttl. A joining member's first
+/* A certificate whose remaining lifetime exceeds --managed-tls-ttl by more than this is assumed to
+ * have been issued with a wrong clock. The margin is large because a joining member's first
  * certificate has the lifetime configured on the issuing member, 90 days by default. */
 enum { EXCESS_LIFETIME_S_MAX = 91 * 86400 };
 
@@ -158,9 +160,9 @@ static bool report(struct renewal *r, int64_t until_s)
     return false;
 }
 
-/* Empties the stored record of this member's certificate, which prevents a CA rotation from being
- * finished. The key is not deleted, because a region without any such key counts as not yet
- * added. */
+/* Clears the record in which this member reports its certificate. A CA rotation cannot be finished
+ * until the member reports again. The key is kept with an empty value, because a region that has no
+ * such keys is treated as not yet added. */
 static void withdraw_report(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
@@ -204,10 +206,10 @@ static bool is_rejected(struct renewal *r, struct span file, struct span trusted
     return r->ca.previous.len && !tls_test_handshake_with_cert(file, trusted, why);
 }
 
-/* Renews an expired certificate on a member that has not caught up, although the certificate file
- * does not match the stored CA. There are two such cases. After a crash at the end of a rotation,
- * only the file's chain differs. If the member was sealed or stopped when a rotation began, the
- * certificate is from the previous CA. */
+/* Renews this member's certificate if it has expired, so that the member can reconnect and catch
+ * up. This is for a certificate `file` that does not match the stored CA, which happens in two
+ * cases. After a crash at the end of a CA rotation, the file's chain is different. And if the
+ * member was sealed or stopped when a rotation began, the certificate is from the previous CA. */
 static void renew_if_expired(struct renewal *r, struct span file, const char *hosts)
 {
     struct x509_cert_info info;
@@ -222,9 +224,12 @@ static void renew_if_expired(struct renewal *r, struct span file, const char *ho
                 "persists, replace the member");
 }
 
-/* Returns the hosts for a renewed certificate. Other members dial the address recorded in the
- * membership even after --advertise-peer has changed, so that host is kept if the old certificate
- * has it. Otherwise it is not added, because it may be mistyped and the CA might reject it. */
+/* Returns the comma-separated hosts to put in this member's renewed certificate. `file` is the
+ * current certificate.
+ *
+ * After --advertise-peer changes, other members still dial the address in the membership, so that
+ * address's host is included as well. This is done only if the current certificate covers the host.
+ * Any other host might be a typo that the CA would reject. */
 static const char *needed_hosts(struct renewal *r, struct span file)
 {
     const struct member *self = cluster_find_member(r->node, r->node->header.member_id);
@@ -262,8 +267,8 @@ static bool update_files(struct renewal *r)
     bool new_trust = !span_equal(enroll_read_tls_file(n, ENROLL_TRUST_FILE, &r->arena), trusted);
     if (new_trust && !replace_file(r, ENROLL_TRUST_FILE, trusted))
         return false;
-    /* After writing new files, leave the report to the cluster to the next check. By then the
-     * listeners have tried to load them. */
+    /* If new files were just written, do not record the certificate in the store yet. The next
+     * check does that, when it is known whether the TLS listeners could load the files. */
     if ((due && renew(r, hosts, file.len != 0)) || new_trust)
         return false;
     if (n->state.enroll->reload_failing || (ours && !check_configured_files(r))) {

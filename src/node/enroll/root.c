@@ -23,7 +23,8 @@ static void on_reply(struct waiter *w, const struct reply *reply)
     struct span stored = SPAN_NONE;
     bool no_password;
     if (!span_is(enroll_read_tls_file(n, ENROLL_RESET_FILE, &n->turn), reset->hash))
-        /* The reset request was withdrawn, and the file may now belong to a different request. */
+        /* The file no longer holds the hash that was proposed, so this `confman reset-root` has
+         * given up. Leave the file alone, since it may belong to a newer run. */
         return;
     if (reply->err == ERR_REGION_ELSEWHERE)
         refuse(n, "users are changed in the home region; run this on one of its members");

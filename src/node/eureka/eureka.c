@@ -231,8 +231,9 @@ static void close(struct node *n)
     mem_free(&n->alloc, d, sizeof(*d));
 }
 
-/* Clears the response cache and the revision samples when a checkpoint replaces the state, since
- * the age of its changes is unknown. */
+/* Called when a checkpoint replaces the state. Clears the cached responses, and the (time,
+ * revision) samples from which Eureka's delta response finds recent changes. It is not known when
+ * the changes in the checkpoint were made. */
 static void reset_cache(struct node *n)
 {
     struct eureka_api *d = n->state.eureka;

@@ -14,16 +14,16 @@ enum {
     /* A list of all services above this size is served from the cache for a while, even if it is
      * stale. */
     EUREKA_LONG_BYTES = 4 << 20,
-    /* A large list is served from the cache for this multiple of the time that it took to
-     * encode. */
+    /* If encoding a large service list took time T, the cached list is served for T times this
+     * factor. */
     EUREKA_FREEZE_FACTOR = 20,
     EUREKA_MARKS = EUREKA_DELTA_MS / EUREKA_MARK_MS + 1,
 };
 
 struct eureka_api {
     struct shares shares;
-    /* Encoding thousands of instances is slow and delays Raft, so a large list stays frozen at
-     * `revision` until until_ms. */
+    /* Encoding thousands of instances is slow and delays Raft. So a large list of all services is
+     * cached as of `revision`, and served unchanged until `until_ms`. */
     int64_t revision, until_ms;
     /* Samples of the store's revision, newest first. Eureka's delta response omits the changes
      * before the oldest sample. */

@@ -63,8 +63,10 @@ static int64_t claim_revision(const struct catalog_service *s, struct span vip, 
     return oldest;
 }
 
-/* True if a concurrent registration claimed one of the same VIP addresses first; sets q->why. A
- * transaction cannot detect this race, because a VIP address has no store key to compare. */
+/* True if another service, which the caller may not register, was first to claim one of this
+ * registration's VIP addresses (Eureka's virtual host names). Sets q->why in that case. The
+ * transaction cannot detect this race with a compare, because a VIP address has no key in the
+ * store. */
 static bool lost_claim(struct eureka_query *q)
 {
     struct node *n = q->owner->node;
@@ -133,13 +135,14 @@ static enum err build_record(struct eureka_query *q, const struct eureka_info *i
     return q->why ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-/* True if an instance of the service lists the VIP address, and was registered by a user who may
- * also register a service of that name. */
+/* True if service `s` has a rightful claim to the Eureka VIP address `vip`. One of its instances
+ * must list `vip`, and the user who registered that instance must have permission to register a
+ * service named `vip`. `escaped` is `vip` as written in store keys. */
 static bool owns_vip(struct node *n, const struct catalog_service *s, struct span vip,
                      struct span escaped, struct arena *scratch)
 {
-    /* Remember the last user who was refused, because most instances of a service were registered
-     * by the same user. */
+    /* The last user found to lack permission. Most instances of a service are registered by one
+     * user, so remembering that user avoids repeating the permission check. */
     struct span refused = SPAN_NONE;
     bool owns = false;
     for (uint32_t k = 0; k < s->instances.n && !owns; k++) {
@@ -171,11 +174,11 @@ static bool has_foreign_owner(struct eureka_query *q, struct span vip)
     return found;
 }
 
-/* True if the caller may not use this VIP address, because it is the name or a VIP address of a
- * service that the caller may not register.
+/* True if the caller may not use `vip`, a name under which Eureka clients look up instances. That
+ * is the case if it is the name or a VIP address of a service that the caller may not register.
  *
- * An application may keep an address that it already has, unless the address is a service's name or
- * another service owns it. An unused address is added to q->claimed. */
+ * An application may keep a VIP address that it already has, unless another service has that name
+ * or owns the address. If nobody uses `vip` yet, it is added to q->claimed. */
 static bool is_foreign_vip(struct eureka_query *q, struct span vip)
 {
     struct node *n = q->owner->node;
@@ -216,9 +219,10 @@ static bool authorize_vips(struct eureka_query *q, struct span list)
     return true;
 }
 
-/* Builds the record for a registration. An operator's status override is tied to the instance ID,
- * so it survives a registration from any host. The override in the request applies only if none is
- * stored. Any override other than UP is stored as maintenance mode. */
+/* Builds the catalog write for a Eureka registration. If an operator has overridden the status of
+ * this instance ID (for example with OUT_OF_SERVICE), the override is kept, even if the instance
+ * now registers from another host. Otherwise the override in the request applies. Any override
+ * other than UP is stored as maintenance mode. */
 static enum err build_registration(struct call *call, const struct catalog_instance *stored,
                                    struct catalog_write *write)
 {
@@ -236,8 +240,9 @@ static enum err build_registration(struct call *call, const struct catalog_insta
     }
     if (!reason.len && info.overridden != EUREKA_UP && info.overridden != EUREKA_UNKNOWN)
         reason = span_text(eureka_status_text(info.overridden));
-    /* Do not set maintenance mode again if the instance on this host already has it. It survives
-     * the registration anyway, and someone may end it concurrently. */
+    /* If the stored instance is already in maintenance mode, leave the mode out of this write.
+     * Re-registering keeps it anyway, and writing it again could undo a concurrent request that
+     * ends it. */
     bool stays = stored && stored->own == CATALOG_MAINTENANCE;
     write->text = stays ? SPAN_NONE : arena_copy(&call->arena, reason);
     return build_record(q, &info);
@@ -276,7 +281,8 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
         finish(q->owner, ERR_OK); /* the instance has no TTL check */
 }
 
-/* Rewrites an instance with the record that `revise` derives from it. */
+/* Updates the registration of instance `i`. The callback `revise` builds the new record from the
+ * stored one. If `anew` is set, the new record replaces the old one entirely. */
 static void modify(struct eureka_query *q, const struct catalog_instance *i, bool anew,
                    registry_revise *revise)
 {
@@ -308,7 +314,9 @@ static enum err set_override(struct call *call, const struct catalog_instance *s
     return build_record(eureka_of(call), &info);
 }
 
-/* Sets or removes an operator's UP override on an instance whose client reports another status. */
+/* Eureka lets an operator force an instance's status to UP. This stores that override if it is
+ * requested and the instance itself reports another status. It removes a stored UP override if
+ * anything else is requested. */
 static void override_up(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);

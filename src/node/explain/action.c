@@ -48,9 +48,10 @@ static enum err add_rest(struct explanation *x, const char *verb, const char **d
     return plan_rest(x, verb, add_request(x, (struct request){ 0 }), detail);
 }
 
-/* Adds the read request. An inherited value is read from the environment that defines it. Naming
- * that environment would reveal that the key exists, so it is reported only if the caller may read
- * the key in the queried environment. */
+/* Adds `read` to the requests to authorize. For an inherited config or flag, the grant is needed in
+ * the ancestor environment that defines it. Naming that environment in the answer would reveal that
+ * the key exists, so it is named only if the caller of can-i may read the key in the queried
+ * environment. */
 static void add_read(struct explanation *x, struct request read)
 {
     struct request own = call_resource_to_request(call_key_resource(CALL_READ, x->action.key));
@@ -106,8 +107,10 @@ static void build_secret(struct explanation *x)
         add_resource(x, call_key_resource(CALL_PUT, read->range.key));
 }
 
-/* The placeholder host and ID stand for any instance of the service. An instance has three keys.
- * A change compares them before it writes them, which needs permission to read them. */
+/* Lists the permissions that reading or changing a service needs. A change is modeled on an
+ * instance whose host and ID are the placeholder "-". It needs read and write permission on the
+ * instance's three keys (record, health, maintenance), because it compares each key before writing
+ * it. */
 static void build_service(struct explanation *x)
 {
     const struct can_i_query *q = x->query;

@@ -97,7 +97,9 @@ static void run(struct call_request *request)
     struct can_i_query q = *call->rest->can_i;
     const char *detail = "only the role root can ask about another user";
     struct http_answer answer;
-    call_prepare_rest(call); /* the cluster version may have risen during the read barrier */
+    /* Refresh what call->rest knows about the node, because the cluster version may have risen
+     * while the call waited for the read index. */
+    call_prepare_rest(call);
     struct explanation x = {
         .node = call->node, .arena = &call->arena, .query = &q, .caller = call->rest->world
     };

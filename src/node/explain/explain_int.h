@@ -15,8 +15,8 @@ struct explain_action {
     struct span key;       /* the store key of a config or flag */
     bool on_draft;         /* the verb acts on a draft that changes `key` */
     enum draft_verb draft; /* valid if on_draft is set */
-    /* The scope in which the user needs a grant. For an inherited value, this is the environment
-     * that defines the value. */
+    /* The environment or namespace in which the user needs a grant. For an inherited config, this
+     * is the environment that defines the value. */
     struct span scope;
 };
 

@@ -69,7 +69,8 @@ static const char *grant_command(const struct explanation *x)
             "grant ROLE %.*s --environment %.*s --verbs read; the user also needs %.*s in %.*s",
             SPAN_ARG(q->resource), SPAN_ARG(x->action.scope), SPAN_ARG(q->verb),
             SPAN_ARG(q->scope));
-    /* Without the slash, the grant would cover every service whose name has this prefix. */
+    /* Suggest the service name with a trailing slash. Grants match by prefix, so a grant on "web"
+     * would also cover "web-admin". */
     if (q->kind == CAN_I_SERVICE)
         return arena_format(x->arena, "grant ROLE %.*s/ --services %.*s --verbs %.*s",
                             SPAN_ARG(q->resource), SPAN_ARG(x->action.scope), SPAN_ARG(q->verb));

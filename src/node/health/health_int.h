@@ -23,16 +23,19 @@ enum heartbeat_phase { HEARTBEAT_IDLE, HEARTBEAT_COLLECTING, HEARTBEAT_EXPIRING 
 struct heartbeats {
     int64_t began_ms; /* no heartbeat from before this time is remembered */
     struct heartbeat_member members[RAFT_MEMBERS_MAX];
-    /* A new leader's pending request for the time since each heartbeat that this member has
-     * received. */
+    /* A new leader asks each member how long ago it received each TTL check's last heartbeat. These
+     * fields identify the request that this member is answering. */
     uint64_t asker, question; /* the leader's ID (0 if none asked), and the request ID */
-    /* Catalog cursor: the heartbeat ages of the instances before it have been sent. */
+    /* The answer to the leader is sent in pages. This is the catalog position of the next page. */
     struct buf told;
     /* State while this member leads. */
     enum heartbeat_phase phase;
     uint64_t term;
-    int64_t since_ms; /* when the leader began to collect heartbeat ages */
-    int64_t known_ms; /* some member remembers every heartbeat since this time */
+    /* When this leader began to ask the members for the time of each check's last heartbeat. */
+    int64_t since_ms;
+    /* The earliest time since which any member has been recording heartbeats. If no member has seen
+     * a heartbeat for a check, its TTL is counted from this time. */
+    int64_t known_ms;
     /* While there is no quorum: when to next probe the ports of instances with overdue
      * heartbeats. */
     int64_t ports_due_ms;
@@ -73,7 +76,8 @@ struct contact { /* the leader's view of another member */
 struct probers {
     struct loop_timer timer;
     struct buf found; /* results of this iteration, to send to the leader */
-    /* Revision of the last assignment of checks to members that this member has fully processed. */
+    /* The key CATALOG_PROBERS determines which member runs which active checks. This is the last
+     * revision of that key that this member has fully processed. */
     int64_t taken;
     struct buf taken_to; /* Catalog cursor for processing a new assignment of checks to members. */
     int64_t looked_ms;   /* when the leader last checked which members are alive */
@@ -101,7 +105,9 @@ struct health_checks {
     struct networks probed; /* networks that health checks may contact (--probe-allow) */
 };
 
-/* Returns the scope for a write to the instance's record, valid for this loop iteration. */
+/* Returns the context (store, namespace, host and time) that the catalog needs to build a write to
+ * an instance on host `a`. It is valid for this loop iteration. */
 struct catalog_scope health_make_catalog_scope(struct node *n, const struct catalog_agent *a);
-/* A timer callback that does nothing, for work that runs at the end of each loop iteration. */
+/* An empty timer callback. The timer only has to wake the event loop, because the actual work runs
+ * at the end of every iteration. */
 void health_wake_event_loop(void *context);

@@ -100,7 +100,9 @@ static void write_output_prefix(struct probe *p, struct buf *out)
     buf_text(out, ": ");
 }
 
-/* Encodes the parts of a registration on which the result of one check depends. */
+/* Encodes what determines a probe's result: the instance's address and port, and the check's
+ * definition. Comparing two encodings shows whether a new registration makes a running probe
+ * outdated. */
 static struct span encode_inputs(const struct catalog_record *r, struct catalog_check check,
                                  struct arena *arena)
 {
@@ -212,8 +214,9 @@ static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
-    /* Hide the redirect's target if only the status of the response may be shown. If resolving the
-     * target failed, status_only still refers to the host that sent the redirect. */
+    /* If the check's output may show only the HTTP status, leave the redirect's destination out of
+     * the error message, since it is part of the response. If the destination could not be
+     * resolved, `status_only` still has the value for the host that sent the redirect. */
     struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,

@@ -51,9 +51,9 @@ static bool lists_endpoint(struct node *n, struct span urls, const struct catalo
     return false;
 }
 
-/* True if the target is a port of a cluster member, which must not be probed. Only the advertised
- * ports of other members are known, so they are assumed to listen on this member's ports as
- * well. */
+/* True if a cluster member listens on this address and port, which health checks must not probe.
+ * Other members do not advertise all their listeners, so each is assumed to also use the same port
+ * numbers as this member. */
 static bool is_member_port(struct node *n, const struct catalog_address *a, uint16_t port)
 {
     char text[CATALOG_ADDRESS_TEXT];
@@ -72,13 +72,13 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
     return false;
 }
 
-/* Also decides whether the node's address is trusted, which allows probing it even if it is
- * loopback, link-local or otherwise special.
+/* Copies the addresses of the instance and its node to p->owner. Also decides whether the node's
+ * address may be probed even if it is loopback, link-local or otherwise special.
  *
- * The address of a node that a client registered by name is never trusted. A node that is
- * identified by its address is trusted only if that is loopback or a member's address. The reason
- * is that earlier releases stored a client-chosen name that looks like an address in the same way
- * as a real source address. */
+ * This is never allowed for a node that a client registered by name. For a node identified by its
+ * IP address, it is allowed only for loopback and for members' addresses. Other addresses may be
+ * made up: earlier releases stored a client-chosen node name that looked like an IP address just
+ * like a real source address. */
 void probe_copy_instance_info(struct probe *p, const struct catalog_instance *i)
 {
     const struct catalog_agent *agent = i->agent;
@@ -169,10 +169,10 @@ static const char *find_port_address(const struct probe_owner *o, struct catalog
     return usable || may_probe_home(o) ? NULL : "members do not look at such an address";
 }
 
-/* True if the user root registered the check and thereby chose the address being probed. Other
- * users can later change the address of the instance or its node without replacing the check. So
- * two kinds of target do not count: the target of a redirect, and "localhost" on a node that was
- * registered by name. */
+/* True if the user root registered the check, and nobody else could have influenced which address
+ * is probed. That excludes the destination of a redirect. It also excludes "localhost" on a node
+ * that was registered by name: this stands for the node's address, which another user can change
+ * without replacing the check. */
 static bool target_was_chosen_by_root(const struct probe *p)
 {
     struct catalog_address literal;
@@ -183,9 +183,10 @@ static bool target_was_chosen_by_root(const struct probe *p)
            !(own_host && p->owner.is_named);
 }
 
-/* True if the check's output may include the response from address `a`. A client can register any
- * address for its instance or node, so these do not prove that it may read the response. The source
- * address of its registration request does prove that. */
+/* True if the check's output may quote the response from address `a`. Without this restriction, a
+ * user could register a check in order to read any server that this member can reach. The address
+ * that the registration request came from is safe. The address that the user declared for the
+ * instance or node is not, because it can be anything. */
 static bool may_show_response(const struct probe *p, const struct catalog_address *a)
 {
     struct catalog_address source;

@@ -34,7 +34,8 @@ struct probe {
     struct probe_options words;
     struct probe_owner owner;
     struct tcp_address address;
-    /* The target address if the user root chose it; otherwise all zeros. */
+    /* If root registered the check and chose its target, the target's address; otherwise all zeros.
+     * The check's output may quote responses from this address. */
     struct catalog_address root_choice;
     struct arena arena;
     struct loop_timer timer;
@@ -56,8 +57,10 @@ void probe_copy_instance_info(struct probe *p, const struct catalog_instance *i)
 /* Sets p->address to the address of p->target, and p->words.status_only. Returns NULL, or the
  * reason why it cannot be probed; sets p->resolving if that reason is temporary. */
 const char *probe_resolve_target(struct probe *p);
-/* True if the instance's own addresses include *a, which a check gives literally or, with
- * `name`, as a host name. Replaces an address that means "this host" by the instance's host. */
+/* True if `*a`, the address that a health check wants to probe, belongs to the checked instance.
+ * `name` is the host name that resolved to `*a`, or empty if the check gave an IP address. An
+ * address such as 127.0.0.1 stands for the instance's host, so `*a` is then replaced with that
+ * host's address. */
 bool probe_match_instance_address(const struct probe_owner *owner, struct span name,
                                   struct catalog_address *a);
 

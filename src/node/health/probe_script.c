@@ -8,7 +8,9 @@
 #include "node/health/probe_int.h"
 
 enum { SCRIPT_ENV_VARS = 6, SCRIPT_ENV_BYTES = 1200 };
-enum { SCRIPT_READS_MAX = 32 }; /* at once, so that endless output does not hold the event loop */
+/* Maximum consecutive reads of a script's output, so that a script that prints without end cannot
+ * block the event loop. */
+enum { SCRIPT_READS_MAX = 32 };
 
 struct script {
     int id, output, ended;

@@ -1,9 +1,10 @@
-/* Assigns active health checks to members and records their results.
+/* Assigns active health checks to members and records their results. The leader writes the list of
+ * probing members to the key CATALOG_PROBERS. Each member probes its share of the instances and
+ * sends relevant results to the leader, which stores them.
  *
- * The leader writes the list of probing members to the key CATALOG_PROBERS. Each member probes its
- * share of the instances and sends relevant results to the leader, which writes them. A lost result
- * is soon produced again and counts only once, because the leader compares the assignment, the
- * registration and the check's state with those at the time of the probe. */
+ * If a result is lost, a later probe soon produces it again. No result counts twice: the leader
+ * accepts a result only if the assignment, the registration and the check's state are unchanged
+ * since the probe. */
 #include "base/check.h"
 #include "node/health/health_int.h"
 
@@ -24,7 +25,8 @@ enum {
     PROBERS_MOVES_MAX = 100, /* instances moved at once when a host's address changes */
 };
 
-/* Until all members support sharing the checks, the leader runs all of them. */
+/* True if the active health checks are distributed among the members. Until all members run a
+ * release that supports this, the leader runs every check. */
 static bool is_shared(const struct node *n)
 {
     return catalog_get_prober_list(n->state.health->catalog)->revision > 0;
@@ -37,8 +39,8 @@ static bool is_ready_leader(const struct node *n)
 
 /* ---- running probes ---- */
 
-/* True if the check is assigned to this member, or this member has to confirm another member's
- * timeout. */
+/* True if this member should probe the check. That is mainly so if the check is assigned to it, or
+ * if another member's probe timed out and this member was chosen to confirm the failure. */
 static bool is_assigned_here(struct node *n, const struct catalog_ttl *t)
 {
     const struct catalog *c = n->state.health->catalog;
@@ -306,8 +308,9 @@ static void move_from(struct node *n, const struct catalog_agent *a, struct span
          (const char *)to.data);
 }
 
-/* True if no member has this address any more. If a member does, the registrations from the address
- * may belong to that member. */
+/* True if no cluster member has the address `a`. When a member changes its address, the instances
+ * registered from the old one move with it. That must not happen if another member has the old
+ * address, since the instances may be that member's. */
 static bool is_vacated(struct node *n, const struct catalog_address *a)
 {
     struct catalog_member m;
@@ -320,8 +323,10 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
     return true;
 }
 
-/* Returns the address to record for member i. This is still the old address if the member's host
- * name cannot be resolved, or if registrations remain to be moved to the new address. */
+/* Returns the address to store for member `i` in the list of probing members. If the member's
+ * address has changed, the instances that were registered from its host must move to the new
+ * address, and the old one is returned until they have. The old address is also kept if the
+ * member's host name cannot be resolved. */
 static struct catalog_address address_of(struct node *n, size_t i)
 {
     const struct catalog *c = n->state.health->catalog;

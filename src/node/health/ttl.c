@@ -1,10 +1,11 @@
 /* Expiry of TTL checks: the leader marks a check critical when its heartbeats stop.
  *
- * Heartbeats are not in the log, so each member sends them to all others. If only the leader knew
- * them, its successor could not tell live instances from dead ones. A new leader also collects the
- * members' heartbeat ages, since it may have started late or been cut off, and expires nothing
- * until all reachable members have replied. A check that no member remembers counts as silent since
- * the start of the longest-running member. */
+ * Heartbeats are not in the log, so the member that receives one sends it to all others. If only
+ * the leader knew them, its successor could not tell live instances from dead ones. A new leader
+ * may still have missed some, if it started late or was cut off. So it asks the members when they
+ * last saw each heartbeat, and expires nothing until all reachable members have replied. If no
+ * member has seen a heartbeat for a check, its TTL is counted from the time when the
+ * longest-running member started. */
 #include "base/check.h"
 #include "node/health/health_int.h"
 
@@ -13,7 +14,9 @@ enum {
      * heartbeat. */
     HEARTBEAT_COLLECT_MS = 3000,
     HEARTBEAT_RETRY_MS = 1000, /* delay before retrying an expiry that was not written */
-    HEARTBEAT_STAGGER_MS = 30, /* offset between the expiry retries of one instance's checks */
+    /* Extra retry delay for each further check of an instance. The checks share one key, so
+     * simultaneous writes would conflict. */
+    HEARTBEAT_STAGGER_MS = 30,
     HEARTBEAT_PROBE_MS = 2000, /* time allowed for a TCP probe of an instance's port */
     /* How long TTL expiry can be postponed while the instance's port accepts connections. */
     HEARTBEAT_HELD_MS = 10 * 60 * 1000,
@@ -221,9 +224,10 @@ static enum err propose_expiry(struct node *n, const struct catalog_ttl *t)
     return e == ERR_OK && txn.n_ops ? replica_propose_txn(n, &txn) : e;
 }
 
-/* True if the leader may expire the check without confirmation: the member that received its
- * heartbeats is reachable, and few instances of its service are silent. The silence of a service's
- * only instance never counts as a mass failure. */
+/* True if the leader may mark an overdue TTL check critical at once, without first probing the port
+ * or waiting. Two conditions rule out a network problem as the cause. The member that received the
+ * heartbeats must be reachable. And only a few of the service's instances may be overdue, unless
+ * the service has just this one instance. */
 static bool may_expire_now(struct node *n, const struct catalog_ttl *t)
 {
     struct health_checks *d = n->state.health;
@@ -245,7 +249,8 @@ static int64_t held_ms(struct node *n, const struct catalog_ttl *t)
     int64_t ms = loop_wall_ms(n->loop) - r.checks[t->at].held_ms;
     if (!r.checks[t->at].held)
         return 0;
-    /* If the clock went back, ms is negative. Treat the allowed postponement as used up. */
+    /* Never return 0 here, since 0 means "not postponed". If the wall clock has gone back, the real
+     * duration is unknown, so return HEARTBEAT_HELD_MS, the limit for postponing. */
     return ms > 0 ? ms : ms < 0 ? HEARTBEAT_HELD_MS : 1;
 }
 
@@ -369,7 +374,8 @@ static bool run_as_leader(struct node *n)
         begin_term(n);
     if (h->phase == HEARTBEAT_COLLECTING) {
         if (!all_answered(n) && registry_clock_ms(n) - h->since_ms < HEARTBEAT_COLLECT_MS)
-            return false; /* a reply or the next tick wakes the loop */
+            /* Keep waiting. This runs again when a member replies, or at the next tick. */
+            return false;
         catalog_set_default_heartbeat_time(n->state.health->catalog, h->known_ms);
         h->phase = HEARTBEAT_EXPIRING;
     }

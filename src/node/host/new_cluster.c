@@ -70,7 +70,9 @@ static enum err parse_member(const struct params *p, char *text, struct raft_mem
     size_t start = infos->len;
     if (!encode_member(&info, infos, why))
         return ERR_BAD_REQUEST;
-    out->info = span_of(NULL, infos->len - start); /* the pointer is set once infos stops growing */
+    /* Record only the length for now. The pointer is filled in after all members are encoded,
+     * because the buffer `infos` may move as it grows. */
+    out->info = span_of(NULL, infos->len - start);
     if (span_is(info.name, p->name))
         *self = out->id;
     return ERR_OK;

@@ -17,13 +17,16 @@ enum err new_cluster_compute_members(const struct params *p, struct raft_member 
 /* Returns the cluster id of a cluster that started with only this member. */
 uint64_t new_cluster_id_from_sole_member(uint64_t member);
 
-/* A test copy (`snapshot restore --copy`) is marked in the low half of its cluster id. The mark
- * therefore survives restarts, reaches every member that joins, cannot be removed by a write, and
- * is not inherited by a cluster that is restored from the copy's backup. */
+/* Returns a cluster id that marks the cluster as a test copy (`snapshot restore --copy`). The mark
+ * is in the low 32 bits. As part of the id, it survives restarts, reaches every member that joins,
+ * and cannot be removed by a write. A cluster restored from the copy's backup gets a new id without
+ * the mark. */
 uint64_t new_cluster_id_for_test_copy(uint64_t cluster);
 bool cluster_id_is_test_copy(uint64_t cluster);
 #define COPY_OMITS "sinks, health checks, regions, scheduled backups and requests to other servers"
 
-/* Returns a new cluster id for --force-new-cluster. The low half of the id is kept, because it
- * marks a test copy and seeds the checksums of the journal of provisional registry writes. */
+/* Returns the cluster id that replaces `cluster` after --force-new-cluster. The low 32 bits stay
+ * the same, for two reasons. They show whether the cluster is a test copy (`snapshot restore
+ * --copy`). They also seed the checksums in the member's journal of registry writes, which must
+ * remain readable. */
 uint64_t cluster_id_for_force_new_cluster(uint64_t cluster);

@@ -165,7 +165,9 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
     if (created && span_starts(t->user, SPAN(ACCOUNT_USER_PREFIX))) {
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_KEY };
     } else if (!t->origin.password.len) {
-        /* A user without a password obtained the token with a certificate or an OIDC token. */
+        /* The user has no password, so the token must have been obtained with a certificate or an
+         * OIDC token. That credential cannot be identified now, so limit the token to the default
+         * TTL. */
         t->origin.kind = BEARER_ORIGIN_NONE;
         t->origin.ends_ms = loop_wall_ms(n->loop) + BEARER_TTL_DEFAULT_S * 1000LL;
     }
@@ -192,7 +194,8 @@ struct bearer_origin client_token_get_login_credential(struct node *n, const str
 static bool flush(struct node *n, struct txn *txn)
 {
     bool accepted = !txn->n_ops || replica_propose_txn(n, txn) == ERR_OK;
-    /* Counts the deleted tokens: a deletion adds two ops and one compare, an update one of each. */
+    /* Add the number of deleted tokens to the metric. A deletion has two operations and one
+     * compare, and an update has one of each, so the difference is the number of deletions. */
     if (accepted)
         n->metrics.vault_tokens_ended += txn->n_ops - txn->n_compares;
     txn->n_ops = txn->n_compares = 0;

@@ -56,8 +56,8 @@ static struct bearer_origin session_origin(struct call *call, struct span token)
     o.kind = simple ? BEARER_ORIGIN_SESSION : BEARER_ORIGIN_JWT;
     o.id = span_of(hash, TOKEN_HASH);
     o.ends_ms = login_token_expiry_ms(n, token);
-    /* Removes the allowance for clock skew from the expiry of confman's own JWTs; it applies only
-     * to an OIDC issuer's tokens. */
+    /* login_token_expiry_ms adds OIDC_SKEW_S, an allowance for clock skew, to a token that looks
+     * like an OIDC token. Subtract it again if confman issued the JWT itself. */
     if (ours && !simple && oidc_token_looks_like_jwt(n, token))
         o.ends_ms -= OIDC_SKEW_S * 1000;
     o.ends_ms = bearer_sooner(o.ends_ms, token_revocation_time_ms(n, hash));
@@ -106,8 +106,9 @@ static bool account_of(struct node *n, const struct bearer_token *t, struct acco
            account_load(n, span_from(t->user, prefix.len), out, &revision) == ERR_OK;
 }
 
-/* Returns the service account key with which the Vault token was obtained. If the token does not
- * record a key, returns the longest-lived key that is older than the token. */
+/* Returns the key of service account `a` that was used to obtain the Vault token `t`, or NULL. Some
+ * tokens do not record their key. For those, it considers the keys that existed when the token was
+ * created, and returns the one that expires last. */
 static const struct account_key *key_of(const struct account *a, const struct bearer_token *t)
 {
     const struct account_key *best = NULL;

@@ -18,8 +18,9 @@ static void record(struct node *n, struct span user, int64_t revision)
         map_set(&n->state.identity->deleted_users, hash_bytes(user, 0), (void *)(intptr_t)revision);
 }
 
-/* Records the journal entry i if it deletes a user. Re-creating a deleted user counts too, because
- * a login that was in progress may have stored its token after the deletion. */
+/* If entry `i` of the auth journal deletes a user, records its revision, which invalidates the
+ * user's older tokens. Re-creating a deleted user is recorded in the same way, because a login that
+ * was in progress during the deletion may have stored its token afterwards. */
 static void record_line(struct node *n, size_t i)
 {
     struct journal_line line = journal_get_entry(n->machine.journal, i);

@@ -116,8 +116,9 @@ struct caller {
     bool informed;    /* the issuer's userinfo endpoint has been queried */
     struct span said; /* the credential, in the call's arena; kept if it may be rechecked */
     struct verified_key verified;
-    /* The read barrier that the call waits for, or 0. A call waits if this member does not yet know
-     * its service account key, or the password with which its signed token was obtained. */
+    /* The read barrier that the call waits for, or 0. It is needed when the credential may be newer
+     * than this member's state: an unknown service account key, or a signed token obtained with a
+     * password that this member has not seen yet. */
     uint64_t fence;
     uint64_t index; /* log index that must be applied before the call resumes */
     /* When the call stops waiting to be authenticated; 0 while it waits for a password check. */
@@ -197,9 +198,9 @@ void login_hash_secret(struct span secret, uint8_t hash[BEARER_HASH]);
 /* Sets the identity of a caller that the API has authenticated itself. If granted is set, the API
  * has also authorized the request, so the user's roles are not checked. */
 void login_set_identity(struct call *call, struct span name, bool granted);
-/* Starts checking a password against the given bcrypt hash, which may be empty. This is for APIs
- * that store their own users. If the call has no saved credential (caller.said), the result is only
- * stored in caller.err and is not cached. */
+/* Starts checking `password` against the bcrypt `hash`, which may be empty. This is for APIs that
+ * store their own users. The result goes to call->caller.err. It is cached only if
+ * call->caller.said holds the credential as the client presented it. */
 enum err login_check_password_hash(struct call *call, struct span user, struct span password,
                                    struct span hash) MUST_CHECK;
 
@@ -248,9 +249,12 @@ enum { RECONCILE_STEPS_MAX = 1000 };
 struct auth_goal;
 
 enum reconcile_mode {
-    RECONCILE_LAST_WRITE,  /* The caller makes the change, which completes its request. */
-    RECONCILE_FIRST_WRITE, /* The caller makes the change, and its request then writes more. */
-    RECONCILE_BY_NODE,     /* The node makes the change with its own permissions. */
+    /* The change is made with the client's permissions, and is the last write of its request. */
+    RECONCILE_LAST_WRITE,
+    /* The change is made with the client's permissions, and its request has more writes to
+     * follow. */
+    RECONCILE_FIRST_WRITE,
+    RECONCILE_BY_NODE, /* The node makes the change with its own permissions. */
 };
 
 /* auth_start_reconciling brings a user or role to its desired state (the goal) with one atomic

@@ -104,9 +104,9 @@ enum err oidc_start_code_exchange(struct call *call, const struct oidc_authoriza
     return ERR_OK;
 }
 
-/* Returns false if `known` is set, meaning that OIDC discovery has already found the endpoint that
- * the call needs. Otherwise returns true, after rejecting the call or suspending it until discovery
- * finishes. */
+/* Makes the call wait for OIDC discovery, unless the issuer endpoint that it needs is already
+ * `known`. Returns false if the caller can go ahead, and true if the call has been suspended or
+ * answered with an error. */
 static bool wait_for_discovery(struct call *call, bool known)
 {
     const struct oidc *o = call->node->state.identity->oidc;

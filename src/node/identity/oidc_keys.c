@@ -50,7 +50,8 @@ static void log_fetch_error(struct oidc *o, const char *fault)
          slog_quote(o->is.issuer), slog_quote(fault));
     if (tell)
         o->fault_ms = o->tried_ms;
-    if (fault != o->why) /* The saved message is shown to users who try to log in. */
+    /* Save the error message, so that it can be shown to users who try to log in. */
+    if (fault != o->why)
         snprintf(o->why, sizeof(o->why), "%s", fault);
 }
 
@@ -142,7 +143,8 @@ static void on_fetched(struct job *job)
 
 static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, const char *more)
 {
-    CHECK(thread_count_jobs(o->key_worker) == 0); /* all fetches share one job */
+    /* Every fetch reuses o->job, so the previous fetch must have finished. */
+    CHECK(thread_count_jobs(o->key_worker) == 0);
     o->stage = stage;
     buf_reset(&o->job.url);
     buf_span(&o->job.url, url);
@@ -203,7 +205,8 @@ static bool wait_for_keys(struct call *call)
     }
     oidc_get_caller_issuer(call)->waiting++;
     c->waits = c->for_keys = c->has_waited = true;
-    c->until_ms = INT64_MAX; /* the fetch has its own timeout */
+    /* Wait without a deadline, because the request to the issuer has its own timeout. */
+    c->until_ms = INT64_MAX;
     VEC_PUSH(&n->state.identity->logins.waiting, &n->alloc, call);
     return true;
 }

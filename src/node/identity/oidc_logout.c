@@ -8,8 +8,8 @@
 #include "node/identity/oidc_int.h"
 
 enum {
-    /* A session's name consists of two hashes of this many bytes each: one of the OIDC subject and
-     * one of the session ID. */
+    /* A session is indexed under a hash of its OIDC subject followed by a hash of the issuer's
+     * session ID, so that a back-channel logout can find it. Each hash has this many bytes. */
     NAME_BYTES = 16,
     BATCH_SESSIONS = TXN_MAX / 2,
 };

@@ -1,9 +1,9 @@
 /* user_age: the auth revision at which each user was last deleted or got a new password. A signed
- * token contains the revision at which it was issued. It stays valid until such a change to its own
- * user, regardless of other auth changes.
+ * token contains the auth revision at which it was issued. Comparing the two lets a token stay
+ * valid when only other users or roles change.
  *
- * A member knows only the changes since it started, so an older token is valid only if auth did not
- * change at all between the token's issue and that start. */
+ * The table is in memory, and covers only the changes since this member started. A token from
+ * before the start is rejected if any user or role changed between its issue and the start. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -18,7 +18,7 @@ struct password_revisions {
     /* Maps the hash of a user name to the auth revision of the user's deletion or last password
      * change. */
     struct map changed;
-    uint64_t since; /* changes before this revision are unknown */
+    uint64_t since; /* `changed` covers only the changes from this auth revision on. */
 };
 
 void password_revisions_open(struct password_revisions *a, struct alloc *alloc);

@@ -60,7 +60,8 @@ size_t mesh_count_healthy_instances(struct node *n, struct mesh_name name, struc
     return count_in(other ? other->catalog : here, name, tag, true);
 }
 
-/* Configs apply to all regions, so an instance in any region counts. */
+/* Mesh configs apply to all regions, so the service that a config names may be registered in any of
+ * them. */
 bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, struct span tag)
 {
     const struct catalog_regions *others = registry_remote_catalogs(n);
@@ -110,7 +111,9 @@ static void instances_changed(struct node *n, const struct catalog *catalog)
 {
     const struct catalog_touch *t;
     if (!catalog || catalog != registry_catalog(n) || !n->state.mesh->streams)
-        return; /* on_keys_changed handles the catalogs of other regions */
+        /* Only the local catalog is handled here. Changes in other regions reach xDS through
+         * on_keys_changed. */
+        return;
     size_t count = catalog_get_invalidated_queries(catalog, &t);
     for (size_t i = 0; i < count; i++)
         if (xds_invalidate_service(n->state.mesh->xds, (struct mesh_name){ t[i].ns, t[i].service },
@@ -194,8 +197,9 @@ static void on_tick(struct node *n)
 {
     n->state.mesh->logged = 0;
     follow_regions(n);
-    /* Push to the xDS streams. This sends any change in the regions' order of distance, and retries
-     * streams that were skipped because their clients read too slowly. */
+    /* Update the xDS streams on every tick, for two reasons. The ranking of regions by distance may
+     * have changed. Also, an earlier update may have skipped streams whose clients read too
+     * slowly. */
     mesh_schedule_xds_push(n);
     if (!cluster_can_serve_reads(n) || !registry_catalog(n) || n->machine.level < MESH_LEVEL)
         return;

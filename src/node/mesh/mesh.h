@@ -21,8 +21,8 @@ void mesh_handle_xds_request(struct call *call, struct span message);
 /* Validates a mesh certificate (PEM) as a credential. Returns its expiry in Unix milliseconds, or 0
  * if it is invalid. Appends the user name to user unless that is NULL. */
 int64_t mesh_authenticate_certificate(struct node *n, struct span certificate, struct buf *user);
-/* True if the service has an instance in any region. If tag is not empty, the instance must have
- * that tag. */
+/* True if the service has an instance in any region. If `tag` is not empty, the instance must have
+ * that tag. Also returns true while the regions' catalogs are still loading. */
 bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, struct span tag);
 /* Appends the JSON field "mesh":{...} and a comma to a message for a service's subscribers, unless
  * the service has no traffic config and the mesh has no CA. with_rules is true if the subscriber is

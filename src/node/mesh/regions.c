@@ -1,6 +1,6 @@
-/* The certificate authority across regions. Each region's leader maintains the region's own issuer
- * and revocation list in confman/mesh/ca/REGION. The home region's leader adopts the regions'
- * revocations. */
+/* Runs the mesh CA in a multi-region deployment. Each region's leader keeps that region's issuing
+ * certificate and revocation list in confman/mesh/ca/REGION. The leader of the home region copies
+ * the regions' revocations into the CA record that all regions share. */
 #include "base/format.h"
 #include "base/hash.h"
 #include "node/mesh/mesh_int.h"
@@ -94,8 +94,9 @@ static struct authority_region *update_begin(struct region_update *u, struct nod
     return u->all.items;
 }
 
-/* Creates this region's issuing certificates. The region needs one for each issuing certificate in
- * the CA record that all regions share. If root_key is empty, the stored root keys are used. */
+/* Creates the issuing (intermediate) certificates that this region lacks. The CA record that all
+ * regions share lists the current issuers, and the region needs its own counterpart of each. They
+ * are signed with `root_key`, or with the stored root keys if `root_key` is empty. */
 static enum err make_issuers(struct region_update *u, struct span root_key, size_t *made)
 {
     const struct authority *a = &u->node->state.mesh->authority;

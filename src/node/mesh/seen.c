@@ -1,6 +1,6 @@
-/* The cluster-wide view of dependencies, rejected configs and callers. Each member summarizes what
- * its own xDS clients report in one key, as lines of JSON, and writes the key only when the summary
- * changes. */
+/* Builds the cluster-wide view of what xDS clients report: which services they depend on, which
+ * configs they have rejected, and who calls them. Each member stores a summary for its own clients
+ * in one key, as lines of JSON, and writes the key only when the summary changes. */
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/number.h"
@@ -33,8 +33,8 @@ struct summary {
     struct buf text;
 };
 
-/* Sorts rejections before dependencies, so that dependencies are dropped first if the summary is
- * too large. */
+/* Orders the lines about rejected xDS configs before those about service dependencies, so that
+ * dependencies are dropped first if the summary is too large. */
 static int compare(const void *key, const struct tree_node *node)
 {
     const struct seen_line *a = key, *b = (const struct seen_line *)node;

@@ -31,8 +31,9 @@ static void send(void *context, struct span message)
     call->node->metrics.xds_bytes += message.len;
 }
 
-/* Checks the stream's access to a service. Permission to register a service also allows running its
- * sidecar and reporting its callers. */
+/* Checks the xDS client's permission on a service. Normally it needs read access. `rules` is set
+ * for a client that acts as the service's sidecar or reports the service's callers, which needs
+ * permission to register the service. */
 static bool is_allowed(void *context, struct mesh_name name, bool rules)
 {
     const struct mesh_stream *s = context;

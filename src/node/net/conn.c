@@ -112,8 +112,8 @@ void net_request_drain_event(struct net_conn *c)
         transport_mark_dirty(c->transport);
     } else if (c->thread) {
         net_thread_add_command(c, ORDER_AWAIT_DRAIN);
-        /* Count one extra byte, so that the network thread reports the drain even if nothing is
-         * queued. */
+        /* Count one byte that is never sent. The network thread then has progress to report, which
+         * triggers the `drained` callback, even if no output is queued. */
         c->written++;
     }
 }

@@ -42,8 +42,9 @@ static void close_stream(struct net_thread *t, struct net_stream *s)
     t->net->options.events->closed(s);
 }
 
-/* Schedules the core thread's side of a stream to be closed, if the response is small. The network
- * thread uses the same size limit, and sends no close event for such a stream. */
+/* If the completed response is small, queues the stream to be closed on the core thread without
+ * waiting for the network thread. The network thread applies the same size limit, and sends no
+ * EVENT_CLOSED for such a stream. */
 void net_thread_finish_stream(struct net_stream *s)
 {
     struct net_thread *t = s->conn->thread;

@@ -222,9 +222,10 @@ void io_thread_report_sent_bytes(struct net_conn *c)
         if (taken == s->local.written || s->local.finished)
             unlist(s);
     }
-    /* For HTTP/2 streams and complete HTTP/1.1 responses, report unsent bytes only once they reach
-     * OUTPUT_BYTES. The core thread only needs to know whether the connection's output buffer is
-     * full. */
+    /* Report to the core thread how much output has been sent. `c->written` is 0 on connections
+     * that carry only HTTP/2 streams or complete HTTP/1.1 responses. For those, the core thread
+     * only needs to know whether the output buffer is full, so a backlog below OUTPUT_BYTES is
+     * reported as none. */
     size_t queued = net_conn_unsent_bytes(c);
     int64_t taken = c->written - (int64_t)(c->written || queued >= OUTPUT_BYTES ? queued : 0);
     if (taken != c->taken)

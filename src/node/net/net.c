@@ -74,7 +74,9 @@ bool net_flush(struct net *net)
         net->threads_used += atomic_load(&net->threads[i].far->unobeyed);
         net->threads_used += atomic_load(&net->threads[i].far->used);
     }
-    /* Closing a stream can queue a response for a network thread that was already flushed. */
+    /* Request another flush if commands are still queued. Flushing one network thread can close a
+     * stream, which can queue a response for a thread that was flushed earlier in the loop
+     * above. */
     for (int i = 0; i < net->n_threads; i++)
         more = more || net->threads[i].batches.open;
     atomic_store_explicit(&net->all_used, net_memory_used_bytes(net), memory_order_relaxed);

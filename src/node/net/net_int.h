@@ -12,7 +12,8 @@
 
 enum {
     READ_BYTES = 256 << 10, /* size of the shared read buffer */
-    SMALL_BYTES = 64 << 10, /* output up to this size is sent in every iteration */
+    /* A connection with at most this much output sends it regardless of the time budget SEND_US. */
+    SMALL_BYTES = 64 << 10,
     /* Time budget per loop iteration for connections with more than SMALL_BYTES of output. */
     SEND_US = 2000,
     INPUT_BYTES = 1 << 20, /* limit on one connection's unparsed input */
@@ -79,10 +80,12 @@ struct transport {
     bool heard_all;   /* HTTP/1.1: the peer has half-closed and awaits its responses */
     bool said_all;    /* we closed the connection, not the peer */
     bool secured, said_goodbye;
-    bool secret;   /* carried a secret, so its output buffers are wiped */
-    bool large;    /* has more output than one iteration sends */
-    bool pinged;   /* HTTP/2, WebSocket: a ping is unanswered */
-    bool unproven; /* sent data may still be unacknowledged */
+    bool secret; /* carried a secret, so its output buffers are wiped */
+    bool large;  /* has more output than one iteration sends */
+    bool pinged; /* HTTP/2, WebSocket: a ping is unanswered */
+    /* Data was written that the peer's TCP stack may not have acknowledged yet. While this is set,
+     * the socket is checked for an unreachable peer. */
+    bool unproven;
     /* When the current timeout period began. For HTTP/1.1 that is the accept or the end of the last
      * request; for HTTP/2 and WebSocket, the last input, ping or close frame. */
     int64_t since_ms;

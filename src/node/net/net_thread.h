@@ -1,9 +1,10 @@
 /* net_thread: a network thread, and the batches that it exchanges with the core thread.
  *
- * The thread is an ordinary user of net.h. It records the events of its transports in a batch
- * (io_thread.c), and the core dispatches them to the real user (core_side.c). That user's calls are
- * recorded as commands (ORDER_*) in a batch for the way back (conn.c, stream.c) and executed on the
- * thread. A batch, with everything that its records point to, belongs to one thread at a time. */
+ * A network thread serves its sockets through net.h, but its callbacks only record each event in a
+ * batch (io_thread_event.c). The core thread receives the batch and runs the server's real
+ * callbacks (core_side.c). In the other direction, the core thread's calls to net.h are recorded as
+ * ORDER_* commands in a batch (conn.c, stream.c), which the network thread executes (io_thread.c).
+ * A batch, with everything that its records point to, belongs to one thread at a time. */
 #pragma once
 #include "base/pool.h"
 #include "base/vec.h"
@@ -16,9 +17,9 @@ enum {
      * thread. Each event counts as RECORD_COST bytes plus its data. */
     NET_BACKLOG_BYTES_MAX = 1 << 20,
     RECORD_COST = 256,
-    /* The core thread closes a stream as soon as it has queued a response of at most this size.
-     * With a larger response, the stream stays open until the response is sent, so that it counts
-     * toward --answer-bytes-max. */
+    /* If a response has at most this size, the core thread frees its side of the stream as soon as
+     * it has queued the response for the network thread. For a larger response it waits until the
+     * response is sent, so that the memory counts toward --answer-bytes-max until then. */
     NET_EARLY_CLOSE_BYTES_MAX = 16 << 10,
 };
 
@@ -31,7 +32,9 @@ enum event_kind {
     EVENT_INPUT_OVER,
     EVENT_TEXT,
     EVENT_GONE,
-    EVENT_HEAD, /* if has_preparsed is set, carries a complete pre-parsed request */
+    /* The headers of a new stream. If the record's `has_preparsed` is set, the event instead
+     * carries the whole request, already parsed by the network thread. */
+    EVENT_HEAD,
     EVENT_DATA,
     EVENT_MESSAGE,
     EVENT_BROKEN,
@@ -121,7 +124,9 @@ struct batches {
     struct batch *open; /* being filled; NULL if there is nothing to send */
     struct batch *spares;
     int n_spares;
-    const struct alloc *like; /* Batches zero their freed memory if this allocator does. */
+    /* Each batch has its own allocator, which copies from this one the setting to zero freed
+     * memory. */
+    const struct alloc *like;
 };
 
 struct batch *

@@ -63,7 +63,8 @@ struct net_preparsed *preparse_request(struct preparsed_list *spares, const stru
         return NULL;
     struct net_preparsed *p = spares->n ? preparsed_list_pop(spares) : preparsed_new();
     p->heap.wipes = wipes;
-    size_t copied = 0; /* unused: the request's whole heap is counted instead */
+    /* http_request_copy requires this counter, but memory use is taken from p->heap below. */
+    size_t copied = 0;
     p->http = copy ? http_request_copy(r, &p->arena, &copied) : *r;
     p->err = rest_parse_request(&p->http, &p->arena, p->rest, &p->detail);
     p->counted = p->heap.used;

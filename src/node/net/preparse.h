@@ -1,5 +1,6 @@
-/* preparse: REST requests that a network thread has parsed. Each has its own heap, because a call
- * outlives its batch. It returns to its thread for reuse. */
+/* preparse: REST requests that a network thread has parsed for the core thread. Each request has
+ * its own allocator, because it is still in use after the batch of events that delivered it is
+ * freed. A finished request is sent back to its network thread, which reuses the memory. */
 #pragma once
 #include "node/net/net.h"
 

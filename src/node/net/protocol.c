@@ -73,7 +73,8 @@ void protocol_begin_websocket(struct transport *t, const struct ws_limits *limit
     t->ws = ws_open(t->on->alloc, limits, on_text, t);
     t->protocol = PROTOCOL_WEBSOCKET;
     t->since_ms = loop_now_ms(t->on->loop);
-    /* The peer half-closed before the upgrade reached this thread. */
+    /* Close the WebSocket if the client had already shut down its sending side while the upgrade
+     * request was being handled. */
     t->closing = t->closing || t->heard_all;
 }
 
@@ -219,7 +220,8 @@ void protocol_parse_input(struct transport *t, struct span in)
     if (!t->in.len)
         buf_close(&t->in);
     else if (t->in.len >= INPUT_BYTES && t->events & LOOP_READ)
-        transport_mark_dirty(t); /* so that the loop stops polling for input */
+        /* The input buffer is full. Schedule a flush, which stops polling the socket for input. */
+        transport_mark_dirty(t);
 }
 
 void protocol_parse_buffered_input(struct transport *t)

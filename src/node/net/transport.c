@@ -53,7 +53,7 @@ static void transport_end(struct transport *t)
         t->next->prev = t->prev;
     loop_unwatch(l->loop, t->fd);
     if (t->h2)
-        h2_close(t->h2); /* closes its streams */
+        h2_close(t->h2); /* also closes the connection's HTTP/2 streams */
     t->h2 = NULL;
     l->events->gone(t->conn);
 }
@@ -120,9 +120,10 @@ static void on_end_of_input(struct transport *t)
 static void on_decrypted(struct transport *t, enum err e, struct span clear, bool ended)
 {
     transport_mark_dirty(t);
-    /* Report the completed handshake before delivering any request, so that the certificate is
-     * checked first. Plaintext also proves completion: tls_ready can be false again if a broken
-     * record or a partial TLS message follows the request. */
+    /* Report the end of the TLS handshake before delivering any request, so that the client's
+     * certificate is checked first. Having decrypted data also shows that the handshake is over.
+     * tls_ready alone is not enough: it can turn false again if a broken record or a partial TLS
+     * message follows the request. */
     if (!t->secured && e == ERR_OK && (clear.len || tls_ready(t->tls)))
         report_secured(t);
     if (t->gone)
@@ -269,7 +270,10 @@ static bool send_output(struct transport *t, size_t most)
 {
     bool was_full = t->events & LOOP_WRITE, full = false;
     size_t done = 0, all = t->out.len - t->out_sent;
-    size_t end = all < 2 * most ? all : most; /* h2_output may exceed its limit slightly */
+    /* Send at most `most` bytes, or everything if that is less than twice as much. h2_output may
+     * produce slightly more than it was asked for, which would otherwise leave a small
+     * remainder. */
+    size_t end = all < 2 * most ? all : most;
     while (done < end) {
         long sent = tcp_write(t->fd, span_of(t->out.data + t->out_sent + done, end - done));
         full = sent == TCP_AGAIN;
@@ -326,8 +330,9 @@ static void flush(struct transport *t)
 {
     if (t->in.len)
         protocol_parse_buffered_input(t);
-    /* If little has been sent in this iteration, allow a large response to go out in one piece. A
-     * partly sent response would need its own buffer instead of the shared one. */
+    /* Choose how much to send now. While this loop iteration has sent little, allow enough for a
+     * large response to go out whole. Otherwise the unsent rest would need a buffer of its own,
+     * instead of the output buffer that all connections share. */
     size_t sent = t->on->sent_in_turn;
     size_t left = sent < OUTPUT_BYTES ? OUTPUT_BYTES - sent : 0;
     size_t most = t->large ? OUTPUT_BYTES : left > SMALL_BYTES ? left : SMALL_BYTES;

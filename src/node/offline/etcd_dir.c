@@ -111,9 +111,9 @@ static bool is_revoked_later(const struct reader *r, size_t at, int64_t lease, s
     return false;
 }
 
-/* True if applying the log entry would not change the database. etcd 3.4 stores its applied index
- * only when a key or a user changes, so entries after that index may already have been applied. For
- * an entry without effect, it does not matter whether it was. */
+/* True if applying the log entry at position `at` would leave the database unchanged, so that it
+ * does not count as a missing change. Such entries are normal after the database's applied index,
+ * because etcd 3.4 advances that index only when a key or a user changes. */
 static bool has_no_effect(const struct reader *r, size_t at, struct arena *arena)
 {
     struct request q;

@@ -12,7 +12,7 @@
  * that could affect the production cluster, and adds a warning for it. The function is
  * idempotent. */
 void test_copy_isolate_from_production(struct params *p);
-/* Like test_copy_isolate_from_production, for a member that has just joined a test copy. The peer
- * addresses with which it joined are kept. Returns false if the cluster is not a test copy, or the
- * settings are declared to be meant for the copy. */
+/* Like test_copy_isolate_from_production, but for a member that has just joined a cluster, so it
+ * keeps the peer addresses with which it joined. Returns false, and changes nothing, if that
+ * cluster is not a test copy or --settings-for-copy is set. */
 bool test_copy_isolate_joined_member(struct params *p);

@@ -197,8 +197,10 @@ static enum err apply_advertised_url(struct params *p, const char *urls, char *w
 
 /* ---- restore ---- */
 
-/* Extends the cluster token, from which the ids are derived. The result differs from every earlier
- * cluster's, and is the same for all members that restore the same file with the same options. */
+/* Appends the backup's cluster id, log index and digest to --initial-cluster-token, from which the
+ * new cluster and member ids are derived. The restored cluster thus gets ids that no earlier
+ * cluster had. All members that restore the same file with the same options compute the same
+ * ids. */
 static void derive_token(struct params *p, const struct machine *m, uint64_t cluster, int64_t bump)
 {
     size_t n = strlen(p->initial_cluster_token), room = sizeof(p->initial_cluster_token);
@@ -314,9 +316,10 @@ static bool is_given(int argc, char **argv, const char *option)
     return false;
 }
 
-/* For a test copy, clears the peer addresses that were not given on the command line, because the
- * settings file and environment may be those of production. Returns false if --initial-cluster
- * comes from one of those sources. Ignoring it would split the copy into separate clusters. */
+/* When restoring a test copy, clears the peer addresses that come from the settings file or the
+ * environment, since those may be production's. Addresses from the command line are kept. Returns
+ * false if --initial-cluster would have to be cleared, because each restored member would then form
+ * a cluster of its own. */
 static bool drop_production_peers(struct params *p, int argc, char **argv)
 {
     if (p->settings_for_copy)

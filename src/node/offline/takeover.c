@@ -39,9 +39,9 @@ static enum err refuse(struct takeover *t, const char *what)
     return storage_format_path_error(ERR_BAD_REQUEST, t->why, t->params.data_dir, what);
 }
 
-/* Writes a data directory for a cluster of one. The membership includes the directory's random ID
- * (incarnation). This makes the first start skip comparing the directory with --initial-cluster and
- * --join, which still describe the old cluster. */
+/* Writes a data directory for a single-member cluster. The directory's random ID (its incarnation)
+ * is recorded in the membership right away. The server then skips its first-start checks against
+ * --initial-cluster and --join, which still describe the old cluster. */
 static enum err write_sole_member(struct takeover *t, uint64_t cluster, uint64_t member,
                                   struct span peer_url)
 {
@@ -286,7 +286,8 @@ static enum err build_replacement(struct takeover *t)
     bool ours = false, of_etcd = false;
     snprintf(member, sizeof(member), "%.480s/member", t->params.data_dir);
     if (storage_check_dir_initialized(t->params.data_dir, &ours) != ERR_OK)
-        return ERR_OK; /* The error is reported when the server opens the directory. */
+        /* Ignore the error here. The server reports it later, when it opens the directory. */
+        return ERR_OK;
     (void)!file_list(member, detect_etcd_dir, &of_etcd);
     if (ours && of_etcd)
         return refuse(t, "has both confman's files and etcd's directory `member`. To start from "
