@@ -7,6 +7,7 @@ import unittest
 from lib.cluster import Cluster
 from lib.discovery import SECONDS, Request
 from lib.node import free_port, wait_until
+from lib.web import curl
 
 
 def enable_auth(port):
@@ -85,6 +86,35 @@ class LaggingFollowerTest(unittest.TestCase):
             writes = [self.send(self.follower, "PUT", "/v1/config/url", {"value": "${host}"}),
                       self.send(self.follower, "PUT", "/v1/config/port", {"value": "any"})]
         self.assertEqual([write.result()[0] for write in writes], [201, 201])
+
+    def test_linearizable_reads_of_flags_and_files(self):
+        reads = [("GET", "/v1/flags?", None), ("GET", "/v1/flags/fresh?", None),
+                 ("POST", "/v1/flags/fresh:evaluate?", {"context": {}}),
+                 ("POST", "/v1/flags/fresh:explain?", {"context": {}}),
+                 ("GET", "/v1/export?format=json&prefix=shop/&", None),
+                 ("GET", "/spring/shop/default?", None)]
+        with self.lagging():
+            self.must("PUT", "/v1/flags/fresh",
+                      {"variants": {"a": "newest"}, "defaultVariant": "a"})
+            self.must("PUT", "/v1/config/shop/a", {"value": "newest"})
+            sent = [self.send(self.follower, method, path + "consistency=linearizable", body)
+                    for method, path, body in reads]
+        for read, request in zip(reads, sent):
+            self.assertIn("newest", str(request.result()), read)
+
+    def test_a_new_role_does_not_fail_an_etcd_write(self):
+        with self.lagging():
+            self.must("PUT", "/v1/roles/unrelated", {})
+            write = self.send(self.follower, "POST", "/v3/kv/put", {"key": "YQ=="})
+        self.assertEqual(write.result()[0], 200)
+
+    def test_a_password_is_refused_only_after_a_read_index(self):
+        self.catch_up()
+        metric, url = "confman_forwarded_reads_total", self.follower.url + "/v1/config"
+        before = self.follower.metrics()[metric]
+        self.assertEqual(curl(url, "-u", "root:unknown").status, 401)
+        self.assertGreater(self.follower.metrics()[metric], before)
+        self.assertEqual(curl(url, "-u", "root:pw").status, 200)
 
     def test_a_heartbeat_that_repeats_a_status_asks_for_a_read_index(self):
         self.must("PUT", "agent/service/register", {"Name": "web", "Check": {"TTL": "1h"}})

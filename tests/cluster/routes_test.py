@@ -302,8 +302,7 @@ class Routes(unittest.TestCase):
 
         def essence(answer):
             return answer.status, OWN in answer.text.lower(), FOREIGN in answer.text.lower()
-        # etcd's clients expect a refusal and retry, so that protocol keeps it.
-        for one in (one for one in ROWS if one.protocol not in ("etcd", "gateway")):
+        for one in ROWS:
             user, words = "write" if one.may == routes.WRITE else "root", self.prepare(one)
             calm = None if routes.writes(one) else self.request(one, user, words)
             change = self.at_leader.http("root", "POST", *next(changes))

@@ -4,6 +4,7 @@ import base64
 import concurrent.futures
 import hashlib
 import hmac
+import itertools
 import json
 import os
 import pty
@@ -484,6 +485,33 @@ class Signed(unittest.TestCase):
                     self.assertEqual(refusal(door.get, b"a", bad), BAD_TOKEN, header)
                 self.check(door, token, claims)
                 door.channel.close()
+
+    def test_streams_end_when_the_token_expires_except_etcd_watches(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        secret, path = secrets.token_hex(32).encode(), os.path.join(folder, "secret")
+        with open(path, "wb") as f:
+            f.write(secret)
+        node = self.enterContext(self.node("HS256", path))
+        door = Door(node.endpoint)
+        self.addCleanup(door.channel.close)
+        door.enable()
+        root = door.login("root", "root")
+        claims = dict(json.loads(unb64(root.split(".")[1])), exp=int(time.time()) + 5)
+        bearer = "Bearer " + hs256(secret, {"alg": "HS256"}, claims)
+
+        def stream(target, body=None):
+            request = urllib.request.Request(node.url + target, body, {
+                "authorization": bearer, "content-type": "application/json"})
+            return self.enterContext(urllib.request.urlopen(request, timeout=SECONDS))
+        native = [stream("/v1/watch?prefix=a"), stream("/v1/subscribe?prefix=a&resolve=true")]
+        etcd = stream("/v3/watch", b'{"create_request": {"key": "YQ=="}}')
+        self.assertIn(b"created", etcd.readline())
+        wait_until(lambda: time.time() > claims["exp"] + 0.5, SECONDS, "the token has expired")
+        door.user("other", "x", root)   # The server rechecks all streams at once.
+        for events in native:
+            self.assertIn(b"event: denied\n", itertools.islice(events, 30))
+        door.put(b"a", b"1", root)
+        self.assertIn(b"events", etcd.readline())
 
     def test_only_the_public_key(self):
         with tempfile.TemporaryDirectory() as folder:

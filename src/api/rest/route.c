@@ -213,8 +213,17 @@ bool query_remove_param(struct span *query, const char *name, struct arena *aren
     return false;
 }
 
+/* True for the reads whose parsers leave every consistency level to apply_consistency. */
+static bool has_common_consistency(const struct rest_call *c)
+{
+    bool flags = c->route == ROUTE_FLAGS || c->route == ROUTE_FLAG ||
+                 c->route == ROUTE_FLAG_EVALUATE || c->route == ROUTE_FLAG_EXPLAIN;
+    return (flags || c->route == ROUTE_EXPORT || c->route == ROUTE_SPRING) && !c->writes &&
+           !c->deletes;
+}
+
 /* Parses and removes the query parameters that are common to all routes. The consistency values
- * "linearizable" and "serializable" stay in the query, because routes differ in supporting them. */
+ * "linearizable" and "serializable" stay in the query of routes that parse or refuse them. */
 static enum err extract_common_params(struct http_request *http, struct arena *arena,
                                       struct rest_call *out, const char **detail)
 {
@@ -235,7 +244,8 @@ static enum err extract_common_params(struct http_request *http, struct arena *a
     struct span rest = http->query;
     if (!query_remove_param(&rest, "consistency", arena, &value))
         return ERR_OK;
-    if (!span_is(value, "linearizable") && !span_is(value, "serializable"))
+    if (has_common_consistency(out) ||
+        (!span_is(value, "linearizable") && !span_is(value, "serializable")))
         http->query = rest;
     enum err e = consistency_parse_level(value, out->bounded, &out->consistency);
     *detail = err_text(e);

@@ -171,6 +171,11 @@ static void wait_at_most(struct call *call, int64_t wait_ms)
     VEC_PUSH(&l->waiting, &n->alloc, call);
 }
 
+static bool may_lag(const struct node *n)
+{
+    return replica_leader_id(n) && !read_barrier_is_unnecessary(n);
+}
+
 /* Makes the call wait, once, until this member has caught up with the leader. */
 static void catch_up(struct call *call, int64_t wait_ms)
 {
@@ -297,7 +302,7 @@ static enum err authenticate_jwt(struct call *call, struct span said, bool may_w
 
 /* ---- HTTP Basic authentication (RFC 7617) ---- */
 
-static enum err authenticate_basic(struct call *call, struct span said)
+static enum err authenticate_basic(struct call *call, struct span said, bool may_wait)
 {
     struct node *n = call->node;
     struct buf plain;
@@ -306,6 +311,11 @@ static enum err authenticate_basic(struct call *call, struct span said)
     struct proof *p = token_cache_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
     if (p && p->number == auth_revision(n->machine.auth))
         return accept_cached(call, said, p, p->number);
+    /* The password may have just been set on another member. */
+    if (may_wait && may_lag(n))
+        catch_up(call, LOGIN_CATCH_UP_MS);
+    if (call->caller.waits)
+        return ERR_AUTH_FAILED;
     buf_open(&plain, &n->alloc);
     bool ok = base64_decode(said, false, &plain);
     const uint8_t *colon = ok && plain.len ? memchr(plain.data, ':', plain.len) : NULL;
@@ -422,8 +432,7 @@ static enum err authenticate_vault_token(struct call *call, struct span said)
 static enum err authenticate_account_key(struct call *call, struct span said, bool may_wait)
 {
     struct node *n = call->node;
-    bool may_lag = replica_leader_id(n) && !read_barrier_is_unnecessary(n);
-    if (may_wait && may_lag && !account_key_is_valid(n, said))
+    if (may_wait && may_lag(n) && !account_key_is_valid(n, said))
         catch_up(call, LOGIN_CATCH_UP_MS);
     return call->caller.waits ? ERR_AUTH_TOKEN : account_authenticate(call, said);
 }
@@ -437,7 +446,7 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
     if (!c->exchanged && use_conn_cache(call, said))
         return ERR_OK;
     if (c->basic)
-        return authenticate_basic(call, said);
+        return authenticate_basic(call, said, may_wait);
     if (account_token_has_key_prefix(said))
         return authenticate_account_key(call, said, may_wait);
     if (token_is_revoked(call->node, said))
@@ -579,15 +588,13 @@ static bool is_distrusted(const struct node *n, const struct request *r)
            auth_admin(n->machine.auth, r->author, auth_revision(n->machine.auth)) != ERR_OK;
 }
 
-/* Returns the auth revision for a request. etcd rejects a request if users or roles have changed
- * since it was authenticated, and its clients retry. Other clients do not retry, so their revision
- * has the top bit set, which puts it beyond any real revision. Every check, including the one at
- * apply time, then uses the user's permissions at that moment. The lower bits keep the real
+/* Returns the auth revision for a request. Its top bit is set, which puts it beyond any real
+ * revision, so a change to another user or role does not fail the request. Every check, including
+ * the one at apply time, uses the user's permissions at that moment. The lower bits keep the real
  * revision, which login_check_forwarded_author needs. */
 static uint64_t revision_for(const struct call *call)
 {
-    bool etcd = call->method && call->method->api == GRPC_ETCD;
-    return auth_revision(call->node->machine.auth) | (etcd ? 0 : NEVER_OUT_OF_DATE);
+    return auth_revision(call->node->machine.auth) | NEVER_OUT_OF_DATE;
 }
 
 /* Rejects a forwarded write only if its author is known to have changed since the request's auth
@@ -726,6 +733,7 @@ void login_retry_authentication(struct call *call)
     struct caller *c = &call->caller;
     c->waits = false;
     c->index = 0;
+    c->until_ms = 0;
     oidc_stop_waiting_for_keys(call);
     c->err = c->said.len ? authenticate(call, c->said, true) : ERR_OK;
     if (!c->waits)
@@ -808,6 +816,16 @@ void login_clear_caches(struct node *n)
     password_revisions_reset(&n->state.identity->logins.ages, auth_revision(n->machine.auth));
 }
 
+/* etcd's API is exempt: in etcd, watches and lock waits outlive their token, and its clients treat
+ * a canceled watch as final. */
+static bool signed_token_has_expired(struct call *call)
+{
+    if (call->method && call->method->api == GRPC_ETCD)
+        return false;
+    int64_t end_ms = login_token_expiry_ms(call->node, call->caller.said);
+    return end_ms && end_ms <= loop_wall_ms(call->node->loop);
+}
+
 bool login_credential_is_revoked(struct call *call, struct span user)
 {
     struct node *n = call->node;
@@ -827,7 +845,7 @@ bool login_credential_is_revoked(struct call *call, struct span user)
     else if (c->basic || token_parse_simple(c->said, &part, &index))
         c->lost = user.len && span_equal(n->state.identity->logins.changed, user);
     else
-        c->lost = !user_is_unchanged(call);
+        c->lost = !user_is_unchanged(call) || (user.len && signed_token_has_expired(call));
     return c->lost;
 }
 
@@ -896,7 +914,7 @@ void login_tick(struct node *n)
 {
     struct logins *l = &n->state.identity->logins;
     int64_t now_ms = loop_now_ms(n->loop);
-    /* Service account keys expire without any write, so streams are also rechecked periodically. */
+    /* Keys and tokens expire without any write, so streams are also rechecked periodically. */
     if (l->look || now_ms - l->looked_ms >= RECHECK_MS) {
         recheck_streams(n);
         arena_reset(&n->apply);

@@ -78,9 +78,8 @@ static bool decode(struct arena *arena, struct span text, struct span *out)
     return good;
 }
 
-/* True if the credential recorded in the ticket is still valid. The expiry of a session or signed
- * token is checked only when a stream is being opened, because open streams are allowed to outlive
- * their token. */
+/* True if the credential recorded in the ticket is still valid. A session's idle timeout is checked
+ * only when a stream is being opened, because a session with an open stream is not idle. */
 static bool origin_is_valid(struct node *n, struct span user, struct span text, bool opening)
 {
     struct bearer_token t = { .user = user };
@@ -89,8 +88,6 @@ static bool origin_is_valid(struct node *n, struct span user, struct span text, 
         return false;
     if (t.origin.kind == BEARER_ORIGIN_TOKEN)
         return client_token_load_if_valid(n, t.origin.id, &t) == ERR_OK;
-    if (!opening && t.origin.kind == BEARER_ORIGIN_JWT)
-        t.origin.ends_ms = 0;
     int64_t end_ms = credential_expiry_ms(n, &t);
     if ((end_ms && end_ms <= loop_wall_ms(n->loop)) || !credential_is_trusted(n, &t.origin))
         return false;
