@@ -86,8 +86,9 @@ static bool wait_for(struct providers *p, struct call *call, const struct entry 
     return true;
 }
 
-/* Reruns the calls that wait for the entry or have waited too long. A rerun call may wait again or
- * end other calls. */
+/* Resumes the calls that wait for the cache entry `e`, and those whose wait has timed out. The
+ * calls are marked first and resumed in a second loop, because a resumed call may add or remove
+ * waiters. */
 static void resume_waiters(struct providers *p, const struct entry *e)
 {
     for (size_t i = 0; i < p->waiters.n; i++)
@@ -154,7 +155,9 @@ static struct entry *entry_of(struct providers *p, struct span path)
     return p->entries.items[low] = e;
 }
 
-/* A lease that is renewed for less than its first duration has reached its maximum TTL. */
+/* Sets the cache entry's renewal and expiry times from the lease in Vault's response. If Vault
+ * grants less time than it did at first, the lease has reached its maximum TTL, and no further
+ * renewal is scheduled. */
 static void store_lease(struct entry *e, const struct vault_request *r)
 {
     int64_t third_ms = e->lease_s * 1000 / 3;
@@ -276,7 +279,8 @@ static void renew(struct providers *p, struct entry *e)
     buf_close(&body);
 }
 
-/* Vault refuses to renew a token that never expires, which is not a failure. */
+/* Handles the response to a renewal of our Vault token. Vault refuses to renew a token that never
+ * expires, and that refusal is not treated as a failure. */
 static void token_renewed(struct job *job)
 {
     struct vault_request *r = (struct vault_request *)job;

@@ -18,14 +18,15 @@ static void retire(void *context, const struct catalog_instance *i)
     struct round *r = context;
     struct txn t;
     if (r->writes == HOUSEKEEPING_WRITES)
-        return; /* the next pass handles this instance */
+        return; /* This tick's write limit is reached, so leave the instance to the next scan. */
     r->scope.ns = catalog_agent_namespace(i->agent);
     r->scope.agent = i->agent->text;
     if (catalog_expire_instance(&r->scope, i, &t) == ERR_OK && t.n_ops)
         r->writes += replica_propose_txn(r->node, &t) == ERR_OK;
 }
 
-/* Keeps one write in flight: the next follows when it is applied, or after a second. */
+/* Proposes new hashes for the namespaces whose list of services has changed. After a proposal, it
+ * does nothing until that write is applied or a second has passed. */
 void registry_write_service_list_hashes(struct node *n)
 {
     struct registry *d = n->state.registry;

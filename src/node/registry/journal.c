@@ -59,7 +59,9 @@ static void load(struct node *n, struct span all)
     slog(damaged ? SLOG_WARN : SLOG_INFO, "read the journal of provisional registry writes",
          "entries=%zu damaged_blocks=%zu",
          provisional_get_stats(registry_get_provisional_writes(n))->entries, damaged);
-    journal_of(n)->merges = UINT64_MAX; /* forces a rewrite, which drops a torn tail */
+    /* Set a merge count that never matches, so that the next write replaces the whole file. That
+     * removes a partly written batch at its end. */
+    journal_of(n)->merges = UINT64_MAX;
 }
 
 bool registry_journal_read(struct node *n)

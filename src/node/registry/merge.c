@@ -40,7 +40,8 @@ static void propose(struct node *n, const struct provisional_merge *m)
 {
     static const struct waiter_ops ops = { .replied = on_replied };
     struct merge_proposal *p = mem_alloc(&n->alloc, sizeof(*p) + m->group.len);
-    /* Permissions were checked when the write was accepted. */
+    /* Propose with the server's own permissions. The caller was authorized when the provisional
+     * write was accepted. */
     struct request r = txn_to_request(&m->txn, true);
     *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
     memcpy(p->group, m->group.data, m->group.len);
@@ -108,7 +109,8 @@ void registry_journal_merge_tick(struct node *n)
     static const struct waiter_ops ops = { .read = on_read_index };
     struct merging *m = merging_of(n);
     if (m->phase == MERGE_AWAITS_AGES && m->since_ms <= n->state.registry->partition->no_leader_ms)
-        m->phase = MERGE_IDLE; /* the leader was lost, so the state may be stale */
+        /* The leader was lost during this round, so start again with a new read index. */
+        m->phase = MERGE_IDLE;
     if (m->phase == MERGE_AWAITS_AGES && has_all_ages(n)) {
         propose_all(n);
     } else if (m->phase == MERGE_AWAITS_AGES) {
@@ -124,7 +126,8 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
 {
     struct peer_frame f = { .type = PEER_ARRIVALS };
     struct buf ages;
-    /* If this member has applied less than the requester, the requester asks again. */
+    /* Tell the requesting member if we have not reached its applied index yet. Our reply may then
+     * be incomplete, so it will repeat the request. */
     f.arrivals.behind = n->machine.applied_index < a->applied;
     buf_open(&ages, &n->alloc);
     provisional_report_write_ages(registry_get_provisional_writes(n), a->versions, &ages);

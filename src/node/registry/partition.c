@@ -5,7 +5,8 @@
 enum {
     COPY_BYTES = 128 << 10, /* entry bytes in one frame */
     QUEUE_BYTES = 1 << 20,  /* nothing more is sent to a member with this backlog */
-    /* Half-life, in seconds, of the counters of healthy and unhealthy observations of instances. */
+    /* The counts of good and bad health results (`good` and `bad` in struct partition) are halved
+     * at this interval, so that old results fade. */
     HALF_LIFE_S = 10,
     ABSENT_MS = 5000, /* A member that is silent for this long counts as absent. */
     /* Time allowed for a reconnected member to merge its provisional writes. */
@@ -132,7 +133,8 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     enum err e = provisional_load_entries(registry_begin_provisional_change(n), j->entries,
                                           (int64_t)took_ms / 2, false);
     registry_publish_provisional_changes(n);
-    /* A failure loses nothing, because the member that accepted the writes still has them. */
+    /* Only log a failure to copy the peer's provisional writes. They are not lost, because the
+     * member that accepted them still has them. */
     if (e != ERR_OK)
         slog(SLOG_WARN, "some provisional writes of another member are not shown here",
              "member=%llx error=%s", (unsigned long long)p->id, slog_quote(err_text(e)));
@@ -140,19 +142,22 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     p->copied = j->last;
 }
 
-/* True if frames from a peer may have been delayed by a partition. When a partition heals, TCP
- * delivers the frames that it has buffered, and the writes that they report would look newer than
- * every provisional write. Only a round trip that began after the partition, at round_trip_ms,
- * proves that no such frames remain. */
+/* True if a peer's reports of write ages may have been held up by a network partition. TCP delivers
+ * buffered frames when the partition heals, and a late "accepted 1 s ago" would make an old write
+ * look newer than our provisional writes.
+ *
+ * `round_trip_ms` is when we sent a request that the peer has answered. If that was after the
+ * partition, all delayed frames have already arrived. */
 static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
 {
     return !registry_has_no_provisional_writes(n) &&
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
-/* True if the frame is an unrequested report of write ages that a partition may have delayed. It
- * can be dropped if the merge will request these ages anyway. Once the merge has built its request,
- * reports about writes that are not in the request must be kept. */
+/* True if the frame must be dropped. This concerns only reports of how long ago a peer accepted a
+ * write, which the peer sent unasked and which a partition may have delayed. A delayed report makes
+ * the write look too new. It is dropped only if merge.c will get the age anyway: its request
+ * includes that write, or is yet to be built. */
 static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
@@ -209,10 +214,12 @@ static bool lacks_a_member(struct node *n)
     return false;
 }
 
-/* Records when a check's status was reported, because other members request that time when they
- * merge. While a member is absent, the time of a failing status is also sent at once, in case this
- * member stops. The time of a passing status is not, because a delayed frame would make it look
- * newer than a later failure. */
+/* Records when a client reported a check's status. Other members ask for this time to order the
+ * report against their provisional writes.
+ *
+ * If some member is unreachable, the time of a failing status is also broadcast at once, because
+ * this member may stop before it is asked. This is not done for a passing status: if the frame were
+ * delayed, "passing" could win over a later failure. */
 void registry_record_check_update_time(struct node *n, const struct catalog_write *w,
                                        const struct catalog_key_parts *at, int64_t accepted_ms)
 {
@@ -329,8 +336,9 @@ static void changed(struct node *n, const struct machine_done *d)
         note_commit(n);
 }
 
-/* Arranges for the commit index to be persisted after a permission change. A restarted member
- * serves no client until it has applied the last such change in its log. */
+/* Called when users or roles change. Schedules writing the commit index to disk. A restarted member
+ * serves no client until it has applied the last permission change in its log, and without a leader
+ * it can apply entries only up to the stored commit index. */
 static void authorized(struct node *n, const struct reply *reply)
 {
     (void)reply;

@@ -64,8 +64,11 @@ bool registry_merge_on_peer_frame(struct node *n, uint64_t from, const struct pe
 
 struct partition_peer {
     uint64_t id;
-    uint64_t process, copied; /* the peer's process ID, and the last entry copied from it */
-    /* The send time of the latest request for write ages that this peer has answered. */
+    /* Our position in the peer's journal of provisional writes: the random ID of the peer's
+     * process, and the number of the last entry that we copied. */
+    uint64_t process, copied;
+    /* When we sent the latest request that this peer has answered. These requests ask how long ago
+     * the peer accepted certain writes (merge.c). */
     int64_t answered_ms;
 };
 
@@ -75,15 +78,18 @@ struct partition {
     struct merging merging;
     struct partition_peer peers[RAFT_MEMBERS_MAX]; /* in the order of the cluster's members */
     struct loop_timer timer;
-    /* Queued for the other members: how long ago this member accepted certain registry writes,
-     * which only it knows. */
+    /* Reports that wait to be sent to the other members. Each says how long ago this member
+     * accepted a registry write, so that they can order the write against their provisional
+     * writes. */
     struct buf ages;
-    /* Random ID of this process. The numbers of provisional entries are valid only together with
-     * it. */
+    /* Random ID of this run of the server. Peers store it with their position in our journal,
+     * because entry numbers from different runs cannot be compared. */
     uint64_t process;
     int64_t no_leader_ms; /* when this member last had no leader */
     int64_t no_quorum_ms; /* when a write last became provisional for lack of a quorum */
-    uint64_t good, bad;   /* Recent counts of healthy and unhealthy observations of instances. */
+    /* Recent counts of heartbeats and successful probes (`good`), and of failed probes (`bad`). If
+     * most results are bad, this member suspects its own network and not the instances. */
+    uint64_t good, bad;
     /* At the leader: since when all members have been in contact, and in which term. */
     int64_t complete_ms;
     uint64_t complete_term;

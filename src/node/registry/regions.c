@@ -37,7 +37,7 @@ struct remote {
     struct node *node;
     struct mirror mirrors[REGIONS_MAX];
     struct catalog_region items[REGIONS_MAX];
-    struct catalog_regions view; /* view.n is also the number of remote catalog copies */
+    struct catalog_regions view; /* `view.n` is also the number of entries in `mirrors`. */
     char self[REGION_NAME_MAX + 1];
     struct buf loading;  /* Key of the next published catalog record to load; empty when done. */
     struct buf scanning; /* next key for a new leader to scan; empty when done */
@@ -158,7 +158,9 @@ static struct kv_page next_page(struct remote *r, struct buf *cursor, struct spa
     return page;
 }
 
-/* A new leader checks every published service, and then every registered one. */
+/* Marks the next page of services for publishing to the other regions. A new leader does not know
+ * which published copies are outdated. It therefore scans all services that this region has
+ * published, and then all that are registered. */
 static void scan_some(struct remote *r)
 {
     bool pieces = span_starts(buf_all(&r->scanning), SPAN(CATALOG_PIECES));
@@ -227,7 +229,8 @@ static void run_step(void *context)
     loop_timer_set(n->loop, &r->timer, loop_now_ms(n->loop) + 1);
 }
 
-/* True if, in this member's view, a region should get no traffic. */
+/* Updates `s` with a region's current health. Returns true if service lookups should avoid the
+ * region, because it is neither up nor degraded. */
 static bool update_avoided(struct remote *r, enum region_health health, struct standing *s)
 {
     int64_t now = loop_now_ms(r->node->loop);

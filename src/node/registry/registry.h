@@ -86,8 +86,9 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *w
  * local caller, or the one that a trusted proxy reports (--trusted-proxies). Allocated in the
  * call's arena. */
 struct span registry_caller_host(struct call *call, const struct http_request *r);
-/* Records the caller as the source of new checks. The source determines whether a check's output
- * may include the target's response. The caller must have been authenticated. */
+/* Records in each active check who registered it: an administrator, or else the caller's host. This
+ * decides later whether the check's output may include the target's response. The caller must have
+ * been authenticated. */
 void registry_record_check_author(struct call *call, struct catalog_check *checks, size_t n);
 
 /* ---- for node/health ---- */
@@ -109,11 +110,13 @@ void registry_advance_clock(struct node *n);
 /* True if this member has been without a leader for so long that its writes are provisional. */
 bool registry_is_partitioned(const struct node *n);
 void registry_on_heartbeat(struct node *n, const struct catalog_instance *i);
-/* Handles a probe's result. Returns true if it must not be sent to the leader; `i` may then be
- * invalid. */
+/* Handles the result `f` of an active health check on instance `i`. Returns true if the caller must
+ * not report it to the leader, because this member has no quorum or the instance is only
+ * provisionally registered. `i` may then be invalid. */
 bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
                               const struct catalog_report *f);
-/* Any member calls this each second; see catalog_resync_query_indexes. */
+/* Call every second on each member. Provisional writes can raise this member's blocking-query
+ * indexes above those of the other members; this proposes writes that make them equal again. */
 void registry_resync_query_indexes(struct node *n);
 /* Call these two functions only on the leader, once the catalog is ready. */
 void registry_write_service_list_hashes(struct node *n);

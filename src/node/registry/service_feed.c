@@ -223,7 +223,9 @@ static struct feed *feed_of(struct node *n, const struct push_message *m)
                                        arena_copy(&f->names, m->service), NULL };
     f->alike = map_get(all, f->hash);
     map_set(all, f->hash, f);
-    buf_open(&b, &n->alloc); /* the current state is the baseline for later differences */
+    /* Encode the service once and discard the output. This fills in `f->told`, the state that later
+     * updates are compared with. */
+    buf_open(&b, &n->alloc);
     push_encode_service_update(registry_catalog(n), topic_of(n, f), 0, NULL, &n->turn, &f->memory,
                                &f->told, &b);
     buf_close(&b);
@@ -255,7 +257,9 @@ static enum err permitted(struct push_stream *s, struct span ns, struct span ser
     struct arena *turn = &s->call->node->turn;
     struct push_range r;
     r.key = catalog_build_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, turn);
-    r.key.len -= service.len ? 1 : 2; /* drops the slashes after the empty components */
+    /* Empty components leave extra slashes at the end of the key. Drop them to get the prefix of
+     * the service, or of the namespace if no service is named. */
+    r.key.len -= service.len ? 1 : 2;
     r.end = kv_prefix_end(r.key, turn);
     return push_check_read_permission(s, &r, 1);
 }

@@ -38,7 +38,9 @@ static const struct catalog_instance *find(const struct catalog_scope *x, struct
     return a ? catalog_find_instance(a, id) : NULL;
 }
 
-/* Registering counts as a heartbeat. The results of active checks are kept. */
+/* Builds in `out` the transaction that registers an instance. TTL checks start as passing, because
+ * a registration counts as a heartbeat. Other checks keep their last result if the instance already
+ * had them. */
 static enum err plan_register(struct node *n, const struct catalog_scope *x,
                               const struct service_request *s, bool dry_run, struct txn *out)
 {

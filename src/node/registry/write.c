@@ -24,9 +24,10 @@ struct registry_work {
     bool output_only;
 };
 
-/* Sets the request's resource. The resource's key is used only to select rate limits, because the
- * service of an unknown instance is not known. Permissions are checked on the keys that the write
- * changes, or by authorize_instance if it changes nothing. */
+/* Describes the write to the request pipeline. The instance's key is given only to select rate
+ * limits, and is not authorized here: it includes the service name, which is unknown if the
+ * instance is not registered. Permissions are checked later on the keys that the write changes, or
+ * by authorize_instance if it changes none. */
 static enum err describe(struct call_request *request)
 {
     struct registry_work *w = request->context;
@@ -129,8 +130,9 @@ static void add_to_journal(struct registry_work *w)
     static const char *const names[] = { "key" };
     struct node *n = w->call->node;
     struct provisional_origin origin = { w->request->user, w->accepted_ms, w->stamp };
-    /* Record the lack of a quorum here, because a partition can heal before this member notices
-     * that it has no leader. */
+    /* Record that a quorum was missing, unless the write is provisional only to stay behind earlier
+     * provisional writes of its instance. Tracking the loss of the leader is not enough, because a
+     * short partition can heal before this member notices it. */
     if (!provisional_has_writes_for_instance(registry_get_provisional_writes(n), &w->ask) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
@@ -171,9 +173,10 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
     return e == ERR_OK ? machine_would(&n->machine, &r, &n->turn) : e;
 }
 
-/* True if a check update must be journaled although it leaves the local status unchanged. Such
- * updates may use only a small share of the journal. A passing status with a short TTL is skipped,
- * because the client soon sends it again. */
+/* True if a check update that repeats the local status should still go into the journal, because
+ * members across the partition may have another status. Such updates stop being journaled once the
+ * journal is a tenth full. "Passing" with a short TTL is never journaled, because the client soon
+ * sends it again. */
 static bool journals_repeat(const struct registry_work *w)
 {
     enum { LONG_TTL_MS = 60000, SHARE = 10 };
@@ -190,7 +193,8 @@ static bool journals_repeat(const struct registry_work *w)
     return w->ask.status != CATALOG_PASSING || (t && t->ttl_ms > LONG_TTL_MS);
 }
 
-/* Even a write that changes nothing here is journaled, since the other side of the partition may
+/* Validates and authorizes a write without a quorum, and adds it to this member's journal. A write
+ * that changes nothing locally is normally journaled too, because members across the partition may
  * have changed the instance. */
 static void run_provisional(struct call_request *request)
 {
@@ -286,8 +290,9 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
-    /* Drop a record that `revise` built. It may repeat the stored checks, and point into the key
-     * version that this write has replaced. */
+    /* Forget the instance record if the `revise` callback built it from the stored instance. It may
+     * contain checks that the client did not send, and pointers into the stored version that this
+     * write has just replaced. */
     if (w->revise)
         w->ask.record = NULL;
     if (w->ask.op != CATALOG_CHECK_UPDATE && registry_allows_provisional_writes(n) &&

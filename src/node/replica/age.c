@@ -35,8 +35,9 @@ static int64_t stall_unit_ms(const struct node *n)
     return n->params.election_timeout_ms > 1000 ? n->params.election_timeout_ms : 1000;
 }
 
-/* A leader is behind only if its followers have committed entries that its own disk has not stored.
- * It cannot apply those, so the followers have newer data. */
+/* True if this member's state lags the cluster's by more than the limit BEHIND. A leader can lag
+ * too: if its disk is slow, its followers can commit entries that it has not stored and cannot
+ * apply yet. */
 static bool is_behind(const struct node *n)
 {
     const struct replica *r = n->state.replica;
@@ -52,8 +53,9 @@ bool replica_is_stalled(const struct node *n)
     return n->state.replica->age.stalled && is_behind(n);
 }
 
-/* A member without a leader never counts as stalled. It is possible that no other member has newer
- * data, so it keeps serving its own state. */
+/* Updates whether this member is stalled, which means that it cannot keep up with the leader's log.
+ * A member without a leader never counts as stalled. It keeps serving its state, because the other
+ * members might have nothing newer. */
 void replica_check_for_stall(struct node *n)
 {
     struct age *a = &n->state.replica->age;

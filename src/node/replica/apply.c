@@ -131,8 +131,9 @@ static void apply_members(struct node *n, const struct raft_entry *e, struct pro
         waiter_deliver_reply(p.waiter, &(struct reply){ .type = REQUEST_MEMBERS });
 }
 
-/* Removes and returns the proposal that waits for this log index. A proposal with the same index
- * but another term is certainly lost, because only its leader ever had the entry. */
+/* Removes and returns the proposal that waits for the log entry with this `index` and `term`. Other
+ * proposals up to `index` are failed. One with the same index but another term was overwritten by a
+ * new leader, so it certainly did not take effect. */
 static struct proposal pop_awaited(struct node *n, uint64_t index, uint64_t term)
 {
     struct proposal found = { .waiter = NULL };

@@ -91,9 +91,10 @@ static const struct member *find_caller(struct node *n, const struct peer_auto_j
     return named;
 }
 
-/* True if this member can report to the caller that the cluster is new. Its log must hold only the
- * initial membership (index 1, term 1), and it must never have seen the caller with an earlier data
- * directory. A restored member is not new; its applied index is nonzero. */
+/* True if this member may tell `caller`, a server that starts with --auto-join, that the cluster
+ * has never run. Three things must hold. Our log has only the initial membership (index 1, term 1).
+ * We have never seen `caller` with an earlier data directory. Our applied index is 0, which rules
+ * out a restore from backup. */
 static bool is_new_to(struct node *n, const struct member *caller)
 {
     const struct replica *r = n->state.replica;

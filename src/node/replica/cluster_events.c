@@ -33,8 +33,9 @@ void cluster_record_member_change_event(struct node *n, const struct request *r,
         propose_event(n, &told);
 }
 
-/* Detects a restore by the cluster id, which then differs from the id recorded in the journal. If
- * two leaders both record the restore, only the first entry counts. */
+/* On the leader, adds a "restore" event to the journal if the cluster was restored from a backup. A
+ * restore changes the cluster id, so the id in the journal no longer matches. If two successive
+ * leaders propose the event, only the first counts. */
 void cluster_record_restore_event(struct node *n)
 {
     char revision[40];

@@ -105,7 +105,8 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
      * RAFT_INVITED and votes only later (raft.h). */
     bool known = n->machine.level >= MACHINE_LEVEL_RECONFIGURE;
     if (!known && !r->member.learner && n->state.replica->cluster.alone && !n->params.hold_level)
-        /* Retry shortly, when the newly started cluster has recorded its cluster version. */
+        /* A single server that has just started is about to raise its cluster version. Have the
+         * request retried, so that it can then use RAFT_INVITED. */
         return ERR_CHANGE_PENDING;
     unsigned voter = known ? RAFT_INVITED : RAFT_VOTER;
     membership_builder_add(w, x->member, r->member.learner ? 0 : voter, &info);
@@ -239,7 +240,8 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
     bool adds = false;
     if (!voters_change(n, members, count, &adds))
         return check_new_addresses(n, members, count);
-    for (size_t i = 0; i < count; i++) { /* a member added as RAFT_INVITED will become a voter */
+    /* Count the voters. When adding a member, include the invited members, which vote later. */
+    for (size_t i = 0; i < count; i++) {
         if (!(members[i].votes & (adds ? RAFT_VOTER | RAFT_INVITED : RAFT_VOTER)))
             continue;
         const struct member *m = cluster_find_member(n, members[i].id);
@@ -330,8 +332,8 @@ static enum err cancel_change(struct node *n, struct reconfigure *x)
     const struct raft_member *before = raft_members_before(n->state.replica->raft, &count);
     if (n->state.replica->update.role != RAFT_LEADER)
         return n->state.replica->update.leader ? ERR_NOT_LEADER : ERR_NO_LEADER;
-    /* Members of an older release could permanently disconnect a member whose removal is
-     * cancelled. */
+    /* Refuse to cancel while members of an older release may be present. If the change is a
+     * removal, they could keep rejecting that member's connections even after it is cancelled. */
     if (n->machine.level < MACHINE_LEVEL_RECONFIGURE)
         return ERR_LEVEL;
     if (!before)

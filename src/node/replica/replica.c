@@ -192,15 +192,16 @@ static void shut_down(struct node *n)
     thread_drain(n->state.replica->disk);
     finish_checkpoint_readers(n);
     upkeep_write_final_checkpoint(n);
-    /* Let backups that were waiting for a checkpoint use the final one. */
+    /* Finish the backups that were waiting for a checkpoint, using the one just written. */
     finish_checkpoint_readers(n);
     thread_close(n->state.replica->disk);
     thread_close(n->state.replica->writer);
     proposer_fail_all(n);
 }
 
-/* Takes memory from the store's allocator without counting it there. Deletes and compaction do not
- * free log entries, so they must not count towards the store's limits. */
+/* Allocator for Raft's in-memory log entries. It uses the store's allocator, but keeps the bytes
+ * out of the store's usage count. They must not count towards the store's limits, because deleting
+ * keys and compacting would not free them. */
 static void *resize_log_memory(struct alloc *self, void *ptr, size_t size_old, size_t size_new)
 {
     struct alloc *store = ((struct log_memory *)self)->store;

@@ -163,8 +163,9 @@ bool replica_connect_peers(struct node *n); /* logs the reason and returns false
 bool replica_store_is_nearly_full(const struct node *n); /* true above 3/4 of the store's limit */
 /* The last index of the log at startup, less any entries that a leader has discarded since. */
 uint64_t replica_last_index_at_startup(const struct node *n);
-/* True once this member has stopped waiting for the cluster version to rise after startup. It stays
- * true from then on. */
+/* True if this member's readiness no longer depends on a cluster version upgrade. After startup, a
+ * member reports "not ready" while it expects the leader to raise the version. Once true, the
+ * result stays true. */
 bool replica_cluster_version_is_settled(const struct node *n);
 /* True if the checkpoint and log that were read at startup leave authentication enabled. */
 bool replica_auth_enabled_on_disk(const struct node *n);

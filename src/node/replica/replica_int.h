@@ -86,7 +86,9 @@ struct space {
     bool logged;      /* the message that writes are refused has been logged */
     bool was_needed;  /* at the last check, writes could use only the emergency reserve */
     int64_t reserve_used_bytes;
-    int64_t floor_bytes; /* the store's smallest size since the reserve came into use */
+    /* The store's smallest size since it became full. Growth beyond this size counts against the
+     * reserve for emergency writes. */
+    int64_t floor_bytes;
 };
 
 /* Another member's last answer to PEER_VITALS_ASK. */

@@ -1,6 +1,7 @@
-/* Checks the first start after a restore. The membership in the data directory always wins over the
- * flags, so members that were each restored as a cluster of one would otherwise all start, look
- * healthy and accept different writes. */
+/* At the first start after a restore, checks that the command-line options match the membership in
+ * the data directory. The stored membership takes precedence. Without this check, three members
+ * that were each restored as a cluster of one would start as three healthy clusters and accept
+ * different writes. */
 #include <stdio.h>
 #include "base/check.h"
 #include "io/tcp/tcp.h"
@@ -135,7 +136,8 @@ bool restored_dir_matches_options(struct node *n, const struct raft_start *start
     const struct peer_info *self = fresh_self(start, n->header.member_id, &stored);
     if (!self)
         return true;
-    /* Recover the backup's cluster id, which snapshot_restore stored XORed with the new id. */
+    /* Recover the id of the cluster that the backup was taken from. snapshot_restore has stored it
+     * in the journal, XORed with the new cluster id. */
     n->state.replica->backup_cluster =
         journal_get_cluster_id(n->machine.journal) ^ n->header.cluster_id;
     if (!span_is(self->name, p->name) && has_name(&stored, span_text(p->name))) {

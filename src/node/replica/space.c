@@ -67,9 +67,10 @@ static bool needs_reserve(const struct node *n, int64_t cost)
     return store_space_is_exhausted(n) || exceeds_backend_quota(n, cost);
 }
 
-/* Returns how much of the emergency reserve a write uses. Even the smallest write may occupy a
- * whole log block. The reserve must fit into half of a preallocated log segment, so the charge is
- * multiplied while segments are small. */
+/* Returns the bytes that a write of size `cost` takes from the reserve, the allowance for emergency
+ * writes on a full member. If disk space is low, one log block is added, because even a tiny write
+ * may occupy a whole block. The reserve is sized for half of a full log segment, so the charge is
+ * scaled up if the preallocated segment is smaller than that. */
 static int64_t charge_of(const struct node *n, int64_t cost)
 {
     const struct replica *r = n->state.replica;
@@ -158,7 +159,8 @@ void store_space_check_size_limit(struct node *n)
         space_of(n)->store_full = true;
 }
 
-/* The "disk full" and "store full" states end only once there is some margin (hysteresis). */
+/* Measures the disk and the store, and updates the "disk full" and "store full" states. A state
+ * ends only when usage is some way below its limit, so that it does not flap. */
 void store_space_update_usage(struct node *n, bool lacks_segment)
 {
     struct replica *r = n->state.replica;

@@ -12,12 +12,13 @@ void replica_on_joined(struct node *n, uint64_t cluster, uint64_t member)
     n->header.member_id = member;
 }
 
-/* True if this member must accept a peer's claim that it was removed or replaced. Two clusters
- * restored from one backup have the same ids, so the claim may come from the other cluster.
+/* True if this member must believe peer `id`, which says that this member was removed or replaced.
+ * The peer might belong to another cluster, because two clusters restored from one backup have the
+ * same ids.
  *
- * If the membership records this data directory's ID, the claim needs a majority. For a removal,
- * one peer whose directory ID is also recorded is enough. A member with an unrecorded directory
- * accepts any claim, so that empty members cannot outvote the last member that has the data. */
+ * If the membership does not list our data directory's ID, any peer is believed, so that empty
+ * members cannot outvote the last member that has the data. Otherwise a majority must agree. For a
+ * removal, one peer whose own directory ID is listed is also enough. */
 static bool must_yield(const struct node *n, uint64_t id, unsigned reason)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
@@ -106,8 +107,9 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
 {
     char why[STORAGE_WHY_MAX];
     struct replica *r = n->state.replica;
-    /* A new server without other members goes straight to the newest cluster version, unless it is
-     * held back for a downgrade. */
+    /* Start with small log segments only on a standalone server that is not held at an older
+     * cluster version. Such a server moves to the newest version at once. Older releases cannot
+     * append to a log with small segments. */
     bool small = !n->params.join[0] && !n->params.initial_cluster[0] && !n->params.hold_level;
     struct storage_options o = { .dir = n->params.data_dir,
                                  .cluster = cluster,
@@ -184,8 +186,9 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
         return false;
     if (!n->params.initial_cluster[0])
         members[0].id = n->header.member_id;
-    /* A node that was set up to join a cluster, but has no entries from it yet, must not start its
-     * own. */
+    /* If the stored cluster id is not the one that this member would have generated alone, the data
+     * directory was created by joining a cluster. Use no initial membership then, so that a member
+     * with an empty log does not start a cluster of its own. */
     if (!n->params.initial_cluster[0] &&
         n->header.cluster_id != new_cluster_id_from_sole_member(n->header.member_id))
         *count = 0;

@@ -56,8 +56,8 @@ bool replica_is_follower_recently_active(const struct node *n, uint64_t id)
 bool replica_clock_is_trusted(const struct node *n)
 {
     const struct clock_verdict *v = &vitals_of(n)->clock;
-    /* clock_times_within_tolerance detects a jump of the wall clock since the members last compared
-     * clocks. */
+    /* Check that the wall clock has not jumped since the members last compared their clocks. Its
+     * offset from the monotonic clock must still be about the same as then. */
     return v->state == CLOCK_TRUSTED &&
            clock_times_within_tolerance(loop_wall_ms(n->loop) - loop_lasting_ms(),
                                         v->trusted_base_ms);
@@ -156,8 +156,9 @@ bool replica_full_disks_prevent_quorum(const struct node *n)
     return low && voters - low - down <= voters / 2;
 }
 
-/* Returns a member's enum fitness. A member of an older release reports none, and is ranked so that
- * it takes over only from a leader that cannot write its log at all. */
+/* Returns how suitable a member is as the leader (enum fitness). A member of an older release does
+ * not report its fitness. It is ranked as UNFIT_DISK_LOW, so that it replaces only a leader that
+ * cannot write its log at all. */
 static unsigned fitness_of(const struct node *n, uint64_t id)
 {
     const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
@@ -298,7 +299,8 @@ void member_health_tick(struct node *n)
     ask_all(n);
 }
 
-/* Gets the clock confirmed soon after startup, without waiting for the next tick. */
+/* While it is unknown whether this member's clock can be trusted, as after startup, compares clocks
+ * with the other members without waiting for the next tick. */
 void member_health_on_iteration(struct node *n)
 {
     if (replica_clock_state(n) != CLOCK_UNKNOWN || !replica_leader_id(n) ||

@@ -109,8 +109,8 @@ static bool recent(const struct region *r, int64_t at_ms)
 static void check_health(struct region *r, struct span name, const struct verdict *v)
 {
     const struct regions *regions = r->n->machine.regions;
-    /* Raise no health alarm if this region was removed. The alarm's advice says that the problem
-     * ends by itself, which a removal does not. */
+    /* Raise no health alarm about our own region if it was removed from the federation. The alarm
+     * tells the operator that the problem will pass, which would be untrue. */
     bool removed = regions_removal_reason(regions) && span_equal(name, regions_local_name(regions));
     if (v->served && v->standing.health != REGION_IS_UP && !removed)
         alarms_raise(r, TROUBLE_HEALTH, name, "%.*s is %s: %s", SPAN_ARG(name),
@@ -124,7 +124,8 @@ static void raise_seal_alarm(struct region *r, const struct remote *x)
     struct span self = regions_local_name(r->n->machine.regions);
     if (seal_is_unsealed(r->n))
         alarms_raise(r, TROUBLE_SEAL, x->name, "%s has another seal key", x->channel.name);
-    /* A sealed follower cannot tell which region has the wrong key, so it raises no alarm. */
+    /* This member is sealed, so only the leader raises the alarm. A sealed follower cannot tell
+     * which of the two regions has the wrong key. */
     else if (replica_is_leader(r->n))
         alarms_raise(r, TROUBLE_SEAL, self,
                      "The leader of %.*s is sealed: it lacks the current seal key", SPAN_ARG(self));
@@ -193,12 +194,12 @@ static void check_gossip(struct region *r, const struct channel *c)
                      span_text(c->name), "The region table of %s cannot be read", c->name);
 }
 
-/* Returns the home region of users and roles if the local copy of them is older than
- * --region-trust.
+/* Checks whether our copy of the users and roles is more than --region-trust seconds behind their
+ * home region. Returns that region's name if so, and otherwise an empty span.
  *
- * The age is not derived from heartbeats. Replication can be stuck while heartbeats arrive, and can
- * continue through a third region while they do not. If the age is unknown, as after a restart, it
- * is counted from the first connection attempt. */
+ * The age comes from replication progress and not from heartbeats: replication can be stuck while
+ * heartbeats arrive, and can continue through a third region while none do. After a restart, the
+ * age counts from the first connection attempt. */
 static struct span stale_home_of_users(const struct node *n)
 {
     const struct region *r = n->state.region;
@@ -289,8 +290,8 @@ static void check_self(struct region *r)
         alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
     if (regions_removal_reason(n->machine.regions))
         alarms_raise(r, TROUBLE_REMOVED, self, "The other regions have removed this one");
-    /* Skip this alarm on standby. It advises removing the other regions, which would then split the
-     * federation. */
+    /* Do not report the lost home lease on a standby cluster. The alarm advises removing the
+     * unreachable regions, and doing that from a standby would split the federation. */
     if (region_home_lease_state(n) == REGION_LEASE_LOST && !standby_mode_is_on(r))
         alarms_raise(r, TROUBLE_FENCED, self,
                      "This home refuses writes, because it cannot reach a majority of regions and "

@@ -48,7 +48,9 @@ static void count_exposed(struct region *r, struct region_inquiry *q, struct spa
     bool self = span_equal(lost, region_own_name(r));
     const struct progress *p = remote_region_find_progress(remote_region_find(r, lost), group);
     if (!self && !p) {
-        q->answer.complete = false; /* no report from that region since this member started */
+        /* The region has not reported its progress since this member started, so its unreplicated
+         * writes cannot be counted. */
+        q->answer.complete = false;
         return;
     }
     const struct region_vector *has =

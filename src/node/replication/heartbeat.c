@@ -176,7 +176,8 @@ static struct remote *represented_region(const struct region *r, const struct ch
 static bool measure_clock(struct region *r, struct channel *c, const struct feed_heartbeat *h)
 {
     int64_t now = loop_clock_us() / 1000;
-    uint64_t round_trip = (uint64_t)now + 1 - h->echo_ms; /* both ends round to milliseconds */
+    /* Add 1 ms to allow for rounding, because both ends measure in whole milliseconds. */
+    uint64_t round_trip = (uint64_t)now + 1 - h->echo_ms;
     c->sent_ms = h->sent_ms;
     c->heard_ms = region_now_ms(r);
     if (!h->echo_ms || round_trip > CLOCK_ROUND_TRIP_MS_MAX || h->clock_ms < 0 ||
@@ -275,7 +276,9 @@ void region_heartbeat_on_frame(struct region *r, struct channel *c, const struct
     c->fresh_ms = region_now_ms(r);
     struct remote *x = represented_region(r, c);
     if (!c->member && (h->drills || region_partition_drill_is_active(r))) {
-        c->current = false; /* the connection stays open for the isolation drill's report */
+        /* A drill simulates a partition, so treat the peer as unreachable. The connection stays
+         * open, because the drill's report needs it. */
+        c->current = false;
         if (c->remote)
             snprintf(c->remote->error, sizeof(c->remote->error), "a drill is under way");
     } else if (x) {
@@ -368,7 +371,8 @@ static void evaluate_gossip(struct region *r, struct channel *c)
         return;
     standby_on_gossip(r, c);
     struct region_command word = { .kind = REGION_DO_GOSSIP, .bytes = buf_all(&c->word) };
-    /* A failed proposal is retried every second. */
+    /* The result of the proposal is ignored, because the gossip message is evaluated again every
+     * second. */
     if (replica_is_leader(r->n) || !x || !x->channel.current || (!c->remote && c->recovering))
         region_propose_with_cluster_id(r, word, c->federation, NULL);
 }

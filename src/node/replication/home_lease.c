@@ -29,9 +29,9 @@ enum {
     FIRST_CONTACT_MS = 2000, /* how long a member that starts waits for silent regions */
 };
 
-/* Returns a hash of the prefixes whose home is the region `home`, according to the local state, or
- * 0 if there are none. Prefixes that the region `witness` does not share are left out, because it
- * does not see their homes move. */
+/* Returns a hash of the prefixes that have `home` as their home region in this member's state, or 0
+ * if there are none. Only prefixes that the region `witness` also stores are included, because
+ * `witness` cannot confirm the home of any other prefix. */
 static uint64_t hash_homes(const struct region *r, struct span home, struct span witness)
 {
     const struct region_table *t = region_active_table(r);
@@ -103,8 +103,9 @@ static bool awaits_rollback_check(struct region *r)
         awaits = awaits ||
                  (x->ever_heard ? !x->saw_no_rollback && remote_region_is_alive(r, x) : starting);
     }
-    /* Do not wait on standby or while the region needs a new writer id. Writes are then refused
-     * with a more specific error. */
+    /* Do not make writes wait for this check if the cluster is on standby, or must first get a new
+     * id for its replication records. In both cases writes are refused anyway, with a more specific
+     * error. */
     return (awaits || !r->first_tick_ms) && !standby_mode_is_on(r) &&
            !regions_writer_id_change_reason(r->n->machine.regions) &&
            hash_homes(r, region_own_name(r), region_own_name(r));

@@ -1,5 +1,6 @@
-/* Raises the alarm "lost". It may be the only trace of a write, so it is stored in a local key
- * before recovery removes the evidence. It lasts until an operator deletes that key. */
+/* Raises the alarms that report lost writes. Such an alarm may be the only remaining trace of the
+ * loss, so it is stored in a region-local key before recovery erases the evidence. It stays active
+ * until an operator deletes that key. */
 #include "node/replication/replication_int.h"
 #include "base/format.h"
 #include "core/txn/txn.h"
@@ -91,7 +92,8 @@ bool loss_delays_table(struct region *r, struct span gossip)
 
 /* ---- storing ---- */
 
-/* Returns true once any member has stored the loss. */
+/* Proposes to store a data loss alarm, at most once per tick. Returns true once it is in the store,
+ * whichever member wrote it. */
 static bool save(struct region *r, struct unsaved_loss *u)
 {
     struct node *n = r->n;

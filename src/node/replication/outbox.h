@@ -8,8 +8,8 @@
 #include "core/region/region.h"
 #include "node/replication/spool.h"
 
-/* Cumulative hashes are retained this many times longer than the replication records, and at least
- * until all regions have them. */
+/* The outbox keeps the cumulative hash of each record this many times longer than the record
+ * itself, and at least until all regions have the record. */
 enum { OUTBOX_CHAINS_LONGER = 10 };
 
 struct outbox_stream {

@@ -96,8 +96,9 @@ static void on_read_index(struct waiter *t, enum err e)
     region_schedule_work(p->reader.room, 0);
 }
 
-/* Queues another region's quorum poll. In the catch-up round this member votes for its whole
- * region, so it first needs a read index. */
+/* Queues another region's request for our vote on a GLOBAL_QUORUM request. In the protocol's
+ * catch-up round (core/region/quorum.h), this member answers for its whole region, so it waits for
+ * a read index before it votes. */
 void quorum_on_vote_request(struct region *r, const struct channel *c, const struct feed_poll *f)
 {
     static const struct waiter_ops ops = { .read = on_read_index };

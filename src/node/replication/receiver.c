@@ -22,8 +22,8 @@ struct stream_receiver {
     uint64_t origin, last; /* last: the final record number if the writer id is retired */
     struct remote *source;
     uint64_t id;
-    /* The queued records, from offset `head` on. Each consists of the stream's hash before it, its
-     * length and its bytes. */
+    /* The received records that are not proposed yet, from offset `head` on. Each is stored as the
+     * cumulative hash of all earlier records, then its length, then its bytes. */
     struct buf queue;
     size_t head;
     uint64_t logged, received, chain; /* chain: the hash after the last received record */
@@ -234,7 +234,8 @@ static void schedule_restart(struct region *r)
 static void on_record_applied(struct waiter *t, const struct reply *reply)
 {
     struct region *r = ((struct proposer *)t)->room;
-    /* Subtract the mean size of the in-flight records, which is accurate enough. */
+    /* Remove this record from the count of proposed bytes. Individual sizes are not tracked, so use
+     * the mean size of the records in flight. */
     r->intakes.logged_bytes -= r->intakes.logged_bytes / (t->waiting + 1);
     if (reply->err != ERR_OK ||
         (reply->outcome != REGION_APPLIED && reply->outcome != REGION_KNOWN))
@@ -349,7 +350,9 @@ static bool propose_next(struct region *r, struct stream_receiver *in)
     struct region_record rec;
     in->trouble = TROUBLE_NONE;
     if (!read_queued_record(r, &rest, &c, &rec) || rec.number != in->logged + 1) {
-        if (in->source) /* anti-entropy can get past the damaged record */
+        /* The next record is damaged. Fall back to anti-entropy, which compares data with the
+         * source region and does not need the record. */
+        if (in->source)
             region_sync_on_records_unavailable(r->sync, in->source->name, in->group);
         return pause_for(in, TROUBLE_DAMAGED, 0);
     }

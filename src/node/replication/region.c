@@ -8,8 +8,8 @@ enum { SYNC_US = 3000 }; /* time per event loop iteration for anti-entropy and s
 
 void region_schedule_work(struct region *r, int64_t in_ms)
 {
-    /* While the work is running, delay by 1 ms, so that it runs at most once per event loop
-     * iteration. */
+    /* If the module's timer callback reschedules itself without a delay, wait 1 ms. Otherwise it
+     * could run repeatedly within one event loop iteration. */
     int64_t at_ms = region_now_ms(r) + (r->working && !in_ms ? 1 : in_ms);
     if (r->running && (!r->timer.place || at_ms < r->timer.at_ms))
         loop_timer_set(r->n->loop, &r->timer, at_ms);
@@ -60,7 +60,8 @@ static void sync_replied(struct waiter *t, const struct reply *reply)
     if (!r->term)
         return;
     region_sync_on_applied(r->sync);
-    r->sync_due |= reply->err == ERR_OK; /* a failed command is retried at the next tick */
+    /* Continue at once only after a success. A failed command is retried at the next tick. */
+    r->sync_due |= reply->err == ERR_OK;
     region_schedule_work(r, 0);
 }
 
@@ -111,7 +112,9 @@ static void sync_work(struct region *r)
     loop_spend(r->n->loop, SYNC_US);
     do {
         if (!loss_save_all(r))
-            return; /* until the next tick */
+            /* A data loss alarm must be stored before recovery continues. The next tick tries
+             * again. */
+            return;
         r->sync_due = region_sync_step(r->sync, region_now_ms(r), loop_wall_ms(r->n->loop));
         update_sync_metrics(r);
     } while (r->sync_due && loop_left(r->n->loop));
@@ -131,8 +134,9 @@ static void step_down(struct region *r)
     receivers_clear(r);
 }
 
-/* Starts or stops the leader's replication work. A leader begins its term with a REGION_DO_CLOCK
- * command, whose cluster id reveals a restore from backup. */
+/* Starts or stops the replication work that only the leader does. A new leader first proposes a
+ * REGION_DO_CLOCK command with this cluster's id. If that differs from the recorded id, the state
+ * machine knows that it was restored from a backup. */
 static void follow_leadership(struct region *r)
 {
     struct node *n = r->n;
@@ -213,14 +217,14 @@ static bool is_low_on_space(const struct node *n)
            replica_store_is_nearly_full(n);
 }
 
-/* Refuses a compaction while an anti-entropy comparison needs the history.
+/* Refuses to compact history that a running anti-entropy comparison with another region still
+ * needs. A member that is low on space compacts anyway, so that it can keep accepting writes. From
+ * MACHINE_LEVEL_RECOVERY on, the values that the comparison needs are also saved outside the
+ * history.
  *
- * A leader proposes a comparison's entries only after it has applied the entry that starts the
- * comparison. So once it has applied all entries of earlier terms, it knows every comparison that
- * can precede the compaction in the log.
- *
- * The compaction is allowed anyway if writes would otherwise be refused for lack of space. From
- * MACHINE_LEVEL_RECOVERY on, the overwritten values are also kept outside the history. */
+ * Checking the applied state is enough once the leader has applied all entries of earlier terms. A
+ * leader proposes the steps of a comparison only after it has applied the comparison's start, so no
+ * steps of an unknown comparison can precede the compaction in the log. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&
@@ -256,8 +260,8 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
         n->metrics.region_writes_fenced++;
         return ERR_REGION_FENCED;
     }
-    /* Give the write a replication timestamp even if it would be refused now: the deciding check
-     * runs at apply time. */
+    /* Request a replication timestamp even if `e` is an error. The state machine repeats the check
+     * when it applies the write, and may accept it then. */
     *stamped = true;
     return ERR_OK;
 }
@@ -392,8 +396,9 @@ static bool begin(struct node *n)
     outbox_recover(&r->outbox, n->machine.region);
     replica_set_region_hooks(n, &hooks);
     region_conn_set_callbacks(n, &channel_events);
-    /* Count the restore only if the backup is from the cluster that acted as this region. A backup
-     * of a standby cluster has local keys that the region never had. */
+    /* Tell core/region that the state comes from a backup, but only if the backup was taken from
+     * this region's active cluster. A backup of a standby cluster has local keys that were never
+     * part of the region. */
     if (n->machine.region &&
         replica_started_from_backup_of(n, region_cluster_id(n->machine.region)))
         region_sync_on_backup_restored(r->sync);

@@ -244,7 +244,8 @@ void region_cancel_unreplicated_query(struct node *n,
                                       /* The inquiry's callback will not be called. */
                                       struct region_inquiry *q);
 
-/* Replicates that this region has resolved the conflict with the store key `name`, so that
- * restoring a backup does not bring the conflict back. */
+/* Writes a replicated marker that says that the conflict stored under the key `name` is resolved.
+ * If this region is later restored from a backup that still has the conflict, the marker causes it
+ * to be deleted again. */
 void region_note_resolved_conflict(struct node *n, struct span name,
                                    const struct region_conflict *c);

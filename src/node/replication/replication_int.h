@@ -55,9 +55,11 @@ struct channel {
     uint8_t fault; /* enum feed_fault */
     uint64_t origin, sent_ms;
     int64_t up_ms, heard_ms, fresh_ms;
-    /* While this cluster is on standby: what the peer's heartbeats say about this region. */
+    /* Set while this cluster is on standby, if the peer reports that it has not heard from an
+     * active cluster of our region for REGION_AWAY_MS. */
     bool misses_us;
-    /* Since when the peer has reported contact with a cluster that acts as this region, or 0. */
+    /* Since when the peer has been reporting contact with another cluster that claims to be our
+     * region; 0 if it reports none. Used while this cluster is on standby. */
     int64_t hears_us_ms;
     bool recovering;       /* the peer's last heartbeat had the state FEED_RECOVERING */
     int64_t delay_ms;      /* upper bound on the heartbeat's transit time */
@@ -65,8 +67,10 @@ struct channel {
     int64_t clock_ms;      /* when clock_base_ms was measured */
     struct buf word;       /* the last gossip message with the peer's region table */
     enum err word_err;
-    bool word_due;      /* the received gossip message has not been evaluated yet */
-    uint64_t word_sent; /* regions_change_counter + 1 when we last sent our gossip */
+    bool word_due; /* the received gossip message has not been evaluated yet */
+    /* The value of regions_change_counter, plus 1, when we last sent our region table on this
+     * connection; 0 if we have not sent it. It keeps an unchanged table from being sent again. */
+    uint64_t word_sent;
     VEC(struct stream_sender) supplies;
     struct region_source *source;
     bool source_due;
@@ -81,7 +85,8 @@ struct progress {
     struct region_vector has;
     struct region_dot told; /* the last record that the region had written at told_ms */
     int64_t told_ms;
-    /* The last record that the region had written at awaited_ms. It is not yet applied here. */
+    /* A target for measuring staleness: the other region's newest record as of `awaited_ms`. Once
+     * this member has applied that record, `complete_ms` advances to `awaited_ms`. */
     struct region_dot awaited;
     int64_t awaited_ms;
     int64_t complete_ms; /* everything the region wrote before this time is applied here */
@@ -95,7 +100,9 @@ struct verdict {
     struct region_health_status standing;
     enum region_health found; /* the health before smoothing, unchanged since found_ms */
     int64_t found_ms, not_before_ms;
-    bool served; /* the region has been up once; smoothing starts only then */
+    /* True once the region has been healthy enough for traffic. Before that, its health may improve
+     * without the usual delay against flapping. */
+    bool served;
 };
 
 struct remote {
@@ -105,15 +112,19 @@ struct remote {
     size_t next_url;
     int64_t heard_ms;  /* last heartbeat; initially when we began connecting */
     int64_t opened_ms; /* when we began connecting */
-    /* The last heartbeat on our outbound connection, or the end of the last silence if later. */
+    /* When a heartbeat last arrived on the connection that we dialed. It is also reset when a
+     * silent region is heard again. It is used to detect a link that works in only one
+     * direction. */
     int64_t reached_ms;
     int64_t listed_ms;  /* when the table last listed the region */
     int64_t relayed_ms; /* when the region's table was last relayed by a third region, or 0 */
     int64_t compared_ms;
-    uint64_t lost, left_behind; /* counts of the region's records that no remaining region has */
+    /* How many of the region's records reached no other region, and how many were not replicated
+     * before it was removed. loss_detect raises an alarm when either count grows. */
+    uint64_t lost, left_behind;
     bool ever_heard, takes_homes;
-    /* True once the region was seen to hold none of our records that this member lacks. Such
-     * records would mean that our disk was rolled back. */
+    /* True once we have checked that this remote region has no record written by our region that
+     * this member lacks. Such a record would mean that our disk was rolled back. */
     bool saw_no_rollback;
     /* When the region's confirmation of our home lease expires (home_lease.c). */
     int64_t confirmed_until_ms;
@@ -146,23 +157,31 @@ struct intakes {
 };
 
 struct fence {
-    bool known;      /* enough peer clocks are known that they could outvote the local clock */
-    int64_t low_ms;  /* lowest allowed value of our wall clock minus our monotonic clock */
-    int64_t high_ms; /* highest allowed value of our wall clock minus our monotonic clock */
+    bool known; /* enough peer clocks are known that they could outvote the local clock */
+    /* Lower limit for the offset between our wall clock and our monotonic clock. Below it, our wall
+     * clock is too far behind the peers' clocks. */
+    int64_t low_ms;
+    /* Upper limit for the offset between our wall clock and our monotonic clock. Above it, our wall
+     * clock is too far ahead of the peers' clocks. */
+    int64_t high_ms;
     int64_t handed_ms;
 };
 
 struct standby {
-    /* Our writer id, if a newer region table assigns a different one to this region. */
+    /* The id under which this cluster writes replication records (its writer id). It is set only
+     * when a newer region table shows that this region now writes under another id. */
     uint64_t replaced;
-    /* A region that has had contact with another cluster acting as this region, or empty. */
+    /* The name of a region that has reported a rival, which is another cluster that claims to be
+     * our region. Empty if there is no such report. */
     char witness[REGION_NAME_MAX + 1];
     int64_t retry_ms;
 };
 
 /* The lease that lets this region write as a home region. All times are from loop_lasting_ms. */
 struct home_lease {
-    uint64_t version; /* regions_change_counter + 1 when `homes` was computed */
+    /* The value of regions_change_counter, plus 1, when `homes` was computed. 0 forces `homes` to
+     * be computed again. */
+    uint64_t version;
     /* Hash of the prefixes that have this region as their home; 0 if it needs no lease. */
     uint64_t homes;
     int64_t since_ms; /* when `homes` last changed */
@@ -176,7 +195,9 @@ struct alarms_raised {
     VEC(struct raised *) all;
     char outbox_why[DETAIL_BYTES];
     int64_t outbox_ms, repaired_ms, proposed_ms, sourced_ms;
-    bool forked; /* this leader has recorded the fork that the region is recovering from */
+    /* This leader has already queued the alarm that the cluster lacks some of its own region's
+     * records, as after a disk rollback. */
+    bool forked;
 };
 
 /* These values are persisted. Add new ones at the end, and never renumber them. */
@@ -192,7 +213,7 @@ enum loss {
 struct unsaved_loss {
     enum loss loss;
     char region[REGION_NAME_MAX + 1];
-    uint64_t count;   /* of the lost records, if known */
+    uint64_t count;   /* number of lost replication records, or 0 if unknown */
     int64_t revision; /* the store's revision when the loss was detected */
     int64_t retry_ms;
 };
@@ -369,7 +390,8 @@ void receiver_on_batch(struct region *r, struct remote *x, const struct feed_bat
 void receiver_on_records_missing(struct region *r, struct remote *x, uint64_t id);
 void receivers_raise_alarms(struct region *r);
 size_t receivers_queued_bytes(const struct region *r);
-/* Returns the newest timestamp that is held back for clock skew, or 0. */
+/* Returns the newest timestamp of a received record that is not applied because it is too far ahead
+ * of our clock, or 0 if there is none. */
 int64_t receivers_max_future_timestamp_ms(struct region *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
@@ -389,8 +411,8 @@ enum feed_fault standby_get_fault_code(const struct region *r);
 void standby_on_gossip(struct region *r, const struct channel *c);
 void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h);
 void standby_tick(struct region *r);
-/* Returns a region that the takeover from standby must wait for, because it has not yet reported
- * this region as silent. Returns an empty name if there is none. */
+/* Returns a region that keeps this standby cluster from becoming active, or an empty name. Each
+ * other region must first report that it hears from no other cluster acting as our region. */
 struct span standby_region_blocking_takeover(struct region *r);
 enum err standby_take_over(struct region *r, struct waiter *t);
 void standby_raise_alarms(struct region *r);
@@ -423,7 +445,8 @@ void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_
 void quorum_requests_advance(struct region *r);
 void quorum_requests_close(struct region *r);
 void region_health_tick(struct region *r);
-/* Feeds one health observation into the damped health state. */
+/* Updates a region's reported health `v` with the latest observation, `found`. Improvements take
+ * effect only after a delay, so that traffic does not flap. */
 void region_health_update(struct verdict *v, struct region_health_status found, int64_t now_ms);
 
 /* ---- upkeep.c: work that runs every second ---- */
@@ -444,25 +467,33 @@ void region_explain_share_prefix_error(struct region *r, struct span prefix, enu
                                        char *detail);
 /* True, with an explanation, if the region has the only complete copy of a shared prefix. */
 bool region_explain_if_last_replica(struct region *r, struct span name, char *detail);
-/* Returns ERR_OK only if the repair has compared data with every requested region. Returns
- * ERR_REGION_WAITING if a region must first get the same version of the region table. */
+/* Checks the outcome of a repair against the region `only`, or against all regions if `only` is
+ * empty. Returns ERR_OK if data was compared with each of them. Returns ERR_REGION_WAITING if one
+ * has a different version of the region table, and ERR_REGION_UNREACHABLE if one cannot be
+ * reached. */
 enum err region_validate_repair_request(struct region *r, struct span only,
                                         const struct region_result *result, char *detail);
 /* Explains that a region is silent, and what to do. The text begins with `lead`. */
 void region_explain_unreachable(struct region *r, const char *lead, struct span name, char *detail);
-/* True if a change of a prefix's region list needs --force, because the list omits a removed region
- * that stored the prefix. */
+/* True if the change `c` to the list of regions that store a prefix needs --force, because it drops
+ * a region that stored the prefix and has been removed from the federation. The explanation is
+ * written to `detail`. */
 bool region_explain_if_change_needs_force(struct region *r, const struct region_change *c,
                                           char *detail);
 
 /* ---- loss.c ---- */
 
 void loss_record(struct region *r, enum loss loss, struct span region, uint64_t count);
-/* Records the losses that the region table and the heartbeats show. */
+/* Queues a data loss alarm if this cluster's disk was rolled back, or if more writes of another
+ * region are known to be lost. */
 void loss_detect(struct region *r);
-/* True if adopting the table would undo deletions, and the alarm for that is not stored yet. */
+/* True if the newer region table in `gossip` must not be adopted yet. If adopting it would bring
+ * back data that this region has deleted, a data loss alarm must be stored first. This function
+ * queues that alarm. */
 bool loss_delays_table(struct region *r, struct span gossip);
-/* Proposes the recorded losses. Returns false while recovery must wait for one to be stored. */
+/* Proposes to store the data loss alarms that loss_record has queued. Returns false while an alarm
+ * about this region is not stored yet. Recovery must then wait, because it would erase the evidence
+ * of the loss. */
 bool loss_save_all(struct region *r);
 void loss_raise_alarms(struct region *r); /* call during alarms_check */
 

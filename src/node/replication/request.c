@@ -140,7 +140,8 @@ static bool fits_in_frame(const struct feed_request *q)
            q->body.len <= FEED_BODY_MAX;
 }
 
-/* `how` gives the groups, the callback, and the fields of a relayed request. */
+/* Starts forwarding the request `q` to `region`. `how` is a template for the new state, with the
+ * replication groups, the callback and, for a relayed request, its sender. */
 static struct region_forwarding *begin(struct region *r, struct span region,
                                        const struct feed_request *q, int64_t timeout_ms,
                                        const struct region_forwarding *how)
@@ -192,7 +193,9 @@ static void run_here(struct region *r, struct region_forwarding *f)
 
 void forwarded_requests_tick(struct region *r)
 {
-    uint64_t last = r->last_id; /* callbacks may add and cancel other requests */
+    /* Visit only the requests that exist now, and track them by id, because callbacks may add and
+     * cancel requests during the loop. */
+    uint64_t last = r->last_id;
     r->local_requests = false;
     for (size_t at = 0; at < r->forwardings.n && r->forwardings.items[at]->id <= last;) {
         struct region_forwarding *f = r->forwardings.items[at];

@@ -30,7 +30,9 @@ struct spool {
     VEC(struct block) blocks; /* sorted by number; blocks before `head` were dropped */
     size_t head;
     uint64_t bytes;
-    uint64_t oldest, segment, offset; /* the oldest segment; where the next block is written */
+    /* `oldest` is the number of the oldest segment file. The next block is written at `offset` in
+     * the file numbered `segment`. */
+    uint64_t oldest, segment, offset;
     /* Ring buffer: the first entry number of each cached block. */
     uint64_t cached[SPOOL_CACHED_BLOCKS];
     size_t cached_at;
@@ -350,7 +352,9 @@ void spool_recover_segment(struct spool *s, uint64_t segment)
 
 /* ---- writing ---- */
 
-/* Files are never rewritten; an empty block records the truncation for spool_recover_segment. */
+/* Drops the entries after `last`. Segment files are append-only, so this appends an empty block
+ * numbered `last` + 1, from which spool_recover_segment learns of the truncation after a
+ * restart. */
 void spool_truncate(struct spool *s, uint64_t last)
 {
     if (last >= spool_last_entry_number(s))

@@ -50,16 +50,17 @@ static void found_rival(struct region *r, const struct channel *c)
     snprintf(r->standby.witness, sizeof(r->standby.witness), "%s", c->name);
 }
 
-/* Returns the key that records that another cluster acts as this region. It is under KEYS_FAILOVER,
- * a prefix that older releases also do not replicate. */
+/* Returns the store key that records a rival: another running cluster that claims to be this
+ * region. The key must stay in this cluster, so it is under KEYS_FAILOVER, which no release
+ * replicates. */
 static struct span rival_key(const struct region *r)
 {
     return ARENA_JOIN(&r->n->turn, keys_prefix(KEYS_FAILOVER), SPAN("/duplicate"));
 }
 
-/* Returns a text that identifies the current period of standby. The value at rival_key is this
- * text, followed by the name of the region that reported the rival cluster. The value therefore has
- * no effect after a takeover or in a restored backup. */
+/* Returns a text that identifies the current period of standby: the cluster id and the replaced
+ * writer id. A stored report of a rival cluster (rival_key) counts only if it starts with this
+ * text. An old report is therefore ignored after a takeover or a restore from backup. */
 static struct span standby_id(const struct region *r)
 {
     return arena_format_span(&r->n->turn, "%llx %llx ", (unsigned long long)r->n->header.cluster_id,
@@ -103,8 +104,9 @@ void standby_on_gossip(struct region *r, const struct channel *c)
     if (place < 0 || t.regions[place].origin == origin)
         return;
     r->standby = (struct standby){ .replaced = origin };
-    /* If our disk was merely rolled back, we learn of the newer writer id right after connecting. A
-     * change that arrives later must come from a rival cluster. */
+    /* The table says that our region now writes under another writer id. If we learn this right
+     * after connecting, our disk may just have been rolled back. If we learn it later, another
+     * running cluster has taken over our region. */
     if (region_now_ms(r) - c->up_ms > RIVAL_MS)
         found_rival(r, c);
 }
@@ -119,8 +121,10 @@ static int64_t reported_silence_s(struct region *r, const struct channel *c,
     uint64_t seconds = 0;
     if (!read_tables(r, c, &t, &next))
         t = *region_active_table(r);
-    /* A sender on standby sends no region table, so treat it as having no contact with this region.
-     * Otherwise regions that were all restored would wait for each other. */
+    /* `silences` is indexed by position in the sender's region table, so it is unusable if we lack
+     * that version of the table. A sender on standby never sends its table, and counts as having no
+     * contact with our region. Otherwise regions that were all restored from backups would wait for
+     * each other forever. */
     if (t.epoch != h->epoch)
         return h->fault == FEED_STANDBY ? INT64_MAX : -1;
     if (h->age_ms > REGION_AWAY_MS && h->fault != FEED_STANDBY)
@@ -160,8 +164,9 @@ static const struct channel *find_newest_table(struct region *r)
     return newest;
 }
 
-/* True if the named region does not block a takeover: it has reported having no contact with this
- * region, or it is being removed. */
+/* True if this standby cluster need not wait for region `name` before it becomes active. Either
+ * `name` has reported that it hears from no other cluster acting as our region, or `name` is being
+ * removed. */
 static bool has_no_objection(struct region *r, struct span name)
 {
     struct region_table t, next;
@@ -189,8 +194,10 @@ struct span standby_region_blocking_takeover(struct region *r)
     return SPAN_NONE;
 }
 
-/* Ends the standby with one command, which records the new cluster id and adopts the newest region
- * table. Either change gives the region a new writer id, and ends the standby on every member. */
+/* Makes this standby cluster the active cluster of its region. It proposes one command that records
+ * this cluster's id and, if a peer has a newer region table, adopts that table. Applying the
+ * command gives the region a new id for its replication records, which ends the standby on every
+ * member. */
 enum err standby_take_over(struct region *r, struct waiter *t)
 {
     const struct channel *c = find_newest_table(r);

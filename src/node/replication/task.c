@@ -102,7 +102,9 @@ static void rejoin_begin(struct region *r, struct region_task_run *t)
         return;
     }
     if (c && r->sync_proposer.waiter.waiting)
-        return; /* that command may drop tombstones */
+        /* Wait until the pending sync command is applied. It may drop tombstones, which would
+         * change the result of the next check. */
+        return;
     if (c && region_sync_would_lose_deletions(r->sync, buf_all(&c->word))) {
         EXPLAIN(t, "this region no longer remembers all that it deleted or revoked since the "
                    "split, so a rejoin would undo that. Keep this side instead, or export its "
@@ -131,9 +133,9 @@ static void takeover_wait(struct region *r, struct region_task_run *t)
 
 static task_step begin_task;
 
-/* A cluster on standby (standby.c) must take over as its region before it runs any task. A forced
- * removal of another region triggers the takeover, because the takeover may be waiting for that
- * very region. */
+/* Starts a task on a cluster that is on standby (standby.c). Most tasks must wait until the cluster
+ * has become active as its region. Two tasks activate it at once: a forced rejoin, and the forced
+ * removal of the unreachable region whose report the cluster is waiting for. */
 static void begin_on_standby(struct region *r, struct region_task_run *t)
 {
     bool rejoins = t->task.kind == REGION_TASK_REJOIN && t->task.force;
@@ -400,7 +402,8 @@ static void advance(struct region *r, struct region_task_run *t)
         t->detail[0] = 0;
         step(r, t);
     }
-    if (late && t->step == step) /* only a step that is waiting can time out */
+    /* Time out only if the task is still at the same step, and so made no progress. */
+    if (late && t->step == step)
         task_end(t, step == task_await_adoption ? ERR_OK : ERR_REGION_WAITING);
 }
 

@@ -190,7 +190,8 @@ static enum err check_rule(struct region *r, const struct region_change *c, bool
         return e;
     e = region_validate_prefix_rule_change(r->n->machine.region, c, &r->n->turn);
     if (!here && (e == ERR_REGION_ABSENT || e == ERR_REGION_HOME || e == ERR_REGION_JOINING))
-        /* Ignore these errors: they concern this region, but another region would run the task. */
+        /* Another region will run the task. These errors only say that our region could not run it,
+         * so ignore them. */
         return ERR_OK;
     region_explain_share_prefix_error(r, c->prefix, e, detail);
     return e;

@@ -67,7 +67,8 @@ void region_propose_version_upgrade(struct region *r)
     bool ready = others_can_upgrade(r, region_active_table(r));
     if (ready && !next)
         propose_change(r, &(struct region_change){ .kind = REGION_CHANGE_UPGRADE }, NULL);
-    /* Withdraw the proposed upgrade, because it would block other changes of the region table. */
+    /* Withdraw a pending upgrade if some region is no longer ready for it. While it is pending, it
+     * blocks all other changes of the region table. */
     else if (!ready && next && next->upgraded)
         propose_change(r, &(struct region_change){ .kind = REGION_CHANGE_WITHDRAW }, NULL);
 }
@@ -288,8 +289,9 @@ bool task_refuse_last_copy(struct region *r, struct region_task_run *t, struct s
     return refused;
 }
 
-/* Copies the removals from this region's pending table proposal into the forced removal that
- * replaces it. This lets several lost regions be removed one after another. */
+/* Extends a forced removal to the regions that our pending, unconfirmed table change already
+ * removes. If regions A and B are both lost, removing A waits for B to confirm. Removing B then
+ * replaces that change, and must remove both. */
 static void keep_pending_removals(struct region *r, struct region_task_run *t)
 {
     const struct region_table *table = region_active_table(r),

@@ -95,7 +95,8 @@ int64_t region_conflict_count(const struct region *r)
     return kv_count(r->n->machine.kv, keys_prefix(KEYS_CONFLICT), keys_prefix_end(KEYS_CONFLICT));
 }
 
-/* Deletes the first keys below the prefix that exceed the limit, and returns their number. */
+/* If `prefix` has more than --region-conflicts-max keys, proposes to delete the excess, lowest keys
+ * first. Returns the number of keys proposed for deletion. */
 static size_t trim_to_conflict_limit(struct node *n, struct span prefix)
 {
     struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
@@ -136,7 +137,9 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
-/* A conflict's ID names only the loser, which can lose again. So the value names the winner. */
+/* Marks a conflict as resolved. The marker's value is the timestamp of the winning write. A
+ * conflict's ID identifies only the losing write, and if that write later loses to a different one,
+ * the marker must not hide the new conflict. */
 void region_note_resolved_conflict(struct node *n, struct span name,
                                    const struct region_conflict *c)
 {
@@ -147,10 +150,13 @@ void region_note_resolved_conflict(struct node *n, struct span name,
     buf_open(&value, &n->alloc);
     buf_u64(&value, c->won.hlc);
     txn_put(&t, resolved_key(n, name), &value);
-    (void)!replica_propose_txn(n, &t); /* at worst, a restore lists the conflict again */
+    /* Ignore errors. Without the marker, the conflict merely reappears if a backup is restored. */
+    (void)!replica_propose_txn(n, &t);
 }
 
-/* Deletes a conflict that came back with a backup or an old disk. Returns false for others. */
+/* Deletes the conflict record `v` if it is marked as already resolved. Such a record reappears when
+ * the region is restored from a backup or an old disk. Returns true if the deletion was
+ * proposed. */
 static bool drop_if_resolved(struct node *n, const struct kv_version *v)
 {
     const struct kv_version *note = kv_get(n->machine.kv, resolved_key(n, kv_key(v)), 0);
@@ -249,7 +255,7 @@ void region_run_maintenance(struct region *r)
     struct outbox_limits bounds = { loop_wall_ms(n->loop), n->params.region_log_hours * HOUR_MS,
                                     (uint64_t)n->params.region_log_bytes };
     if (!replica_clock_is_trusted(n))
-        bounds.now_ms = 0; /* Disables trimming by age. */
+        bounds.now_ms = 0; /* The wall clock may be wrong, so do not drop outbox records by age. */
     outbox_trim(&r->outbox, n->machine.region, &bounds);
     buf_shrink(&r->scratch, KEEP_BYTES);
     for (size_t i = 0; i < r->channels.n; i++)

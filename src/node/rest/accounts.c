@@ -199,7 +199,8 @@ static bool omits_a_key(struct call *call)
 bool accounts_on_reply(struct call *call, const struct reply *reply)
 {
     enum err e = ERR_OK;
-    /* This reply means that the call has passed the read barrier. */
+    /* The call begins with a read of the user list. Its reply shows that this member is up to date,
+     * so the change can now be validated and submitted. */
     if (reply->type == REQUEST_USER_LIST) {
         if (omits_a_key(call))
             call_refuse_http(call, ERR_BAD_REQUEST,
@@ -209,7 +210,8 @@ bool accounts_on_reply(struct call *call, const struct reply *reply)
             submit_change(call);
         return false;
     }
-    /* Below MACHINE_LEVEL_AUTH_UPDATE, the user is changed after the account's record. */
+    /* Below cluster version MACHINE_LEVEL_AUTH_UPDATE, a service account and its user are changed
+     * in separate writes. Once the account's record is written, update the user. */
     bool user_is_due = reply->type == REQUEST_TXN && !call->rest->access->user_done;
     const struct auth_goal *goal = user_is_due ? user_goal(call) : NULL;
     if (goal && !auth_start_reconciling(call, goal, RECONCILE_LAST_WRITE, on_goal_reached, &e))

@@ -160,7 +160,8 @@ static void read_done(struct job *job)
 
 /* ---- gathering and validating, in steps ---- */
 
-/* Plan callback that hands the gathered changes to the normal transaction path. */
+/* The `plan` callback for an import or rollback that fits in one transaction. The changes were
+ * already collected in `c->given`, so it only copies them. */
 static enum err plan_from_gathered(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     (void)kv;
@@ -233,8 +234,8 @@ static bool deletes_too_much(struct large *x)
         count += c->items[i].deletes;
     if (!count)
         return false;
-    /* Pop the work item before the check. Otherwise a refusal would free the item, at a time that
-     * depends on the protocol. */
+    /* Detach `x` from the call during the check. A refusal ends the call, which would free `x`
+     * either at once or later, depending on the protocol. */
     work_pop(x->call, &x->work);
     bool refused = x->node->subsystems.hooks->regions->deletes(x->call, count);
     if (refused)
@@ -349,7 +350,8 @@ static void on_replied(struct call *call, const struct reply *reply)
     if (reply->err != ERR_OK) {
         refuse(x, reply->err, NULL);
     } else if (!reply->txn.succeeded && !x->revision) {
-        begin_store(x); /* another batch took the ID */
+        /* Another batch was created with the same ID, so start over with a new one. */
+        begin_store(x);
     } else if (!reply->txn.succeeded) {
         refuse(x, ERR_CONFLICT, NULL);
     } else if (!x->revision) {
@@ -572,7 +574,8 @@ static bool may_see(const struct call_request *request, const struct batch *b)
            call_is_item_allowed(request, call_key_resource(verb, kv_key(b->head)));
 }
 
-/* A caller who may not read batch keys must not learn whether the batch exists. */
+/* Returns the error for a missing or hidden batch. A caller who may not read batch keys gets a
+ * permission error in both cases, and so cannot tell whether the batch exists. */
 static enum err not_found_error(const struct call_request *request, int64_t id)
 {
     struct kv_range range = batch_key_range(BATCH_HEAD, id, &request->call->arena);

@@ -265,7 +265,9 @@ static void fix_waves(void *context)
 
 static void start(struct request_state *a)
 {
-    call_prepare_rest(a->call); /* the cluster version may have risen meanwhile */
+    /* Refresh the call's view of the state, because the cluster version may have risen while the
+     * call waited. */
+    call_prepare_rest(a->call);
     if (!a->call->rest->world->rollouts)
         reject(a, ERR_LEVEL, NULL);
     else if (a->request.user.len > CONFIG_AUTHOR_MAX)
@@ -335,8 +337,9 @@ static void committed(struct call_request *request, const struct reply *reply)
         respond_rollout(a, r, a->ask->what == ROLLOUTS_START ? 201 : 200);
 }
 
-/* Returns false if the member's limit on calls, or the user's share of it, is used up. Commands are
- * always admitted, so that a rollout can be stopped. */
+/* Counts the request against ROLLOUT_CALLS_MAX. Returns false if that limit, or the user's share of
+ * it, is reached. Commands to a running rollout are not limited, so that it can always be
+ * stopped. */
 static bool admit(struct request_state *a)
 {
     struct rollouts *s = a->call->node->state.rollouts;
@@ -387,7 +390,8 @@ static bool needs_leader(struct node *n, const struct rollout_rest_request *ask)
                                rollout_build_store_key(KEYS_ROLLOUT, ask->id, "", &n->turn), 0));
 }
 
-/* Permissions on the keys of a rollout are checked when it has been loaded or planned. */
+/* Handles a request under /v1/rollouts. Permissions on the rollout's keys are checked later,
+ * because the keys are known only once it has been loaded or planned. */
 void rollout_handle_rest(struct call *call)
 {
     static const struct call_resource any_user = { .verb = CALL_USER };

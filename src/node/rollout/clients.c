@@ -106,10 +106,10 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
     return *known;
 }
 
-/* True if the health of a service that `user` registered may be attributed to another user's
- * client. Unless an administrator, the user must be one of the plan's reporters. If the plan names
- * none, the user must be allowed to read one of the plan's keys, and so could report errors
- * anyway. */
+/* True if the rollout trusts the health of service instances that `user` registered, when it
+ * evaluates another user's client. Administrators are always trusted. If the plan lists reporters,
+ * `user` must be one of them. Otherwise `user` must be allowed to read a key of the plan, because
+ * such a user could report errors to the rollout anyway. */
 static bool may_report_health(void *context, struct span user)
 {
     const struct client_scan *x = context;
@@ -180,9 +180,9 @@ static bool has_remote_gate(const struct rollout_plan *p)
     return false;
 }
 
-/* True if a disconnected client must still be reported, to update the rollout's list of processes
- * that have the new values. This applies if it left during the rollout, and either shut down
- * cleanly or had received the new values. */
+/* True if a disconnected client must still be included in this member's report. The rollout keeps a
+ * list of the processes that have the new values. It needs to know of a client that left after the
+ * rollout began, if that client shut down cleanly or had received the new values. */
 static bool is_recent_departure(const struct client_scan *x)
 {
     const struct rollout_client *c = &x->client;
@@ -264,8 +264,9 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
     x->speaks = x->behind = false;
 }
 
-/* Records the client's environment. Returns false if the rollout is limited to certain environments
- * and the client has no subscription in any of them so far. */
+/* Records the client's environment if its subscription `s` reads from an environment that the
+ * rollout's plan names. Returns false if the plan is limited to certain environments, and none of
+ * the client's subscriptions visited so far reads from them. */
 static bool note_environment(struct client_scan *x, const struct delivery_scope *s)
 {
     struct rollout_client *c = &x->client;
@@ -287,8 +288,9 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
     return client_error_tag_with_key(row->error, key, s->kind != DELIVERY_KEY, &x->arena);
 }
 
-/* True if this user's clients are included in the count. Before a rollout starts, that includes
- * users whose reports it will ignore, because the labels of all clients are validated. */
+/* True if this member's list of clients for a rollout includes those of `user`. A running rollout
+ * lists only users whose reports it accepts. Before the start, all users are listed, because the
+ * labels of every client are validated then. */
 static bool is_listed(const struct client_scan *x, struct span user)
 {
     return rollout_accepts_reports_from(&x->plan, user) ||

@@ -69,7 +69,9 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
     }
     if (next->phase == s->phase && span_equal(next->gate, s->gate) &&
         !memcmp(next->bounds, s->bounds, sizeof(s->bounds)) && next->n_waves == s->n_waves)
-        return; /* Only the list of processes that have the new values has changed. */
+        /* Log nothing if the phase, gate and waves are unchanged. The step then only updates the
+         * list of processes that have the new values. */
+        return;
     n->metrics.rollouts_done += next->phase == ROLLOUT_DONE;
     n->metrics.rollouts_undone += next->phase == ROLLOUT_UNDONE;
     slog(bad ? SLOG_WARN : SLOG_INFO, "a rollout takes a step", "id=%lld state=%s wave=%zu why=%s",
@@ -78,7 +80,8 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
              arena_text(&n->turn, client_error_redact_if_denied(next->why, NULL, NULL, &n->turn))));
 }
 
-/* A client's error text may quote a config value, so it is kept out of the audit log. */
+/* Writes the audit record for a rollout step. Error texts from clients are left out, because they
+ * may quote a config value. */
 void rollout_audit_step(struct node *n, const struct request *request, const struct rollout *r,
                         const struct rollout_census *census)
 {

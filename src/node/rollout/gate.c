@@ -167,7 +167,9 @@ static void on_job_done(struct job *job)
     job_free(j);
 }
 
-/* Builds the Prometheus request. Returns false if $in or $out expands to no hosts. */
+/* Builds the HTTP request for a gate's Prometheus query. In the query, $in stands for the hosts
+ * that have the new values and $out for the other hosts. Returns false if the query uses a variable
+ * whose host list is empty. */
 static bool make_query(struct gate_job *j, struct span url, const struct rollout_gate *g,
                        const struct rollout_census *clients)
 {

@@ -23,8 +23,8 @@ void read_barrier_on_state_dropped(struct node *n)
     n->state.federation->push_token_revision = 0;
 }
 
-/* Without a leader, a bounded-staleness read that is too stale is rejected at once
- * (call_apply_consistency). */
+/* True if a read needs a read index because this member is staler than the read allows. Returns
+ * false if there is no leader, because call_apply_consistency then rejects the read at once. */
 static bool bounded_needs_leader(struct call *call)
 {
     return call->bounded && !call_is_within_max_staleness(call) && replica_leader_id(call->node);
@@ -49,18 +49,21 @@ static bool barrier_needed(const struct regional *probe)
         region_get_key_placement(n->machine.regions, probe->key).may == REGION_ELSEWHERE;
     if (forwarded || (call->regional && call->regional->from_here))
         return false;
-    /* A read needs the current region table here, as the key's home region may have moved or its
-     * group may have gained regions. */
+    /* A read with home consistency, or one for which this member is too stale, needs the newest
+     * region table. The key may have a new home region, or be replicated to more regions than we
+     * know. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
     read_barrier_update_caught_up(n);
     bool starting = !n->state.federation->caught_up;
-    /* For a shared key, an outdated region table is mostly harmless: a global quorum is confirmed
-     * after the request has run, using the table at that time. */
+    /* A key that is known to be replicated between regions rarely needs the barrier. Even if our
+     * region table is outdated now, a global quorum is confirmed after the request has run, with
+     * the table of that time. */
     if (probe->key.len)
         return (starting && level == CONSISTENCY_GLOBAL) ||
                (probe->arriving && session_has_newer_region_table(call));
-    /* The key looks local, but its prefix may be shared by now. */
+    /* Our region table shows the key as region-local, but a newer table may replicate it. Wait if
+     * the request needs strong consistency, or if there is a sign that our table is old. */
     return level >= CONSISTENCY_HOME || session_has_newer_region_table(call) ||
            (starting && (!probe->reads || level == CONSISTENCY_SESSION));
 }
@@ -76,7 +79,8 @@ static void on_read_index(struct call *call, enum err e)
     leave_barrier(call);
     work_pop(call, &b->work);
     if (e == ERR_TIMEOUT && quorum_is_requested(call) && call->node->machine.regions)
-        /* Unlike a timeout, this error tells the client that nothing was written. */
+        /* Report that the global quorum is unreachable. The request has not run yet, and
+         * ERR_TIMEOUT would leave the client unsure whether its write took effect. */
         e = ERR_QUORUM_UNREACHABLE;
     if (e != ERR_OK) {
         call_end(call, e);

@@ -259,9 +259,9 @@ static void on_restored_at_home(struct regional *x)
     discard(x->call, (struct conflict *)x->call->work);
 }
 
-/* True if the current secret has a version whose data is not in the conflict's losing write.
- * Restoring that write replaces the whole secret. Unlike a config's old value, the version could
- * then never be read again. */
+/* True if restoring `lost`, the secret as written by the losing side of a conflict, would discard a
+ * version of the current secret `now`. A restore replaces the secret with all its versions, and a
+ * discarded version can never be read again. */
 static bool drops_versions(const struct secret *now, struct secret *lost)
 {
     for (const struct secret_version *v = now->versions; v < now->versions + now->n; v++) {
@@ -283,9 +283,10 @@ static bool undeletes_versions(const struct secret *now, struct secret *lost)
     return false;
 }
 
-/* Returns why restoring a secret's losing write needs --force, or NULL. The losing write may be the
- * server's re-encryption of the secret after a key rotation. It can contain a user's lost change,
- * but restoring it must not undo changes made in the other home region. */
+/* Returns why restoring the losing write of a conflict on a secret needs --force, or NULL if it
+ * does not. The losing write may be an automatic re-encryption after a key rotation. Restoring it
+ * can recover a user's change, but must not silently undo what the winning region has changed or
+ * deleted. */
 static const char *secret_restore_objection(struct call *call, const struct region_conflict *c)
 {
     static const char drops[] = "restoring this write would remove versions of the secret that "
@@ -293,9 +294,9 @@ static const char *secret_restore_objection(struct call *call, const struct regi
     if (!span_starts(c->key, keys_prefix(KEYS_SECRET)))
         return NULL;
     const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
-    /* The author "server for USER" marks a re-encryption of that user's write. The user's write
-     * need not be lost: it may have reached the other home region without this region's
-     * knowledge. */
+    /* When the server re-encrypts a secret that USER wrote, it records the author "server for
+     * USER". If such a write loses a conflict, we cannot tell whether USER's change was lost too,
+     * or had already reached the winning region. */
     bool for_user = !c->lost.deleted && span_starts(c->lost.author, SPAN("server for "));
     bool reencrypted = for_user || (!c->lost.deleted && span_is(c->lost.author, "server"));
     if (!stored && for_user)
@@ -371,14 +372,16 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
                         .put = { .key = SPAN(MOUNT_TABLE_VERSION), .value = c->key } };
     t->ops[t->n_ops++] =
         (struct kv_op){ .type = KV_OP_PUT, .put = { .key = store, .value = span_text(m->path) } };
-    if (mount_is_auth_path(
-            m->path)) /* An auth method's tokens are valid only while this key exists. */
+    /* Restore an auth method's accessor key, without which its tokens are invalid. */
+    if (mount_is_auth_path(m->path))
         t->ops[t->n_ops++] = (struct kv_op){ .type = KV_OP_PUT,
                                              .put = { .key = mount_accessor_key(m, &call->arena),
                                                       .value = span_text(m->store) } };
 }
 
-/* True if the conflict's key is one that restoring a mount's record writes, or has written. */
+/* True if the conflict is on an auxiliary key of a Vault mount: a bookkeeping key of the mount
+ * table, or an accessor key that exists again. Restoring the mount's own record also writes these
+ * keys. */
 static bool is_restored_with_mount(const struct kv *kv, const struct region_conflict *c)
 {
     return mount_key_is_internal(c->key) ||

@@ -94,7 +94,8 @@ static const struct cursor *lowest(const struct cursor *cursors, size_t n)
     return best;
 }
 
-/* True if the key holds the lost value by now, as after a restore in another region. */
+/* True if the key's current value equals the value of the write that lost the conflict, for example
+ * because another region has restored that write. */
 static bool is_restored(const json_t *item)
 {
     const json_t *now = json_object_get(item, "current");
@@ -198,7 +199,8 @@ static void ask_next(struct call *call, struct survey *s)
     if (lists || ask->verb == REGIONS_CONFLICT) {
         call->http.method = SPAN("GET");
     } else if (s->result.len) {
-        /* Only the other regions' copies of the conflict remain to be removed. */
+        /* One region has already restored or discarded the conflict. Ask the remaining regions only
+         * to delete their records of it. */
         call->http.method = SPAN("DELETE");
         call->http.path = ARENA_JOIN(&call->arena, SPAN("/v1/conflicts/"), ask->name);
         call->http.query = call->http.body = SPAN_NONE;
@@ -213,7 +215,9 @@ static void on_response(struct regional *x)
     enum region_verb verb = call->rest->regions->verb;
     int status = x->answer ? x->answer->status : 0;
     bool searching = verb != REGIONS_CONFLICTS && !s->result.len;
-    /* Pass on a refusal, and never repeat a restore whose outcome is unknown. */
+    /* Stop asking further regions, and report the result to the client, in two cases. The region
+     * returned an error other than 404. Or a restore got no response, so it may have taken effect
+     * and must not run again elsewhere. */
     if (searching && status != 200 && status != 404 &&
         (status || (verb == REGIONS_RESTORE && x->err == ERR_HOME_SILENT))) {
         call->http.method = s->method;

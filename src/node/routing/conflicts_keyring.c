@@ -63,8 +63,8 @@ void conflict_archive_replaced_keyring(struct call *call, const struct region_co
         return;
     t->ops[t->n_ops++] =
         (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keep.name, .value = keep.value } };
-    /* Clear the ring's deletion markers, because the key versions being saved may have been deleted
-     * and restored earlier. */
+    /* Remove the markers that list this key ring's deleted versions. A version that we archive here
+     * may have been deleted and later restored, and its old marker would hide the archived copy. */
     struct span deletions = keyring_entry_key_prefix(KEYRING_DELETED, c->key, &call->arena);
     txn_delete(t, deletions, kv_prefix_end(deletions, &call->arena));
 }

@@ -25,7 +25,9 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     const struct kv_version *v = kv_get(kv, c.key, 0);
     if (c.target != KV_IF_MOD || !c.number)
         return c;
-    /* If the comparison does not hold here, send a comparison that always fails. */
+    /* Only "the key still has this revision" can be expressed as a value comparison, and only if it
+     * is true in this region. Anything else becomes "mod_revision equals -1", which always
+     * fails. */
     if (c.range_end.len || c.result != KV_IF_EQUAL || !v || v->mod_revision != c.number)
         c = (struct kv_compare){ .key = c.key, .target = KV_IF_MOD, .number = -1 };
     else
@@ -112,7 +114,9 @@ bool delegate_write_to_home(struct call *call, const struct request *r)
     x->target = arena_copy(&call->arena, place.home);
     x->answered = on_home_response;
     session_track_key(x, HOME_KEY, SPAN_NONE);
-    x->key = SPAN_NONE; /* the request that follows the login sets its own key */
+    /* Clear the key that session_track_key has set. If this write is part of a login, the client's
+     * actual request must then be routed by its own key. */
+    x->key = SPAN_NONE;
     forward_request(x, &request, r->author, FORWARD_MS);
     return true;
 }
@@ -136,9 +140,10 @@ static void on_applied(struct call *call, const struct reply *reply)
 
 static const struct work_ops command_ops = { .replied = on_applied, .problem = write_error_code };
 
-/* Converts value comparisons on the seal keys back into revision comparisons. Every writer of a
- * secret may compare those keys' revisions, but comparing their values requires permission to read
- * them. */
+/* For the store keys that hold the seal's key rings, converts value comparisons into comparisons
+ * with this region's revisions. The sending region did the reverse (by_value). A user who writes a
+ * secret may compare the revisions of these keys, but would need read permission to compare their
+ * values. */
 static void seal_by_revision(struct call *call, struct kv_txn *t)
 {
     struct kv_compare *compares = ARENA_ARRAY(&call->arena, struct kv_compare, t->n_compares);
@@ -166,8 +171,8 @@ void delegate_run_received_write(struct call *call, enum err refusal)
         e = ERR_BAD_REQUEST;
     if (e == ERR_OK && r.type == REQUEST_TXN)
         seal_by_revision(call, &r.txn);
-    /* Another region's auth revision is meaningless here. Substitute a revision that never counts
-     * as outdated. */
+    /* The command carries the sending region's auth revision, which cannot be compared with ours.
+     * Replace it with a value so high that the state machine never rejects it as outdated. */
     if (e == ERR_OK && r.auth_revision && r.auth_revision != REQUEST_BY_NODE)
         r.auth_revision = REQUEST_BY_NODE - 1;
     if (e == ERR_OK)

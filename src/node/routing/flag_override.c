@@ -55,9 +55,9 @@ static const struct kv_version *served_override(struct node *n, struct span key)
     return NULL;
 }
 
-/* True if the flag stays off once the local override is removed and `definition` is served. It is
- * not always enough that the definition has its kill switch set, because the flag then serves its
- * default variant, which can be "on". */
+/* True if the flag stays off when the region-local `override` is removed and `definition` is served
+ * instead. A flag with its kill switch set serves its default variant, which can be true. So if the
+ * override is disabled or serves false, the same must hold for `definition`. */
 static bool stays_off(struct span definition, const struct kv_version *override,
                       struct arena *arena)
 {
@@ -93,8 +93,9 @@ static bool is_put_below(const struct kv_op *op, enum keys_name row)
     return op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(row));
 }
 
-/* Chooses the error for a refused override. A 503 promises that nothing was written, so it cannot
- * be used if the home region may have received the request. */
+/* Returns the error for a request that could not switch a flag off locally. Normally that is `e`.
+ * If the request was first sent to the home region and got no response, it may have taken effect
+ * there. ERR_HOME_SILENT is then kept, because a 503 would promise that nothing was written. */
 static enum err refusal(const struct call *call, enum err e)
 {
     return call->regional->err == ERR_HOME_SILENT ? ERR_HOME_SILENT : e;
@@ -131,9 +132,9 @@ static void append_compare(struct kv_txn *txn, struct kv_compare compare, struct
     txn->compares = all;
 }
 
-/* Adds a compare that no override has changed, if the write kills a flag that will still serve a
- * variant. Such a write was validated only against the overrides applied on this member. If another
- * override is committed first, the write fails and is validated again. */
+/* Makes `txn` fail if any region-local flag override changes before it is applied; the request is
+ * then validated again. This is needed only if `txn` switches off a flag that will still serve a
+ * variant other than false. The validation of such a write depends on the existing overrides. */
 static enum err require_unchanged_overrides(struct call *call, struct kv_txn *txn)
 {
     bool serves = false;
@@ -210,9 +211,9 @@ static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
            !rollout_find_by_changed_key(active, kv_key(flag));
 }
 
-/* True if the override is no longer needed, because the flag is deleted or off. Also true if the
- * flag was off at any time after the override was written, because someone has then deliberately
- * switched it on again. */
+/* True if the region-local override that keeps a flag off can be deleted, because the replicated
+ * flag is now off or deleted. Also true if the replicated flag was switched off after the override
+ * was written and is on again now. Someone has then deliberately enabled it. */
 static bool is_obsolete(struct node *n, const struct kv_version *override, struct span key)
 {
     const struct kv_version *now = stored_flag(n, key), *history[HISTORY_MAX];
@@ -235,7 +236,9 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     txn_require_mod_revision(&t, pending, override->mod_revision);
     txn_delete(&t, pending, SPAN_NONE);
     txn_delete(&t, reason_key(key, &n->turn), SPAN_NONE);
-    txn_put(&t, keys_prefix(KEYS_PENDING), &empty); /* see rollout_index_reset */
+    /* Write the bare prefix key, so that its revision records when the last override ended.
+     * rollout_index_reset reads it after a restart. */
+    txn_put(&t, keys_prefix(KEYS_PENDING), &empty);
     struct request r = txn_to_request(&t, true);
     r.author = SPAN("regions");
     if (replica_propose(n, &r, NULL, 0) == ERR_OK)

@@ -108,7 +108,8 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
     put_header(&headers, SPAN(SESSION_HEADER), session_encode_tokens(&x->session, &x->call->arena));
     /* The receiver reads the first header of this name, so both regions log the same ID. */
     put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(x->call));
-    /* The receiver quotes the idempotency key in errors. */
+    /* Forward the idempotency key of a GLOBAL_QUORUM request. If the outcome is unknown, the
+     * receiving region puts the key in its error message for the client. */
     if (x->id_key.len && quorum_is_requested(x->call))
         put_header(&headers, SPAN(ID_HEADER), x->id_key);
     for (size_t i = 0; i < r->header_count; i++)
@@ -357,8 +358,9 @@ static enum err admit(struct regional *x)
      * region to check the caller's permissions. */
     if (!auth_enabled(n->machine.auth))
         return sender_has_auth ? ERR_HOME_OPEN : ERR_OK;
-    /* Refuse a METHOD_COMMAND request from a region without authentication. It is the only kind of
-     * request that the sender authorizes, and such a sender allows everyone. */
+    /* Refuse a forwarded log command (METHOD_COMMAND) if the sending region has authentication
+     * disabled. For these requests we rely on the sender to authorize the caller, and such a sender
+     * allows everyone. */
     return !sender_has_auth && span_is(r->method, METHOD_COMMAND) ? ERR_REGION_AUTH_OFF : ERR_OK;
 }
 

@@ -43,8 +43,8 @@ static bool is_removed(const struct call *call)
  * must not be forwarded. */
 static void classify(struct regional *x, struct span key, struct span range_end)
 {
-    /* Set a placeholder, so that session_track_key does not copy every watched key into the arena
-     * of a long-lived stream. */
+    /* session_track_key copies the key into the call's arena if `x->key` is empty. Set a
+     * placeholder to prevent that, or a long-lived stream would grow with every watch. */
     x->key = HOME_KEY;
     x->groups = x->absent = 0;
     x->arriving = x->incomplete = x->unopened = x->homed_elsewhere = false;
@@ -87,7 +87,8 @@ static bool check(struct regional *x)
     return false;
 }
 
-/* The region table may change during the wait. */
+/* True if a waiting read can proceed. Its key range is classified again first, because the region
+ * table may have changed during the wait. */
 static bool has_become_ready(struct regional *x)
 {
     classify(x, x->local_read->key, x->local_read->range_end);
@@ -129,7 +130,8 @@ bool routing_defer_read_if_stale(struct call *call, void (*go_on)(struct call *c
         return true;
     }
     struct regional *x = routing_get_call_state(call);
-    x->anonymous = !routing_is_authenticated(call); /* Vault's API verifies its tokens later */
+    /* A Vault request can still be unauthenticated here, because its token is checked later. */
+    x->anonymous = !routing_is_authenticated(call);
     x->reads = !call_vault(call);
     wait_until_ready(x, HOME_KEY, SPAN_NONE, go_on, check_and_resume);
     return true;
@@ -148,10 +150,10 @@ bool routing_check_stream_freshness(struct call *call)
 
 /* ---- REST ---- */
 
-/* True if the request counts as subscribing to keys that regions share. An SSE stream without a
- * subscription does not, because each POST that subscribes carries its own session token. A
- * WebSocket does, because its messages have no headers, so the handshake's token applies to all of
- * them. */
+/* True if the request subscribes to configs or drafts, which are replicated between regions, so
+ * that its session token must be checked. Opening a WebSocket always counts, because its later
+ * messages have no headers for a token. Opening an SSE stream without a subscription does not,
+ * because each later POST has its own token. */
 static bool subscribes_to_shared_keys(const struct call *call)
 {
     const struct push_message *m = call->rest->push;
@@ -189,7 +191,9 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*go_on)(struct ca
     int route = call->rest->route;
     bool streams = rest_is_event_stream(call->rest) || route == ROUTE_SNAPSHOT;
     enum consistency level = session_consistency_level(call);
-    /* Leave these requests to the normal routing code, which rejects them. */
+    /* These requests cannot be served by waiting for replication: reads with a global quorum, and
+     * streams that ask for home consistency or were forwarded. The normal routing code rejects
+     * them. */
     if (level == CONSISTENCY_GLOBAL ||
         (streams && (level == CONSISTENCY_HOME || call->from->relayed)))
         return false;
@@ -261,7 +265,8 @@ bool routing_defer_watch_if_stale(struct call *call, const struct request *r, st
             return !check(x);
         wait_until_ready(x, r->watch.key, r->watch.range_end, NULL, replay_messages);
     }
-    /* The held messages stay in the call's arena until the stream ends. */
+    /* Limit the total size of all messages that this stream has ever queued, because their memory
+     * is freed only when the stream ends. */
     x->held_bytes += sizeof(struct held_message) + message.len;
     if (x->held_bytes > (size_t)call->node->params.request_bytes_max)
         call_end(call, ERR_SESSION_NOT_READY);

@@ -7,8 +7,8 @@ struct quorum_call {
     struct work work;
     struct region_rounds *rounds;
     uint32_t group;
-    /* The region table's `cut` when the quorum rounds began, used to detect a changed prefix
-     * rule. */
+    /* The time of the last change to a prefix's replication rule (the region table's `cut`), as of
+     * the start of the vote. A different value later means that a rule changed during the vote. */
     uint64_t cut;
 };
 
@@ -31,7 +31,9 @@ bool quorum_applies_to_request(const struct request *r)
            r->type == REQUEST_TXN || concerns_users_or_roles(r);
 }
 
-/* r is NULL if the request concerns data that has the same home region as confman/. */
+/* Returns what this member must catch up on before it runs the GLOBAL_QUORUM request `r`. `r` is
+ * NULL for a request on confman's own data, such as configs and flags, which all has one home
+ * region. */
 static struct region_need need_of(const struct regional *x, const struct request *r)
 {
     const struct machine *m = &x->call->node->machine;
@@ -74,9 +76,9 @@ static void finish(struct regional *x)
     work_pop(x->call, &x->quorum->work);
 }
 
-/* True if the request is a retry whose first attempt may have lost to a concurrent write. The
- * normal response would confirm that attempt. A majority of regions has the attempt by now, but
- * possibly only as a conflict record. */
+/* True if a retried write was answered with "already done", but its first attempt may have lost a
+ * conflict with another region's write. That answer would mislead the client: a majority of regions
+ * has received the write, but perhaps only as a conflict record. */
 static bool repeats_lost_write(const struct regional *x)
 {
     struct call *call = x->call;
@@ -86,8 +88,9 @@ static bool repeats_lost_write(const struct regional *x)
            region_request_may_have_conflicted(call->node->machine.region, x->id, &call->node->turn);
 }
 
-/* True if the call's prefix has left the replication group, here or possibly in other regions. A
- * majority of that group's regions then proves nothing. */
+/* True if the prefix of the call's key has moved out of the replication group `group`, or a change
+ * of its rule is pending and other regions may have applied it. A majority of the old group would
+ * then not be a valid quorum for the key. */
 static bool prefix_left_group(const struct regional *x, uint32_t group)
 {
     const struct regions *r = x->call->node->machine.regions;
@@ -136,8 +139,9 @@ static bool may_yet_be_written(const struct regional *x)
             span_is(x->answer->body, err_text(ERR_LEADER_FAILED)));
 }
 
-/* Error responses also wait for the majority, because "not found" and "already done" reveal
- * state. */
+/* Called when the request has run in this region. Holds the response until a majority of regions
+ * confirms it. Errors are held too, because an answer such as "not found" is also a claim about the
+ * current state. */
 static void on_local_result(struct regional *x)
 {
     if (x->answer && !may_yet_be_written(x))
@@ -164,8 +168,9 @@ void quorum_begin_request(struct regional *x)
         call_end(call, ERR_QUORUM_KEYS);
         return;
     }
-    /* Check for standby here. A replication group with one region needs no votes, so no other
-     * region would stop a restored copy of that region. */
+    /* Reject the request if this cluster is on standby, for example after a restore. The vote
+     * cannot be relied on to stop it: if only this region stores the keys, no other region is
+     * asked. */
     if (routing_reject_on_standby(call, ERR_QUORUM_UNREACHABLE))
         return;
     if (n->state.federation->n_forwarded >= CALLS_MAX) {

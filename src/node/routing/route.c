@@ -138,8 +138,9 @@ static void route(struct regional *x)
     struct region_place place = place_of(x);
     bool is_long = call->rest && call->rest->change &&
                    (call->rest->change->import || call->rest->change->gathers);
-    /* Do not forward a retry of a write that this region has applied. If the first attempt was
-     * discarded when this region was removed, the home region would not recognize the retry. */
+    /* Handle a retry locally if this region has applied the write's first attempt. The home region
+     * may have discarded that attempt when this region was removed from the federation, and would
+     * then execute the retry as a new write. */
     bool forwards = x->forwardable && place.may == REGION_ELSEWHERE && !earlier_attempt(x);
     if (place.may == REGION_ABSENT)
         refuse_absent(call, x->key);
@@ -446,7 +447,8 @@ static bool on_home_moved(struct call *call, enum err e)
     if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
         return false;
     struct regional *x = routing_get_call_state(call);
-    /* An outdated region table made the key look local. */
+    /* A REST call that was never routed is classified now. It skipped routing because an outdated
+     * region table showed its key as region-local. */
     if (call->rest && !call_vault(call) && !x->go_on) {
         classify_rest(x);
         assign_request_id(x, &call->http);
@@ -527,7 +529,9 @@ static bool on_propose_shared(struct call *call, struct request *r)
         on_head(call, &call->http);
     session_track_key(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_kv_request(call, r) != ERR_OK)
-        return false; /* the state machine will deny the request without revealing the key count */
+        /* Leave an unauthorized write to the state machine, which denies it. The errors below could
+         * reveal how many keys the range has. */
+        return false;
     /* A range that is too large for one replication record is deleted in steps, but the
      * mass-deletion limit applies to its total key count. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
@@ -541,7 +545,8 @@ static bool on_propose_shared(struct call *call, struct request *r)
     }
     if (routing_reject_on_standby(call, ERR_REGION_JOINING))
         return true;
-    /* A partial write gets no request ID, so that a retry can complete the request. */
+    /* If a change to a user or role takes several writes, only the last one carries the request ID.
+     * Otherwise a retry after a partial failure would be rejected as a duplicate. */
     if (!auth_reconcile_is_partial(call))
         attach_request_id(x, m, r);
     return false;

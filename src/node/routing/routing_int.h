@@ -15,12 +15,15 @@ enum {
     FORWARD_LONG_MS = 600000, /* timeout of a forwarded import or rollback */
     SHED_RETRY_MS = 10000,
     FORWARD_HOPS_MAX = 3,
-    CALLS_MAX = 10000, /* separate limit on waiting calls, forwarded calls and incoming calls */
+    /* Limit on the calls that wait for replication. The same limit applies separately to the calls
+     * forwarded to other regions, and to those received from them. */
+    CALLS_MAX = 10000,
     /* A lower limit for Consul requests, so that blocking queries cannot crowd out writes. */
     CONSUL_CALLS_MAX = CALLS_MAX / 2,
 };
 
-/* Stands for all of confman's own keys when looking up their home region. */
+/* A sample key for looking up the home region of confman's own data, which all has the same
+ * home. */
 #define HOME_KEY SPAN("confman/config/")
 #define HOPS_HEADER "x-confman-hops"
 #define ID_HEADER "idempotency-key"
@@ -59,7 +62,8 @@ struct regional {
     struct span key;
     bool arriving; /* the call accesses a prefix that another region is about to share */
     bool unopened; /* the call accesses a prefix whose existing keys have not all arrived */
-    /* the call accesses a prefix for which region_key_awaits_initial_sync was true */
+    /* The call accesses a newly shared prefix whose existing keys this region had not all received
+     * when the call was classified (region_key_awaits_initial_sync). */
     bool incomplete;
     bool homed_elsewhere; /* the call accesses a key whose home is another region */
     bool homed_here;      /* the call accesses a key whose home is this region */
@@ -161,8 +165,9 @@ enum consistency session_consistency_level(const struct call *call);
 bool session_is_present(const struct call *call); /* true if the call has a session token */
 /* True if the call's session token refers to a newer region table than this member has applied. */
 bool session_has_newer_region_table(const struct call *call);
-/* Rejects a call with a session token if this cluster is not a region, and returns true if it did.
- * The cluster may be a region's empty replacement, and cannot tell which keys are shared. */
+/* If the call has a session token but this cluster has no region table, rejects the call and
+ * returns true. The cluster may be an empty replacement for a lost region, so ignoring the token
+ * could hide the client's earlier writes. */
 bool session_reject_if_not_federated(struct call *call);
 /* Returns a session token that covers this member's current configs and flags. The span is valid
  * until the state changes. */

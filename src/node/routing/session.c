@@ -71,9 +71,10 @@ static bool awaits_existing_keys(const struct regional *x, struct region_place p
     return place.may == REGION_JOINING;
 }
 
-/* True if the session has seen a newer region table, in which the prefix may belong to another
- * replication group. The session token's position in that group says nothing about the group that
- * this member has for the prefix. */
+/* True if the key's prefix may have moved to another replication group without this member knowing.
+ * The sign of this is a session token with an entry for another group, from a newer region table
+ * than ours. Catching up in the old group would then not guarantee that the client sees its own
+ * writes. */
 static bool may_have_changed_group(const struct regional *x, struct region_place place)
 {
     const struct region_table *t = table_of(x);
@@ -257,9 +258,9 @@ static int64_t staleness_ms(const struct regional *x, struct span only, struct s
     return most;
 }
 
-/* True if this region was removed and the read demands fresh data, which its leftover copy cannot
- * provide. This does not apply to a region that simply does not store the prefix, because it has no
- * copy. */
+/* True if the read asks for bounded staleness or home consistency, but this region was removed from
+ * the federation and its copy of the keys is no longer updated. A region that is still in the
+ * federation and does not store the keys has no such copy. */
 static bool has_abandoned_copy(const struct regional *x, bool bounded)
 {
     return x->absent && (bounded || session_consistency_level(x->call) == CONSISTENCY_HOME) &&
@@ -271,14 +272,16 @@ static bool misses_home(const struct regional *x)
     return x->reads && x->homed_elsewhere && session_consistency_level(x->call) == CONSISTENCY_HOME;
 }
 
-/* True if another region may have taken over the home of the call's keys. */
+/* True if this region is the home of the call's keys but does not hold its home lease
+ * (home_lease.c). Another region may then have become their home. */
 static bool home_is_fenced(const struct regional *x)
 {
     return x->homed_here && region_home_lease_state(x->call->node) != REGION_LEASE_HELD;
 }
 
-/* Rejects a read, and returns true, if this cluster is not entitled to answer for its region or as
- * the keys' home region. */
+/* Rejects a read, and returns true, if this cluster cannot know whether its data is fresh. A
+ * cluster on standby serves neither bounded-staleness reads nor reads with home consistency. A home
+ * region without its lease serves no reads with home consistency. */
 static bool reject_without_authority(struct regional *x, bool bounded)
 {
     bool home = x->reads && session_consistency_level(x->call) == CONSISTENCY_HOME;

@@ -10,7 +10,9 @@ static enum err may_read(struct call *call, struct span service)
     struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS),
                                         catalog_escape_name(service, &call->arena), SPAN(""),
                                         SPAN(""), &call->arena);
-    key.len--; /* drop the slash that follows the empty agent name */
+    /* The key ends in "SERVICE//", because its host and ID are empty. Drop one slash to get the
+     * prefix of all the service's instances. */
+    key.len--;
     return call_authorize(call, call_prefix_resource(CALL_READ, key, &call->arena));
 }
 

@@ -50,7 +50,7 @@ struct search {
     size_t n_results, result_bytes;
     enum search_kind last_kind; /* kind of the last result */
     struct span last_position;
-    bool full; /* a match was found that does not fit the page */
+    bool full; /* the page is full, and at least one more match exists */
 };
 
 /* ---- matching ---- */
@@ -134,10 +134,10 @@ static bool read_flag(struct search *s, struct span json, struct search_item *it
     return contains(s, item->description) || contains(s, item->owner) || contains(s, tags);
 }
 
-/* Returns the user who created the secret's newest version. The secret's record is also rewritten
- * when a version is deleted or re-encrypted, so this looks for the oldest write that contains the
- * version. If earlier history was compacted, the write's timestamp shows whether it created the
- * version. */
+/* Returns the user who created the secret's newest version, or an empty span if that is unknown.
+ * The key's last writer may only have deleted or re-encrypted a version, so this goes back to the
+ * oldest write that contains `newest`. If the history ends there, that write counts only if it was
+ * made at about the version's creation time. */
 static struct span find_author(struct search *s, struct span key, struct secret_version newest,
                                struct secret *scratch)
 {
@@ -310,7 +310,8 @@ static void visit_service(struct search *s, struct span ns, const struct catalog
 {
     struct search_item *item = &s->service;
     struct span name = catalog_service_name(service, s->turn);
-    /* Charge for the record from which the service's name was parsed. */
+    /* Finding the service's name parsed the first instance's record. Count that work against this
+     * search step's budget. */
     if (service->instances.items[0]->record)
         spend_bytes(s, service->instances.items[0]->record->value_size);
     if (!s->next_instance) {

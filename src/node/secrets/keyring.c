@@ -287,8 +287,9 @@ void key_archive_delete_range(struct node *n, struct txn *t, struct span from, s
         txn_delete(t, from, end);
 }
 
-/* The marker is written only after a forced move of the home region. Otherwise no other region can
- * have its own copy of the key to deliver later. */
+/* Adds to `t` a marker with the fingerprints of a deleted transit key's versions, so that copies
+ * arriving later from another region are ignored. Such copies can exist only after a forced move of
+ * the home region, so no marker is written otherwise. */
 void key_archive_record_deletion(struct node *n, struct txn *t, struct span at)
 {
     struct secret_keys ring;

@@ -43,9 +43,10 @@ static void replace_later_files(struct params *p, const char *cert, const char *
                          p->sinks,
                          p->rollout_metrics_headers_file };
     for (size_t i = 0; i < sizeof(pairs) / sizeof(*pairs); i++) {
-        /* If one file of a certificate and key pair does not exist yet, use stand-ins for both.
-         * Files in --managed-tls-dir are exempt: the managed key will be generated, so no existing
-         * certificate can match it. */
+        /* If a certificate or its key does not exist yet, validate with the placeholders `cert` and
+         * `key` for both, because a real file would not match a placeholder. The exception is a
+         * missing file in --managed-tls-dir. That file will be generated and can never match an
+         * existing partner, so the mismatch must be reported. */
         if (appears_later(p, pairs[i][1]) && !strstr(pairs[i][1], p->managed_tls_dir))
             snprintf(pairs[i][0], PARAM_TEXT_MAX, "%s", cert);
         if (appears_later(p, pairs[i][0]) && !strstr(pairs[i][0], p->managed_tls_dir))

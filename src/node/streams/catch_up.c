@@ -63,7 +63,9 @@ static bool read_ranges(struct node *n, struct catch_up *c)
         c->lost(n, news.compacted[i]);
     c->told(n);
     arena_reset(&n->apply);
-    c->idle = 0; /* A waiting range watcher may be able to start reading history now. */
+    /* Make resume_waiting examine all waiting watchers again. Range watchers share a limited number
+     * of history scans, and a watcher that could join none may be able to after this step. */
+    c->idle = 0;
     return true;
 }
 

@@ -13,7 +13,9 @@ struct node;
 
 struct catch_up {
     struct watch_hub *hub;
-    size_t idle; /* consecutive waiting watchers found without queue space */
+    /* How many waiting watchers in a row were examined and could not resume. The scan pauses once
+     * this reaches the number of waiting watchers. */
+    size_t idle;
     bool (*has_room)(const struct watcher *w); /* true if the watcher can resume */
     void (*tell)(struct node *n, const struct watch_batch *batch);
     void (*level)(struct node *n, struct watcher *w); /* the watcher has caught up */

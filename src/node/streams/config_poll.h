@@ -1,8 +1,8 @@
-/* config_poll: a request that reads resolved configs, and may wait for them to change.
+/* config_poll: reads configs with their references resolved, optionally as a long poll.
  *
- * It reads them as a subscription with resolve does, and waits on the same record of dependencies
- * (resolved.h), so a write to anything else costs it nothing. Each read takes all steps of the
- * pipeline again. GET /v1/document and the configs in Consul's KV are built on it. */
+ * A waiting request watches only the keys that its last read used (resolved.h), so other writes do
+ * not wake it. When it wakes, it goes through the whole request pipeline again. GET /v1/document
+ * and the configs in Consul's KV API use this module. */
 #pragma once
 #include "api/rest/config/document.h"
 #include "node/call/pipeline.h"

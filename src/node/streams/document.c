@@ -4,7 +4,8 @@
 #include "node/streams/config_poll.h"
 #include "node/streams/streams_int.h"
 
-/* If-None-Match may be a list, and a proxy may have made the tag weak. */
+/* True if the If-None-Match header contains `tag`. The header may list several ETags, and a proxy
+ * may have added the "W/" prefix. */
 static bool client_has_tag(const struct rest_call *rest, struct span tag)
 {
     return rest->has_tag && rest->tag.len &&

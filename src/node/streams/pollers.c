@@ -33,8 +33,9 @@ static bool split_range(const struct kv_op *op, struct span *environment, struct
     return true;
 }
 
-/* A Spring request reads each application's prefix in several environments, in order of precedence.
- * Each prefix becomes one scope, which is named after that list of environments. */
+/* Records which configs a Spring client has polled. `txn` has one range read for each application
+ * prefix and environment, in order of precedence. The reads are grouped by prefix, and each group
+ * is recorded once under its joined environment names, such as "prod,default". */
 static void record_ranges(struct poll *p, const struct kv_txn *txn, struct arena *arena)
 {
     struct span *done = ARENA_ARRAY(arena, struct span, txn->n_success + 1);
@@ -91,7 +92,8 @@ static void record_call(struct call *call, bool failed)
 void polling_clients_on_rest_response(struct call *call, const struct http_answer *answer)
 {
     const struct rest_call *rest = call->rest;
-    /* "Config not found" counts as a successful read, because a rollout may delete a config. */
+    /* Record the client's poll if it read the current values. "Config not found" is not recorded as
+     * a failure, because the rollout's change may be the deletion of that config. */
     if (rest->labels.len && !rest->revision && !rest->stable)
         record_call(call, answer->status >= 400 && answer->problem != ERR_CONFIG_NOT_FOUND);
 }

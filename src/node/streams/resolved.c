@@ -12,8 +12,9 @@
 enum {
     SEND_BUDGET_US = 2000, /* time budget per loop iteration, not counting the first read */
     CACHED_READS = 8,
-    RETRY_MS = 50,        /* retry interval for a subscriber whose update has to wait */
-    RETRY_MAX_MS = 10000, /* total wait for external providers or for memory */
+    RETRY_MS = 50, /* retry interval for a subscriber whose update has to wait */
+    /* How long an update may wait in total, for an external secret provider or for free memory. */
+    RETRY_MAX_MS = 10000,
     /* How long a subscription that began without a leader may continue without one. */
     STAY_MS = 30000,
     SMALL_VIEW = 64 << 10, /* Messages up to this size are sent even if the send queues are full. */
@@ -159,7 +160,8 @@ static struct snapshot *snapshot_open(struct resolved_views *x, const struct res
     return s;
 }
 
-/* Returns a reference to the current snapshot of a read. */
+/* Finds or creates the snapshot (config names and hashes) for the read `r`, and increments its
+ * reference count. Reads with the same scope and result share a snapshot. */
 static struct snapshot *snapshot_of(struct resolved_views *x, const struct resolved_read *r,
                                     const struct delivery_scope *scope)
 {
@@ -521,8 +523,8 @@ bool resolved_views_send_due(struct node *n)
     if (!x->n_subscribers && !x->n_requests)
         return false;
     resume_waiting(x);
-    /* Start the time budget after the first subscriber, so that the others have time to reuse its
-     * read even if that was slow. */
+    /* The time budget starts only after the first subscriber is served. Resolving its configs may
+     * be slow, and the following subscribers should still get to reuse that cached result. */
     for (bool first = true; !ring_is_alone(&x->due) && (first || loop_left(n->loop));
          first = false) {
         struct resolved_subscriber *v = x->due.next->owner;
@@ -548,9 +550,9 @@ bool resolved_views_send_due(struct node *n)
 
 /* ---- events ---- */
 
-/* True if one of the rollouts changes a key that the snapshot depends on. A snapshot with an
- * unresolved reference matches every rollout, because resolution may have stopped before reaching
- * the rollout's keys, and the rollout still counts such clients. */
+/* True if a rollout in `set` changes a key that the snapshot's configs depend on. If a reference
+ * could not be resolved, the list of dependencies may be incomplete. Every rollout is then assumed
+ * to match, because a rollout also waits for such clients. */
 static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *set)
 {
     bool is = set->n && (s->unresolved || rest_subscription_in_rollout(&s->scope, set));
@@ -593,7 +595,8 @@ void resolved_views_on_changes(struct node *n, const struct kv_change *changes, 
 void resolved_views_on_permissions_changed(struct node *n)
 {
     struct resolved_views *x = views_of(n);
-    /* Users and roles are unchanged; this call only rechecks credentials. */
+    /* This function is also called when only credentials have changed. The snapshots stay valid
+     * unless users or roles have changed. */
     if (x->permissions == permissions_version(n))
         return;
     x->permissions = permissions_version(n);
@@ -601,9 +604,10 @@ void resolved_views_on_permissions_changed(struct node *n)
         snapshot_outdate(x, x->current.next->owner);
 }
 
-/* Ends the resolved subscriptions with no_leader, because a member without a leader may be cut off
- * from a majority that keeps changing configs. Subscriptions that began without a leader are ended
- * later, because their clients may have found no better member. */
+/* Ends the subscriptions that use `resolve` with the error no_leader. A member without a leader may
+ * be cut off from a majority that keeps changing configs, so its clients should try another member.
+ * A client that subscribed after the leader was lost may have found no better member, and is kept
+ * for STAY_MS. */
 static void fail_leaderless(struct resolved_views *x)
 {
     struct node *n = x->node;

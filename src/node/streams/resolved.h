@@ -1,9 +1,9 @@
-/* resolved: subscriptions with resolve, which get the configs that a resolved list would return.
+/* resolved: serves subscriptions with the `resolve` option, whose configs have references replaced.
  *
- * A read records the keys that it depended on. A write to one of them makes its subscribers due.
- * In a later step of the event loop their configs are read again, and each subscriber is sent those
- * whose hash differs from what it has. Nothing is read from history: a slow client gets the newest
- * state once its queue has space. */
+ * Reading a subscriber's configs records every key that was used. A write to one of those keys
+ * schedules an update: the configs are read again in a later step of the event loop, and the
+ * subscriber is sent those whose hash has changed. History is never replayed, so a slow client gets
+ * only the newest state once its send queue has space. */
 #pragma once
 #include "node/streams/subscription_view.h"
 

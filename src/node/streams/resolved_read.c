@@ -12,7 +12,9 @@ struct reader {
     uint64_t seed;
     struct siphash_key external_key;
     const struct resolved_query *query;
-    bool withheld; /* without_secrets: the current config refers to a secret */
+    /* With the option without_secrets: the config being read refers to a secret, and is left
+     * out. */
+    bool withheld;
 };
 
 static enum err permits(void *context, struct request *request)

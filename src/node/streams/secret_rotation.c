@@ -14,7 +14,8 @@ struct notification {
     uint64_t application; /* hash of the client's name */
 };
 
-/* The result of a search, which subscribers with the same configs and user share. */
+/* A cached list of changed secrets. Subscribers with the same configs and the same user share
+ * it. */
 struct cached_changes {
     struct span key;
     struct secret_changes changes;
@@ -78,8 +79,9 @@ static struct span cache_key(struct rotation *r, const struct secret_user *u, st
     return buf_all(b);
 }
 
-/* Fills in the rest of `u` and finds the changed secrets that it uses. The caller must have set
- * r->user. */
+/* Returns the changed secrets that the subscriber `u` uses, by name or through references in its
+ * configs. `labels` select its values in active rollouts. The caller must have set `r->user` to the
+ * subscriber's user. */
 static const struct secret_changes *search(struct rotation *r, struct secret_user u,
                                            struct span labels)
 {
@@ -280,8 +282,9 @@ static bool open_for_resume(struct rotation *r, struct node *n, int64_t since)
     return true;
 }
 
-/* Notifies a resuming client and ends the search. The client is notified alone, so it gets a random
- * stagger value instead of an evenly spaced one. */
+/* Sends a resuming client its notification of changed secrets, if any, and frees `r`. A
+ * notification's stagger value keeps clients from reacting all at once. It is random here, because
+ * there is no group of clients to space evenly. */
 static void close_after_resume(struct rotation *r)
 {
     if (r->notifications.n)
@@ -298,8 +301,9 @@ void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t 
         return;
     const struct secret_changes *unseen = seen ? search_subscription(&r, u, seen) : NULL;
     int64_t due = runs && u->known ? search_subscription(&r, u, runs)->revision : 0;
-    /* The client has already read the secret's new version, so do not require a revision after
-     * `seen`. `due` may be that of a later metadata write. */
+    /* If no secret has a new version after `seen`, the revision that the client has read,
+     * acknowledging `seen` is enough. `due` can be higher only because of a later write to a
+     * secret's metadata. */
     if (unseen && !unseen->revision && due > seen)
         due = seen;
     if (due)

@@ -1,7 +1,9 @@
-/* secret_rotation: marks the users of a changed secret as behind, and notifies those that asked.
+/* secret_rotation: tells subscribers that a secret which they use has changed.
  *
- * Which secrets a subscriber uses is not stored. It is derived from the configs, with the
- * subscriber's current permissions, when a secret changes and when a subscriber resumes. */
+ * Each such subscriber is marked as out of date in /v1/deliveries, and gets a notification if it
+ * asked for them. Which secrets a subscriber uses is not stored. It is derived from the configs,
+ * with the subscriber's current permissions, when a secret changes and when a subscriber
+ * resumes. */
 #pragma once
 #include "node/streams/subscription_view.h"
 

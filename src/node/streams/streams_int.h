@@ -72,8 +72,9 @@ void watch_stream_notify_progress(struct node *n);
 void watch_stream_end_on_leader_loss(struct node *n); /* ends the streams that require a leader */
 /* Called every second. Ends the streams that resume from a revision newer than the store's. */
 void watch_stream_end_if_ahead_of_store(struct node *n);
-/* True once the read barrier has passed. A heartbeat from the leader would not prove that this
- * member is up to date, because it may have been delayed. */
+/* True if this member has applied everything that was committed when `barrier` was obtained from
+ * read_barrier_request. Streams use a read barrier for this because a heartbeat from the leader may
+ * have been delayed, and so carry an old commit index. */
 bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
 /* True if the key is replicated between regions, but not to this region. */

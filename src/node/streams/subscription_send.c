@@ -53,8 +53,8 @@ static void resend_rollout_values(struct subscription *u)
     u->relabeled = 0;
 }
 
-/* Marks the client as out of date if it has read values from a rollout wave but reports that it
- * still uses the earlier ones. */
+/* Marks a resuming client as out of date if a rollout changed its values between `runs`, the
+ * revision that it is using, and `u->seen`, the revision that it has received. */
 static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;
@@ -101,7 +101,8 @@ void subscription_resume(struct subscription *u, const struct push_message *m)
     int64_t now = kv_revision(kv), revision = m->revision;
     if (u->stream->labels.len && !m->fresh && s->kind != DELIVERY_FLAGS)
         u->relabeled = revision;
-    u->seen = revision; /* the client may be ahead of this member */
+    /* This may exceed the store's revision, if this member lags or was restored from a backup. */
+    u->seen = revision;
     if (revision > now) {
         u->ahead_barrier = read_barrier_request(n);
         n->state.streams->subscriptions->ahead = true;
@@ -159,8 +160,9 @@ struct view_changes {
     bool environments; /* the inheritance of some environment has changed */
 };
 
-/* Merges what a view's watchers matched in one revision, in order, leaving out changes to
- * environments. */
+/* Merges the changes that the watchers of one view matched in a revision into one ordered list. A
+ * change to an environment's definition is not listed; it only sets `environments` in the
+ * result. */
 static struct view_changes collect_changes(const struct watch_batch *batches, size_t n,
                                            struct arena *arena)
 {
@@ -232,8 +234,9 @@ static struct rollout_transition newest_step(const struct node *n)
                                         .revision = revision };
 }
 
-/* Restarts a lagging subscription's history read from its current position so that it includes
- * rollout records, because a rollout has started meanwhile. */
+/* Restarts the history replay of a lagging subscription at its current position. This is needed
+ * when a rollout starts during the replay, because the old history watcher does not cover the keys
+ * that hold rollout state. */
 static void read_waves_too(struct subscription *u, int64_t revision)
 {
     int64_t next = u->behind->next_revision > u->seen ? u->behind->next_revision : u->seen + 1;
@@ -258,7 +261,8 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
             continue;
         struct span text =
             rollout_encode_changes_for_client(n, &w, v->scope, u->stream->labels, &n->apply);
-        /* Only record that the revision is due. resolved.c sends the update, possibly later. */
+        /* For a subscription with `resolve`, only record that the client must acknowledge this
+         * revision. resolved.c sends the new values separately. */
         if (u->resolved) {
             if (text.len && u->known)
                 delivery_due(u->known, w.revision);

@@ -11,7 +11,8 @@ struct view {
     struct watcher *watchers[PUSH_RANGES_MAX + 1];
     size_t n_watchers;
     struct subscription *first;
-    /* The history that was last encoded; valid only during catch-up step number past_step. */
+    /* The most recently encoded batch of history, cached for the view's other lagging subscribers.
+     * It is valid only during the catch-up step whose number is `past_step`. */
     struct view_history *past;
     uint64_t past_step;
     int64_t told; /* the last revision delivered to the view */
@@ -33,7 +34,8 @@ struct subscription {
     struct subscription *sibling;     /* list of the stream's subscriptions */
     int64_t id;
     int64_t seen; /* the client has everything up to this revision */
-    /* A read barrier, requested if the client's revision is newer than the store's; else 0. */
+    /* If the client resumed from a revision that this member does not have: the read barrier that
+     * shows whether the member merely lags or the store was restored. Otherwise 0. */
     uint64_t ahead_barrier;
     /* The watcher that replays history; NULL if the subscription gets live changes. */
     struct watcher *behind;

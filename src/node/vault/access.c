@@ -60,7 +60,8 @@ const char *vault_client_address(struct vault_work *w)
     return arena_text(w->arena, span_of(host, strcspn(host, host == from->peer ? ":" : "%]")));
 }
 
-/* There is no identity store: each alias of an auth method is a separate entity. */
+/* Returns the token's Vault entity ID, or "" if it has no alias (login name). confman stores no
+ * entities, so the ID is a hash of the auth method and the alias. */
 const char *vault_entity_id(struct vault_work *w, const struct bearer_token *t)
 {
     if (!t->alias.len)
@@ -93,7 +94,9 @@ static enum err authenticate(struct vault_work *w)
     if (span_starts(text, SPAN(BEARER_PREFIX)) &&
         (enabled || w->mount.engine == VAULT_ENGINE_TOKEN))
         return ERR_AUTH_TOKEN;
-    if (w->caller.key.len) /* another request consumed the token's last use */
+    /* The token was valid in an earlier run of this request but no longer is, because another
+     * request has used up its last allowed use. */
+    if (w->caller.key.len)
         return ERR_AUTH_TOKEN;
     if (enabled && w->unproven != ERR_OK)
         return w->unproven;
@@ -145,8 +148,8 @@ bool vault_authenticate(struct vault_work *w)
     if (!(access & VAULT_LOCAL))
         w->unproven = authenticate(w);
     if (access & VAULT_OPEN) {
-        /* Forgets the request's credential. Otherwise a password login would be cached as that
-         * credential's identity. */
+        /* This route needs no token, so forget any credential in the request's headers. Otherwise a
+         * password login would cache its user as the owner of that unrelated credential. */
         w->call->caller.said = SPAN_NONE;
         return w->call->http.body.len <= LOGIN_UNPROVEN_BYTES_MAX ||
                vault_check_err(w, ERR_BODY_TOO_LARGE);
@@ -155,8 +158,8 @@ bool vault_authenticate(struct vault_work *w)
         return deny(w, w->unproven);
     if (w->caller.key.len)
         vault_set_caller(w, t);
-    /* Check for ERR_REGION_DISTRUST here, because the pipeline has only just learned which user the
-     * token belongs to. */
+    /* Refuse the token if this region's copy of the users and roles is too old to be trusted. The
+     * pipeline could not check this earlier, because it did not know the token's user. */
     if (w->caller.key.len && w->pipeline.credential_error == ERR_REGION_DISTRUST)
         return deny(w, ERR_REGION_DISTRUST);
     if (!t->uses)
@@ -251,9 +254,10 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
     return first;
 }
 
-/* Matches the path against the token's policies. A templated rule can be skipped because of the
- * value substituted into it. It then grants nothing, but can still restrict a broader rule, so a
- * second set of matches that includes such rules is appended. */
+/* Returns the policy rules that decide the token's access to `path`. A rule with a templated path
+ * is skipped if the token's value for the template cannot be used. Skipping a narrow rule must not
+ * let a broader rule grant more. In that case the path is matched a second time with the skipped
+ * rules included, and the list has both results. */
 static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
                                                 const char *path, bool folder)
 {
@@ -413,8 +417,8 @@ bool vault_is_allowed(struct vault_work *w, json_t *given)
            (granted != POLICY_DENY && roles_allow_route(w, t, w->route->access, w->key, method));
 }
 
-/* True if rate limits apply to the route. As with leases, a client can always renew or revoke its
- * own token. */
+/* True if rate limits apply to the route. Renewing or revoking the caller's own token is exempt,
+ * like renewing or revoking a lease. */
 static bool is_metered(const struct vault_route *route)
 {
     return !(route->access & VAULT_LOCAL) && route->op != VAULT_TOKEN_RENEW_SELF &&
@@ -428,13 +432,14 @@ bool vault_authorize(struct vault_work *w, json_t *given)
             w->by_policy = w->sudo = true;
         else if (!vault_is_allowed(w, given))
             return deny(w, ERR_PERMISSION_DENIED);
-        /* Update the pipeline's view of the caller, because a policy may allow a request that the
-         * user's roles do not. */
+        /* Copy the caller's identity to the pipeline request again. vault_is_allowed may have
+         * changed it, because a Vault policy can allow a request that the user's roles do not. */
         call_adopt_login_identity(&w->pipeline);
     }
     w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;
     if (w->key && w->request.method == VAULT_LIST && w->names.name[0])
-        w->resource.key = span_text(VAULT_TEXT(w, "%s/", w->key)); /* the folder's keys */
+        /* A LIST is rate-limited by the prefix of the folder's keys, so append a slash. */
+        w->resource.key = span_text(VAULT_TEXT(w, "%s/", w->key));
     return !is_metered(w->route) || vault_check_err(w, call_apply_rate_limits(&w->pipeline));
 }
 

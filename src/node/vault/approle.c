@@ -133,7 +133,8 @@ struct filter_scan {
     uint64_t seed;
 };
 
-/* Hashes the start of a JSON string, from after its opening quote up to the next quote. */
+/* Hashes a role ID inside JSON text. `text` starts just after the ID's opening quote, and is hashed
+ * up to the next quote. */
 static uint64_t hash_role_id(struct span text, uint64_t seed)
 {
     const uint8_t *quote = memchr(text.data, '"', text.len);
@@ -183,8 +184,9 @@ static struct role find_by_id(struct vault_work *w, const char *id)
     struct span text = vault_encode_json(w, vault_autorelease(w, vault_json_string(span_text(id))));
     s.member = ARENA_JOIN(w->arena, SPAN("\"role_id\":"), text);
     s.prefix = span_text(vault_mount_prefix(w, &w->mount));
-    /* Use the filter only for logins. A request that writes a role would invalidate it right after
-     * building it. */
+    /* Scan the roles for the ID. A login first asks filter_has whether the ID can exist at all. A
+     * role update skips that filter, because it would build the filter only to invalidate it with
+     * its own write. */
     if (w->route->op != VAULT_APPROLE_LOGIN ||
         filter_has(vault_state(w->node), w->node->machine.kv, s.prefix, text))
         kv_scan(w->node->machine.kv, s.prefix, 0, visit_role, &s);
@@ -330,8 +332,9 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
     bool built_in = !w->mount.record || w->request.native;
     r.record = vault_copy_json(w, r.record);
     if (!before[0]) {
-        /* Remove leftover secret IDs before creating the role. A home region of an older release
-         * keeps those that another home region issued for a deleted role. */
+        /* Delete any secret IDs left from an earlier role of this name, so that they cannot log in
+         * to the new role. One region may have issued them while another deleted the role, and
+         * older releases do not clean them up. */
         if (vault_count_keys(w, id_key(w, &r, "")))
             vault_remove_prefix(w, id_key(w, &r, ""));
         vault_set_string(
@@ -348,8 +351,9 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
     json_object_update(r.record, fields);
     if (vault_cluster_version_is_enough(w))
         vault_record_deprecated_names(w->route->fields, w->given, r.record);
-    /* The role does not log in as the confman user of the same name if it has policies or is
-     * imported. An imported role is recognized by its explicit role ID. */
+    /* "as_user" makes an AppRole log in as the confman user of the same name. Clear it if the
+     * AppRole has its own policies or is being imported. An import is a request on the native API
+     * that sets "role_id". */
     if (json_array_size(json_object_get(r.record, "token_policies")) ||
         (w->request.native && vault_has_field(fields, "role_id")))
         json_object_del(r.record, "as_user");
@@ -402,14 +406,17 @@ bool vault_on_approle_field(struct vault_work *w)
     json_t *all = vault_autorelease(
         w, vault_fields_with_defaults(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
     json_t *one = json_pack("{sO}", field, json_object_get(all, field));
-    if (reads && !strchr(w->names.word, '-')) /* "policies" and "period" are legacy names */
+    /* The paths without a dash, "policies" and "period", are Vault's old names of token_ fields.
+     * Return the value under the old name too. */
+    if (reads && !strchr(w->names.word, '-'))
         json_object_set(one, w->names.word, json_object_get(all, w->names.word));
     return reads ? vault_respond_data(w, one) : update_role(w, r, vault_autorelease(w, one));
 }
 
 /* ---- secret IDs ---- */
 
-/* A secret ID may be more restricted than its role, but not less. */
+/* Reads a numeric limit of a new secret ID. The request may ask for a stricter limit than the
+ * AppRole's, but not for a looser one. */
 static bool narrow_number(struct vault_work *w, json_t *role, const char *own, const char *of_role,
                           int64_t *out)
 {

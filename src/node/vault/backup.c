@@ -76,7 +76,9 @@ bool vault_on_key_export(struct vault_work *w)
 
 #define MINIMUMS "min_available_version:i min_decryption_version:i"
 
-/* Each # in the template stands for the key's next big integer, which a json_t cannot hold. */
+/* Appends the components of an ECDSA or RSA key as JSON fields. They are too large for json_t
+ * integers, so the text is written from a template in which each # is replaced by the next
+ * component. */
 static void write_numbers(struct vault_work *w, const struct crypto_key_type *type, struct span key,
                           struct buf *b)
 {
@@ -158,7 +160,8 @@ static struct span encode_backup(struct vault_work *w, const struct vault_key *k
     buf_open(&b, w->arena->alloc);
     buf_open(&archive, w->arena->alloc);
     buf_text(&b, "{\"policy\":{\"keys\":{");
-    /* The archive starts at version 0 until the key is trimmed. */
+    /* Vault indexes the archive by version number. Unless old versions were trimmed, it starts with
+     * an empty placeholder for version 0. */
     buf_text(&archive, first || gaps ? "" : "{}");
     for (const struct secret_key *v = k->versions.items; v < k->versions.items + k->versions.n;
          v++) {
@@ -308,9 +311,11 @@ static bool restore_versions(struct vault_work *w, struct vault_key *k, json_t *
     return true;
 }
 
-/* Restores the key's real minimum versions. If its version numbers start above 1
- * (core/region/era.h), the backup presents the key as trimmed, for compatibility with Vault.
- * Keeping those minimums would permanently retire lower versions from another home region. */
+/* Restores min_available_version and min_decryption_version from the original values in `minimums`.
+ * After a forced failover, a key's version numbers may start far above 1 (core/region/era.h). For
+ * Vault's sake, the backup then raises both settings as if the lower versions had been trimmed.
+ * Keeping the raised values would permanently disable lower versions that another region
+ * created. */
 static void restore_minimums(struct vault_key *k, json_t *minimums)
 {
     int64_t first = jsonr_get_integer(minimums, "min_available_version");

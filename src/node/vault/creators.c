@@ -64,8 +64,8 @@ const struct vault_creator *vault_list_token_creators(struct vault_work *w,
 {
     struct vault_creator *list = NULL;
     struct bearer_token above = *t;
-    /* A token without explicit policies has all its user's roles, like its creators, so they add no
-     * restrictions. */
+    /* A token without its own list of policies uses all of its user's roles. So do the tokens that
+     * created it, which therefore cannot deny anything more. */
     if (!t->chosen)
         return NULL;
     if (t->user.len)
@@ -149,8 +149,8 @@ bool vault_make_orphan(struct vault_work *w, struct bearer_token *t)
     buf_open(&all, w->arena->alloc);
     buf_open(&one, w->arena->alloc);
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
-        /* Skip a creator that only has the user's roles, because the orphan token keeps that
-         * user. */
+        /* Do not store a creator that has no policies of its own. Its restrictions come from the
+         * user's roles, which already apply to the orphan token because it has the same user. */
         if (!c->token.chosen)
             continue;
         buf_reset(&one);

@@ -84,9 +84,9 @@ bool vault_on_cubbyhole(struct vault_work *w)
 
 /* ---- response wrapping ---- */
 
-/* Sets what a wrapping token depends on. Like an orphan token, it outlives the Vault token that
- * created it. It becomes invalid with that token's user, or with the credential that the user
- * logged in with. An administrator's wrapping tokens depend only on the user. */
+/* Ties the wrapping token `t` to the user of the token `creator`. It becomes invalid when that
+ * user, or the credential that the user logged in with, does. Revoking `creator` alone does not
+ * affect it. For an administrator, `t` is tied only to the user and not to the credential. */
 static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
                             struct bearer_token *t)
 {
@@ -133,7 +133,8 @@ static bool wrap(struct vault_work *w, const struct bearer_token *creator, struc
 bool vault_wrap_response(struct vault_work *w)
 {
     int64_t ttl_s = w->request.wrap_ttl_s;
-    /* A wrapped login response does not depend on any token that was sent with the request. */
+    /* On a route that needs no token, such as a login, the wrapping token gets no creator. Its
+     * validity must not depend on an unrelated token that the client happened to send. */
     const struct bearer_token nobody = { 0 };
     return wrap(w, w->route->access & VAULT_OPEN ? &nobody : &w->caller.token, w->answer.body,
                 span_text(w->request.path),

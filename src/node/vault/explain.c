@@ -127,8 +127,9 @@ static const struct vault_match *find_refusal(struct vault_work *w)
     return all;
 }
 
-/* If the request is denied to one of the token's creators, makes that creator the subject of the
- * explanation and sets *match to the denying rule. */
+/* True if a policy of one of the token's creators (its ancestor tokens or its user) denies the
+ * request. In that case `*match` is the denying rule, and `w->caller.token` is replaced by that
+ * creator, so that the explanation names its policies. */
 static bool find_denied_creator(struct vault_work *w, const struct vault_match **match)
 {
     struct bearer_token token = w->caller.token;
@@ -213,7 +214,8 @@ static void decide(struct vault_work *w, struct can_i_result *out)
 enum err vault_explain_access(struct node *n, const struct can_i_query *q, bool is_user,
                               struct arena *arena, struct can_i_result *out, const char **detail)
 {
-    /* Use a dummy call, because authorization marks the call that it allows. */
+    /* Authorize on a temporary call. Authorization stores its result in the call, and this
+     * hypothetical request must not affect the real one. */
     struct vault_work *w = ARENA_NEW(arena, struct vault_work);
     w->call = ARENA_NEW(arena, struct call);
     w->node = w->call->node = n;

@@ -2,12 +2,14 @@
 #include "node/vault/vault_int.h"
 #include "base/text.h"
 
-/* Maximum lifetime of a token that depends on a credential that older members cannot check. */
+/* Maximum lifetime of a token that is issued during an upgrade, while older members cannot yet
+ * check whether the credential that created it was revoked. */
 enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
 
-/* Gives the token a fixed expiry while some members cannot yet read its origin (the credential that
- * it was created with). Tokens that depend only on a password or on a parent token get their origin
- * from the periodic scan after the upgrade. */
+/* Used during an upgrade, while older members cannot read a token's origin (the credential whose
+ * revocation also revokes the token). Clears the origin of `t` and limits its lifetime instead. A
+ * token that depends only on a password or a parent token is exempt from UNRECORDED_ORIGIN_TTL_MS,
+ * because the periodic scan fills in its origin after the upgrade. */
 static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token *t)
 {
     enum bearer_origin_kind kind = t->origin.kind;
@@ -193,7 +195,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     if (!l->by_password)
         bind_to_mount(w, t);
     vault_set_caller(w, t);
-    /* The identity module counts userpass logins. */
+    /* Do not count userpass logins here, because node/identity has already counted them. */
     w->node->metrics.logins += w->mount.engine != VAULT_ENGINE_USERPASS;
     return issue_token(w, &h, jsonr_get_integer(role, "token_ttl"),
                        jsonr_get_integer(role, "token_max_ttl"));
@@ -252,9 +254,10 @@ static void warn_if_unknown(struct vault_work *w, const char *name)
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
-/* Returns the spelling under which the new token stores a requested policy name. If the caller may
- * only pass on its own policies, the spelling comes from `held`. That keeps it from obtaining
- * another role whose name differs only in case. */
+/* Returns the requested policy name in the letter case that the new token must store. Policy names
+ * ignore case, but they also grant the role of that name, and role names are case-sensitive. A
+ * caller that may only pass on its own policies (`held`) therefore gets its own spelling: holding
+ * "Ops" must not yield the role "ops". */
 static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, const char *name)
 {
     if (vault_list_contains(held, name) || strcmp(name, "root") == 0 ||
@@ -332,9 +335,9 @@ static bool wants_orphan(struct vault_work *w, json_t *role)
            (role ? jsonr_get_bool(role, "orphan") : jsonr_get_bool(w->in, "no_parent"));
 }
 
-/* A token is revoked together with its creator's credential. Only a caller with "sudo", which
- * Vault requires for -orphan, can create an independent token: an orphan with its own policies, or
- * an orphan that stands in for Vault's root token. */
+/* Ties the new token `t` to the credential that its creator logged in with, so that revoking the
+ * credential revokes the token. An orphan token that a caller with "sudo" creates is exempt if it
+ * has its own list of policies or belongs to root. Vault also requires "sudo" for -orphan. */
 static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *creator = &w->caller.token;
@@ -417,8 +420,8 @@ bool vault_on_token_role(struct vault_work *w)
         return false;
     const char *suffix = jsonr_get_string(role, "path_suffix");
     vault_set_string(role, "name", w->names.name);
-    /* Only an empty allowed_entity_aliases passes validation. Store it anyway, because Vault
-     * returns null for the field only until it is written. */
+    /* Entity aliases are not supported, so validation accepts only an empty list. Store that list
+     * to match Vault, which returns [] once the field was written and null before. */
     if (json_object_get(w->given, "allowed_entity_aliases"))
         json_object_set_new(role, "allowed_entity_aliases", json_array());
     return (!suffix[0] || vault_check_name(w, suffix)) && vault_validate_role(w, role) &&

@@ -174,7 +174,9 @@ bool vault_on_import(struct vault_work *w)
         return VAULT_BAD(w, "dry_run is true or false");
     if (vault_mount_find(w, w->names.name, &m)[0] ||
         (m.engine != VAULT_ENGINE_KV1 && m.engine != VAULT_ENGINE_KV2))
-        m.store = ""; /* a dry run has not created the mount */
+        /* There is no KV mount at this path. That is allowed in a dry run, which does not create
+         * the mount beforehand. */
+        m.store = "";
     if ((!m.store[0] && !dry) || json_object_size(secrets) > IMPORT_SECRETS_MAX)
         return VAULT_BAD(w, "an import takes a key-value mount and at most %d secrets",
                          IMPORT_SECRETS_MAX);

@@ -282,7 +282,8 @@ bool vault_on_jwt_role(struct vault_work *w)
 
 /* ---- claims: each check returns NULL, or the reason to reject the login ---- */
 
-/* A name that begins with a slash is a JSON Pointer (RFC 6901). */
+/* Looks up a claim by name. A name that begins with a slash is a JSON Pointer (RFC 6901) to a
+ * nested claim. */
 static json_t *claim_of(struct vault_work *w, json_t *claims, const char *name)
 {
     if (name[0] != '/')

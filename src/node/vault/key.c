@@ -87,9 +87,13 @@ static void insert_version(struct secret_keys *all, const struct secret_key *v)
     all->items[at] = *v;
 }
 
-/* Returns the setting that is needed to reveal `other`, a key that another home region wrote under
- * k's name, or NULL if none is missing. Creating or restoring an exportable key with that name must
- * not be enough. Only the key's config endpoint can allow it. */
+/* Returns the name of the setting that must be enabled before `other` may be exported or backed up,
+ * or NULL if none is missing. `other` is an archived key that another region wrote under the name
+ * of `k`.
+ *
+ * Either `other` has the setting itself, or it was set through the config endpoint of `k`, which
+ * records it as "kept_SETTING". The plain settings of `k` do not count, or creating an exportable
+ * key of the same name would expose `other`. */
 static const char *missing_setting(struct vault_work *w, const struct vault_key *k,
                                    const struct vault_key *other, enum vault_disclosure what)
 {
@@ -507,7 +511,8 @@ bool vault_on_key(struct vault_work *w)
     return describe(w, &k);
 }
 
-/* The built-in mount responds with 204, as Vault did before 1.14. */
+/* Rotates a transit key and responds with its description. The built-in transit mount responds with
+ * an empty 204 instead, as Vault did before 1.14. */
 bool vault_on_key_rotate(struct vault_work *w)
 {
     struct vault_key k;

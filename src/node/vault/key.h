@@ -37,16 +37,20 @@ struct vault_kept {
 
 struct vault_material {
     struct span key, hmac, public_key;
-    bool bound; /* legacy version from before cluster version 8 */
+    /* The key version predates cluster version 8, so its ciphertexts are bound to the key's name
+     * and are not in Vault's format. */
+    bool bound;
 };
 
 bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out);
-/* Returns the keys that other home regions have written under k's name, and that have lost to k.
- * Each has its own settings and some versions. */
+/* Returns the archived transit keys with the same name as `k`. After a forced failover, two regions
+ * can write a key of one name concurrently; the write that loses the conflict is archived. Each
+ * archived key has its own settings and versions. */
 struct vault_kept vault_key_load_archived_versions(struct vault_work *w, const struct vault_key *k);
-/* Adds to k the key versions that other home regions wrote, if they have k's type and a version
- * number that k does not use. k must not be saved afterwards. Versions whose settings do not allow
- * `what` are left out, with a warning. */
+/* Adds the versions from vault_key_load_archived_versions to `k`, which must not be saved
+ * afterwards. A version is added only if it has the same key type and a number that `k` does not
+ * use. `what` is how much the response will reveal; versions whose settings forbid that are left
+ * out, with a warning. */
 void vault_key_add_archived_versions(struct vault_work *w, struct vault_key *k,
                                      enum vault_disclosure what);
 /* Returns the lowest version that may encrypt and sign. It is above the latest version if another
@@ -70,7 +74,8 @@ bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k);
 /* Rotates the key if its latest version is too old or has performed too many encryptions. */
 bool vault_key_rotate_if_due(struct vault_work *w, struct vault_key *k);
-/* Ensures that this member has reserved `count` encryptions of the key's usage limit. If `consume`
- * is set, also uses them up. */
+/* Ensures that this member may perform `count` more encryptions with the key version. A version
+ * allows 2^32 encryptions, which members reserve in blocks through a counter in the store. If
+ * `consume` is set, `count` is deducted from this member's block. */
 bool vault_key_reserve_encryptions(struct vault_work *w, const struct vault_key *k, int64_t version,
                                    int64_t count, bool consume);

@@ -13,9 +13,10 @@ static bool load_reviewer(struct vault_work *w, struct vault_key *k)
     return vault_key_load(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/reviewer", w->mount.store), k);
 }
 
-/* True if the config has a reviewer token. If the config says "no_reviewer", a stored token is
- * ignored. It then belongs to a config that another home region wrote, and may be meant for another
- * API server. */
+/* True if a token for calling Kubernetes' TokenReview API is stored and belongs to `config`. The
+ * token and the config are separate keys, so a conflict between regions can pair one region's
+ * config with another's token. A config with "no_reviewer" therefore ignores the token, which may
+ * be for another API server. */
 static bool has_reviewer(json_t *config, const struct vault_key *reviewer)
 {
     return reviewer->latest && !jsonr_get_bool(config, "no_reviewer");

@@ -47,8 +47,8 @@ static bool respond_result(struct vault_work *w)
     buf_grow(&b, a->data.len + 200);
     vault_kv_encode_data(a, w->arena, &b);
     w->out.data_text = vault_move_buf_to_arena(w->arena, &b);
-    /* A deleted version yields a 404 with its metadata. For PATCH, a->settings is set only if the
-     * write happened. */
+    /* Respond with 404 and the version's metadata if a read or PATCH finds a deleted version. A
+     * read then has no data, and a PATCH leaves `a->settings` unset because it wrote nothing. */
     if (reads ? !a->data.len : a->ask->verb == SECRET_PATCH && !a->settings)
         w->out.status = 404;
     else if (reads && a->ask->unversioned)

@@ -215,8 +215,9 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
     return record;
 }
 
-/* Fills in m from a displaced mount, one that is inactive after a conflict between regions
- * (core/mount). Without a record it gets the default settings, and keeps its accessor. */
+/* Fills in `m` from `d`, a mount that became inactive by losing a conflict between regions
+ * (core/mount). If the record of `d` is gone, `m` gets default settings and a UUID that yields the
+ * same accessor as before. */
 static void from_displaced(struct vault_work *w, const struct mount *d, struct vault_mount *m)
 {
     const char *name = mount_name(d, w->arena);
@@ -268,7 +269,8 @@ static json_t *config_of(const struct vault_mount *m, bool effective)
     return config;
 }
 
-/* Adds to `out` the inactive paths that another home region gave to this mount. */
+/* Adds the field "confman_lost_paths" to `out`. If two regions concurrently mount the same storage
+ * at different paths, only one path stays active. The field lists the others. */
 static void add_lost_paths(struct vault_work *w, const struct vault_mount *m, json_t *out)
 {
     json_t *paths = vault_autorelease(w, json_array());
@@ -414,8 +416,9 @@ static bool save_mount(struct vault_work *w, const char *path, json_t *record)
     from_record(w, path, record, &m);
     if (is_kv(&m))
         ensure_namespace(w, m.store);
-    /* Members of an older release see a plain KV mount as just a namespace, so it needs no
-     * record. */
+    /* During an upgrade, write no record for a new KV version 2 mount with default settings.
+     * Members of an older release do not know mount records, but they serve every secret namespace
+     * as such a mount, so creating the namespace is enough. */
     if (!vault_cluster_version_is_enough(w) && w->route->op == VAULT_MOUNT &&
         m.engine == VAULT_ENGINE_KV2 && !strcmp(m.store, path) && !description_of(&m)[0] &&
         vault_is_empty_value(json_object_get(w->in, "config")))
@@ -442,7 +445,8 @@ static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
     if (vault_field_equals(before, "version", "2") && vault_field_equals(options, "version", "1"))
         return VAULT_BAD(w, "cannot downgrade mount from version 2");
     json_object_update_missing(options, before);
-    /* Vault's Go client sends false with every tune, and Vault ignores it. */
+    /* Ignore force_no_cache=false, as Vault does. Vault's Go client sends it with every tune
+     * request, so it must not reset the stored setting. */
     if (!jsonr_get_bool(tuning, "force_no_cache"))
         json_object_del(tuning, "force_no_cache");
     json_object_update(record, tuning);
@@ -480,8 +484,9 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
            VAULT_BAD(w, "there are at most %d mounts", SECRET_NAMESPACES_MAX);
 }
 
-/* True if a new mount cannot use this storage name. A new mount may adopt the data of an active
- * built-in mount, but not of a mount that a conflict between regions has displaced. */
+/* True if a new mount at `path` cannot keep its data under the name `store`. It may take over the
+ * data of an active built-in mount. It must not take over the data of a mount that became inactive
+ * by losing a conflict between regions. */
 static bool store_is_taken(struct vault_work *w, const char *path, const char *store)
 {
     bool displaced = false, live = false;
@@ -546,15 +551,17 @@ static bool enable(struct vault_work *w, const char *path)
     from_record(w, path, record, &m);
     if (!w->by_policy && !is_kv(&m))
         return vault_check_err(w, ERR_PERMISSION_DENIED);
-    /* Remove leftover credentials. A home region of an older release keeps those that another home
-     * region wrote under a disabled auth method. */
+    /* Delete any credentials left under this storage name, so that the new auth method does not
+     * accept them. One region may have written them while another disabled the old method, and
+     * older releases do not clean them up. */
     if (mount_is_auth_path(path) && !is_built_in_auth(m.store) && w->node->machine.regions)
         remove_credentials(w, m.store);
     return path_is_free(w, path, m.engine) && save_mount(w, path, record);
 }
 
-/* Removes the accessors of the mount's storage name. There are several if two home regions enabled
- * the same auth method concurrently. */
+/* Deletes the accessor keys of an auth method, which invalidates the tokens that it issued. There
+ * are several if two regions enabled the method concurrently, because each generated its own
+ * accessor. */
 static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
 {
     const char *own = vault_mount_accessor(w, m);
@@ -572,8 +579,9 @@ static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
     }
 }
 
-/* Returns an auth method that shares its stored roles or users with m, or NULL. If `placed` is set,
- * only considers auth methods that are active or have a mount record. */
+/* Returns another auth method that stores its roles or users under the same keys as `m`, or NULL.
+ * This can happen after a conflict between regions. If `placed` is set, methods that are inactive
+ * and have no mount record are ignored. */
 static const struct mount *sharing_roles(struct vault_work *w, const struct vault_mount *m,
                                          bool placed)
 {
@@ -585,7 +593,8 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
     return x;
 }
 
-/* Removes the keys of the mount's storage name that do not depend on the mount's type. */
+/* Deletes the data that is keyed only by the mount's storage name (`m->store`), and releases the
+ * name. Mounts of different types that have the same storage name share this data. */
 static void remove_store(struct vault_work *w, const struct vault_mount *m)
 {
     if (mount_is_auth_path(m->path))
@@ -597,8 +606,9 @@ static void remove_store(struct vault_work *w, const struct vault_mount *m)
     vault_remove(w, VAULT_TEXT(w, MOUNT_STORES "%s", m->store));
 }
 
-/* Disables a mount. Two home regions may have given the same storage name to mounts of different
- * types. The keys that such mounts share are removed when the last of them is disabled. */
+/* Disables a mount and deletes its data. After a conflict between regions, two mounts of different
+ * types can have the same storage name (`m->store`). The keys that they share are kept until the
+ * last of them is disabled. */
 static bool disable(struct vault_work *w, const struct vault_mount *m)
 {
     bool shared = mount_find_storage_conflict(all_mounts(w), m->type, m->store);
@@ -617,8 +627,9 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (m->engine == VAULT_ENGINE_TRANSIT)
         vault_destroy_archived_keys(w, prefix);
     if (is_kv(m)) {
-        /* Save the encryption keys, because another home region may have written secrets with them
-         * meanwhile. */
+        /* Archive the mount's encryption keys before deleting them. After a forced failover, a
+         * second region may be acting as the home region, and secrets that it encrypted with these
+         * keys may still arrive. */
         struct secret_keys keys;
         if (seal_read_ring(w->node, span_text(ring), &keys) == ERR_OK)
             key_archive_add_keys(w->node, w->txn, span_text(ring), &keys);
@@ -627,8 +638,8 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     }
     if (mount_is_auth_path(m->path))
         remove_accessors(w, m);
-    /* Tokens of a built-in auth method may have no mount accessor, so a marker key is written to
-     * revoke them. */
+    /* Write a marker key that revokes all earlier tokens of a built-in auth method. Deleting the
+     * method's accessor is not enough, because those tokens may not record one. */
     if (is_built_in_auth(m->store))
         vault_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
                   span_text(vault_make_uuid(w, NULL)));
@@ -648,8 +659,8 @@ bool vault_on_mount(struct vault_work *w)
         return VAULT_BAD(w, "auth methods are enabled and disabled at sys/auth");
     if (w->request.method == VAULT_POST)
         return enable(w, path);
-    /* An auth method is disabled even if it has no roles left, because its tokens may still
-     * exist. */
+    /* A built-in auth method without roles counts as nonexistent (`there` is false). Disable it
+     * anyway, to revoke the tokens that it issued earlier. */
     if (w->request.method == VAULT_DEL)
         return !(auth ? found : there) || disable(w, &m);
     w->out.repeated = true;

@@ -19,8 +19,8 @@ static const struct kv_version *find_stored(struct vault_work *w, const char *pr
                : vault_store_get(w, vault_lowercase(key));
 }
 
-/* Returns the policy's text; data is NULL if the policy does not exist. "root" has no rules,
- * because only a user with the root role is root. */
+/* Returns the policy's text, or a span with NULL data if the policy does not exist. The text of the
+ * policy "root" is empty, because root access comes only from a user's root role. */
 static struct span text_of(struct vault_work *w, const char *name)
 {
     const struct kv_version *v = find_stored(w, POLICIES, name);
@@ -36,8 +36,8 @@ static json_t *rules_of(struct vault_work *w, const char *what, const char *name
     json_t *rules =
         text.data ? vault_parse_cached(w, vault_state(w->node)->policies, text, policy_parse_acl)
                   : NULL;
-    /* An invalid policy was written through another API. Fail, because it might contain a
-     * "deny". */
+    /* Fail the request if the stored policy cannot be parsed, which can happen if it was written
+     * through another API. Skipping the policy could skip a "deny" rule. */
     if (text.data && !rules)
         vault_fail(w, 500,
                    VAULT_TEXT(w, "the %s \"%s\" cannot be parsed: write it again", what, name));
@@ -114,8 +114,9 @@ const char *vault_restore_role_name_case(struct vault_work *w, const char *name)
     return find_roles(w, name, &role) == 1 ? role : name;
 }
 
-/* Warns if a "deny" rule will not fully restrict confman users. Only the policies named after their
- * roles apply to them, and only in the Vault API. */
+/* Adds a warning to the response if the policy has a "deny" rule that restricts confman users less
+ * than its author may expect. Such users are subject only to policies named after their roles, so
+ * not to "default". Even those policies apply only in the Vault API. */
 static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, json_t *rules)
 {
     const char *role = NULL;

@@ -21,8 +21,9 @@ const struct kv_version *vault_store_get(struct vault_work *w, const char *key)
     return secrets_store_get(w->node, span_text(key));
 }
 
-/* Returns the end of the prefix's range. The keys of additional transit mounts begin with a tilde
- * and sort after those of the built-in mount, whose range must exclude them. */
+/* Returns the end of the key range that starts at `prefix`. For the built-in transit mount, the
+ * range ends at "~", because the other transit mounts store their keys under the same prefix
+ * followed by "~". */
 static struct span end_of(struct vault_work *w, const char *prefix)
 {
     return strcmp(prefix, SECRET_TRANSIT) == 0 ? SPAN(SECRET_TRANSIT "~")

@@ -3,7 +3,8 @@
 #include "base/version.h"
 #include "node/vault/vault_int.h"
 
-/* Some clients choose what to send based on the server version. */
+/* The version reported to Vault clients. It starts with a Vault version number, because some
+ * clients choose their requests by that number. */
 #define VERSION "1.13.0+confman." CONFMAN_VERSION
 
 enum { RANDOM_BYTES_MAX = 128 << 10 };

@@ -50,7 +50,8 @@ bool vault_on_user(struct vault_work *w)
         return VAULT_BAD(w, "username does not exist");
     if (!password.len && (is_new || w->route->op == VAULT_USERPASS_PASSWORD))
         return VAULT_BAD(w, "missing password");
-    /* The new user would shadow the confman user of the same name at this login path. */
+    /* A new userpass user would take over the logins of a confman user with the same name on this
+     * mount. Only root may create such a user, and never one named "root". */
     if (is_new && serves_confman_users(w) &&
         auth_who(w->node->machine.auth, span_text(w->names.name)) &&
         (!vault_is_root(w, &w->caller.token) || strcmp(w->names.name, "root") == 0))
@@ -82,7 +83,9 @@ bool vault_on_userpass_login(struct vault_work *w)
         return VAULT_BAD(w, "invalid credentials");
     if (l.user && !auth_enabled(w->node->machine.auth))
         return vault_check_err(w, ERR_AUTH_NOT_ENABLED);
-    if (!w->state) { /* the check is throttled and logged like any password check */
+    /* On the first run, start the password check in node/identity, which throttles and logs it. The
+     * handler runs again with the result. */
+    if (!w->state) {
         const char *name = l.user ? l.user : VAULT_TEXT(w, "%s/%s", w->mount.path, folded);
         w->state = hash;
         w->waits = vault_check_err(

@@ -377,7 +377,8 @@ static enum err unwrap_configmap(struct docfile_reader *r)
         out->why = write_entries(r, true, &json);
     buf_u8(&json, '}');
     struct span text = arena_take(r->arena, &json);
-    /* Drop the warnings about numbers, which can only be from the ConfigMap's unused metadata. */
+    /* Drop the warnings about numbers from parsing the whole file. A ConfigMap's data has only
+     * strings, so they concern its metadata, which is not imported. */
     out->n_warnings = out->n_respelled = 0;
     return out->why ? ERR_BODY_NOT_JSON : parse(r, text, false);
 }

@@ -133,8 +133,8 @@ static void XMLCALL on_doctype(void *context, const XML_Char *name, const XML_Ch
                       "elsewhere; remove it");
 }
 
-/* The text has already been converted to UTF-8. A declaration of a different encoding is an error
- * only if the file was in Unicode and has non-ASCII characters. */
+/* Checks the encoding in the XML declaration. A file that was decoded as Unicode but declares
+ * another encoding is refused, unless it is pure ASCII and so reads the same either way. */
 static void XMLCALL on_declaration(void *context, const XML_Char *version, const XML_Char *encoding,
                                    int standalone)
 {
