@@ -31,9 +31,9 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
     struct bearer_origin o = credential_record_for_caller(call, call->caller.said);
     struct buf bytes;
-    /* Leave the credential's expiry out of the ticket if the ticket expires first. Also leave it
-     * out for a session, whose expiry keeps advancing and would change the response's ETag. The
-     * session is looked up when the ticket is used instead. */
+    /* Omit the credential's expiry time from the ticket in two cases. It is redundant if the ticket
+     * expires first. And a login session's expiry keeps advancing, which would keep changing the
+     * ticket and the response's ETag. A session is instead looked up when the ticket is used. */
     if (o.kind == BEARER_ORIGIN_SESSION || o.ends_ms / 1000 > end_s)
         o.ends_ms = 0;
     buf_open(&bytes, call->arena.alloc);
@@ -43,7 +43,8 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
     buf_close(&bytes);
 }
 
-/* The ticket stays the same for a day, so that the response's ETag is stable. */
+/* The ticket's expiry is rounded to whole days, so a caller gets the same ticket all day. The
+ * ticket is part of a response, whose ETag would otherwise keep changing. */
 struct span url_ticket_create_for_flag_stream(struct call *call, struct span environment)
 {
     struct node *n = call->node;
