@@ -136,6 +136,19 @@ TEST(cli_help_lists_the_options_of_the_verb)
     EXPECT(!strstr(help_for(&cluster_command, NULL, 0), "--endpoint"));
 }
 
+/* True if `page` contains `text`, with or without additional backticks. */
+static bool page_contains(const char *page, const char *text)
+{
+    for (; *page; page++) {
+        const char *rest = text;
+        for (const char *at = page; *rest && (*at == *rest || *at == '`'); at++)
+            rest += *at == *rest;
+        if (!*rest)
+            return true;
+    }
+    return false;
+}
+
 TEST(cli_reference_has_every_option)
 {
     char entry[128];
@@ -146,10 +159,10 @@ TEST(cli_reference_has_every_option)
     {
         snprintf(entry, sizeof(entry), "\n## confman %s", (*c)->name);
         const char *section = strstr(drive_text, entry);
-        EXPECT(section && (!v->text || strstr(section, v->text)));
+        EXPECT(section && (!v->text || page_contains(section, v->text)));
         EACH_OPTION(v, i)
         {
-            EXPECT(strstr(section, v->options[i]->text));
+            EXPECT(page_contains(section, v->options[i]->text));
         }
     }
 }
