@@ -111,7 +111,8 @@ const char *contexts_current(const struct contexts *c)
     return name && name[0] ? name : json_string_value(json_object_get(c->root, "current"));
 }
 
-/* Whole seconds are stored as "timeout", which earlier releases read too. */
+/* Reads a context's timeout. A whole number of seconds is stored as "timeout", so that earlier
+ * releases can read it. Any other duration is stored as "timeout_ms". */
 static int64_t read_timeout_ms(const json_t *stored)
 {
     int64_t seconds = jsonr_get_integer(stored, "timeout");

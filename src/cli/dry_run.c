@@ -19,7 +19,8 @@ enum { DETAIL_BYTES = 512, FILE_START_BYTES = 16 << 10 };
  * lose it and write by mistake. */
 static struct {
     const struct options *options; /* NULL unless a dry run is active */
-    bool confirming;               /* The report is for the confirmation, not for --dry-run. */
+    /* True if the dry run only prepares a confirmation prompt; false for --dry-run. */
+    bool confirming;
     bool reported;
     char detail[DETAIL_BYTES];
     char *description; /* set by dry_run_set_description, or NULL */

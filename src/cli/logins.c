@@ -68,8 +68,9 @@ bool login_find_token(const struct options *o, const char *endpoints, struct buf
     /* Do not fall back to the sessions file if a context is in use, because the login there may be
      * another user's. */
     if (!o->context && read_sessions(&file, false, &arena, &lines) == EXIT_DONE) {
-        /* If the user did not give this address, it is a member that the user's endpoints have
-         * listed. Try the token of those endpoints first. */
+        /* `named` holds the addresses that the user gave, and `endpoints` those being contacted. If
+         * they have none in common, the client was referred to another member of the same cluster,
+         * so try the token stored for `named` first. */
         bool referred = named && !endpoints_overlap(named, endpoints);
         token = find_token(lines, referred ? named : endpoints, tls);
         if (!token && referred)

@@ -260,7 +260,8 @@ static int unknown_verb(const struct options *o)
     char words[COMMAND_VERBS_MAX][NAME_BYTES], list[1024] = "";
     const char *known[COMMAND_VERBS_MAX], *name = o->of->name;
     size_t n = 0;
-    bool begun = false; /* the first word matches a verb of several words, as in `quota set` */
+    /* True if the user typed only the start of a longer verb, such as `quota` for `quota set`. */
+    bool begun = false;
     for (const struct cli_verb *v = o->of->verbs; v->usage; v++)
         begun = begun || (o->n_args && verb_starts_with(v, o->args, 1));
     for (const struct cli_verb *v = o->of->verbs; v->usage; v++) {
@@ -313,7 +314,8 @@ struct parser {
     char **words; /* the words that have not been parsed yet */
     int left;
     struct typed {
-        const struct cli_option *option; /* of any verb of the command, or a global one */
+        /* The option's declaration, which may be global or belong to any verb of the command. */
+        const struct cli_option *option;
         const char *text;
     } typed[TYPED_MAX];
     int n_typed;
@@ -407,9 +409,10 @@ static const char *suggest_long_option(const struct options *o, const char *word
                                                             : find_long_option(o->verb, word);
 }
 
-/* Handles a word that starts with one dash and a letter. Where a value is expected, the word is
- * that value (-Xmx1g), unless it is -o or -e with a value of its own. Elsewhere, an unknown letter
- * is a mistyped option. */
+/* Parses a word that starts with one dash and a letter. If the verb expects a value at this
+ * position, the word is taken as that value, as in `config set opts -Xmx1g`. The exceptions are -h,
+ * and a known option followed by its own value, such as `-o json`. At other positions, an unknown
+ * letter is a mistyped option. */
 static int add_dashed_word(struct parser *p, const char *word)
 {
     const struct options *o = p->out;

@@ -94,8 +94,9 @@ static int public_length(const struct options *o, const char *argument)
     return n < ARGUMENT_SHOWN_MAX ? (int)n : ARGUMENT_SHOWN_MAX;
 }
 
-/* True if a colon in this argument is part of the user name, not the start of a password. Error
- * messages still hide the text after it. */
+/* True if the argument is a user name that contains a colon, such as "service:ci", and not
+ * NAME:PASSWORD. Error messages show such a name only up to the colon, in case the rest is a
+ * password. */
 static bool is_cut_name(const struct options *o, const char *argument)
 {
     return strcmp(o->of->name, "user") == 0 && strchr(argument, ':') &&
@@ -137,8 +138,9 @@ static void write_hint(const struct options *o, const char *hint, struct buf *ou
 
 #define INSTANCE_POINTER "/instance_id: "
 
-/* Skips a leading JSON pointer in an error message if it would not help a command line user. That
- * applies to the pointer to an instance's ID, and to the empty pointer. */
+/* Strips the prefix "/instance_id: " or ": " from a server's error message. These prefixes are JSON
+ * pointers into the request body, which the user never saw. In place of the first, appends "the
+ * argument " to `out`. */
 static const char *skip_pointer(const char *text, struct buf *out)
 {
     if (!span_starts(span_text(text), SPAN(INSTANCE_POINTER)))

@@ -17,8 +17,8 @@ struct table {
     /* `next` is the first column that the next table_add_cell call may fill. */
     size_t n_columns, next;
     struct buf row[TABLE_COLUMNS_MAX]; /* the cells of the current row */
-    /* Only for a terminal: */
-    struct buf cells; /* of all finished rows, escaped, each ending with NUL */
+    /* The following fields are used only when printing to a terminal. */
+    struct buf cells; /* the escaped cells of all finished rows, each ending with NUL */
     size_t widths[TABLE_COLUMNS_MAX];
     bool filled[TABLE_COLUMNS_MAX];
     locale_t utf8; /* for wcwidth; 0 if the system has no such locale */
@@ -102,7 +102,8 @@ static void append_escaped(struct span text, struct buf *out)
             n++;
         struct span part = span_of(text.data, n);
         terminal_escape_controls(&part, out);
-        for (size_t i = 0; i < part.len; i++) /* an incomplete character */
+        /* Any bytes left in `part` are an incomplete UTF-8 character. Print them in hex. */
+        for (size_t i = 0; i < part.len; i++)
             buf_format(out, "\\x%02x", part.data[i]);
         if (n < text.len)
             buf_text(out, text.data[n++] == '\n' ? "\\n" : "\\t");

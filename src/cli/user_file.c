@@ -29,7 +29,8 @@ void user_file_resolve_path(struct user_file *f, const char *name, const char *v
     f->lock = NULL;
     if (n >= PATH_MAX)
         f->path[0] = 0;
-    else if (!realpath(path, f->path)) /* so that saving the file does not replace a symlink */
+    /* Resolve symlinks, so that saving replaces the link's target and not the link. */
+    else if (!realpath(path, f->path))
         memcpy(f->path, path, sizeof(path));
 }
 

@@ -23,7 +23,7 @@ int auth_call_send(struct auth_call *c, const char *path)
 {
     int status = grpc_once(c->o, path, &c->request, c->arena, &c->answer);
     if (c->request.data)
-        explicit_bzero(c->request.data, c->request.cap); /* it may hold a password */
+        explicit_bzero(c->request.data, c->request.cap); /* the request may hold a password */
     buf_close(&c->request);
     return status;
 }

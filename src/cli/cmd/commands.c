@@ -168,7 +168,8 @@ static void warn_of_sdk_variables(const struct options *o)
 {
     static const struct {
         const char *name, *option;
-        const struct cli_command *command; /* NULL: every verb that has the option */
+        /* The command that warns about the variable; if NULL, every verb that has `option` does. */
+        const struct cli_command *command;
     } variables[] = {
         { "CONFMAN_ENVIRONMENT", "environment", NULL },
         { "CONFMAN_CACHE_FILE", "cache-file", &run_command },

@@ -33,7 +33,7 @@ struct init {
     struct span password, ca_request, token_request;
     /* Makes the cluster and member IDs differ from an earlier cluster's. */
     const char *cluster_token;
-    char sockets[32];     /* the private directory */
+    char sockets[32];     /* private directory for the temporary server's Unix sockets */
     int server;           /* the process ID, or 0 */
     size_t relayed_bytes; /* how much of the server's log has been printed */
     struct options client;
@@ -324,8 +324,8 @@ static int restore_backup(const struct init *x)
     if (verified != EXIT_DONE && verified != EXIT_REFUSED)
         return report_log(x, "the backup cannot be opened with this seal. If the key was replaced "
                              "since, add --set seal-key-file-previous=OLD_FILE");
-    /* `snapshot verify` and `snapshot restore` report the same warnings and damage, so keep their
-     * logs separate. */
+    /* Read the log of `snapshot verify` and delete it before running `snapshot restore`. Both
+     * commands report the same problems, which would otherwise be printed twice. */
     const char *log = setup_file_path(s, "setup.log");
     struct buf verify_log;
     buf_open(&verify_log, &cli_heap);

@@ -8,7 +8,8 @@
 static const char source_options[] =
     "cacert cert key insecure-skip-tls-verify user password-file token timeout";
 
-/* The number of words of the global option at the start; 0 if there is none. */
+/* Returns how many words the global option at the start of `argv` takes up, or 0 if `argv` does not
+ * start with one. */
 static int global_length(int argc, char **argv)
 {
     const char *name = option_name_from_arg(argv[0]);
@@ -52,7 +53,8 @@ static int check_global(int length, char **words, bool live_source, bool *json)
     if (status != EXIT_DONE)
         return status;
     *json = *json || o.json;
-    if (!name || word_is_listed("output json", name)) /* name is NULL for the form -ojson. */
+    /* Accept the options that choose the output format. `name` is NULL for "-ojson". */
+    if (!name || word_is_listed("output json", name))
         return EXIT_DONE;
     if (live_source && word_is_listed(source_options, name))
         return cli_error(EXIT_USAGE, "import etcd does not support --%s; use --source-%s", name,

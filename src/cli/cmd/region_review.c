@@ -171,8 +171,9 @@ static bool is_same_write(const json_t *a, const json_t *b)
     return end && strncmp(id, jsonr_get_string(b, "id"), (size_t)(end - id) + 1) == 0;
 }
 
-/* Moves the deletions of each write behind its other conflicts. Deleting a set also removes its
- * elements, and restoring such a removal later would create the set again. */
+/* Reorders the conflicts so that, among those from the same write, key deletions are restored last.
+ * Deleting a set-valued key also records the removal of its elements. Restoring such a removal
+ * after the deletion would create the key again. */
 static void order_deletions_last(json_t *conflicts)
 {
     json_t *ordered = json_array(), *deletions = json_array();

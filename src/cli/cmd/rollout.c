@@ -222,7 +222,7 @@ static void print_new_events(const json_t *r, json_t **last)
     if (!from && *last && json_array_size(log) &&
         strcmp(cell(json_array_get(log, json_array_size(log) - 1), "time"), cell(*last, "time")) <=
             0)
-        return; /* the response came from a lagging member */
+        return; /* a lagging member sent an older log, so there is nothing new to print */
     for (; from < json_array_size(log); from++) {
         json_decref(*last);
         print_event(*last = json_incref(json_array_get(log, from)));

@@ -761,8 +761,9 @@ void setup_store_cli_context(struct setup *s, const char *members, const char *c
     bool good = contexts_open(&all, true, s->arena) == EXIT_DONE;
     if (good) {
         one.name = choose_context_name(s, &all, one.cacert);
-        /* Make the new context current if there is none, or if the current one uses this directory.
-         * Its member no longer exists. */
+        /* Make the new context current if no context is. Also do so if the current context uses
+         * this directory's CA file, because it then belongs to a member that this setup has
+         * replaced. */
         const char *current = json_string_value(json_object_get(all.root, "current"));
         if (!current ||
             span_is(jsonr_get_text(json_object_get(all.all, current), "cacert"), one.cacert))

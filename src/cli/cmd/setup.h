@@ -17,14 +17,15 @@ struct setup {
     struct arena *arena;
     const char *dir, *name, *host;
     int64_t peer_port;
-    const char *peer, *client; /* HOST:PORT and https://HOST:PORT */
-    bool own_seal;             /* --set configures a seal, so no seal key file is written */
+    /* The member's peer address (HOST:PORT) and client URL (https://HOST:PORT). */
+    const char *peer, *client;
+    bool own_seal; /* --set configures a seal, so no seal key file is written */
     struct setting {
         const char *name, *value;
     } settings[SETUP_SETTINGS_MAX];
     size_t n_settings;
 
-    struct file *marker; /* the file "unfinished" */
+    struct file *marker; /* the locked file "unfinished", which marks a setup in progress */
     bool made_dir;
     const char *context; /* the name of the stored context, or NULL */
     bool context_is_current;
@@ -41,7 +42,7 @@ extern const struct cli_option opt_advertise, opt_member_dir, opt_member_name, o
 int setup_begin(struct setup *s, const struct options *o, struct arena *arena);
 void setup_set_setting(struct setup *s, const char *name, const char *value);
 const char *setup_file_path(const struct setup *s, const char *file);
-/* with mode 0600 */
+/* Writes a file in the member's directory, with mode 0600. */
 int setup_write_file(const struct setup *s, const char *file, struct span text);
 /* Checks the settings with the server's own validation. `seal` describes how the cluster's
  * encryption key is sealed, or is empty. */

@@ -31,7 +31,8 @@ static void print_summary(const struct pb_status_response *r, const json_t *repo
         printf("This cluster is a test copy, and contacts no other system.\n");
 }
 
-/* The report is NULL for etcd and older releases. */
+/* Prints the fields of a server's Status response. `report` is confman's health report, or NULL if
+ * the server is etcd or an older release. */
 static void print_fields(const struct options *o, const struct pb_status_response *r,
                          const json_t *report)
 {

@@ -62,9 +62,9 @@ static enum outcome_of_write write_object(struct run *r, struct planned *c, bool
         cli_error(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
     }
-    /* To undo adding a Vault policy, delete its key directly. Vault's delete route keeps a deleted
-     * policy's restrictions in force, and these would replace the restrictions of an earlier
-     * deleted policy with the same name. */
+    /* Undo the creation of a Vault policy by deleting its key directly. Vault's delete route would
+     * keep the policy's restrictions in force. It would also overwrite the restrictions kept from
+     * any earlier deleted policy of that name. */
     if (undo && c->kind == KIND(POLICY) && !to.len) {
         int deleted = directory_delete_raw_key(r, c->kind, c->name);
         c->written = deleted != EXIT_DONE;
@@ -188,8 +188,8 @@ static bool recover_step(struct run *r, struct step step)
         if (!read_again(r, c, &now))
             return false;
         if (span_equal(now.value, value_of(c->before))) {
-            /* This object is unchanged, so the atomic step was not applied. New values in its other
-             * objects come from another writer. */
+            /* This object still has its old value, so the transaction was not applied. If earlier
+             * objects had their new values, another client wrote them: do not undo those. */
             while (i-- > 0)
                 step.changes[i]->written = false;
             return false;
@@ -234,9 +234,9 @@ static bool undo_step(struct run *r, struct step step)
     }
     if (outcome != WRITE_REFUSED || step.n == 1)
         return outcome != WRITE_UNKNOWN;
-    /* Undo each half separately. That isolates a refused change in a few requests. It also helps if
-     * the undo is just too large, since a deletion makes the server read more keys than the
-     * creation did. */
+    /* The server refused to undo the step, so undo each half separately. This narrows the refusal
+     * down to one change in a few requests. It also helps if the undo was too large: deleting a
+     * config makes the server read more keys than creating it did. */
     size_t cut = directory_find_step_split_point(step), half = cut ? cut : step.n / 2;
     return undo_step(r, (struct step){ step.changes + half, step.n - half }) &&
            undo_step(r, (struct step){ step.changes, half });

@@ -126,7 +126,7 @@ static void add_stored(struct run *r, const struct kind *kind, const struct pb_k
                          .revision = kv->mod_revision });
 }
 
-/* Closes the request, and resets the scratch arena. */
+/* Sends a gRPC request. Closes the `request` buffer and resets the scratch arena. */
 static int call_grpc(struct run *r, const char *method, struct buf *request, struct span *response)
 {
     int status = EXIT_UNREACHABLE;

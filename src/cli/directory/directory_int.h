@@ -31,7 +31,7 @@ struct object {
     int64_t version;
     int64_t revision;
     const struct source_file *file; /* NULL if the object was read from the cluster */
-    const struct jdoc *node;        /* the object's value in that file */
+    const struct jdoc *node;        /* the object's parsed value in its source file */
     struct planned *change;         /* NULL if the directory and the cluster agree */
     struct schema *compiled;        /* for a schema: its compiled form, built on first use */
 };
@@ -74,9 +74,10 @@ struct kind {
     const char *path; /* the REST path for writing one object, without the object's name */
     const char *dry_run_prefix; /* the path prefix for a dry run; NULL if the route has none */
     const char *body_field;     /* if set, the body has the value in this field, in base64 */
-    const char *stored;         /* the prefix of its keys, for directory_fetch_stored_objects */
-    const char *permanent;      /* the name of an object that cannot be deleted */
-    bool versioned;             /* writes can be conditional */
+    /* The store key prefix of this kind of object, for directory_fetch_stored_objects. */
+    const char *stored;
+    const char *permanent; /* the name of an object that cannot be deleted */
+    bool versioned;        /* writes can be conditional */
     bool rolls_out;
     /* Appends all selected objects from the cluster. Fails instead of returning a partial list. */
     int (*read)(struct run *r, struct selection s, struct objects *out);
@@ -154,7 +155,7 @@ struct rolling {
 };
 
 struct run {
-    struct options options; /* with `quiet` set */
+    struct options options; /* a copy of the command's options, with `quiet` set */
     struct arena *arena;
     struct arena scratch; /* holds one response, or the data of one check */
     size_t errors;
@@ -177,7 +178,7 @@ struct run {
 
     struct client *client;
     int http_status;
-    struct span error_code; /* of the last REST request, if it was refused */
+    struct span error_code; /* the error code of the last REST request, if it was refused */
     bool uncertain; /* the last request was a write that may take effect although it failed */
 
     const struct jdoc *saved_plan; /* the file given to apply --plan, or NULL */
@@ -349,8 +350,9 @@ void directory_split_step(struct run *r, size_t i);
 
 /* ---- parents.c ---- */
 
-/* Refuses the deletion of a parent environment that is in use. The server checks this too, but each
- * dry run covers only one step, and an earlier step may delete the child. */
+/* Refuses a plan that deletes an environment from which another one still inherits afterwards. The
+ * server's dry run cannot decide this, because it sees only one step, and an earlier step may
+ * delete the child. */
 int directory_check_parent_env_deletes(struct run *r);
 /* True if the change declares an environment that others already use as their parent. Undoing it
  * then requires a forced deletion. */
@@ -358,7 +360,7 @@ bool directory_new_env_has_children(struct run *r, const struct planned *c);
 /* The configs whose references are affected by changing an environment's parent, as reported by the
  * server. */
 struct dependents {
-    struct objects configs; /* only their names */
+    struct objects configs; /* only the names are filled in, not the values */
     bool needed, incomplete;
 };
 /* Adds the dependent configs that the response to a step's dry run lists. */

@@ -4,7 +4,8 @@
 #include "core/config/config.h"
 #include "core/flag/flag.h"
 
-/* Looks at the cluster as it is before or after the apply. */
+/* State for looking up flags and shared rules, either as the cluster has them now or, if `after` is
+ * set, as they will be once the directory is applied. */
 struct view {
     struct run *run;
     struct arena *arena;

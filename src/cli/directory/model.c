@@ -13,7 +13,7 @@ struct model {
     struct kv *kv; /* NULL until a reference needs it */
     bool changes_environments;
 
-    /* Of the config that is being checked: */
+    /* The config that is being checked, and what was found about it: */
     const struct object *subject;
     bool affected;  /* the config, or something that it refers to, changes */
     bool uncertain; /* the config refers to something outside the directory */

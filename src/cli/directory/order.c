@@ -65,7 +65,8 @@ struct orderer {
     struct planned *group[CHANGES_MAX + 1];
     size_t n_group, pass;
     enum tolerance tolerance, reported;
-    /* A value that needed the highest tolerance level, as an example for the message. */
+    /* A value that is invalid between two steps, named as an example in the message to the user. It
+     * is one whose errors needed the highest `enum tolerance`. */
     const struct value *broken;
     bool changes_schemas;
 };
@@ -110,8 +111,8 @@ static enum tolerance tolerance_for(const struct tracked *t, struct evaluation e
 
 /* ---- groups ---- */
 
-/* If the current group of changes makes this value invalid, returns another change that may repair
- * it. Otherwise returns NULL. */
+/* Returns a pending change that may make the value `t` valid again, and so should join the
+ * transaction that is being formed. Returns NULL if the value's errors, if any, are tolerated. */
 static struct planned *find_needed(struct orderer *o, struct tracked *t)
 {
     struct planned *next;
@@ -140,8 +141,9 @@ static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, st
     return true;
 }
 
-/* Repairs the values that change c makes invalid, and moves them to the front of c's list. Later
- * groups that need c then fail early, instead of first evaluating all the valid values. */
+/* Calls repair_value for each value that the change `c` can affect, and returns false if one stays
+ * invalid. Values that needed a repair move to the front of c->watches, so that the next attempt to
+ * schedule `c` tests the likely failures first. */
 static bool repair_values(struct orderer *o, struct planned *c, bool may_grow, struct load *load)
 {
     bool valid = true;

@@ -4,7 +4,8 @@
 #include "cli/directory/state.h"
 #include "core/config/config.h"
 
-/* Returns true if the environment is a reason to refuse the changes. */
+/* Reports an error and returns true if the apply would delete the parent of the environment
+ * `child`. With --force, it only warns and returns false. */
 static bool report_deleted_parent(struct run *r, const struct object *child)
 {
     struct span name = environment_parse_parent(child->value, r->arena);
@@ -93,7 +94,8 @@ static bool is_unresolved(struct state *s, const struct value *v)
            plan_simulation_evaluate_value(s, v).faults & (FAULT_REFERENCE | FAULT_CYCLE);
 }
 
-/* Returns true if the config is a reason to refuse the changes. */
+/* Reports a config whose references break when an environment's parent changes. Returns true if the
+ * apply must be refused. With --force, or if the breakage is `uncertain`, it only warns. */
 static bool report_unresolved(struct run *r, const struct value *v, bool uncertain, bool quiet)
 {
     const char *text = arena_format(

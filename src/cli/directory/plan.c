@@ -268,9 +268,10 @@ static bool may_need_earlier_steps(const struct run *r)
            r->http_status == 422;
 }
 
-/* Repeats a dry run without the changes that depend on earlier steps. Config deletions stay in, but
- * are forced, so that guards still check them. `strictly` also omits the changes whose effect on
- * other values depends on earlier steps. */
+/* Repeats a step's dry run with only the config changes that do not need an earlier step, since
+ * earlier steps have not been applied. Deletions are sent with force=true, so that remaining
+ * references do not fail the request before guards are checked. If `strictly` is set, a change is
+ * also left out if it can affect the same value as another change. */
 static int dry_run_independent(const struct checker *k, struct step step, bool strictly,
                                const struct jdoc **answer)
 {
@@ -314,7 +315,8 @@ static int check_guards(const struct checker *k, struct step step, const struct 
     for (uint32_t i = 0; errors && !guarded && i < errors->n; i++)
         guarded = jdoc_get(&errors->items[i], "guard") ? &errors->items[i] : NULL;
     if (guarded || approvals) {
-        r->http_status = 0; /* Keeps the response's other errors from being printed. */
+        /* Clear the status, so that the response's other errors are not printed. */
+        r->http_status = 0;
         r->error_code = approvals ? SPAN("guard_approvals") : SPAN_NONE;
         if (!guarded)
             return cli_error(EXIT_REFUSED, "a guard asks for approvals");
@@ -324,8 +326,8 @@ static int check_guards(const struct checker *k, struct step step, const struct 
             SPAN_ARG(jdoc_get_text(guarded, "environment")),
             SPAN_ARG(jdoc_get_text(guarded, "key")), SPAN_ARG(jdoc_get_text(guarded, "detail")));
     }
-    /* If the error list is full, the server has not checked the guards, so retry each half of the
-     * step. */
+    /* The server stops validating when its error list is full ("more"), before it checks the
+     * guards. In that case, dry-run each half of the step to get fewer errors. */
     if (!has_guards || !jdoc_get_bool(refusal, "more") || step.n < 2)
         return EXIT_DONE;
     const struct step halves[] = { { step.changes, step.n / 2 },
@@ -336,7 +338,8 @@ static int check_guards(const struct checker *k, struct step step, const struct 
         if (may_need_earlier_steps(r))
             status = check_guards(k, halves[i], refusal);
         else if (status == EXIT_REFUSED && !span_starts(r->error_code, SPAN("guard_")))
-            status = EXIT_DONE; /* Only guards count: half a step may be invalid on its own. */
+            /* Ignore errors that are not from guards: half a step may be invalid on its own. */
+            status = EXIT_DONE;
     }
     return status;
 }
@@ -429,7 +432,9 @@ static int check_deletion_limits(const struct checker *k)
             !jdoc_get(jdoc_get(answer, "guard"), "max_deleted_percent"))
             continue;
         r->http_status = 0;
-        r->keeps_steps = true; /* A later split would evade the limit too. */
+        /* Forbid splitting a step later: each half could pass the guard's deletion limit although
+         * together they exceed it. */
+        r->keeps_steps = true;
         if (k->deleting_steps < 2)
             return EXIT_DONE;
         return cli_error(EXIT_REFUSED,
@@ -654,7 +659,8 @@ static int plan(struct run *r)
     bool prepared = status == EXIT_DONE;
     if (prepared) {
         status = directory_dry_run_steps(r, true);
-        /* Detecting drift needs only the permission to read. */
+        /* Ignore a 403 from the dry run, so that a read-only user can still see how the cluster
+         * differs from the directory. */
         r->forbidden = status == EXIT_REFUSED && r->http_status == 403;
         status = r->forbidden ? EXIT_DONE : directory_print_server_error(r, status);
     }

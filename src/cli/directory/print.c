@@ -99,7 +99,9 @@ static void write_change(struct run *r, const struct planned *c, struct buf *out
     const char *sign = !c->before ? "+" : c->after ? "~" : "-";
     buf_format(out, "%s %s\n", sign, directory_object_label(c->kind, c->name, arena));
     write_difference(render(c->before, arena), render(c->after, arena), out);
-    if (c->reaches.n > 1) /* A single affected environment is already part of the object's name. */
+    /* List the affected environments only if there are several. A single one is already shown in
+     * the object's name. */
+    if (c->reaches.n > 1)
         write_reaches(&c->reaches, "      reaches", out);
 }
 

@@ -9,11 +9,14 @@
 
 struct permissions {
     struct auth_permission items[REST_GRANTS_MAX];
-    bool granted[REST_GRANTS_MAX]; /* a grant of the normal form gives exactly this permission */
+    /* For each permission: true once a grant that gives exactly this permission was written. */
+    bool granted[REST_GRANTS_MAX];
     size_t n;
 };
 
-/* Each verb is listed before the verbs that it implies, so that the normal form omits those. */
+/* The kinds of grant in a role, each with its JSON field, key prefix and verbs. A broad verb such
+ * as "write" comes before those that it implies, such as "put". Verbs are tried in this order, so
+ * the implied ones are left out of the output. */
 static const struct place {
     const char *field, *keys, *verbs[10];
 } places[] = {
@@ -44,8 +47,9 @@ static ptrdiff_t find_including(const struct permissions *all, const struct auth
     return has && (has->right == p->right || has->right == AUTH_READ_WRITE) ? has - all->items : -1;
 }
 
-/* True if the role has all of the grant's permissions, and earlier grants do not cover all of
- * them. */
+/* Decides whether `grant` belongs in the description of the role. It does if the role has every
+ * permission that the grant gives, and at least one of them is not yet marked in all->granted.
+ * Marks those permissions. */
 static bool use_grant(struct permissions *all, struct span grant)
 {
     struct defect defect = { 0 };
@@ -66,7 +70,8 @@ static bool use_grant(struct permissions *all, struct span grant)
     return is_new;
 }
 
-/* Writes the role's grant, if any, on `rest`: an environment or namespace, a slash and a prefix. */
+/* Writes a JSON grant with the verbs that the role's permissions allow on `rest`, or nothing if
+ * they allow none. `rest` is "ENVIRONMENT/PREFIX" or "NAMESPACE/PREFIX". */
 static void write_grant(struct jsonw *w, struct permissions *all, const struct place *place,
                         struct span rest, struct arena *arena)
 {
@@ -155,7 +160,8 @@ static struct span write_role(struct permissions *all, struct arena *arena)
     return arena_take(arena, &role);
 }
 
-/* The server's message does not say which grant or permission is invalid, so each is tried. */
+/* Finds the invalid grant or permission of a role by validating each one separately, because the
+ * server's error message does not identify it. */
 static void locate_defect(const struct jdoc *role, struct arena *arena, struct defect *defect)
 {
     for (uint32_t i = 0; role->type == JDOC_OBJECT && i < role->n; i++) {

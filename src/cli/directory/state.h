@@ -15,10 +15,11 @@ enum {
 struct environment_node {
     struct span name;
     struct planned *change;              /* the change to this environment's record, or NULL */
-    struct environment_node *parents[2]; /* the parent before and after that change */
+    struct environment_node *parents[2]; /* the parent before and after `change` is applied */
     bool described;  /* the directory owns or defines objects in this environment */
-    bool reparented; /* its ancestors change */
-    /* This environment, and those that can inherit from it and have `described` set. */
+    bool reparented; /* the apply changes this environment's ancestors */
+    /* This environment, and its possible descendants in which the directory owns or defines
+     * objects. */
     VEC(struct environment_node *) heirs;
 };
 
@@ -32,8 +33,9 @@ struct value {
 
 struct evaluation {
     uint64_t faults;
-    bool uncertain;         /* the result depends on an object that was not read */
-    struct planned *source; /* the change of the environment's own definition, or NULL */
+    bool uncertain; /* the result depends on an object that was not read */
+    /* The planned change to this value in its own environment (not in an ancestor), or NULL. */
+    struct planned *source;
 };
 
 struct state {
@@ -42,11 +44,13 @@ struct state {
     /* A store with the objects last looked up, so that the server's code can evaluate them. */
     struct kv *kv;
     struct map parsed;
-    struct objects outside; /* configs whose values may be read from the cluster */
+    /* Configs added by plan_simulation_add_configs. If the directory does not define one, its value
+     * is fetched from the cluster. */
+    struct objects outside;
     VEC(struct environment_node *) environments;
     VEC(struct value) values; /* the values that some order of the changes could make invalid */
 
-    /* Of the last evaluation: */
+    /* Results of the last call of plan_simulation_evaluate_value: */
     struct evaluation result;
     /* The changes that can alter the result, whether or not they are simulated yet. */
     VEC(struct planned *) consulted;

@@ -49,7 +49,8 @@ static int connect_both(struct move *m)
     return m->consul.client ? EXIT_DONE : EXIT_UNREACHABLE;
 }
 
-/* Returns NULL after an error. The server may have closed a connection that was idle. */
+/* Returns the client for one of confman's APIs, or NULL once the import has failed. Reconnects
+ * after a long idle time, because the server may have closed the connection. */
 static struct client *client_for(struct move *m, enum move_api api)
 {
     struct move_connection *c = api == MOVE_CONSUL ? &m->consul : &m->rest;
@@ -304,8 +305,9 @@ static bool is_left_out(struct move *m, const struct jdoc *query)
                                                      migration_printable_field(m, query, "Name")));
 }
 
-/* Returns the query template in `list` whose name is the longest prefix of `name`, or `best` if
- * none is longer than that. Such a template serves names that match no query. */
+/* Finds the prepared query template that would answer a query for `name`: the one whose own name is
+ * the longest prefix of `name`. The candidates are the templates in `list`, and `best`, which may
+ * be NULL. If `imported` is set, templates that the import skips are ignored. */
 static const struct jdoc *find_template(struct move *m, const struct jdoc *list, bool imported,
                                         struct span name, const struct jdoc *best)
 {

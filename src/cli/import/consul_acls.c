@@ -14,7 +14,7 @@
 #define ANONYMOUS "00000000-0000-0000-0000-000000000002"
 
 enum {
-    ROLE_PERMISSIONS_MAX = 256, /* in one PUT of a role */
+    ROLE_PERMISSIONS_MAX = 256, /* most permissions in one request that writes a role */
     TOKEN_ROLES_MAX = 32,
     LABEL_MAX = 100,
     ROLE_HASH_BYTES = 8,
@@ -32,8 +32,8 @@ struct acls {
 /* One token that is being translated. */
 struct token {
     struct acl acl;
-    struct buf label;  /* the names of its policies and identities */
-    const char *fault; /* why it gets no permissions, or NULL */
+    struct buf label;  /* the names of the token's policies and identities */
+    const char *fault; /* why the token gets no permissions, or NULL */
     struct span roles[TOKEN_ROLES_MAX];
     size_t n_roles;
 };
@@ -193,8 +193,9 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     return span_text(name);
 }
 
-/* Reports write rules on node names that confman maps to an IP address. Such a rule has no effect:
- * it covers neither the node stored under that address nor the node NAME-agent. */
+/* Reports, as not imported, Consul ACL rules that allow writing a node whose name confman treats as
+ * an IP address, such as a member's name. Such a rule would have no effect, because confman stores
+ * that node under its address, or under NAME-agent if it has an agent. */
 static void omit_rules_on_addresses(struct move *m, const struct acl *a)
 {
     struct catalog_address ip;

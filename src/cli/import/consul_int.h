@@ -11,7 +11,8 @@
 enum move_api { MOVE_CONSUL, MOVE_REST, MOVE_RAW };
 
 struct move_write {
-    const char *action, *kind, *name; /* for the report; an action of NULL is not reported */
+    /* Describe the write in the import's report. If `action` is NULL, the write is not listed. */
+    const char *action, *kind, *name;
     enum move_api api;
     const char *method, *path; /* for MOVE_RAW, the path is the key to put */
     struct span body;
@@ -32,7 +33,7 @@ struct move {
     json_t *left_out; /* maps "KIND NAME" to the reason why that item is not imported */
     VEC(const char *) warnings;
     const struct jdoc *datacenters; /* the cluster's datacenters, the local one first */
-    struct catalog *members;        /* has only the members' nodes */
+    struct catalog *members; /* a catalog that holds only the nodes of the cluster's members */
 };
 
 bool migration_has_failed(const struct move *m);

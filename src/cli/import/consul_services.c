@@ -6,12 +6,12 @@
 #include "io/tcp/tcp.h"
 #include "link/probe/probe.h"
 
-/* One element of health/service. */
+/* A service instance, as listed by Consul's /v1/health/service/NAME. */
 struct instance {
     const struct jdoc *node, *service, *checks;
-    struct span id, address; /* the address is the node's */
+    struct span id, address; /* the instance's ID, and the address of its node */
     bool has_agent;
-    struct span node_name; /* here */
+    struct span node_name; /* the node's name in confman */
     bool by_address;       /* confman maps the node's name to the address `ip`. */
     struct catalog_address ip;
 };

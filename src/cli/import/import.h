@@ -3,7 +3,7 @@
 #include "cli/options.h"
 #include "wire/json/json.h"
 
-/* import KIND SOURCE */
+/* Runs `confman import KIND SOURCE`. */
 int import_from_external_system(const struct options *o, struct arena *arena);
 void import_warn_partial_option_ignored(const struct options *o);
 int secret_import(const struct options *o, struct arena *arena);

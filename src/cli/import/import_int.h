@@ -66,9 +66,10 @@ const struct jdoc *import_get_from_consul(struct import_collector *h, const char
 /* Reads a JSON object from Consul. An HTTP error status gives JSON null, and does not fail the
  * import. */
 const struct jdoc *import_try_get_from_consul(struct import_collector *h, const char *path);
-/* Returns why a key in Consul's list may not be the real name, or else NULL. */
+/* Returns an error message if the key contains U+FFFD, or else NULL. Consul lists that character in
+ * place of invalid UTF-8, so the key's real name is unknown. */
 const char *import_check_consul_key(struct span key);
 /* Returns a warning if Consul may hide data from the token, or else NULL. */
 const char *import_check_consul_token(struct import_collector *h);
-/* import consul URL --to ADDRESS */
+/* Runs `confman import consul URL --to ADDRESS`. */
 int import_migrate_from_consul(struct import_collector *source);

@@ -506,7 +506,9 @@ static void copy_config(struct import *im, bool is_auth)
 }
 
 static const struct engine {
-    const char *kind, *folder; /* folder is NULL for built-in engines with nothing to copy */
+    /* `folder` is the path below the mount that lists the items to copy, or NULL if the engine has
+     * none. */
+    const char *kind, *folder;
     void (*each)(struct import *im, const char *path);
     bool auth, config;
 } engines[] = {

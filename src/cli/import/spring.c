@@ -51,7 +51,7 @@ struct repository {
     /* Keyed like `values`: the number of the document that set each property. See record_number. */
     json_t *numbers;
     json_t *counts; /* keyed by application: how many documents have been read */
-    size_t bytes;   /* of all documents, counted once for each profile that they apply to */
+    size_t bytes; /* total size of the documents; each counts once per profile that it applies to */
 };
 
 static json_t *object_at_span(json_t *parent, struct span name)
@@ -220,16 +220,17 @@ static struct span root_of(const char *name)
     return span_of(name, root_len(name));
 }
 
-/* True if the property replaces a whole earlier list of the same name, as a plain value or the item
- * [0] does. */
+/* True if the property name has no index, or its first index is 0: "hosts" or "hosts[0].port", but
+ * not "hosts[1]". In Spring, such a property replaces the whole earlier list. */
 static bool replaces_root(const char *name)
 {
     struct span rest = span_text(name + root_len(name));
     return !rest.len || span_starts(rest, SPAN("[0]"));
 }
 
-/* Removes the application's properties that the property `name` overrides. `indexed` is the
- * application's entry for that name in repository.index, or NULL. */
+/* Removes the entries of `properties` that a new property `name` overrides. A name such as "hosts"
+ * or "hosts[0]" replaces the whole list; `indexed` has the names of that list's existing entries,
+ * or is NULL. */
 static void remove_overridden(json_t *properties, json_t *indexed, const char *name)
 {
     const char *other;
@@ -246,8 +247,8 @@ static void remove_overridden(json_t *properties, json_t *indexed, const char *n
         json_object_clear(indexed);
 }
 
-/* Removes the properties that `name` overrides from all applications. In a profile, a property
- * shared by all applications overrides what each has set so far. */
+/* Calls remove_overridden for every application in one profile. It is used when `name` is a
+ * property shared by all applications, which overrides what each of them has set so far. */
 static void remove_from_all(json_t *applications, json_t *holders, const char *name)
 {
     const char *application;
@@ -261,7 +262,8 @@ static void remove_from_all(json_t *applications, json_t *holders, const char *n
     }
 }
 
-/* The profile is NULL for a document that always applies. */
+/* Adds a document's properties to an application in one Spring profile. `profile` is NULL for a
+ * document that always applies. */
 static void add_document(struct repository *r, const char *profile, const char *application,
                          json_t *document)
 {
@@ -310,7 +312,9 @@ static void record_number(struct repository *r, const char *profile, const struc
                                      root_len(name), json_true());
         json_object_setn_new_nocheck(object_at(r->conditional, ANY), name, root_len(name),
                                      json_true());
-        object_at(object_at(r->values, BASE), f->application); /* see add_numbers */
+        /* Create the application's entry in the profile "default", even if it stays empty, so that
+         * add_numbers runs for it. */
+        object_at(object_at(r->values, BASE), f->application);
     }
 }
 
@@ -350,7 +354,9 @@ static bool charge_document(struct repository *r, const char *profile, json_t *d
     return r->bytes <= IMPORT_BYTES_MAX;
 }
 
-/* Removes the document's conditions. Returns the profiles that they name, or NULL. */
+/* Removes the properties that restrict a document to certain Spring profiles
+ * ("spring.config.activate.on-profile" and "spring.profiles"). Returns those profiles, or NULL if
+ * the document is unrestricted. */
 static char *take_condition(json_t *document, struct arena *arena)
 {
     const char *name;
@@ -573,9 +579,11 @@ static void add_configs(struct import_collector *h, const char *profile, const c
     json_decref(slashed);
 }
 
-/* Adds the config "@on-profile", which lists the properties whose precedence depends on their
- * document. An application with conditional documents gets it in "default" even if it is empty,
- * because /spring must know that they exist when it answers for "default". */
+/* Adds the config "@on-profile". It maps properties to the number of the document that set them in
+ * a multi-document file, where that number decides their precedence.
+ *
+ * If the application has documents with a profile condition, the config is written to "default"
+ * even if it is empty. Its presence tells the /spring routes that such documents exist. */
 static void add_numbers(struct repository *r, const char *profile, const char *application,
                         json_t *own)
 {
