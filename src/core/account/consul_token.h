@@ -15,7 +15,7 @@ enum { CONSUL_TOKEN_SECRET_MIN = 22 };
 struct consul_token {
     struct span account;
     struct span key;            /* "cmk_..." */
-    uint8_t hash[ACCOUNT_HASH]; /* of the key's secret, as the account stores it */
+    uint8_t hash[ACCOUNT_HASH]; /* hash of the API key's secret, as the account stores it */
 };
 
 /* Returns false if the secret is too short, or has the form of one of confman's own tokens. */

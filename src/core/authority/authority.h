@@ -20,7 +20,8 @@ enum {
     AUTHORITY_ROOT_S = 3650 * AUTHORITY_DAY_S,
     /* A root is rotated when less than this lifetime remains. */
     AUTHORITY_ROOT_LEFT_S = 730 * AUTHORITY_DAY_S,
-    AUTHORITY_ISSUER_S = 365 * AUTHORITY_DAY_S, /* rotated after half its lifetime */
+    /* Lifetime of an issuer certificate. The issuer is rotated after half of this time. */
+    AUTHORITY_ISSUER_S = 365 * AUTHORITY_DAY_S,
     AUTHORITY_WARN_S = 60 * AUTHORITY_DAY_S,
     AUTHORITY_TTL_MIN_S = 10,
     AUTHORITY_TTL_MAX_S = 30 * AUTHORITY_DAY_S,
@@ -166,7 +167,7 @@ bool ca_revoke_in_region(struct authority_region *r, struct span serial);
 bool ca_is_revoked_in_any_region(const struct authority *a, const struct authority_regions *all,
                                  struct span serial);
 struct authority_serials {
-    struct span *items; /* revoked in any region, without duplicates */
+    struct span *items; /* the serials revoked in any region, without duplicates */
     size_t n;
     int64_t mark; /* hash of the serials, independent of their order */
 };
@@ -174,8 +175,9 @@ struct authority_serials ca_list_revoked_serials(const struct authority *a,
                                                  const struct authority_regions *all,
                                                  struct arena *arena);
 
-/* Removes from the region's record the issuers whose shared (all-region) issuer no longer exists,
- * and the revoked serials that the home region has already stored. */
+/* Removes obsolete entries from a region's CA record. A regional issuer is obsolete once the
+ * all-region issuer that it belongs to is gone from `a`. A revoked serial is obsolete once the home
+ * region has stored it in `a`. */
 void ca_prune_region_record(const struct authority *a, struct authority_region *regional);
 /* Updates this region's CA record from the all-region record and those of the other regions.
  * Returns true if this region can finish the current rotation step as soon as all its sidecars have

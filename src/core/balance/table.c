@@ -67,7 +67,9 @@ static void make_alias(struct balance_table *t, struct alloc *alloc)
             work[small++] = high;
         }
     }
-    while (small) /* slots left over by rounding need no alias */
+    /* Rounding can leave slots that were not paired with another. Give them the highest threshold,
+     * so that a pick that lands on them is not redirected. */
+    while (small)
         t->slots[work[--small]].threshold = UINT32_MAX;
     for (; large < t->n; large++)
         t->slots[work[large]].threshold = UINT32_MAX;
@@ -108,9 +110,10 @@ static uint64_t gcd(uint64_t a, uint64_t b)
     return a;
 }
 
-/* Returns the number of points for a target with this share of the calls. On a hash ring the number
- * does not depend on the other shares, so other targets keep their points. For round robin it is
- * the smallest number that gives the exact ratio. */
+/* Returns how many positions a target with this share of the calls gets on the hash ring or in the
+ * round-robin cycle. On a ring, the number depends only on the target's own share, so adding a
+ * target does not move the others. For round robin, shares are reduced to the smallest integers
+ * with the same ratio. Both are scaled down if `sum` exceeds POINTS_MAX. */
 static uint64_t points_of(const struct balance_table *t, uint32_t share, uint64_t unit,
                           uint64_t sum)
 {

@@ -274,8 +274,9 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
     catalog_list_add(hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_compare_by_agent);
 }
 
-/* Raises a service's revision to that of the keys of a node that runs it. touch_all does this when
- * the node changes, but a rebuild can index the node before its instances. */
+/* Raises the service's revision to at least that of the keys of `node`, a host that runs one of its
+ * instances. Normally touch_all does this when the host changes. But a rebuild of the index may
+ * load the host before its instances, when its services are not known yet. */
 static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
                                    const struct catalog_instance *node)
 {
@@ -429,8 +430,8 @@ static bool name_matches_key(struct catalog *c, const struct catalog_record *r,
            span_equal(catalog_escape_name(r->name, &c->spare), p->service);
 }
 
-/* Re-indexes one instance. revision is the revision of a change that the store's current versions
- * do not reveal, such as a deletion. */
+/* Updates one instance in the index from its three keys. After a deletion, pass the deletion's
+ * revision as `revision`, because it cannot be read from the remaining keys. */
 static void refresh(struct catalog *c, const struct kv *kv, const struct catalog_key_parts *p,
                     int64_t revision)
 {
@@ -627,7 +628,8 @@ bool catalog_is_ready(const struct catalog *c)
     return c->ready;
 }
 
-/* Scans the instance records and the service list hashes, whose keys sort right after them. */
+/* Indexes the next `budget` keys of the store. One range scan covers both the instance records and
+ * the stored hashes of the service lists, because their key prefixes are adjacent. */
 bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget)
 {
     struct span end = kv_prefix_end(SPAN(CATALOG_LISTS), &c->spare), lists = SPAN(CATALOG_LISTS);

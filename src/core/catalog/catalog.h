@@ -263,10 +263,12 @@ void catalog_set_members(struct catalog *c, const struct catalog_member *members
 /* Identifies query responses that the last catalog_apply_kv_changes may have changed, so that
  * blocking queries on them can be woken. */
 struct catalog_touch {
-    struct span ns, service; /* as stored in keys; if service is empty, the flags below apply */
-    bool lists;              /* true if the namespace's list of services may have changed */
-    bool nodes;              /* true if the namespace's nodes or lists of checks may have changed */
-    bool missing;            /* true if responses for services that do not exist may have changed */
+    /* Escaped as in keys. If `service` is empty, the entry is for the whole namespace, and the
+     * booleans below say which of its queries are affected. */
+    struct span ns, service;
+    bool lists;   /* true if the namespace's list of services may have changed */
+    bool nodes;   /* true if the namespace's nodes or lists of checks may have changed */
+    bool missing; /* true if responses for services that do not exist may have changed */
 };
 size_t catalog_get_invalidated_queries(const struct catalog *c, const struct catalog_touch **out);
 /* Clears the list of changed responses that catalog_get_invalidated_queries returns. Call it before
@@ -377,8 +379,8 @@ struct catalog_ttl {
     uint32_t state; /* digest of the check's stored result */
     /* The hash of the stored output, and the low bits of the time of the last status change. */
     uint32_t output, since;
-    /* Rate limit on writes that change only the check's output: when its token bucket is full
-     * again. */
+    /* Token bucket that limits writes which change only this check's output, stored as the time at
+     * which the bucket will be full again. */
     int64_t output_ms;
     uint8_t at; /* index of the check in its instance */
     uint8_t via;
@@ -483,7 +485,7 @@ bool catalog_is_prober(const struct catalog *c, uint64_t member);
 struct catalog_report {
     struct span key;  /* key of the instance's record */
     size_t at;        /* index of the check */
-    int64_t revision; /* revision of the record */
+    int64_t revision; /* revision of the instance's registration */
     enum catalog_status status;
     struct span output;
     /* The check's state (from catalog_pack_check_state) at the time of the probe. It ensures that a

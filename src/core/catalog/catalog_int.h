@@ -138,8 +138,8 @@ struct catalog {
     /* The caller's monotonic time, and the heartbeat time assumed for checks that have had none. */
     int64_t now_ms, floor_ms;
     int64_t expiring_ms; /* when this member began to expire checks as the leader */
-    /* Cluster-wide rate limit on writes that change only a check's output: when its token bucket is
-     * full again. */
+    /* Token bucket that limits, for the whole cluster, writes which change only a check's output.
+     * It is stored as the time at which the bucket will be full again. */
     int64_t output_ms;
     /* Secondary index of checks and addresses: hash to a chain of struct catalog_named. */
     struct map named;
@@ -169,7 +169,8 @@ struct catalog_ns *catalog_find_or_add_namespace(struct catalog *c, struct span 
 struct catalog_service *catalog_find_or_add_service(struct catalog *c, struct catalog_ns *ns,
                                                     struct span key);
 void catalog_free_service_if_unused(struct catalog *c,
-                                    struct catalog_service *s); /* frees it if unused */
+                                    /* frees the service if it is unused */
+                                    struct catalog_service *s);
 void catalog_instance_remove(struct catalog *c, struct catalog_instance *i);
 /* Returns the key of the newest tombstone of this ID under any service, or an empty span. Only
  * meaningful while the ID is not registered. */

@@ -104,8 +104,9 @@ void catalog_schedule_probe(struct catalog *c, struct catalog_ttl *t)
     schedule(c, t, c->now_ms + t->ttl_ms - phase_ago(c, t));
 }
 
-/* The retry has jitter, so that the checks of one instance do not conflict again. Their results
- * share a key, so only one of several simultaneous writes succeeds. */
+/* Schedules another probe soon, with jitter. All checks of an instance store their results in one
+ * key, so only one of several simultaneous writes succeeds. The jitter keeps the retries from
+ * colliding again. */
 void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t)
 {
     CHECK(t->active);

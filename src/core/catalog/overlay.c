@@ -12,7 +12,8 @@ struct mark {
     size_t shadows;
     uint64_t index;   /* the blocking-query index when the uncommitted values last changed */
     int64_t revision; /* the namespace's newest revision at the last uncommitted write */
-    uint8_t removals; /* uncommitted values removed since that write; at most REMOVALS_MAX */
+    /* Number of uncommitted values removed since the last uncommitted write, up to REMOVALS_MAX. */
+    uint8_t removals;
 };
 
 /* A lower limit for the blocking-query index of a service or namespace. It keeps the index from
@@ -86,12 +87,13 @@ static uint64_t mark_key(struct span ns, struct span service)
     return catalog_hash(service, catalog_hash(ns, ns.len));
 }
 
-/* Returns the blocking-query index of a response that has this revision and includes uncommitted
- * values.
+/* Returns the blocking-query index (X-Consul-Index) of a response that has this revision and
+ * includes uncommitted values.
  *
- * After a new commit, the index stays just below that revision's normal index until the last
- * uncommitted value is removed. It is above the previous revision's index, which a client may have
- * received from another member for an older result. */
+ * A committed revision R normally has the index R << INDEX_SHIFT. If R was committed after the last
+ * uncommitted write, the result lies between the indexes of R - 1 and R. It must exceed the first,
+ * which a client may have received from another member for an older response. It stays below the
+ * second so that the index rises again when the last uncommitted value is removed. */
 static uint64_t mark_index(const struct mark *m, int64_t revision)
 {
     if (revision <= m->revision)
@@ -140,8 +142,9 @@ static void mark(struct catalog *c, struct span key, int more)
     if (more >= 0 && c->overlay.index < lowest)
         c->overlay.index = lowest;
     c->overlay.index++;
-    /* Track the higher of both indexes, because a service reports the namespace's index while a
-     * host's own keys have uncommitted values. */
+    /* Update the blocking-query index of the namespace (i = 0), then that of the service. Remember
+     * the namespace's index in `highest`: all services report that index while a host's own checks
+     * or maintenance are uncommitted, and must not fall below it afterwards. */
     uint64_t highest = 0;
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
@@ -186,9 +189,10 @@ uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns
     return mark_index(m, service.len ? catalog_service_revision(c, ns, service) : in->newest);
 }
 
-/* Returns the lower limit of a blocking-query index at this revision. The limit grows with each
- * revision: after more than 255 uncommitted changes it exceeds the indexes of later commits, and
- * those must still raise the index. */
+/* Returns the lowest blocking-query index that a response with this revision may report: f->index,
+ * plus 1 for each revision since `f` was set. After more than 255 uncommitted changes, f->index
+ * exceeds the normal indexes of the next commits. Without the increment, those commits would not
+ * wake blocking queries. */
 static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 {
     return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
@@ -220,8 +224,8 @@ static bool floor_is_ahead(const struct index_floor *f, int64_t revision)
     return floor_index(f, revision) > (uint64_t)revision << INDEX_SHIFT;
 }
 
-/* Returns the lowest revision among the responses to which an index_floor for this service applies,
- * not counting the service list. */
+/* Returns the lowest revision that queries about `service` report. ALL_SERVICES means the queries
+ * on the whole namespace, except the list of services. An empty name means any service. */
 static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
 {
     if (span_equal(service, ALL_SERVICES))
@@ -243,13 +247,16 @@ void catalog_resync_query_indexes(struct catalog *c, struct txn *out)
         if (map_get(&c->overlay.marks, mark_key(ns, ALL_SERVICES)))
             continue;
         const struct catalog_ns *in = catalog_find_or_add_namespace(c, ns);
+        /* Write the stored hash again, to raise the index of the service list on all members. If
+         * the hash is outdated, the leader corrects it later. */
         if (span_equal(service, ALL_SERVICES) && floor_is_ahead(f, in->list))
-            catalog_put_service_list_hash(in, in->told,
-                                          out); /* The leader corrects an outdated hash. */
+            catalog_put_service_list_hash(in, in->told, out);
         if (floor_is_ahead(f, lowest_revision(in, service)))
             lagging = in;
     }
-    if (lagging) { /* One namespace per call; later calls handle the others. */
+    /* Write the namespace's floor key, which raises its blocking-query indexes on all members. Each
+     * call does this for one namespace; later calls handle the others. */
+    if (lagging) {
         struct buf empty;
         buf_open(&empty, out->arena->alloc);
         txn_put(

@@ -279,8 +279,9 @@ static enum err merge(const struct catalog_scope *x, struct span id, const struc
     return remove_adopted_checks(x, &others, &d->r, p);
 }
 
-/* An instance has both a service name and an ID; an agent's own record has neither. A stored record
- * that is registered again may break this rule if it was written through etcd's API. */
+/* True if the service name and the ID are both set (an instance) or both empty (a host's own
+ * record). Even a stored record needs this check when it is registered again, because etcd's API
+ * can store anything. */
 static bool is_valid_name_and_id(struct span service, struct span id)
 {
     return !service.len == !id.len;
@@ -345,7 +346,9 @@ static void apply_statuses(const struct catalog_scope *x, struct catalog_record 
         if (before && before->status != told->status)
             catalog_change_check_status(&checks[i], &d->h, told->status, told->output, x->now_ms,
                                         x->arena);
-        else if (!told->target.len && !told->ttl_ms) /* no probe or heartbeat sets the output */
+        /* A check with neither a probe nor a TTL has no other source of output, so take the output
+         * from the registration. */
+        else if (!told->target.len && !told->ttl_ms)
             checks[i].output = told->output;
     }
     d->r.checks = checks;
@@ -368,7 +371,9 @@ enum err catalog_register_overwrite(const struct catalog_scope *x, struct span i
     apply_statuses(x, &old, &d);
     enum err e = deregister_duplicates(x, service, id, out);
     for (size_t i = 0; i < r->n_checks; i++) {
-        /* Pass a copy of the check, so that the results of its previous owner are discarded. */
+        /* Find any other instance that has this check ID, so that the check is removed from it.
+         * adopt_check also copies that instance's results into its argument. They are not wanted
+         * here, so pass a throwaway copy. */
         struct catalog_check found = r->checks[i];
         adopt_check(x, id, &found, &others);
     }

@@ -217,8 +217,9 @@ enum err provisional_add_write(struct provisional *p, const struct catalog_write
     const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* longer output would only fill the journal */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
-    /* For a registration, `on` means that its merge may change the maintenance state. Set it if the
-     * instance is in maintenance now, or if the registration itself begins one. */
+    /* A registration reuses the field `on` to record that it may change the maintenance mode when
+     * it is committed later. That is so if the instance is in maintenance now, or if the
+     * registration itself turns maintenance on. */
     if (w->op == CATALOG_REGISTER)
         b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
     return add(p, (struct provisional_entry){ .accepted_ms = o->accepted_ms, .stamp = o->stamp },
@@ -289,7 +290,8 @@ void provisional_on_probe_result(struct provisional *p, const struct catalog_ins
     struct provisional_group *g = provisional_find_instance_writes(p, &b.place);
     const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
     struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
-    /* A successful probe of the port does not make up for a missing heartbeat. */
+    /* If the port was probed only because a heartbeat is overdue (`look`), an open port must not
+     * mark the check as passing. It only clears the earlier probe result. */
     bool open_port = f->look && f->status != CATALOG_CRITICAL;
     if (open_port || f->status == c->status) {
         if (old && (open_port || old->failures))

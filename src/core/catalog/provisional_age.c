@@ -40,8 +40,9 @@ struct provisional_arrival provisional_get_write_time(const struct provisional *
 
 /* ---- events, which leave no version if they repeat the committed state ---- */
 
-/* Kinds of event whose time is recorded. For a check, they are each reported status (enum
- * catalog_status) and CHECK_DEFINED. The two REPLACED events are recorded for a whole instance. */
+/* Kinds of client action whose time is recorded, to resolve conflicts with provisional writes. The
+ * values up to CATALOG_CRITICAL mean that a client reported that status for a check. CHECK_DEFINED
+ * also applies to one check; the other two apply to a whole instance. */
 enum { CHECK_DEFINED = CATALOG_CRITICAL + 1, CHECKS_REPLACED, MAINTENANCE_REPLACED };
 
 static uint64_t event_id(const struct catalog_key_parts *at, struct span id, int event)
@@ -82,9 +83,13 @@ void provisional_record_definition_time(struct provisional *p, const struct cata
         note_arrival(p, event_id(at, at->id, MAINTENANCE_REPLACED), a);
 }
 
-/* Lists the events that override this pending write if they happened later, and returns their
- * number. `registered` means that an earlier pending registration has won. An added check is then
- * not overridden by a committed definition, because that registration may remove the definition. */
+/* Stores in `out` the IDs of the client actions that would cancel the pending write `b` if they
+ * happened after it, and returns their number. For example, defining a check again cancels its
+ * pending removal.
+ *
+ * `registered` is true if an earlier pending registration of the instance will be merged. That
+ * registration may remove the committed definition of a check, so the definition does not cancel a
+ * pending write that adds the check. */
 static size_t list_overrides(const struct provisional_body *b, bool registered, uint64_t out[2])
 {
     const struct catalog_write *w = &b->write;
@@ -245,8 +250,9 @@ bool provisional_only_checks_changed(struct provisional *p, const struct kv_vers
     return same;
 }
 
-/* If version v was committed by the Raft proposal of a pending write, removes that write. The later
- * pending writes then count as based on v, so they do not conflict with it. */
+/* A write that was accepted provisionally may still commit through its original Raft proposal. If
+ * version `v` is such a commit, this removes the write from the pending list. Later pending writes
+ * to the same key are marked as having seen `v`, so that they do not conflict with it. */
 static void match_own_proposal(struct provisional *p, struct provisional_group *g,
                                const struct kv_version *v, struct provisional_arrival *a)
 {
@@ -269,9 +275,10 @@ static void match_own_proposal(struct provisional *p, struct provisional_group *
     p->stats.merges++;
 }
 
-/* Handles a pending write whose own Raft proposal has committed as version v. If that transaction
- * also wrote the health key, the pending check updates from that write on count as based on it, and
- * so do not conflict with it. */
+/* Keeps pending check updates from conflicting with their own client's earlier write. A write that
+ * was accepted provisionally may still commit through its original Raft proposal, here as version
+ * `v`. If that commit wrote the instance's health key, the check updates queued from that write on
+ * are marked as having seen the new revision. */
 static void rebase_check_updates(struct provisional *p, struct provisional_group *g,
                                  const struct kv_version *v, const struct catalog_key_parts *at)
 {

@@ -101,9 +101,10 @@ struct catalog_key_parts provisional_committed_key_parts(struct provisional *p,
     return at;
 }
 
-/* True if a tombstone is a real deregistration for the pending write e. A host's own record also
- * gets a tombstone when its last check or its maintenance is removed, which does not conflict with
- * unrelated writes. */
+/* True if a tombstone in the record's history counts as a deregistration that cancels the pending
+ * write `e`. For a service instance it always does. But a host's own record also gets a tombstone
+ * when it just becomes empty, after its last check or its maintenance is removed. That must not
+ * cancel unrelated writes. */
 static bool is_deregistration(const struct provisional_entry *e, const struct catalog_key_parts *at,
                               const struct catalog_record *before)
 {
@@ -124,14 +125,16 @@ struct provisional_history provisional_read_history(struct provisional *p,
                               &(struct catalog_health){ .hidden = false });
     h.health_changed = health && health->mod_revision != e->seen;
     for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
-        /* Follow the history across a change of the service name. A rename writes the old and the
-         * new record in one revision, so continue with the old record's previous version. If the
-         * old record was deregistered separately, continue with its tombstone. */
+        /* Step back to the previous version, following the instance if it moved to another service
+         * name. `own` is its record under the old name. A move writes both records in one revision,
+         * so continue with the version before `own`. If the old record was instead deregistered
+         * earlier, continue with its tombstone. */
         before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
         if (!before && own && own->mod_revision < v->mod_revision)
             before = own;
-        /* Stop at a committed registration. The pending one has already won against it, and so
-         * counts as newer whatever the timestamps say. */
+        /* If `e` is a registration, stop at the first committed version that changed more than
+         * checks. `e` has already won the conflict with that version, so it counts as newer
+         * whatever the timestamps say. */
         if (e->op == CATALOG_REGISTER && !provisional_only_checks_changed(p, before, v))
             break;
         if (!provisional_is_stored_version_newer(p, v, e))

@@ -124,12 +124,15 @@ struct provisional_history {
     struct catalog_record record; /* as committed now, with statuses; empty if there is none */
     const struct provisional_edit *edits;
     bool deregistered;
-    bool health_changed; /* only meaningful for a check update */
+    /* True if the health key was written after the pending write was accepted. Meaningful only if
+     * that write is a check update. */
+    bool health_changed;
 };
 struct provisional_history provisional_read_history(struct provisional *p,
                                                     const struct provisional_entry *e,
                                                     const struct catalog_key_parts *at);
-/* Returns the key parts `at`, with the service name under which that instance ID is committed. */
+/* Returns `at` with its service name replaced by the one that the instance has in the committed
+ * store. The names differ if the same instance ID was registered again under another service. */
 struct catalog_key_parts provisional_committed_key_parts(struct provisional *p,
                                                          struct catalog_key_parts at);
 bool provisional_was_check_edited(const struct provisional_history *h, struct span check);

@@ -59,9 +59,9 @@ static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
     return over ? PROVISIONAL_LOSES : PROVISIONAL_WAITS;
 }
 
-/* Decides whether the pending write e wins, loses or must wait in a conflict with the key's
- * committed version. Sets *sure if it loses whatever other members report about that version's
- * age. */
+/* Decides whether the pending write `e` overwrites the committed version of `key`, is dropped, or
+ * must wait. The write that was accepted later wins. The committed write's time may be an estimate
+ * that another member can still correct; *sure is set if `e` loses regardless of any correction. */
 static enum provisional_fate compete(struct provisional *p, const struct provisional_group *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
 {
@@ -103,9 +103,9 @@ static bool follows_lost_definition(const struct provisional_group *g,
     return false;
 }
 
-/* True if a later committed write has replaced the maintenance, check or status that the pending
- * write e sets. This covers conflicts that the age of e's own key does not reveal, such as a
- * deregistration. */
+/* True if the pending write `e`, which changes a check or the maintenance mode, was made obsolete
+ * by a later committed write. The later write may be to another key than the one that `e` writes.
+ * For example, the instance may have been deregistered since. */
 static bool is_outdated(struct provisional *p, const struct provisional_group *g,
                         const struct provisional_entry *e, const struct provisional_body *b,
                         bool registered)
@@ -121,8 +121,9 @@ static bool is_outdated(struct provisional *p, const struct provisional_group *g
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
         return h.deregistered || provisional_was_check_edited(&h, id);
-    /* Drop a status update if its check was removed or redefined since. The health key does not
-     * show that, because a new check gets its initial status without a write to it. */
+    /* Drop a pending status update if its check was removed or redefined since. This needs the
+     * history of the registration: a redefined check gets its initial status without a write to the
+     * health key, so that key shows no conflict. */
     if ((h.deregistered && !registered) ||
         (provisional_was_check_edited(&h, id) && follows_lost_definition(g, e)))
         return true;
@@ -148,9 +149,10 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_group 
     return c && age_ms < c->ttl_ms && age_ms < CATALOG_TOMBSTONE_MS;
 }
 
-/* True if a pending check update is too old, or a later update has replaced it. If the health key
- * has changed, it also loses to a later registration, which may have reset the status. is_outdated
- * handles the other conflicts. */
+/* True if `e` is a pending update of a check's status that must be dropped: a later update reported
+ * another status, or `e` is too old. If the instance's health key was written since, a later
+ * registration also cancels `e`, because it may have reset the status. is_outdated handles the
+ * other conflicts. */
 static bool is_stale_update(struct provisional *p, const struct provisional_group *g,
                             const struct provisional_entry *e, const struct provisional_body *b,
                             bool registered)
@@ -272,9 +274,12 @@ static bool is_final_removal(const struct provisional_group *g, const struct pro
     return e->op == CATALOG_DEREGISTER;
 }
 
-/* Protects later committed writes from the side effects of the pending write e, whose conflict
- * check covered only its main key. Removes from t any operation on a maintenance that was written
- * later. Returns false if e loses to a later write to the same ID under another service name. */
+/* Keeps the transaction `t`, which merges the pending write `e`, from overwriting newer committed
+ * data. Only the main key of `e` was checked for conflicts, but `t` can write other keys too.
+ *
+ * If the instance's maintenance key was written after `e`, the operation on it is removed from `t`.
+ * Returns false if `e` must be dropped, because the same instance ID was written later under
+ * another service name. */
 static bool keep_later_writes(const struct provisional *p, const struct provisional_group *g,
                               const struct provisional_entry *e,
                               const struct catalog_key_parts *own, struct txn *t)
@@ -311,7 +316,8 @@ static void apply(struct provisional *p, struct provisional_group *g, struct pro
         e->fate = PROVISIONAL_LOSES;
         return;
     }
-    /* Until the merge, a registration must not hide a maintenance that was committed later. */
+    /* A registration with `replace` normally ends maintenance. While it is only pending, keep
+     * showing a maintenance that was committed after it. */
     struct catalog_write shown = *w;
     if (!merging && w->replace &&
         was_written_later(p, provisional_key_for_op(CATALOG_MAINTAIN, &b->place, x.arena), e))
@@ -369,8 +375,9 @@ static void merge_registration(struct provisional *p, struct provisional_group *
     }
 }
 
-/* Reapplies a maintenance change that was committed after the pending write e, under the instance's
- * committed service name. If the instance was renamed, e's conflict check missed that key. */
+/* Preserves a newer maintenance setting when pending writes move an instance to another service
+ * name. The setting is stored under the old name (`committed`), so the conflict check of `e` did
+ * not see it. If it was written after `e`, it is applied again under the new name. */
 static void restore_later_maintenance(struct provisional *p, struct provisional_group *g,
                                       const struct provisional_entry *e, struct provisional_body b,
                                       const struct catalog_key_parts *committed)
@@ -385,8 +392,9 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
     apply(p, g, &step, &b, true);
 }
 
-/* Ends an older maintenance for a pending deregistration, or a registration with `replace`, even
- * though that write has lost its conflict. */
+/* Turns off the instance's maintenance mode on behalf of the pending write `e`, which is otherwise
+ * dropped because a newer write has won. A deregistration, or a registration with `replace`, would
+ * have ended the maintenance had it committed in time. A maintenance set after `e` is kept. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_group *g,
                                     const struct provisional_entry *e, struct provisional_body b)
 {
@@ -435,7 +443,9 @@ void provisional_replay_instance_writes(struct provisional *p, struct provisiona
     for (size_t k = 0; k < g->entries.n; k++) {
         struct provisional_entry *e = g->entries.items[k];
         struct provisional_body b = provisional_get_entry_body(p, e);
-        if (k == 0) /* Find the committed service name first, before the pending writes hide it. */
+        /* Look up the instance's committed service name before replaying the first pending write,
+         * because a replayed registration can change the name. */
+        if (k == 0)
             committed = provisional_committed_key_parts(p, b.place);
         if (merging && e->fate == PROVISIONAL_LOSES)
             end_earlier_maintenance(p, g, e, b);
@@ -473,7 +483,8 @@ static bool guard_key(const struct provisional *p, struct span key, struct txn *
     return true;
 }
 
-/* Returns false if the write does not fit into the transaction. */
+/* Adds the write of the uncommitted value `s` to the transaction, with compares on all keys of its
+ * instance. Returns false if the transaction is full. */
 static bool write_shadow(const struct provisional *p, const struct catalog_shadow *s,
                          int64_t check_late_ms, struct txn *t)
 {

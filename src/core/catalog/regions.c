@@ -119,7 +119,8 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
             uint32_t at = crc32c(crc32c(0, agent.data, agent.len), id.data, id.len) & (n - 1);
             if (i->record && !nodes) {
                 write_instance(i, &scratch, &pieces[at]);
-            } else if (i->record && last[at] != i->agent) { /* a node's instances are adjacent */
+            } else if (i->record && last[at] != i->agent) {
+                /* The instances are sorted by node, so each node is written once per piece. */
                 write_node(i->agent, &scratch, &pieces[at]);
                 last[at] = i->agent;
             }

@@ -32,7 +32,8 @@ struct catalog_key_parts catalog_key_parts_for_write(const struct catalog *c,
     return p;
 }
 
-/* Most heartbeats change nothing, so they are handled without parsing the record. */
+/* Builds the transaction for a client's update of a TTL check. Most updates only repeat the current
+ * status, so that case returns an empty transaction without parsing the record. */
 static enum err plan_check_update(const struct catalog_scope *x, const struct catalog_write *w,
                                   struct txn *out)
 {

@@ -7,7 +7,8 @@
  * longer. */
 enum { STEP_CHANGES = 40 };
 enum { FORMAT = 1, DELETES = 0xff, ID_DIGITS = 10, STEP_DIGITS = 6, IDS_PER_ERA = 10000 };
-#define ID_BASE_END INT64_C(9000000000) /* keeps IDs within ID_DIGITS */
+/* The start of an ID range wraps at this number, so that batch IDs fit in ID_DIGITS digits. */
+#define ID_BASE_END INT64_C(9000000000)
 
 /* ---- keys ---- */
 
@@ -15,8 +16,9 @@ static const char *const places[] = {
     [BATCH_HEAD] = "head/", [BATCH_OPEN] = "open/", [BATCH_DONE_KEYS] = "done/"
 };
 
-/* Returns the key of one step of a batch. If step < 0, the key ends with the batch id, followed by
- * a slash unless it is the key of the batch's head record. */
+/* Builds a store key for batch `id`: "head/ID" for its main record, "open/ID/STEP" for a pending
+ * step, or "done/ID/STEP" for a completed step. To get a prefix, omit the step by passing a
+ * negative `step`, and the ID by passing 0. */
 static struct span key_of(enum batch_place place, int64_t id, int64_t step, struct arena *arena)
 {
     struct buf b;

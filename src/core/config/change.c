@@ -152,9 +152,10 @@ bool change_ends_rollout(const struct change_set *c, struct span key, struct spa
  * ones. */
 enum rewrite {
     REWRITE_NEVER,
-    REWRITE_FOR_ROLLOUTS, /* write it if the write ends a rollout */
-    /* Also write a flag that a scheduled draft would switch on, so that the draft fails. Imports do
-     * not use this case, because a periodic import would make every such draft fail. */
+    REWRITE_FOR_ROLLOUTS, /* write an unchanged value if doing so ends the key's rollout */
+    /* Also write an unchanged flag if a scheduled draft would switch it on. The write gives the
+     * flag a new revision, so the draft fails with a conflict and the flag stays off. Imports do
+     * not use this mode, because a periodic import would make every such draft fail. */
     REWRITE_FOR_DRAFTS,
 };
 
@@ -170,7 +171,8 @@ static bool is_scheduled(struct rewriter *r, const struct kv *kv, const struct c
         r->scheduled = draft_find_scheduled_flags(kv, arena);
     for (size_t i = 0; i < r->scheduled->n; i++) {
         const struct change *s = &r->scheduled->items[i];
-        bool is_prefix = s->key.data[s->key.len - 1] == '/'; /* all flags of an environment */
+        /* A key that ends with a slash stands for all flags of an environment. */
+        bool is_prefix = s->key.data[s->key.len - 1] == '/';
         if ((is_prefix ? span_starts(x->key, s->key) : span_equal(x->key, s->key)) &&
             !(s->before && draft_key_is_newer(x->before, s->before)))
             return true;

@@ -355,8 +355,9 @@ static void require_rollout(struct validator *c, const struct guard_walk *w)
     if (c->consent->rollout || c->consent->as_draft ||
         (c->consent->now && draft_may_approve_key(c->world, impact_value_key(v, c->scratch))))
         return;
-    /* A rollout cannot create a flag. So allow creating one that is switched off, or an unchanged
-     * override of an inherited flag. Either can then be changed by a rollout. */
+    /* The guard requires a rollout, but a rollout can only change a flag that exists. So allow two
+     * harmless ways to create a flag directly: switched off, or as an exact copy of the inherited
+     * flag. */
     if (v->kind == LINK_FLAG &&
         (!v->change || (!v->source[IMPACT_BEFORE].len &&
                         flagset_is_off_and_false(v->stored[IMPACT_AFTER].value, c->scratch))))
@@ -411,8 +412,9 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
            is_invalid(c, schema, value);
 }
 
-/* True if the value violated the schema before the transaction. If the environment newly inherits
- * the value, it is checked in the environment that stores it and in the parent. */
+/* True if the config `v` already violated the schema before the transaction. If its environment
+ * only starts to inherit the config now, there is no old value there to test. The config is then
+ * tested as two other environments saw it: the one that stores it, and the new parent. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
@@ -480,7 +482,7 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
         return;
     if (span_equal(source, v->cause) && ((v->direct && !c->consent->judged) ||
                                          !resolve_has_references(v->stored[IMPACT_AFTER].value)))
-        return; /* check_config has validated this very value */
+        return; /* check_config has already validated this value as part of the write */
     while (!c->impact.over && config_rule_walk_next_name(&walk)) {
         const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         impact_charge_work_budget(&c->impact, IMPACT_LOOKUP_COST);
@@ -531,7 +533,8 @@ static const struct rollout_set *other_rollouts(struct validator *c)
                 config_lookup_after_txn(c->kv, c->impact.txn, NULL, x->key, 0, &written, &value);
             ends = ends || (written && (puts || kv_get(c->kv, x->key, 0)));
         }
-        if (!ends || c->impact.txn->n_success > KV_OPS_MAX) /* a batch is not atomic */
+        /* A batch is not atomic, so a rollout that it ends still counts as running. */
+        if (!ends || c->impact.txn->n_success > KV_OPS_MAX)
             others->items[others->n++] = all->items[i];
     }
     return others;
@@ -571,7 +574,7 @@ static void add_staged_error(struct validator *c, enum err e, const struct rollo
     add_error(c, e, &(struct config_fault){ .message = text });
 }
 
-/* As with stored values, a config that was already broken does not block the write. */
+/* Reports a config that the write breaks for a rollout's clients, unless it was broken before. */
 static void on_staged_config(void *context, const struct staged_config *x)
 {
     struct validator *c = context;
@@ -600,9 +603,10 @@ static void on_staged_config(void *context, const struct staged_config *x)
     arena_reset(c->scratch);
 }
 
-/* Checks the write against the running rollouts. A rollout was checked against guards only with the
- * values at its start. Its clients would get an unchecked value if the write made a guarded value
- * depend on a rollout key, or changed a dependency of the rollout's new values. */
+/* Checks that the write does not let a running rollout bypass a guard. Guards checked the rollout
+ * only against the values stored at its start. A later write could give the rollout's clients an
+ * unchecked value in two ways: by making a guarded value depend on a key that is being rolled out,
+ * or by changing a value that the rollout's new values depend on. */
 static void check_new_rollouts(struct validator *c, size_t from, size_t to)
 {
     struct impact all = { .world = c->world,
@@ -708,8 +712,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_build_unchanged_compare(c->kv, KEYS_SCHEMA);
     ranges[1] = config_build_unchanged_compare(c->kv, KEYS_GUARD);
-    /* With the fence key (fence.c), concurrent changes to environments are detected without this
-     * compare. */
+    /* Detect concurrent environment changes, unless the "confman/fence" compare already does. */
     if (c->changes_environments && !fenced)
         ranges[fixed++] = config_build_unchanged_compare(c->kv, KEYS_ENV);
     if (links || !fenced)
@@ -780,8 +783,9 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     const struct kv_txn *txn = c->resolving.txn;
     const char *why;
     c->changes_environments = true;
-    /* A rollback may delete the record of a parent environment: parents need no record, so there
-     * may have been none at the target revision. */
+    /* Skip the check for a step of a validated batch, and for a forced deletion. A full rollback
+     * may also delete the record of an environment that has children: a parent needs no record, and
+     * may have had none at the target revision. */
     if (c->consent->judged || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
     enum err e = deletes
@@ -950,7 +954,7 @@ enum err config_validator_check_next(struct review *r, const struct kv *kv, size
     bool configs = false, go_on = true;
     size_t from = r->at;
     validator_open(c, kv, r->all, &scratch);
-    c->resolving.seen = NULL; /* no compares are built from the keys read */
+    c->resolving.seen = NULL; /* do not record reads: this validator builds no compares */
     for (; budget && r->at < r->all->n_success && go_on; budget--, r->at++) {
         go_on = check_op(c, &r->all->success[r->at], &configs);
         arena_reset(&scratch);
@@ -990,6 +994,6 @@ void config_validate_request(const struct config_callbacks *world,
                 : e != ERR_OK ? OUTCOME_RULE_VIOLATED
                               : OUTCOME_PLANNED;
     out->err = may != ERR_OK ? may : e;
-    if (out->err == ERR_GUARD_RAW) /* the default message fits only raw writes */
+    if (out->err == ERR_GUARD_RAW) /* replace the default message, which is about raw writes */
         out->detail = "a guarded value cannot depend on a key that has a lease";
 }

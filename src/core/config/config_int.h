@@ -95,7 +95,8 @@ struct reference {
     bool secret;
     struct span environment; /* environment of the config; empty for the reader's environment */
     struct span key;         /* config key, or secret path */
-    struct span name_space, member; /* used only for secrets */
+    /* For a reference to a secret: the secret's namespace, and the field to read. */
+    struct span name_space, member;
 };
 /* Parses a reference. Returns false if it is invalid, but still fills in *out as far as
  * possible. */
@@ -141,7 +142,7 @@ enum err reference_find_cycle(struct cycles *r, struct span environment, struct 
 
 enum {
     RESOLVE_DEPTH_MAX = 16,        /* length of a chain of references */
-    RESOLVE_REFERENCES_MAX = 1000, /* per config read, or per write */
+    RESOLVE_REFERENCES_MAX = 1000, /* most references followed for one config read or one write */
     RESOLVE_BYTES_MAX = 4 << 20,   /* output bytes, summed over all expansion steps */
     RESOLVE_PARSED_MAX = 16 << 20, /* bytes of JSON parsed to follow references */
     RESOLVE_REFERENCE_COST = 4096, /* One reference counts as this many bytes of work. */
@@ -173,8 +174,8 @@ bool link_parse_store_key(struct span key, enum link_kind *kind, struct span *en
 bool link_flag_may_refer(struct span value);
 /* Builds an index that covers only guards, not references. The caller must close it. */
 struct links *links_open_for_guards(const struct kv *kv, struct alloc *alloc);
-/* These three functions return true if the index is NULL. Otherwise their result is exact, despite
- * the "may" in their names. */
+/* The next three functions answer exactly if they are given an index. If `l` is NULL, they cannot
+ * know, and return true. */
 bool links_guard_may_refuse_raw(const struct links *l);
 bool links_may_cross_environments(const struct links *l); /* a reference names an environment */
 bool links_may_have_children(const struct links *l, struct span environment, struct arena *arena);
@@ -223,8 +224,9 @@ struct dangling {
     void *context;
     struct parsed_flagset *flagsets; /* parsed shared flag rules, cached in flagsets_arena */
     struct arena *flagsets_arena;
-    size_t looked;                       /* referrers examined so far */
-    struct span environment, name;       /* the deleted target that is being checked */
+    size_t looked; /* referrers examined so far */
+    /* The config, flag or rule being deleted, to which references are searched. */
+    struct span environment, name;
     struct span told[CONFIG_FAULTS_MAX]; /* referrers already reported, to avoid duplicates */
     size_t n_told;
 };
@@ -296,9 +298,9 @@ enum err draft_authorize_propose(const struct change_set *c, struct span as_user
 /* Checks that, for every key, as_user (empty for the caller) can both put and delete it or has the
  * "approve" permission. */
 enum err draft_authorize_review(const struct change_set *c, struct span as_user) MUST_CHECK;
-/* Checks that the caller may review the draft. It needs review permission on the changed keys. Read
- * permission on them is enough if it has review permission on the guarded values that they
- * affect. */
+/* Checks that the caller may review the draft. There are two ways to qualify. The caller may have
+ * review permission on all keys that the draft changes. Or it may have read permission on those
+ * keys, and review permission on the guarded values that they affect. */
 enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *kv,
                                   struct arena *arena) MUST_CHECK;
 /* Checks that the caller can edit, delete or unschedule the draft: its author and reviewers can. */

@@ -4,8 +4,9 @@
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
 
-/* Returns the impact of those changes that can alter which stored definition of a flag an
- * environment uses. */
+/* Computes the values affected by the change set's writes to flags and environment records, or
+ * returns NULL if it has no such writes. Only these writes can make an environment use a different
+ * definition of a flag. */
 static const struct impact *impact_on_flags(const struct change_set *c, const struct kv *kv,
                                             struct arena *arena)
 {

@@ -4,7 +4,9 @@
 
 struct draft_conflicts {
     const char **why; /* for each change, the reason for its conflict, or NULL */
-    /* The lowest and highest key of the flags that the draft replaces with others; may be empty. */
+    /* The key range of the flag definitions that an environment stops using when the draft is
+     * published; empty if there are none. Publishing checks this range for a flag that is switched
+     * off concurrently. */
     struct span first_replaced, last_replaced;
 };
 

@@ -23,11 +23,13 @@
 struct dependency {
     enum link_kind kind;
     struct span environment, name;
-    const struct impact_value *reader; /* the guarded value that depends on it */
-    struct span source;                /* the store key that provides it; empty if it is missing */
+    const struct impact_value *reader; /* the guarded value that has this dependency */
+    struct span source; /* the store key that holds the value; empty if there is none */
     struct found value;
-    bool written;   /* the change provides the value */
-    bool uncovered; /* a Spring fallback value; see impact_find_spring_fallback_envs */
+    bool written; /* true if the draft or rollout itself writes this value */
+    /* True if this is an overridden config that Spring clients fall back to, because the change
+     * removes a property from the override. */
+    bool uncovered;
     struct dependency *next;
 };
 
@@ -35,7 +37,7 @@ struct dependency {
 struct closure {
     struct impact *impact;
     enum impact_side side;
-    bool any_guard; /* otherwise only guards that require approvals count */
+    bool any_guard; /* true to consider all guards, not only those that require approvals */
     struct map by_name;
     struct dependency *first, *last, *current;
     struct arena *scratch;
@@ -89,8 +91,8 @@ static void on_reference(void *context, const struct reference *r)
     add_target(c, LINK_CONFIG, r->environment, r->key);
     if (!(reader->spring || c->current->uncovered) || r->environment.len)
         return;
-    /* In an environment without a record, Spring looks for a reference's target both in that
-     * environment and in "default". */
+    /* Add the other places where the reference may be resolved for a Spring client. If the client's
+     * environment has no parent, these are that environment and "default". */
     bool alone = reader->environment->levels[c->side] == 1;
     if (alone || impact_is_spring_app_root_key(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
@@ -236,7 +238,7 @@ static uint64_t digest_of_new(const struct closure *before, const struct closure
     for (size_t i = 0; i < added.n; i++) {
         const struct change *x = &added.items[i];
         if (i && span_equal(x->key, x[-1].key))
-            continue; /* several guarded values depend on it */
+            continue; /* hash a dependency once, even if several guarded values share it */
         digest = digest_add(digest_add(digest, x->deletes, x->key), x->type, x->value);
     }
     return digest;
@@ -292,7 +294,7 @@ enum { REACHED_LISTED_MAX = 1000 };
 
 struct reached {
     struct span *names; /* names of the affected environments */
-    uint64_t *values;   /* see value_id */
+    uint64_t *values;   /* for each affected value, a hash of its kind, environment and name */
     uint64_t *places;   /* for each value, the digest of its environment's name */
     size_t n, n_values;
     uint64_t digest; /* order-independent digest of `values` */
@@ -357,7 +359,8 @@ static struct reached find_reached(const struct change_set *c, const struct kv *
     return out;
 }
 
-/* Writes one array of values for each environment. */
+/* Writes the JSON field "groups", which has one array for each environment with the IDs of its
+ * affected guarded values. approval_is_split reads it. */
 static void write_groups(struct jsonw *w, const struct reached *guarded, struct arena *arena)
 {
     jsonw_put_array(w, "groups");
@@ -380,7 +383,9 @@ void draft_write_affected_environments(struct jsonw *w, const struct change_set 
     jsonw_array(w);
     for (size_t i = 0; i < all.n; i++)
         jsonw_text(w, all.names[i]);
-    jsonw_object(w); /* older members skip an item that is not a string */
+    /* Append the affected values as an object. Older releases expect only environment names in this
+     * array, but skip items that are not strings. */
+    jsonw_object(w);
     if (all.n_values > REACHED_LISTED_MAX) {
         jsonw_put_text(w, "digest", format_id(guarded.digest, arena));
     } else {
@@ -432,7 +437,10 @@ static bool approval_covers(const struct jdoc *reached, const struct reached *gu
     return covers;
 }
 
-/* True if an environment would get some, but not all, of the guarded values that were approved. */
+/* True if the draft would now change only some of the guarded values that a reviewer approved
+ * together for one environment, for example because a new override hides the others. Nobody has
+ * reviewed that combination. `reached` is the list stored with the approval, and `all` is what the
+ * draft affects now. */
 static bool approval_is_split(const struct jdoc *reached, const struct reached *all,
                               struct arena *arena)
 {
@@ -497,7 +505,7 @@ struct staged_search {
     struct impact *write;
     struct map names; /* names of the configs that the write's impact has examined */
     struct map rules; /* the shared rules that the write changes, by environment and name */
-    bool named;       /* a staged value refers to one of `names` */
+    bool named;       /* result: a value being rolled out may depend on one of `names` or `rules` */
     staged_reader_callback *visit;
     void *context;
 };
@@ -539,8 +547,9 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
         } else if (span_starts(op->put.key, keys_prefix(KEYS_FLAG))) {
             s->named = s->rules.n && link_flag_may_refer(op->put.value);
         } else {
-            /* Check the config's own name too: its new value may expose a Spring property of a
-             * config that it overrides. */
+            /* Look for the rolled-out config's own name as well as for its references. If its new
+             * value drops a property, Spring clients fall back to the config of the same name in an
+             * ancestor environment, which the write may change. */
             rollout_split_key(op->put.key, &environment, &name);
             s->named = map_get(&s->names, hash_bytes(name, 0)) != NULL;
             config_for_each_reference(op->put.value, op->put.type, arena, on_staged_reference, s);
@@ -571,13 +580,16 @@ bool rollout_build_final_write_txn(const struct rollout *r, const struct kv *kv,
     return true;
 }
 
-/* True if the write changes a new dependency of a rollout, or the key that provides it. */
+/* `d` is a value that a rollout's new values (`staged`) depend on. Returns true if the write
+ * changes `d`, or makes it come from another key, for example by deleting an override. */
 static bool write_changes(const struct staged_search *s, const struct kv_txn *staged,
                           const struct dependency *d, struct arena *scratch)
 {
     const struct impact *m = s->write;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    if (d->kind != LINK_CONFIG) /* a guarded rollout adds no prerequisites */
+    /* Besides configs, only shared rules need checking, because a guarded rollout cannot add a
+     * prerequisite flag. */
+    if (d->kind != LINK_CONFIG)
         return d->kind == LINK_RULE && map_get(&s->rules, rule_hash(d->environment, d->name));
     size_t levels =
         environment_ancestry_after_txn(m->kv, m->txn, d->environment, 0, scratch, chain);

@@ -180,7 +180,8 @@ void draft_write_earlier_authors(struct jsonw *w, const struct draft *d, struct 
     jsonw_array_end(w);
 }
 
-/* An edit can keep any part of what earlier authors wrote, so they all remain authors. */
+/* True if `user` wrote any edit of the draft. Earlier authors count, because a later edit can keep
+ * any part of what they wrote. */
 static bool is_author(const struct kv *kv, const struct draft *d, struct span user)
 {
     return span_equal(user, draft_author(kv, d->record)) ||

@@ -63,8 +63,9 @@ struct span environment_record_key(struct arena *arena, struct span name)
 
 /* ---- parents ---- */
 
-/* Recognizes the two forms that environment_build_put_txn writes. Validating a write reads every
- * record, which is slow with the JSON parser. */
+/* Fast path for reading an environment's parent: matches the record against the two exact forms
+ * that environment_build_put_txn writes. Validating a write reads every environment's record, which
+ * would be slow with the JSON parser. */
 static bool parse_canonical_record(struct span record, struct span *parent)
 {
     struct span head = SPAN("{\"parent\":\""), tail = SPAN("\"}");
@@ -193,7 +194,8 @@ static struct span *names_after(const struct kv *kv, const struct kv_txn *txn, s
     struct kv_range_result r;
     enum err e = kv_range(kv, &all, arena, &r);
     CHECK(e == ERR_OK);
-    /* The list may be truncated, but only after it has exceeded ENVIRONMENTS_MAX. */
+    /* Leave space for ENVIRONMENTS_MAX + 1 new names. Any further ones can be dropped, because the
+     * list is then already long enough to show that the limit is exceeded. */
     size_t room = r.n + ENVIRONMENTS_MAX + 1;
     struct span *names = ARENA_ARRAY(arena, struct span, room);
     struct found any;

@@ -1,4 +1,5 @@
-/* explain: stands in for a value that is not known, to explain permissions. Pure. */
+/* explain: placeholder values for `confman auth can-i`, which checks a write without its value.
+ * Pure. */
 #pragma once
 #include "core/config/config.h"
 

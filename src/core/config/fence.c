@@ -1,9 +1,11 @@
-/* Keeps a write from being applied after what it reaches has changed.
+/* Builds the compares that fail a write if a concurrent write has changed which values it affects.
  *
- * No compare on existing keys can detect a new reference. So a structural transaction (see struct
- * impact) puts the key "confman/fence", and every validated transaction requires that key to be
- * unchanged. A structural transaction also compares the keys that it read, which detects ordinary
- * writes. Ordinary writes never conflict with each other.
+ * For example, one client edits config A while another makes the guarded config B refer to A. The
+ * first write never read B, so comparing the keys that it read cannot detect the race. Therefore a
+ * write that changes such dependencies (impact.structural) also puts the key "confman/fence", and
+ * every validated write requires that key to be unchanged. For the opposite order of commits, a
+ * structural write also compares the keys that it read. Ordinary writes never conflict with each
+ * other.
  *
  * While a guard has "refuse_raw", raw writes follow the same rules. They carry the compares and the
  * put in a struct request_fence. */
@@ -18,8 +20,9 @@ static struct kv_compare key_unchanged(struct span key, int64_t mod_revision)
     };
 }
 
-/* Returns a compare that fails if a key in the range is written. It misses deletions, but every
- * relevant deletion also puts the fence key. */
+/* Returns a compare that fails if a key in the range is put. A range compare cannot detect a
+ * deletion. That is safe, because a deletion that matters also puts "confman/fence", which is
+ * compared separately. */
 struct kv_compare fence_range_unchanged(const struct kv *kv, struct span key, struct span end)
 {
     return (struct kv_compare){ .key = key,

@@ -82,7 +82,8 @@ static bool compare_file_step(struct gather *g, size_t budget)
         x->same = now && now->type == x->type && span_equal(kv_value(now), x->value);
         if (x->same && change_ends_rollout(c, x->key, x->value, &g->scratch)) {
             x->same = false;
-            x->value = arena_copy(g->arena, x->value); /* it may be in the scratch arena */
+            /* Copy the value, because it may point into the scratch arena. */
+            x->value = arena_copy(g->arena, x->value);
         }
         x->value = x->same ? SPAN_NONE : x->value;
         c->unchanged += x->same;
@@ -283,8 +284,8 @@ enum err batch_planner_plan_keys(struct gather *g, const struct kv *kv, size_t b
 void batch_planner_sort_changes(struct gather *g)
 {
     struct change_set *c = g->c;
-    /* An empty change set, used to build operations without change logs, which need no
-     * validation. */
+    /* Build the operations with an empty change set, so that no puts of change log messages are
+     * added. The operations are used only for validation. */
     const struct change_set plain = { .n = 0 };
     size_t kept = 0;
     for (size_t i = 0; i < c->n; i++)

@@ -9,7 +9,8 @@
 #include "core/config/impact.h"
 #include "core/rollout/rollout.h"
 
-enum { MERGE_COST = 1024 /* per plan and value */ };
+/* Charged to the work budget for each plan that is merged for a value. */
+enum { MERGE_COST = 1024 };
 
 /* Which value of a plan setting is the stricter one. With SAME, no value is stricter than another.
  * OPTIONAL is like SAME, but a set value is stricter than an unset one. */
@@ -39,7 +40,8 @@ struct setting {
     struct origin from;
 };
 
-/* What a series of nested guards requires. */
+/* The rollout settings and waves that result from merging the plans of nested guards, such as
+ * "shop/" and "shop/db/". */
 struct value_plan {
     struct setting settings[FIELDS], waves;
 };
@@ -51,8 +53,11 @@ struct plan_list {
 
 /* The guards of one value that require a rollout. */
 struct value_guards {
-    struct plan_list *plans;  /* innermost first; the guards that name the value come last */
-    struct setting innermost; /* the innermost plan of a guard that names the value */
+    /* The guards' rollout plans: first from guards that cover the value indirectly (see
+     * guard_covers), then from guards whose name matches it. Each group has the innermost guard
+     * first. */
+    struct plan_list *plans;
+    struct setting innermost; /* the plan of the innermost guard whose name matches the value */
     struct origin minimum;    /* a guard with "rollout": true */
 };
 
@@ -69,8 +74,9 @@ struct merged_plan {
     struct setting settings[FIELDS], waves;
     struct setting written;  /* the innermost plan of a key that is written directly */
     struct wave_list *lists; /* the distinct waves of all values */
-    /* Two guards with "rollout": true. `minimum` is any such guard; `unplanned` is one whose value
-     * has no prescribed plan. */
+    /* Guards with "rollout": true, kept for error messages and to enforce their minimum
+     * requirements. `minimum` is any such guard. `unplanned` is one that covers a value for which
+     * no guard prescribes a plan. */
     struct origin minimum, unplanned;
     struct jdoc gates; /* the merged "gates" array; its elements are in `items` */
     struct jdoc items[ROLLOUT_GATES_MAX + 1];
@@ -149,9 +155,12 @@ static bool is_within(const struct jdoc *a, const struct jdoc *b, bool flags)
            (!flags || jdoc_compare(own, size, &steps, UINT64_MAX) <= 0);
 }
 
-/* True if no wave in the list `a` rolls out faster than in `required`. NULL means the default
- * waves. Their sizes depend on the clients, so they can be compared only with a single wave for all
- * clients. */
+/* True if the rollout waves `a` are at least as cautious as the waves that a guard requires: no
+ * wave is larger than the required wave at the same position.
+ *
+ * A NULL list means the default waves, whose sizes depend on the clients and are not known here.
+ * The default waves satisfy only a guard that also uses them, or one that allows all clients in a
+ * single wave. */
 static bool is_as_gradual(const struct jdoc *a, struct setting required)
 {
     const struct jdoc *b = required.json;
@@ -177,9 +186,10 @@ static bool selects_by_label(const struct jdoc *waves)
     return false;
 }
 
-/* True if the waves `a` of one value can also be used for a value whose guard requires the waves
- * `b`. Waves selected by label are a risk: if none of the second value's clients has the label,
- * they all change at once in the last wave. */
+/* True if a rollout with the waves `a` also satisfies a guard that requires the waves `b`. Waves
+ * that select clients by label cannot be compared by size, so such lists must be equal, unless `b`
+ * allows all clients at once. If none of the guarded value's clients had the label, they would all
+ * change together in the last wave. */
 static bool can_replace(const struct jdoc *a, struct setting b)
 {
     return is_equal(a, b.json) || (b.json && covers_all(b.json->items)) ||
@@ -302,8 +312,9 @@ static const char *merge_setting(struct merged_plan *all, size_t field, struct s
     return NULL;
 }
 
-/* Keeps the most gradual waves. A later list can resolve a conflict between two earlier ones, so
- * check_waves looks for conflicts at the end. */
+/* Adds one guard's list of rollout waves to `all`, and makes it the chosen list if it also
+ * satisfies the current choice. Conflicts are not reported here but by check_waves at the end,
+ * because a later list may satisfy two lists that conflict with each other. */
 static void merge_waves(struct merged_plan *all, struct setting waves)
 {
     for (const struct wave_list *x = all->lists; x; x = x->next)
@@ -335,9 +346,13 @@ static void list_environment(struct merged_plan *all, const struct impact_value 
         p->environments[p->n_environments++] = arena_copy(all->arena, e->name);
 }
 
-/* Merges the plans of one value's guards into `all`. If a guard that covers the value directly has
- * a plan, all other plans count as nested in that plan. Otherwise the plans may belong to different
- * applications, so a plan is nested only in a plan with a shorter prefix. */
+/* Merges the rollout plans of the guards that cover `v` into `all`. Returns an error message, or
+ * NULL.
+ *
+ * If a guard whose name matches `v` has a plan, all the plans are merged as one nested series, in
+ * which inner plans can only tighten the outermost. Otherwise the guards may belong to unrelated
+ * applications, so two plans count as nested only if one guard's name is a prefix of the
+ * other's. */
 static const char *merge_value(struct merged_plan *all, const struct impact_value *v)
 {
     struct value_guards found = find_guards(all, v);
@@ -376,9 +391,10 @@ bool guard_wave_has_limited_exposure(const struct rollout_wave *w)
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
-/* Merges in the default settings for a guarded value that has no prescribed plan. The user cannot
- * choose these settings once another value has a plan. The bake time is skipped, because it has its
- * own minimum. */
+/* Handles a rollout in which one value's guard prescribes a plan, while another's says only
+ * "rollout": true. The user cannot choose settings once any plan is prescribed, so the default
+ * settings are merged in on behalf of the second value. The bake time is skipped, because it has
+ * its own minimum. */
 static const char *merge_unplanned(struct merged_plan *all)
 {
     const char *why = NULL;
@@ -399,8 +415,9 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
         p->bake_s = GUARD_BAKE_MIN_S;
     if (p->n_waves && rollout_wave_covers_all(p->waves))
         p->n_waves = 0; /* the default waves satisfy both guards */
-    /* Skip leading waves that select by label: they may match no client of the value that has no
-     * plan of its own. */
+    /* Find the first wave that does not select clients by label. If an affected value has no
+     * prescribed plan of its own, its clients may lack those labels, so that wave may be the first
+     * to reach them. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
     if (!p->n_waves || (first < p->n_waves && guard_wave_has_limited_exposure(&p->waves[first])))

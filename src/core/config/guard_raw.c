@@ -12,13 +12,16 @@ enum { GUARDED_PREFIXES = sizeof(guarded_prefixes) / sizeof(guarded_prefixes[0])
 
 struct raw_write {
     const struct kv *kv;
-    struct arena *arena; /* NULL to find out only whether a guarded prefix is touched */
+    /* If NULL, no changes are collected; the caller only wants to know `touches`. */
+    struct arena *arena;
     struct change_set *changes;
-    struct span scanned;              /* the prefix that is being searched for leases */
-    struct span deleted, deleted_end; /* covers the guarded parts of all deleted ranges */
+    struct span scanned; /* the prefix being scanned for keys that have a lease */
+    /* One key range that encloses all the ranges of configs, flags and environments that the write
+     * deletes. */
+    struct span deleted, deleted_end;
     bool touches, over;
-    bool deletes;  /* a key is deleted, now or with its lease */
-    bool branches; /* some of the operations can run without the others */
+    bool deletes;  /* the write deletes a key, or attaches a lease that will delete it later */
+    bool branches; /* the transaction has a nested transaction, or writes in its failure branch */
 };
 
 static void add_change(struct raw_write *w, struct change x)
@@ -36,7 +39,9 @@ static void add_put(struct raw_write *w, const struct kv_put *p)
 {
     if (!keys_is_reserved(p->key) || !impact_is_tracked_key(p->key))
         return;
-    if (p->lease) /* the key will be deleted with the lease */
+    /* Count a put with a lease as a deletion too, because the key is deleted when the lease
+     * expires. */
+    if (p->lease)
         add_change(w, (struct change){ .key = p->key, .deletes = true });
     const struct kv_version *now = p->ignore_value ? kv_get(w->kv, p->key, 0) : NULL;
     add_change(w, (struct change){ .key = p->key, .value = now ? kv_value(now) : p->value });
@@ -114,10 +119,13 @@ bool guard_raw_write_needs_check(const struct links *links, const struct kv *kv,
     return guard_can_apply_to_raw_write(kv, r) && links_guard_may_refuse_raw(links);
 }
 
-/* Merges all branches into one sorted transaction. Two cases cannot be analyzed and are treated as
- * exceeding the limit. One is two different writes of an environment's record or shared rules. The
- * other is a change of parent combined with writes in other branches, which could hide its
- * effect. */
+/* Combines the writes from all branches of an etcd transaction into one list, sorted by key, with
+ * one operation per key.
+ *
+ * Sets w->over if one list cannot represent the possible outcomes. That happens if an environment's
+ * record or shared rules are written twice. It also happens if a transaction with branches changes
+ * an environment's parent and another key, because the other write could hide the effect of the new
+ * parent. */
 static struct kv_txn flatten(struct raw_write *w)
 {
     const struct change_set *c = w->changes;
@@ -132,7 +140,9 @@ static struct kv_txn flatten(struct raw_write *w)
         else if (span_starts(key, keys_prefix(KEYS_ENV)) ||
                  span_starts(key, keys_prefix(KEYS_FLAGSET)))
             w->over = true;
-        else if (!c->items[i].deletes) /* a put counts even if the key does not exist yet */
+        /* The key is written twice. Keep the put, because a deletion would count as no change if
+         * the key does not exist yet. */
+        else if (!c->items[i].deletes)
             (void)change_append_kv_ops(c, &c->items[i], w->arena, &ops[n - 1]);
     }
     return (struct kv_txn){ .success = ops, .n_success = n };
@@ -192,12 +202,15 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
     }
     if (verdict != GUARD_RAW_REFUSED)
         impact_for_each_rollout_dependent(&m, on_staged_reader, &verdict);
-    if (w.over || m.over) /* this verdict holds in any state, so it needs no fence */
+    /* The write is too complex to analyze, so allow it only if the caller may override all guards.
+     * This decision does not depend on stored values, so it needs no compares. */
+    if (w.over || m.over)
         return may_override(world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
                    ? GUARD_RAW_OVERRIDDEN
                    : GUARD_RAW_REFUSED;
-    /* Serialize the write with concurrent ones if its impact may be incomplete. The impact ignores
-     * lease expiry, and flatten keeps only one branch's value for each key. */
+    /* Make the write conflict with concurrent writes (fence.c) if it deletes keys or has several
+     * branches, because the analysis above may then have missed affected values. It does not model
+     * lease expiry, and it sees only one branch's value for each key. */
     m.structural |= w.deletes || w.branches;
     if (fence)
         impact_build_raw_conflict_compares(&m, w.deleted, w.deleted_end, fence, arena);

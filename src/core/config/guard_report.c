@@ -4,8 +4,8 @@
 #include "core/config/impact.h"
 
 enum {
-    DEPENDENTS_LISTED_MAX = 100,  /* per environment */
-    INHERITED_LISTED_MAX = 100,   /* per environment */
+    DEPENDENTS_LISTED_MAX = 100,  /* most dependent values listed per environment */
+    INHERITED_LISTED_MAX = 100,   /* most inherited values listed per environment */
     INHERITED_BYTES_MAX = 1 << 20 /* no further values are added to a report of this size */
 };
 
@@ -228,7 +228,8 @@ void change_set_write_impact_json(struct jsonw *w, const struct change_set *c, c
                                   struct arena *arena)
 {
     struct arena scratch;
-    if (c->n > BATCH_INLINE_KEYS) { /* following a large batch in one step would stall the server */
+    /* Skip the analysis for a large batch, because it would block the event loop for too long. */
+    if (c->n > BATCH_INLINE_KEYS) {
         jsonw_put_bool(w, "reaches_truncated", true);
         return;
     }

@@ -63,7 +63,8 @@ static bool has_level(const struct impact_environment *e, enum impact_side side,
     return false;
 }
 
-/* Must build the same chains as environment_ancestry_after_txn. */
+/* Fills in e->chain, the environment and its ancestors, before and after the transaction. The
+ * result must match that of environment_ancestry_after_txn. */
 static struct impact_environment *with_chains(struct impact *m, struct impact_environment *e)
 {
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER && !e->levels[IMPACT_AFTER];
@@ -248,7 +249,8 @@ static bool comes_from(const struct impact_value *v, struct span key)
 struct follower {
     struct impact *m;
     struct impact_value *target;
-    bool exactly; /* the referrers name the target's environment */
+    /* True while following references that name the target's environment explicitly. */
+    bool exactly;
 };
 
 static void visit_dependent(const struct follower *f, enum link_kind kind,
@@ -387,7 +389,8 @@ static void visit_staged(struct impact *m, struct impact_environment *e,
     }
 }
 
-/* Visits everything in the ancestors that an environment gains or loses. */
+/* Handles a change of e's ancestor environments. Examines every config, flag and shared rule of the
+ * ancestors that `e` gains or loses, because `e` may now inherit different values. */
 static void visit_new_chain(struct impact *m, struct impact_environment *e, struct span cause)
 {
     size_t same = 0;
@@ -409,7 +412,8 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
 {
     if (!v)
         return;
-    /* A deletion can make Spring clients fall back to the config in "default". */
+    /* After a deletion, Spring clients may fall back to the config in "default". The effect then
+     * depends on that config, so the write must conflict with concurrent writes. */
     m->structural |= deletes && v->environment->spring_view_of;
     if (direct) {
         v->direct = true;
@@ -421,8 +425,8 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
         return;
     if (m->ignore_values)
         raise_change(m, v, IMPACT_CHANGED, key);
-    /* In these cases guards are skipped only because of the currently stored value, so serialize
-     * the write with concurrent ones. */
+    /* Guards exempt a write that only switches a flag off, or that leaves this value unchanged. A
+     * concurrent write could make that untrue, so the two must conflict (fence.c). */
     if (v->change == IMPACT_KILL || (!v->change && (!direct || v->kind == LINK_FLAG)))
         m->structural = true;
 }
@@ -439,8 +443,8 @@ static void visit_op(struct impact *m, const struct kv_op *op, struct span key)
     struct span environment, name = SPAN_NONE;
     bool record = !link_parse_store_key(key, &kind, &environment, &name);
     if (record && deletes && !kv_get(m->kv, key, 0))
-        /* Deleting a missing record changes nothing. The fence key detects a concurrent
-         * creation. */
+        /* Deleting an environment record that does not exist affects no value. If another write
+         * creates it meanwhile, the compare on "confman/fence" fails (fence.c). */
         return;
     struct impact_environment *owner =
         environment_of(m, record ? span_from(key, keys_prefix(KEYS_ENV).len) : environment);
@@ -519,7 +523,8 @@ void impact_compute(struct impact *m, size_t from, size_t to)
     map_open(&m->environments_by_name, m->arena->alloc);
     arena_open(&m->scratch, m->arena->alloc);
     load_environments(m);
-    for (size_t i = from; i < to; i++) { /* the transaction can create environments */
+    /* Also load the environments that the transaction itself creates. */
+    for (size_t i = from; i < to; i++) {
         struct span key = written_key(&m->txn->success[i]), records = keys_prefix(KEYS_ENV);
         if (span_starts(key, records))
             environment_of(m, span_from(key, records.len));

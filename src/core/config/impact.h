@@ -71,7 +71,8 @@ struct impact_value {
     struct span cause; /* a key written by the transaction that affects this value */
     /* The changed values that this value referred to before the transaction. */
     const struct impact_dependency *dependencies;
-    /* For Spring: the changed values that an overridden config refers to. */
+    /* The changed values that are referenced by a config which this value overrides. They matter
+     * because Spring clients also receive overridden configs. */
     const struct impact_dependency *hidden_dependencies;
     enum impact_change change;
     bool direct;    /* the transaction writes this key in this environment */
@@ -105,20 +106,26 @@ struct impact {
     /* The results start here. `values` lists every value examined, including unchanged ones. */
     struct impact_value *values;
     struct impact_environment *environments;
-    bool over;    /* a limit was exceeded, so the results are incomplete */
-    bool scanned; /* the result depends on which keys exist in the environments that were read */
-    /* True if the transaction must be serialized with concurrent writes (see fence.c). Either it
-     * changes which values other writes affect, or its own impact depends on stored values. */
+    bool over; /* a limit was exceeded, so the results are incomplete */
+    /* True if whole environments were scanned, so that a new key in one of them could change the
+     * result. */
+    bool scanned;
+    /* True if the transaction must conflict with concurrent writes, so that the later one is
+     * validated again (fence.c). It is set if the transaction changes dependencies between values,
+     * for example by adding a reference. It is also set if the result of this analysis depends on
+     * stored values. */
     bool structural;
 
     struct impact_value *last, *queue;
     struct map by_name, environments_by_name;
     struct arena scratch;
     struct guard_cache *guard_cache; /* created by the first guard_walk */
+    /* Cache for impact_find_spring_fallback_envs: the last old and new value that it compared, and
+     * the result. */
     struct {
         struct found read[2];
         bool hides_less;
-    } compared; /* the last edit that impact_find_spring_fallback_envs examined */
+    } compared;
     size_t n, work;
     bool has_records;
 };
@@ -174,10 +181,12 @@ struct impact_value *impact_find_or_add_value(struct impact *m, enum link_kind k
 
 void impact_add_spring_views(struct impact *m);
 void impact_merge_spring_views(struct impact *m);
-/* True for "APPLICATION/". Spring's clients get this object from every ancestor, with its
- * references resolved in their own environment. */
+/* True if the config name ends with a slash, as in "shop/". Such a config holds an object of Spring
+ * properties for a whole application. A Spring client gets it from every ancestor environment, not
+ * only the nearest, with the references resolved in the client's environment. */
 bool impact_is_spring_app_root_key(struct span name);
-/* Like impact_resolve_config, but an undeclared environment also finds the configs of "default". */
+/* Resolves a config's references as for a Spring client. Unlike in impact_resolve_config, an
+ * environment without a record falls back to the configs of "default". */
 bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct span source,
                                const struct impact_environment *reader, struct found *value,
                                struct arena *arena);
@@ -193,7 +202,7 @@ size_t impact_find_spring_fallback_envs(struct impact *m, const struct impact_va
 /* A config as the clients of some rollouts resolve it, before and after a write. */
 struct staged_config {
     const struct impact_value *value; /* identifies the config by its name and environment */
-    const struct rollout *rollout;    /* one of the rollouts that the clients are in */
+    const struct rollout *rollout;    /* a running rollout whose new values these clients get */
     enum err err[2];                  /* ERR_NOT_FOUND if the config is missing */
     struct found read[2];
     /* True if the write affects the config and the caller cannot read every key that it is resolved
@@ -201,8 +210,10 @@ struct staged_config {
     bool hidden;
 };
 typedef void staged_config_callback(void *context, const struct staged_config *x);
-/* Visits the configs that can depend on both the write and a rollout. `all` is the write's impact
- * with ignore_values and rollouts. The work and the keys read are recorded in `write`. */
+/* Calls `visit` for each config that may depend both on a key that is being written and on a key
+ * that is being rolled out. `write` is the write's normal impact, and records the work done and the
+ * keys read. `all` is the same impact computed with the fields `ignore_values` and `rollouts`
+ * set. */
 void impact_for_each_rollout_config(struct impact *write, struct impact *all,
                                     staged_config_callback *visit, void *context);
 /* Returns a rollout with a flag that would lose a shared rule or stop compiling, or NULL. */
@@ -242,9 +253,10 @@ struct guard_walk {
     bool merged;  /* true if the guard covers the value only indirectly; see guard_covers */
 };
 bool guard_walk_next(struct guard_walk *w);
-/* True if the guard `g`, stored under `name`, covers the value. A guard covers the values that its
- * name matches. A guard that restricts changes also covers values that are merged into those, in a
- * document or for Spring clients. */
+/* True if the guard `g`, stored under `name`, applies to the value `v`. Normally `name` must be the
+ * value's name or a prefix of it. A guard that requires approvals or a rollout, or refuses raw
+ * writes, also applies indirectly: to any config that is merged with the guarded ones when clients
+ * read them as one document or as Spring properties. */
 bool guard_covers(struct impact *m, const struct guard *g, struct span name,
                   const struct impact_value *v, struct arena *scratch);
 
@@ -289,8 +301,9 @@ const char *draft_admin_permission_error(const struct change_set *c, const struc
 
 /* ---- draft_dependencies.c ---- */
 
-/* Returns a digest of the new dependencies that the changes give to guarded values. Returns an
- * empty span if a limit was exceeded. */
+/* Returns a hash of the values that guarded configs and flags would start to depend on after the
+ * changes, for example the target of a new reference. An approval stores this hash, and stops
+ * counting if it changes. Returns an empty span if a limit was exceeded. */
 struct span draft_dependencies_digest(const struct change_set *c, const struct kv *kv,
                                       struct arena *arena);
 /* Writes a JSON array of the environments that the changes affect, to be stored with an approval.
@@ -308,11 +321,14 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
 /* For each value that needs approvals, adds to m->seen the keys that the value will depend on after
  * the transaction. */
 void impact_collect_dependency_keys(struct impact *m);
-/* `v` belongs to `staged`, the impact of the rollout. Both are valid only during the call. */
+/* Receives a value `v` from `staged`, the analysis of what the rollout `r` affects. `v` and
+ * `staged` are valid only during the call. */
 typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
                                     const struct impact_value *v);
-/* Visits the guarded values that the write changes only for the clients of one of write->rollouts,
- * possibly more than once. The impact must have ignore_values. Check write->over afterwards. */
+/* Calls `visit` for each guarded value that the write changes only for the clients of a running
+ * rollout, for example because the rollout's new value refers to a written key. A value may be
+ * visited twice. `write` must have been computed with `ignore_values` and `rollouts` set. Check
+ * write->over afterwards. */
 void impact_for_each_rollout_dependent(struct impact *write, staged_reader_callback *visit,
                                        void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
@@ -339,22 +355,26 @@ struct span guard_find_leased_key(const struct config_callbacks *world, const st
  * ignore_values, because a value can gain such a dependency and stay the same. */
 bool impact_adds_leased_dependency(struct impact *m, const struct impact_value *v,
                                    struct arena *arena);
-/* Returns the rollout in m->rollouts that changes a key on which the transaction makes `v` depend,
- * or NULL. The impact must have ignore_values. */
+/* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
+ * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
+ * computed with `ignore_values` set. */
 const struct rollout *impact_find_new_rollout_dep(struct impact *m, const struct impact_value *v,
                                                   struct arena *arena);
-/* Returns a rollout that conflicts with the write, or NULL. They conflict if either hides the
- * other's new value behind an override or a parent that has the old value. Switching a flag off is
- * no conflict. `v` belongs to `all`, the write's impact computed with ignore_values and
- * rollouts. */
+/* Returns a running rollout that conflicts with the write over the value `v`, or NULL. There are
+ * two cases. The write may cut `v` off from a key that is being rolled out, for example by adding
+ * an override with the old value. Or the rollout may add such an override, which hides the write
+ * from its clients. Switching a flag off is never a conflict.
+ *
+ * `write` is the write's normal impact. `all`, which contains `v`, is the same impact computed with
+ * the fields `ignore_values` and `rollouts` set. */
 const struct rollout *impact_find_shadowed_rollout(struct impact *write, struct impact *all,
                                                    const struct impact_value *v,
                                                    struct arena *arena);
 
 /* ---- guard_plan.c ---- */
 
-/* The minimum that a guard with "rollout": true requires: a bake time, unless the plan has gates,
- * and a small first wave. */
+/* A guard with "rollout": true requires a small first wave. Unless the plan has gates, it also
+ * requires a wait (bake time) of at least this many seconds per wave. */
 enum { GUARD_BAKE_MIN_S = 10 /* the time that the health gate needs by default */ };
 bool guard_wave_has_limited_exposure(const struct rollout_wave *w);
 /* Merges into *plan the rollout plans that the guards of all affected values prescribe. If any

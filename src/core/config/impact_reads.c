@@ -101,7 +101,7 @@ static struct read_set keys_of(struct impact *m, const struct impact_value *v,
     for (size_t i = 0; i < names.n && !m->over; i++)
         read_flag(&s, names.items[i].key, &names);
     if (side == IMPACT_AFTER && (s.read.over || names.over))
-        m->over = true; /* a key that was dropped could matter */
+        m->over = true; /* the set of keys overflowed, so the result is incomplete */
     return s.read;
 }
 
@@ -166,8 +166,9 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
     return NULL;
 }
 
-/* True if the guards have checked the value, because the write changes it for all clients. `v`
- * belongs to another impact of the same write. */
+/* True if `write` lists the value `v` as changed, or as a directly written config. The normal guard
+ * checks have then covered it. The value is matched by name, because `v` comes from a separate
+ * analysis of the same transaction. */
 static bool changes_stored_value(struct impact *write, const struct impact_value *v)
 {
     impact_charge_work_budget(write, write->n);
@@ -179,8 +180,9 @@ static bool changes_stored_value(struct impact *write, const struct impact_value
     return false;
 }
 
-/* `key` is an override being rolled out, whose value `copy` equals the inherited value. True if the
- * write changes that inherited value. */
+/* A rollout is creating the override `key` with the value `copy`. Returns true if the environment
+ * inherits that same value today, and the write changes or removes it. The rollout's clients would
+ * then keep the old value. */
 static bool replaces_copied_value(struct impact *write, struct span key, struct span copy)
 {
     struct span owner, name;
@@ -198,16 +200,19 @@ static bool replaces_copied_value(struct impact *write, struct span key, struct 
     return false;
 }
 
-/* Returns a rollout that would hide the write from its clients, or NULL. Such a rollout creates an
- * override equal to the inherited value. That changed nothing when it started, so the guards
- * required no review. */
+/* Returns a running rollout whose clients would not see the write's effect on `v`, or NULL.
+ *
+ * For example, "prod" inherits x = 1, and a rollout adds the override x = 1 there. That changed no
+ * value, so guards required no review. If the write now sets the inherited x to 2, the rollout's
+ * clients keep 1. */
 static const struct rollout *find_pinning_rollout(struct impact *write, struct impact *all,
                                                   const struct impact_value *v, struct arena *arena)
 {
     if (v->kind != LINK_CONFIG)
-        return NULL; /* a rollout creates no flags */
+        return NULL; /* only configs matter, because a rollout cannot create a flag override */
     struct read_set after = keys_of(all, v, IMPACT_AFTER, arena);
-    /* Skip a rollout of the value's own key, because it was reviewed. */
+    /* Ignore a rollout that writes `v` itself, because the guards of `v` were enforced when it
+     * started. */
     struct span own = impact_value_key(v, arena);
     for (size_t i = 0; i < after.n; i++) {
         struct span key = after.items[i].key;

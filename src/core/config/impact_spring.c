@@ -127,17 +127,21 @@ static bool has_reference(const struct jdoc *a)
     return a->type == JDOC_STRING && resolve_has_references(a->text);
 }
 
-/* True if `override` hides the value `a` from Spring clients. `a` must have no fields. An empty
- * object or list counts as a single property, like a scalar. */
+/* Spring flattens JSON into properties such as "db.port" and "hosts[0]", and overrides them by
+ * name. Returns true if `override` replaces the overridden value `a` under that rule. `a` must not
+ * be an object with fields. An empty object or list is one property, like a scalar. */
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
-    if (jdoc_is(override, JDOC_OBJECT)) /* a reference can resolve to an object */
+    /* Even an empty object does not hide a reference, which may resolve to an object with
+     * fields. */
+    if (jdoc_is(override, JDOC_OBJECT))
         return !override->n && !has_reference(a);
     return override && (override->type != JDOC_ARRAY || !override->n || a->type == JDOC_ARRAY);
 }
 
-/* True if `a` has a property that `override` does not hide, and that `b` lacks or sets to another
- * value. `b` and `override` may be NULL. A list is hidden as a whole. */
+/* Compares two versions, `a` and `b`, of an overridden JSON config. Returns true if a Spring client
+ * would notice the difference: some property of `a` is missing or different in `b`, and `override`
+ * does not replace that property. A list is replaced as a whole. `b` and `override` may be NULL. */
 static bool exposes_difference(const struct jdoc *a, const struct jdoc *b,
                                const struct jdoc *override)
 {
@@ -159,7 +163,8 @@ static bool exposes_difference(const struct jdoc *a, const struct jdoc *b,
     return a->n != b->n;
 }
 
-/* References are resolved for `reader`, unless that is NULL. */
+/* Returns the value of `v` before or after the transaction. If `reader` is not NULL, references are
+ * resolved as for a Spring client in that environment, where possible. */
 static struct found read_value(struct impact *m, const struct impact_value *v,
                                enum impact_side side, const struct impact_environment *reader,
                                struct arena *arena)
@@ -170,7 +175,7 @@ static struct found read_value(struct impact *m, const struct impact_value *v,
     return value;
 }
 
-/* Returns the value, as a string if it is not JSON, a number or a boolean. */
+/* Parses a config of the type JSON, number or boolean. Any other value becomes a JSON string. */
 static const struct jdoc *parse_value(struct impact *m, struct found value, struct arena *arena)
 {
     struct jdoc_fault fault;
@@ -193,8 +198,10 @@ static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
     return parse_value(m, read_value(m, v, side, reader, &m->scratch), &m->scratch);
 }
 
-/* Returns an overridden value if the client gets it, or NULL. The client requests "default"
- * separately. For other ancestors, this must agree with is_left_out in api/rest/config/spring.c. */
+/* Parses `v`, a config that a child environment overrides. Returns NULL if the server would not
+ * send it to the child's Spring clients. A config in "default" is always sent, because clients
+ * request that environment separately. For other ancestors, the rules here must match is_left_out
+ * in api/rest/config/spring.c. */
 static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_value *v,
                                         enum impact_side side,
                                         const struct impact_environment *reader)
@@ -203,7 +210,9 @@ static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_va
     if (!value || span_equal(v->environment->name, BASE))
         return value;
     if (!span_equal(v->source[side], impact_value_key(v, &m->scratch)))
-        return NULL; /* an inherited value is checked in the environment that stores it */
+        /* Skip a value that this ancestor only inherits. It is checked separately, for the
+         * environment that stores it. */
+        return NULL;
     if (value->type == JDOC_OBJECT)
         return impact_is_spring_app_root_key(v->name) ? value : NULL;
     return resolve_has_references(v->stored[side].value) ? NULL : value;
@@ -218,7 +227,9 @@ static bool shows_through(struct impact *m, const struct impact_value *hidden,
     if (!before && !after)
         return false;
     const struct jdoc *own = parse(m, override, IMPACT_AFTER, override->environment);
-    m->structural = true; /* the result depends on the override's value */
+    /* The result depends on the override's stored value, so the write must conflict with concurrent
+     * writes (fence.c). */
+    m->structural = true;
     return (before && exposes_difference(before, m->ignore_values ? NULL : after, own)) ||
            (after && exposes_difference(after, before, own));
 }
@@ -237,8 +248,9 @@ static bool is_json(const struct impact_value *v)
     return v->stored[IMPACT_BEFORE].type == KV_JSON || v->stored[IMPACT_AFTER].type == KV_JSON;
 }
 
-/* Marks the override `v` as changed if Spring clients of `e` can see a change in the overridden
- * value. */
+/* `v` overrides `hidden`, a config in an ancestor environment that the transaction changes. Spring
+ * merges the two, so its clients still get the fields of `hidden` that `v` lacks. Marks `v` as
+ * changed if the clients in environment `e` would see a difference. */
 static void check_override(struct impact *m, const struct impact_environment *e,
                            struct impact_value *v, const struct impact_value *hidden)
 {
@@ -257,7 +269,9 @@ static void check_override(struct impact *m, const struct impact_environment *e,
 static void visit_overrides(struct impact *m, const struct impact_value *hidden)
 {
     if (!hidden->direct && !span_equal(hidden->environment->name, BASE))
-        return; /* visit_overridden checks changed references and ancestors */
+        /* Outside "default", handle only configs that the transaction writes. visit_overridden
+         * handles those that change through a reference or a new ancestor. */
+        return;
     for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
         if (!has_ancestor(e, IMPACT_AFTER, hidden->environment))
             continue;
@@ -267,7 +281,8 @@ static void visit_overrides(struct impact *m, const struct impact_value *hidden)
     }
 }
 
-/* True if a property of `a` that `override` does not hide may refer to the config `name`. */
+/* True if the overridden JSON value `a` may refer to the config `name` in a property that Spring
+ * clients still receive, because `override` does not replace it. */
 static bool exposes_reference(const struct jdoc *a, const struct jdoc *override, struct span name)
 {
     bool object = a->type == JDOC_OBJECT;
@@ -280,7 +295,9 @@ static bool exposes_reference(const struct jdoc *a, const struct jdoc *override,
     return has_reference(a) && memmem(a->text.data, a->text.len, name.data, name.len);
 }
 
-/* The references of an overridden object are resolved with the configs of v's environment. */
+/* Handles `hidden`, a JSON object in an ancestor environment that the config `own` overrides.
+ * Spring clients still get its other fields, with references resolved in their own environment.
+ * Marks `own` as changed if such a field refers to a value that the transaction changes. */
 static void visit_hidden_referrer(struct impact *m, const struct impact_value *v,
                                   struct impact_value *own, struct impact_value hidden)
 {
@@ -291,7 +308,9 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
         impact_charge_work_budget(m, hidden.stored[IMPACT_AFTER].value.len);
-    /* An overridden field still shows through if its reference resolves to an object. */
+    /* If `d` is NULL, the override seems to hide every field that refers to a changed value. Check
+     * the resolved values too: a reference may resolve to an object, whose fields Spring merges
+     * with the override. */
     if (!d && (m->ignore_values || !shows_through(m, &hidden, own, v->environment)))
         return;
     hidden.dependencies = d ? d : v->hidden_dependencies;
@@ -309,8 +328,9 @@ static void load_own_value(struct impact *m, struct impact_value *v, enum impact
         v->source[side] = arena_copy(m->arena, key);
 }
 
-/* True if the transaction adds, removes or reorders ancestor i of e->chain[side], judging by
- * e->chain[other]. */
+/* True if the transaction adds, removes or moves the ancestor environment e->chain[side][i]. Of
+ * `side` and `other`, one is the state before the transaction and one the state after it. An
+ * ancestor has moved if, in the other state, it overtakes an ancestor that was nearer to `e`. */
 static bool ancestor_moves(const struct impact_environment *e, enum impact_side side,
                            enum impact_side other, size_t i)
 {
@@ -324,9 +344,11 @@ static bool ancestor_moves(const struct impact_environment *e, enum impact_side 
     return !found;
 }
 
-/* For an unchanged `v`, checks the values that it overrides before or after the transaction
- * (`side`). Such a value matters if its environment is added, removed or moved among the ancestors,
- * or if it refers to a changed value. */
+/* Checks whether Spring clients see a change in a config that `v` overrides, although `v` itself is
+ * unchanged. They can, because Spring merges a config with the ones that it overrides. There are
+ * two causes: the transaction adds, removes or moves the ancestor environment that holds the
+ * overridden config, or it changes a value that this config refers to. `side` selects the ancestors
+ * before or after the transaction. */
 static void visit_overridden(struct impact *m, const struct impact_value *v, enum impact_side side)
 {
     const struct impact_environment *e = v->environment;
@@ -354,7 +376,8 @@ static void visit_overridden(struct impact *m, const struct impact_value *v, enu
     }
 }
 
-/* True if the write exposes an overridden Spring property that the old value of `v` hid. */
+/* True if the write removes a property from the config `v`, or removes `v` itself. Spring clients
+ * then fall back to that property in any config that `v` overrides. */
 static bool hides_less(struct impact *m, const struct impact_value *v, struct arena *arena)
 {
     if (!v->source[IMPACT_AFTER].len)
@@ -362,7 +385,9 @@ static bool hides_less(struct impact *m, const struct impact_value *v, struct ar
     if (!is_json(v))
         return false;
     struct found *read = m->compared.read;
-    bool cached = true; /* many environments can inherit the same edit */
+    /* Reuse the last result if the old and new values are the same as in the last call. That is
+     * common, because many environments can inherit one edited config. */
+    bool cached = true;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         struct found value = read_value(m, v, side, v->environment, arena);
         impact_charge_work_budget(m, value.value.len / 16);
@@ -436,5 +461,7 @@ void impact_merge_spring_views(struct impact *m)
             visit_overrides(m, v);
     }
     remove_views(m);
-    m->guard_cache = NULL; /* the callers' walks must not see these guards as repeated */
+    /* Clear the cache, which records the guards already visited. The caller's own iteration would
+     * otherwise see the guards visited here as duplicates. */
+    m->guard_cache = NULL;
 }

@@ -10,8 +10,9 @@ struct prerequisite_check *prerequisite_check_open(const struct config_callbacks
  * error is allocated in `arena`. */
 bool prerequisite_check_rejects_put(struct prerequisite_check *c, const struct kv_put *put,
                                     struct arena *arena, struct config_fault *out);
-/* True if a change of parent connects flags with an ancestor or descendant environment that the
- * caller cannot read. The write must then put the fence key (see fence.c). `c` may be NULL. */
+/* True if the write must also put the key "confman/fence", which makes concurrent writes validate
+ * again (fence.c). That is needed if it changes an environment's parent, and thereby links flags to
+ * an ancestor or descendant environment that the caller cannot read. `c` may be NULL. */
 bool prerequisite_must_write_fence_key(const struct prerequisite_check *c);
 enum { PARENT_COMPARES_MAX = 32 };
 /* Stores in `out` the compares that detect a race between a change of an environment's parent and a
@@ -19,7 +20,9 @@ enum { PARENT_COMPARES_MAX = 32 };
  * has. If too few remain, one compare covers all flags. `c` may be NULL. */
 size_t prerequisite_build_compares(const struct prerequisite_check *c, struct kv_compare *out,
                                    size_t used, struct arena *arena);
-/* Adds the compare of prerequisite_build_compares to a raw write. */
+/* Adds a compare to `fence` that fails the raw write `r` if an environment's parent changes before
+ * it commits, because the check of its flags depends on the parents. Does nothing if `fence`
+ * already has compares. */
 void prerequisite_add_raw_write_compares(const struct config_callbacks *world, const struct kv *kv,
                                          const struct request *r, struct request_fence *fence,
                                          struct arena *arena);

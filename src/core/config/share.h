@@ -1,11 +1,13 @@
-/* share: one user's share of a limit that all users have in common. */
+/* share: keeps one user from using up a cluster-wide limit, such as the number of rollouts. */
 #pragma once
 #include "core/config/config.h"
 
 /* Returns the caller's name. It is empty if no share applies: for the role root, and while
  * authentication is off. */
 struct span user_quota_get_username(const struct config_callbacks *world);
-/* True if a user who holds `own` of the `total` units in use may not take another. */
+/* True if a user has reached their share of a common limit. `own` is the number of items, such as
+ * rollouts, that the user has. `total` is the number that all users have, and `limit` its
+ * maximum. */
 bool user_quota_is_exhausted(size_t own, size_t total, size_t limit);
 /* Applies user_quota_is_exhausted to the caller's keys below a prefix, where `limit` is the number
  * of keys allowed for all users. A key belongs to the user who wrote it last. */
