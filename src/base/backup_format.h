@@ -1,4 +1,4 @@
-/* backup_format: a text that the server and the command line share. */
+/* backup_format: the warning about backups in etcd's format, for the server and the CLI. */
 #pragma once
 
 /* The message that lists which confman data a backup in etcd's format lacks. Such a backup has all

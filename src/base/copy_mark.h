@@ -1,4 +1,7 @@
-/* copy_mark: the low half of the cluster ID of a test copy, which servers and sinks both check. */
+/* copy_mark: identifies a test copy of a cluster.
+ *
+ * The low 32 bits of such a copy's cluster ID are COPY_MARK. Both servers and sinks check for
+ * it. */
 #pragma once
 
 enum { COPY_MARK = 0x434f5059 }; /* "COPY" */

@@ -21,7 +21,8 @@ char *arena_format(struct arena *a, const char *format, ...)
     va_start(args, format);
     struct span text = arena_vformat(a, format, args);
     va_end(args);
-    return (char *)(uintptr_t)text.data; /* the arena's memory is writable */
+    /* Casting away const is safe, because the text was just allocated in the arena. */
+    return (char *)(uintptr_t)text.data;
 }
 
 struct span arena_format_span(struct arena *a, const char *format, ...)

@@ -44,7 +44,9 @@ static size_t find_any(const char *text, size_t len, const char *characters)
     return i;
 }
 
-/* Like url_len, but continues past spaces to an "@" if the URL seems to end within a password. */
+/* Returns the length of the URL at `text`, allowing for spaces in its password. For "user:my
+ * pass@host", url_len stops at the space, which would leave "pass" unredacted. This function
+ * continues to the "@" and the host. */
 static size_t url_len_with_password(const char *text)
 {
     size_t len = url_len(text), colon = strcspn(text, ":/?#@[ \"");
@@ -70,7 +72,8 @@ static size_t redact_one(const char *url, size_t len, bool http, char *out)
      * unescaped "/", "?" or "#". */
     const char *at = len ? memrchr(url, '@', has_colon ? len : authority) : NULL;
     bool cut_off = !at && has_colon && find_any(url, authority, ",") - colon > PORT_TEXT_MAX;
-    if (cut_off || (at && at > url + query)) { /* the host is ambiguous, so hide everything */
+    /* It is unclear where the password ends and the host begins, so redact all of it. */
+    if (cut_off || (at && at > url + query)) {
         out[0] = '*';
         return 1;
     }

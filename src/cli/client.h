@@ -65,11 +65,13 @@ bool client_write_is_uncertain(const struct client *c, int status);
 /* Prints the error response that client_http has withheld because of o->quiet. */
 int client_report_refusal(const struct client *c);
 
-int client_http_status(const struct client *c);   /* of the last response, or 0 */
+/* Returns the HTTP status of the last response, or 0. */
+int client_http_status(const struct client *c);
 struct span client_token(const struct client *c); /* the token from the login, or "" */
 
-/* Stops printing gRPC errors with this code; with ERR_OK, all are printed again. Returns true if
- * the previously expected error has occurred. */
+/* Marks the gRPC error `e` as expected, so that later calls do not print it. Pass ERR_OK to print
+ * all errors again. Returns true if the error passed to the previous client_expect has occurred
+ * since. */
 bool client_expect(struct client *c, enum err e);
 
 /* Connects, makes one call and disconnects. On EXIT_DONE, *response is the undecoded message, in
@@ -113,10 +115,12 @@ struct http_header;
 /* Returns the session token for reads across regions, or "". */
 const char *cli_get_session_token(const struct options *o);
 void cli_update_session_token(const struct options *o, const struct http_header *headers, size_t n);
-/* Forgets the session token, unless the user has given --session. Call this between a read and a
- * write that is forwarded to the home region. The token makes that region wait for all of this
- * region's writes. If it has paused replication, for example on a full disk, it would refuse even
- * an emergency write. */
+/* Forgets the session token for reads across regions, unless the user has given --session. Call
+ * this between a read and a write that is forwarded to the home region.
+ *
+ * With the token, the home region would first wait to receive all of this region's writes. If it
+ * has paused replication, for example on a full disk, it would then refuse even an emergency
+ * write. */
 void cli_drop_unsaved_session_token(const struct options *o);
 /* Deletes a range. Uses several requests if the range has more keys replicated between regions than
  * one transaction can delete. */

@@ -6,7 +6,7 @@
 /* Fields that are not set are NULL or 0. */
 struct context {
     const char *name, *endpoint, *cacert, *cert, *key, *user, *password_file;
-    const char *token;   /* from the last login */
+    const char *token;   /* the token from the last login */
     const char *members; /* the members' addresses, as listed at the last login */
     const char *cluster; /* the cluster's ID at the last login */
     int64_t timeout_ms;

@@ -9,7 +9,9 @@
 #include "cli/options.h"
 #include "wire/json/json.h"
 
-enum { EXIT_DRY_RUN = 64 }; /* never the exit status of the process */
+/* An internal status that stops a subcommand once its dry run has been reported. The process never
+ * exits with it. */
+enum { EXIT_DRY_RUN = 64 };
 
 /* The path prefix that requests a dry run. Servers support it from cluster version 12 on; older
  * ones reject such a path. */
@@ -28,13 +30,15 @@ enum dry_run_action {
     DRY_RUN_PREFIX, /* put DRY_RUN_PATH_PREFIX before the path */
 };
 enum dry_run_action dry_run_classify_http(const char *method, const char *path, struct span body);
-/* request is NULL for a stream. */
+/* Decides how a gRPC call is sent during a dry run. `request` is NULL for a streaming call. */
 enum dry_run_action dry_run_classify_grpc(const char *path, const struct span *request);
 
 /* dry_run_report_response and dry_run_report print what the command would do, and return
  * EXIT_DRY_RUN. */
-int dry_run_report_response(struct span json); /* the server has accepted the dry run */
-/* `unchecked` names what only a real run would check, or is NULL. */
+/* Prints the server's response to a dry run that it has accepted. */
+int dry_run_report_response(struct span json);
+/* Prints what the command would do. `unchecked` describes what the dry run could not verify, or is
+ * NULL. */
 int dry_run_report(const char *unchecked);
 
 /* ---- for verbs ---- */

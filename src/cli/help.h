@@ -4,7 +4,7 @@
 #include "cli/verb.h"
 
 int cli_print_version(bool json);
-/* `all` ends with NULL. */
+/* Prints the overview of the commands in `all`, a NULL-terminated array. */
 void help_print_overview(const struct cli_command *const *all);
 void help_print_markdown(const struct cli_command *const *all);
 void help_print_man(const struct cli_command *const *all);

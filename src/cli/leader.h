@@ -1,7 +1,8 @@
 /* leader: finds an endpoint whose member has a leader.
  *
- * A member that is cut off from its peers holds a request for longer than the client waits, and
- * the outcome of a write is then unknown. So a command that has a choice asks before it sends. */
+ * A member that is cut off from its peers holds a request until the client times out, which leaves
+ * the outcome of a write unknown. A command with several endpoints therefore checks that a member
+ * has a leader before it sends the request there. */
 #pragma once
 #include "base/err.h"
 #include "base/span.h"
@@ -26,10 +27,12 @@ bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoi
 bool endpoint_reports_no_leader(const struct options *o, const char *endpoint);
 /* Returns ERR_NO_LEADER or ERR_UNHEALTHY (not ready) if the member reports that, else ERR_OK. */
 enum err endpoint_check_readiness(const struct options *o, const char *endpoint);
-/* Fails over if a probe of the endpoint `one` times out. Replaces `one` with the first endpoint in
- * *list that has a leader, advances *list past it, and warns. If none has a leader, uses the first
- * that answers, unless `one` reports a leader within --timeout. Returns false if it changes
- * nothing. */
+/* Probes the endpoint `one`, and picks another from *list if the probe times out. The first choice
+ * is an endpoint that has a leader. If there is none, `one` is kept if it reports a leader within
+ * --timeout, and otherwise the first endpoint that answers is picked.
+ *
+ * After picking an endpoint, copies it to `one`, advances *list past it, prints a warning and
+ * returns true. */
 bool endpoints_skip_unresponsive(const struct options *o, const char **list,
                                  char one[TCP_ADDRESS_MAX]);
 /* Copies the first endpoint in *list that has a leader to `one`, and advances *list past it.

@@ -1,11 +1,15 @@
-/* missing: finds out which part of a name is wrong, after a request has found or changed nothing.
- * The lookups print no errors. If one is not permitted, the name counts as correct. */
+/* missing: explains why a command found or changed nothing, such as a mistyped environment.
+ *
+ * These functions send extra lookups to the server, and print no errors from them. If a lookup is
+ * not permitted, the name that it would have checked is assumed to be correct. */
 #pragma once
 #include "base/err.h"
 #include "cli/options.h"
 
-/* True if the environment has no history for the name, or nothing below the prefix. Both functions
- * look at flags for the command `flag`, and otherwise at configs. Inherited values do not count. */
+/* The first function returns true if `name` has no history in `environment`. The second returns
+ * true if no key in `environment` starts with `prefix`. They look at feature flags during a
+ * `confman flag` command, and at configs otherwise. Values inherited from a parent environment do
+ * not count. */
 bool cli_key_has_no_history(const struct options *o, const char *environment, const char *name);
 bool cli_prefix_has_no_keys(const struct options *o, const char *environment, const char *prefix);
 /* Prints that the name has no history, as a warning if status is EXIT_DONE. Returns status. */

@@ -1,4 +1,4 @@
-/* moment: the short ways to type a time in the past. */
+/* moment: parses shorthand for a time in the past, such as "1h30m" or "03:12". */
 #pragma once
 #include "base/arena.h"
 

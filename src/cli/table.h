@@ -29,7 +29,8 @@ struct column {
     /* An empty cell is omitted in a pipe, with the text around it. A terminal omits the column if
      * all its cells are empty. */
     bool optional;
-    bool last; /* a terminal shows it after the other columns, because it can be long */
+    /* On a terminal, print this column after all others. Use it for cells that can be long. */
+    bool last;
 };
 
 struct table;
@@ -45,7 +46,7 @@ struct table *table_open(const struct column *columns, const char *pipe_heading)
 void table_add_cell(struct table *t, const char *format, ...) __attribute__((format(printf, 2, 3)));
 void table_add_bytes_cell(struct table *t, struct span bytes);
 void table_add_list_cell(struct table *t, const json_t *strings); /* an array, joined by spaces */
-/* for the caller to append the cell's text to */
+/* Adds a cell, and returns the buffer to which the caller appends the cell's text. */
 struct buf *table_add_cell_buffer(struct table *t);
 /* Ends a row. Columns that have a `field` take their cells from `item`, which may be NULL. */
 void table_end_row(struct table *t, const json_t *item);

@@ -106,7 +106,8 @@ static bool open_tls(struct agent *a)
     return !any || tls_context_open(&o, &a->tls, why) == ERR_OK || USAGE_ERROR("%s", why);
 }
 
-/* Returns an error message, or NULL after setting *out. */
+/* Reads a token into *out from the file that the option `name` specifies, if it is given. Returns
+ * an error message, or NULL. */
 static const char *read_token(struct agent *a, const char *name, struct arena *arena,
                               struct span *out)
 {
@@ -222,7 +223,8 @@ static bool read_settings(struct agent *a)
     return open_data_dir(a) && read_node(a) && open_tls(a);
 }
 
-/* Any client of the agent acts for this host, so the agent listens only locally. */
+/* Listens on the address in the option `name`, or on `otherwise`. Only loopback addresses are
+ * allowed, because anyone who can reach the agent can make requests as this host. */
 static bool open_listener(struct agent *a, const char *name, const char *otherwise, int *fd)
 {
     const char *text = option_text_or(a->options, name, otherwise);

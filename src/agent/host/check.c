@@ -12,9 +12,13 @@
 enum {
     CHECK_TIMEOUT_MS = 10000,
     SCRIPT_TIMEOUT_MS = 30000,
-    FIRST_RUN_MS = 1000, /* The first runs are spread over this time. */
+    /* Each check's first run is delayed by up to this time, so that checks do not all start at
+     * once. */
+    FIRST_RUN_MS = 1000,
     REDIRECTS_MAX = 9,
-    SCRIPT_READS_MAX = 32, /* limits reading the remaining output of a script that has exited */
+    /* Maximum number of reads that drain a check script's output pipe after the script has
+     * exited. */
+    SCRIPT_READS_MAX = 32,
 };
 
 struct check_run {
@@ -25,12 +29,15 @@ struct check_run {
     int redirects;
     struct agent_link *link;
     struct probe_exchange *exchange;
-    int process, output_fd, ended_fd; /* of a script, unless `process` is 0 */
+    /* For a script check: its process ID, its output pipe, and a descriptor that signals its exit.
+     * The descriptors are valid only if `process` is not 0. */
+    int process, output_fd, ended_fd;
     bool output_watched;
     struct buf output;
 };
 
-/* The target may point into the arena. */
+/* Fills in what to probe and how, from a check's definition. Returns false if the check's type or
+ * address is invalid. *target may point into `arena`. */
 static bool read_target(const struct catalog_check *c, struct arena *arena,
                         struct probe_target *target, struct probe_options *options)
 {
@@ -138,7 +145,8 @@ void agent_check_stop(struct agent_entry *e)
 
 static void run(void *context);
 
-/* The check's output is what the run has collected, followed by `text`. */
+/* Records the result of one run of a health check, and schedules the next run. `text` is appended
+ * to the output that the run has collected. */
 static void finish(struct check_run *r, enum catalog_status status, struct span text)
 {
     struct agent_entry *e = r->entry;
@@ -194,7 +202,9 @@ static void on_ended(void *context, int fd, int events)
            SPAN_NONE);
 }
 
-/* The shell only searches PATH for the program; it does not interpret the arguments. */
+/* Starts a script check through /bin/sh. If the check has an argument list, the shell only looks
+ * the program up in PATH and does not interpret the arguments. Otherwise it runs the check's
+ * command line. */
 static void start_script(struct check_run *r)
 {
     const struct consul_definition *d = &r->entry->is;

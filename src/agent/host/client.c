@@ -3,7 +3,8 @@
 
 enum {
     READ_BYTES = 16384,
-    AHEAD_BYTES_MAX = 256 << 10, /* read beyond the request that is being answered */
+    /* Stop reading from a client once this much of its input is buffered. */
+    AHEAD_BYTES_MAX = 256 << 10,
     CLIENT_IDLE_MS = 120000,
     /* How long a client that has half-closed its connection is kept. The time is short, because a
      * client that has disconnected looks the same. */
@@ -115,7 +116,8 @@ static void on_connection(void *context, int listener, int events)
     struct agent *a = context;
     int fd = a->n_clients < AGENT_CLIENTS_MAX ? tcp_accept(listener) : -2;
     (void)events;
-    if (fd == -2) { /* Further clients wait in the listener's queue. */
+    /* No more connections can be accepted now, so pause. New clients wait in the listen backlog. */
+    if (fd == -2) {
         a->metrics.overloads++;
         set_accepting(a, 0);
         agent_set_timer(a, &a->accept_again, ACCEPT_PAUSE_MS, accept_again, a);

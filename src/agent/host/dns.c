@@ -8,8 +8,9 @@ enum {
     /* The timeout for the last member that is tried. It is longer than the others, because a member
      * may be waiting for its recursors. */
     DNS_LAST_ATTEMPT_MS = 4000,
-    /* How often DNS queries return to the member that is known to have a quorum. Each return delays
-     * queries if that member's DNS server does not respond. */
+    /* After DNS queries have failed over, the agent switches them back to the member with a quorum
+     * at most once in this interval. Each switch delays queries if that member's DNS server is
+     * still not responding. */
     DNS_FOLLOW_MS = 10000,
     DNS_FLAG_RESPONSE = 0x80,
     DNS_FLAG_AUTHORITATIVE = 0x04,
@@ -109,9 +110,9 @@ static void respond_with_code(struct dns_query *q, enum dns_code code)
     respond(q, span_of(bytes, dns_finish_response(&answer, code)));
 }
 
-/* Finds a cached reply. If both a complete and a truncated reply are cached, the truncated one is
- * newer. The complete one is still used over TCP, and over UDP if it is longer and fits this
- * client's size limit. */
+/* Finds a cached reply to the query. The cache can hold a complete reply and a newer truncated one
+ * for the same question. A TCP client gets only the complete reply. A UDP client gets the truncated
+ * one, unless the complete reply is longer and fits the client's size limit. */
 static bool find_cached(struct dns_query *q, struct span *reply)
 {
     struct span truncated;
@@ -124,8 +125,8 @@ static bool find_cached(struct dns_query *q, struct span *reply)
     return true;
 }
 
-/* The reply may have been made for a client with other EDNS settings, so its records are copied
- * into a response with this client's size limit and OPT record. */
+/* Rebuilds a member's DNS reply with this client's size limit and OPT record. A cached reply may
+ * have been made for a client with other EDNS settings. */
 static struct span adapt_reply(struct dns_query *q, struct span reply)
 {
     size_t limit = q->client ? DNS_TCP_BYTES : UDP_OUT_BYTES;
@@ -157,9 +158,9 @@ static bool respond_from_cache(struct dns_query *q)
 
 /* ---- asking the members ---- */
 
-/* Prefers the DNS server on the host of a member whose heartbeat response reported a quorum; DNS
- * replies do not show that. If several members share the host, picks the DNS server at the member's
- * position in the list. */
+/* Directs DNS queries to the host of the member `server`, which has reported a quorum in a
+ * heartbeat response. DNS replies themselves do not show whether a member has a quorum. If several
+ * members share that host, picks the entry of --dns-servers with the same index as the member. */
 void agent_dns_prefer_server(struct agent *a, size_t server)
 {
     struct agent_servers *dns = &a->dns_servers;
@@ -270,7 +271,8 @@ static struct span key_of(struct dns_query *q, bool truncated)
     return arena_take(&q->arena, &b);
 }
 
-/* Returns NULL if the message is to be dropped. */
+/* Parses a client's DNS message, and adds it to the agent's pending queries. Returns NULL if the
+ * message is to be dropped. */
 static struct dns_query *open_query(struct agent *a, struct span message)
 {
     struct dns_query *q = mem_zero(&cli_heap, sizeof(*q));

@@ -82,16 +82,17 @@ static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
     }
 }
 
-/* Handles a failed attempt, and retries if that is safe. `stale` means that the member may only
- * have closed an idle connection, so the same member is tried again. */
+/* Handles a failed attempt to send a request, and retries at the next member if that is safe.
+ * `stale` means that the attempt used a kept-alive connection which the member may already have
+ * closed. The retry then goes to the same member. */
 static void fail(struct exchange *x, const char *why, bool stale)
 {
     struct agent *a = x->agent;
     char server[TCP_ADDRESS_MAX];
     format_server(&a->servers.items[x->server], server);
     snprintf(x->why, sizeof(x->why), "%s: %.390s", server, why);
-    /* Reset the connection, so that this write cannot arrive after later writes when a partition
-     * heals. */
+    /* Close with a TCP reset, which discards unsent data. Otherwise the kernel could deliver this
+     * write when a partition heals, after the agent's later writes. */
     if (x == &a->sync.exchange)
         agent_link_reset_on_close(x->connection->link);
     close_connection(x->connection);
@@ -128,9 +129,10 @@ static void move_to_current(void *context)
     attempt(x);
 }
 
-/* Moves waiting reads to the member that has reported a quorum. Only that member gets heartbeats,
- * so the agent would not notice if another one were cut off. The agent's own writes are not moved,
- * to keep their order. */
+/* Handles a member's report that it has a quorum. Reads that are waiting at other members are
+ * restarted at this one. The agent sends heartbeats only to this member, so it would not notice if
+ * the others were cut off. The agent's own writes are not restarted, because that could reorder
+ * them. */
 void agent_on_server_has_quorum(struct agent *a, size_t server)
 {
     char name[TCP_ADDRESS_MAX];

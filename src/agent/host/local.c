@@ -17,7 +17,8 @@ struct local_read {
     bool current;
 };
 
-/* A token may see what it has registered. */
+/* True if `token` is the one with which the entry was registered. That token may always read the
+ * entry. */
 static bool is_owned(const struct agent_entry *e, struct span token)
 {
     return span_equal(token, agent_entry_token(e));
@@ -46,8 +47,9 @@ static struct span item_of(const struct agent_entry *service, struct arena *aren
     return arena_take(arena, &b);
 }
 
-/* Returns a service's priority for CONSUL_READABLE_HEADER, which may be too short to list all
- * services. A lower rank goes first. */
+/* Returns a service's priority in CONSUL_READABLE_HEADER, the header in which the agent asks a
+ * member which services the caller may read. The header's size is limited, so lower ranks are
+ * listed first. The service that the request names has rank 0. */
 static int rank_of(const struct agent_entry *e, const struct consul_call *c)
 {
     if (span_equal(c->name, e->is.id) || span_equal(c->name, e->is.service.name))
@@ -114,7 +116,9 @@ static struct consul_host_item *find(struct local_read *l, enum consul_definitio
 
 /* ---- the member's answer ---- */
 
-/* Returns the service that these fields of `listed` describe, or NULL if the agent lacks it. */
+/* Handles one service in a member's response. Marks the agent's copy of it as visible to the caller
+ * and, with EnableTagOverride, adopts the catalog's tags. `id_field` and `tags_field` name the JSON
+ * fields to read in `listed`. Returns the agent's copy, or NULL if there is none. */
 static struct consul_host_item *take_service(struct local_read *l, const struct jdoc *listed,
                                              const char *id_field, const char *tags_field)
 {
@@ -156,8 +160,8 @@ static void take_health(struct local_read *l, const struct jdoc *listed)
 {
     const struct jdoc *checks = jdoc_get_typed(listed, "Checks", JDOC_ARRAY);
     struct consul_host_item *service = take_service(l, jdoc_get(listed, "Service"), "ID", "Tags");
-    /* Use the aggregated status, because the node's maintenance check may be hidden from the
-     * caller. */
+    /* Detect maintenance from the member's "AggregatedStatus" instead of from "Checks". If the
+     * whole node is in maintenance, the caller may not be allowed to see the check that says so. */
     if (service && l->current && span_is(jdoc_get_text(listed, "AggregatedStatus"), "maintenance"))
         service->status = CATALOG_MAINTENANCE;
     for (uint32_t i = 0; checks && i < checks->n; i++)

@@ -1,8 +1,9 @@
-/* The cache of the last values that the program ran well with.
+/* Caches the last values with which the child of `confman run` ran successfully.
  *
- * --cache-file holds libconfman's snapshot of the configs, which has no secrets. If the values
- * contain secrets and there is a --cache-key-file, a second file holds all variables and files,
- * encrypted. That file is replaced or removed first, so it is never older than the snapshot. */
+ * The file given by --cache-file holds libconfman's snapshot of the configs, without secrets. If
+ * the values contain secrets and --cache-key-file is given, a second, encrypted file holds all of
+ * the child's variables and files. The encrypted file is replaced or removed before the snapshot is
+ * written, so it is never the older of the two. */
 #include <string.h>
 #include <unistd.h>
 #include "agent/run/run.h"
@@ -20,7 +21,8 @@ static const char *encrypted_path(const struct options *o, struct arena *arena)
     return arena_format(arena, "%s.secrets", option_text(o, "cache-file"));
 }
 
-/* The associated data ties the file to the options from which its contents were built. */
+/* Builds the associated data (AAD) for encrypting the cache file, from the options that select
+ * configs and secrets. A file that was written with other options then fails to decrypt. */
 static struct span associated_data(const struct options *o, struct arena *arena)
 {
     static const char *const texts[] = { "environment", "prefix", "namespace" };

@@ -18,15 +18,17 @@ struct rendered {
     struct buf secret_keys; /* the configs that contain a secret, each ended by NUL */
     size_t n_variables;
     int64_t revision;
-    uint64_t configs_hash; /* stays the same if only secrets change */
+    uint64_t configs_hash; /* a hash of the configs that ignores the values of secrets */
     uint64_t secret_variables_hash;
     /* Hashes of all configs below the prefix, including unused ones. templates_hash does not cover
      * the secrets that they refer to; values_hash does. */
     uint64_t templates_hash, values_hash;
     bool has_secrets;
     bool unavailable; /* rendering failed because the server is sealed or overloaded */
-    bool staged;      /* a config has the new value of a rollout */
-    struct confman_answer *snapshot; /* of the configs, for the cache file; may be NULL */
+    /* True if at least one config has its value from a rollout that is still in progress. */
+    bool staged;
+    /* libconfman's snapshot of the configs, which is saved to --cache-file; may be NULL. */
+    struct confman_answer *snapshot;
 };
 void rendered_open(struct rendered *r);
 void rendered_close(struct rendered *r); /* wipes the buffers, which may hold secrets */
@@ -49,8 +51,9 @@ bool env_var_can_inject_code(const char *variable);
 /* Returns this process's environment with r's variables added or replaced. The array is in the
  * arena, and points into r. */
 char **rendered_environment(const struct rendered *r, struct arena *arena);
-/* Writes the files and removes obsolete ones. If one cannot be written, or has a secret and is not
- * on a file system in memory, none is replaced. */
+/* Writes the program's files and removes obsolete ones. No file is replaced if any of them cannot
+ * be written, or if a file with a secret would be stored on disk instead of in a memory file system
+ * such as tmpfs. */
 int rendered_write(const struct rendered *r);
 /* Replaces a file atomically and syncs its data. Only its owner can read it. */
 enum err write_private_file(const char *path, struct span data) MUST_CHECK;
@@ -80,7 +83,7 @@ struct served;
  * registration_deregister and registration_close then do nothing. */
 struct served *registration_open(const struct options *o, struct confman *client,
                                  struct loop *loop);
-void registration_start(struct served *s); /* the program has started */
+void registration_start(struct served *s); /* call when the program has started */
 /* Called when the health check next passes. If a restart takes too long, it is first called once
  * with well = false. The first start has no such timeout, because its normal duration is unknown.
  * Passing NULL to registration_set_ready_callback cancels the callback. */

@@ -11,11 +11,13 @@
 enum {
     UNHEALTHY_INTERVAL_MS = 200, /* probe interval while the process is unhealthy */
     HEALTHY_INTERVAL_MS = 2000,  /* probe interval while it is healthy */
-    FAILURES_MAX = 3,            /* consecutive failed probes before it is reported as critical */
+    FAILURES_MAX = 3,            /* consecutive failed probes before the instance is critical */
     /* A restarted process counts as failed if it is not healthy after this time plus twice its
      * slowest earlier startup. */
     START_TIMEOUT_MS = 30000,
-    START_MARGIN_MS = 1000, /* replaces START_TIMEOUT_MS for a process that is being stopped */
+    /* registration_is_check_failing ignores failed probes during startup, for this time plus twice
+     * the slowest earlier startup. */
+    START_MARGIN_MS = 1000,
 };
 
 struct served {

@@ -65,7 +65,8 @@ static int request_member(struct keeper *k, bool as_service, const char *path, s
         k->asking.key = k->key_file;
         k->asking.token = "";
     }
-    /* Hides the error if it was already printed, or if a reused connection is merely stale. */
+    /* Do not print errors if the outage has already been reported (`away`). Nor print them on a
+     * reused connection, which the member may simply have closed. */
     cli_mute_errors(k->away || k->client);
     if (!k->client)
         k->client = client_open(&k->asking);
@@ -246,7 +247,8 @@ static void poll_trust(struct keeper *k)
     json_t *answer;
     const char *path =
         arena_format(&k->scratch, "/v1/mesh/trust?after=%lld", (long long)k->held.version);
-    /* Switches members now and then, since a partitioned member has no updates. */
+    /* Move to the next member at random intervals. A member that is cut off from the cluster still
+     * answers polls, but never reports new roots or revocations. */
     if (loop_random() % POLLS_PER_MEMBER == 0) {
         renewer_disconnect(k);
         k->member = (k->member + 1) % k->n_members;
@@ -255,7 +257,9 @@ static void poll_trust(struct keeper *k)
     if (status == EXIT_UNREACHABLE && renewer_has_valid_cert(k)) {
         status = request_any_member(k, false, path, NULL, &answer);
         if (status == EXIT_DONE && json_object_get(answer, "roots"))
-            k->renew_ms = 0; /* the certificate may have been revoked */
+            /* The poll worked only without the service's certificate, which may have been revoked.
+             * Renew it now. */
+            k->renew_ms = 0;
     }
     if (status == EXIT_DONE && json_object_get(answer, "roots")) {
         if (jsonr_get_integer(answer, "epoch") > k->held.epoch)
@@ -341,7 +345,8 @@ int renewer_open(struct keeper *k, const struct options *o, struct arena *arena)
     if (!mesh_parse_spiffe_id(k->held.uri, &domain, &held) || !mesh_name_equal(held, k->name))
         return cli_error(EXIT_USAGE, "--dir %s holds the certificate of %.*s", k->dir,
                          SPAN_ARG(k->held.uri));
-    /* With a valid certificate, startup does not wait for the members, but renews soon after. */
+    /* If the stored certificate is still valid, delay its renewal until the first poll, so that
+     * startup does not wait for the cluster. Otherwise renew it at once. */
     k->renew_ms = renewer_has_valid_cert(k) ? k->poll_ms : 0;
     return EXIT_DONE;
 }

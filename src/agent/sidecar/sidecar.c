@@ -85,7 +85,8 @@ static void on_envoy_exit(struct supervisor *v, int status)
     v->serving = false;
     if (v->stops)
         return;
-    v->envoy = v->old_envoy; /* falls back to the old Envoy after a failed hot restart */
+    /* If the new Envoy of a hot restart has exited, the old one becomes current again. */
+    v->envoy = v->old_envoy;
     v->old_envoy = 0;
     v->restart = v->envoy ? v->restart - 1 : 0;
     bool ran_long = loop_lasting_ms() - v->envoy_ms > RESTART_MAX_MS;

@@ -56,9 +56,9 @@ static bool check_owner(struct target *t)
            sink_target_check_same_cluster(t, t->position);
 }
 
-/* Reads the stored feed position. A broker may report a partition end that lies before the last
- * commit, so this function commits a marker record (the barrier), and trusts the position only
- * after reading up to that record. */
+/* Reads the feed position that is stored in Kafka. Reading to the end of the partition is not
+ * enough, because a broker may report an end that lies before the last commit. This function
+ * therefore commits a marker record (the barrier), and reads until it sees that record. */
 static bool read_position(struct target *t)
 {
     const char *barrier = arena_format(&t->scratch, "%llx", (unsigned long long)loop_random());
@@ -140,7 +140,8 @@ static bool write_kafka(struct target *t)
     return good && kafka_commit_transaction(k);
 }
 
-/* A key has records in several partitions if partitions were added; the latest record counts. */
+/* Adds a record of the data topic to t->content. After partitions were added to the topic, one key
+ * can have records in several partitions. The record with the latest timestamp then wins. */
 static void on_data_record(void *context, const struct kafka_record *record)
 {
     struct target *t = context;
@@ -156,8 +157,9 @@ static void on_data_record(void *context, const struct kafka_record *record)
     e->written_ms = record->written_ms;
 }
 
-/* Reads all records of the data topic. It first calls read_position to wait until the last write is
- * visible in all partitions, because that function's transaction cannot begin earlier. */
+/* Reads all records of the data topic into t->content. Unless the target is read-only, it first
+ * calls read_position, which runs a Kafka transaction. That transaction cannot begin until the
+ * sink's previous write is visible in all partitions, so the list includes that write. */
 static bool list_kafka(struct target *t)
 {
     char expected[POSITION_MAX];

@@ -191,8 +191,8 @@ static void on_content_row(void *context, const struct span *columns, size_t n)
         c.updated_ms = 0;
     if (!number_read(columns[LISTED_VERSION], &c.version))
         c.version = 0;
-    /* A sink never leaves rows with different versions of one name. Give such a name an impossible
-     * version, so that it counts as wrong. */
+    /* If several rows for one config or flag disagree on its version, something other than the sink
+     * has changed them. Use the impossible version -1, so that the entry is treated as wrong. */
     if (repeated && sink_entries_find(context, &c)->version != c.version)
         c.version = -1;
     sink_entries_put_change(context, &c)->digest =

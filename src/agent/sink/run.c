@@ -100,8 +100,8 @@ struct runner {
     /* Set while the target is compared with the cluster again to confirm a repair. That comparison
      * writes nothing. */
     bool confirming;
-    /* unconfirmed: the target may have altered a write since the last comparison. finishing:
-     * --until-caught-up has written everything, and ends after a comparison. */
+    /* `unconfirmed`: some writes have not been read back, and an SQL trigger may have altered them.
+     * `finishing`: --until-caught-up has written all changes, and exits once they are confirmed. */
     bool unconfirmed, finishing;
     /* The error message if the target still differed from the cluster after a repair. */
     char unrepaired[SINK_WHY_MAX];
@@ -494,13 +494,13 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
     return EXIT_DONE;
 }
 
-/* Marks as the sink's own the entries that the cluster has deleted after `position`, because the
- * change feed would have deleted them too.
+/* Sets `verified` on the target's entries that the cluster has deleted after `position`. A snapshot
+ * may delete those, because following the change feed would have deleted them too.
  *
  * The cluster may be unable to list its deletions, for example if its data directory was replaced
- * by an older copy. Every entry is then marked unless it may come from another writer. The signs of
- * that are extra entries in the last comparison, a missing version, and an entry newer than the
- * position. */
+ * by an older copy. An entry is then verified if nothing points to another writer: the entry has a
+ * version, it is not newer than `position`, and the last comparison found no extra entries at the
+ * target. */
 static int mark_deleted(struct runner *r, const struct feed_cursor *position)
 {
     struct feed_page page = { .more = true };
@@ -528,10 +528,10 @@ static int mark_deleted(struct runner *r, const struct feed_cursor *position)
     return EXIT_DONE;
 }
 
-/* Fails if a snapshot would replace or delete data that this sink did not write. After a change of
- * the sink's settings, or if the target has lost its feed position, the sink's own data is
- * recognized by its content: it equals what the cluster had at the last known position, or has
- * now. */
+/* Fails if a snapshot would replace or delete data that this sink did not write. The target's feed
+ * position normally shows who wrote the data. If it is lost or the sink's settings have changed, an
+ * entry counts as the sink's own if it matches the cluster's data, either now or at the last known
+ * position. */
 static int check_ownership(struct runner *r)
 {
     struct target *t = &r->target;
@@ -582,9 +582,9 @@ static int start_copying(struct runner *r)
     return write_batch(r, PHASE_SNAPSHOT_BEGIN, NULL, 0);
 }
 
-/* Starts a snapshot. A webhook receiver that stores no feed position may hold another cluster's
- * data, and an empty snapshot would make it delete all of that data. A new sink with nothing to
- * send therefore skips the snapshot. */
+/* Starts a snapshot (a full copy) of the cluster's data. A new webhook sink with nothing to send
+ * skips it if the receiver stores no feed position. Such a receiver may hold another cluster's
+ * data, all of which an empty snapshot would delete. */
 static int begin_snapshot(struct runner *r)
 {
     struct target *t = &r->target;
@@ -625,7 +625,7 @@ static int copy_page(struct runner *r)
         if (r->resync || !sink_entry_is_up_to_date(&r->target, e, c))
             page.changes[n++] = *c;
         if (e)
-            e->present = false; /* entries still marked present at the end are deleted */
+            e->present = false; /* only entries that the cluster lacks keep this flag */
     }
     if (!page.more) {
         r->stage = SNAPSHOT_DELETES;
@@ -694,7 +694,7 @@ static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
         if (!sink_entry_is_up_to_date(&r->target, e, &page->changes[i]))
             page->changes[n++] = page->changes[i];
         if (e)
-            e->present = false; /* what stays marked at the end exists only at the target */
+            e->present = false; /* only entries that the cluster lacks keep this flag */
     }
     if (n && r->confirming)
         snprintf(r->unrepaired, sizeof(r->unrepaired),

@@ -184,9 +184,10 @@ static void load_report(struct session *s, struct span text)
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
-    /* For a webhook, keep a feed position that has another cluster's ID, or only that ID if nothing
-     * was sent yet. It is the only sign that this cluster was restored from a backup. Keep it even
-     * if the URL has changed, because the new URL may lead to the same receiver. */
+    /* For a webhook sink, keep the position from the stored status report if it starts with another
+     * cluster's ID. (If the sink had sent nothing yet, the report has only that ID.) A foreign ID
+     * is the only sign that this cluster was restored from a backup. Keep it even if the webhook's
+     * URL has changed, because the new URL may lead to the same receiver. */
     const char *origin = position[0] ? position : prefix;
     if (s->settings->type == SINK_WEBHOOK && strchr(origin, ':') &&
         !span_starts(span_text(origin), span_text(position_prefix(s))))
@@ -342,7 +343,9 @@ int sink_session_write_status(struct session *s)
 
 /* ---- reading pages of the change feed ---- */
 
-/* An older server answers a request for deletions with 400. */
+/* Converts an error response of the change feed to an exit status, and prints the error. Returns
+ * SESSION_COMPACTED instead for 410, and for the 400 with which older servers answer a request for
+ * `deletions`. */
 static int page_error_status(struct span answer, bool deletions)
 {
     char why[JSONR_WHY_MAX];

@@ -48,7 +48,8 @@ struct target {
     bool replaced;
     /* Set by an operation that failed: the target asked for a pause of this length. */
     int64_t retry_after_ms;
-    /* Set by a write that failed: the batch was too large, and `fit` now allows fewer changes. */
+    /* Set if the target rejected a batch as too large, and the batch size limit has been lowered.
+     * The write can be retried with fewer changes. */
     bool shrunk;
     /* PostgreSQL only. has_configs, has_flags: which tables exist. definitions: feature_flags has
      * the column "definition". verbatim: that column stores its text unchanged. tables: a hash of

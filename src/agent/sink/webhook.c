@@ -193,8 +193,9 @@ static bool write_webhook(struct target *t)
         sink_encode_message(&batch->changes[i], &b);
     }
     buf_put(&b, "]}", 3);
-    /* A write counts as a check of the feed position, because the receiver compares the field
-     * "previous" with its stored position. */
+    /* Postpone the next query of the receiver's feed position. This write checks the position
+     * anyway, because the receiver compares the request's "previous" field with the position that
+     * it has stored. */
     t->asked_ms = loop_lasting_ms();
     bool good = post(t, (const char *)b.data, &answer);
     buf_close(&b);

@@ -58,7 +58,8 @@ static enum err refuse(struct request_builder *m, const char *detail)
     return ERR_BAD_REQUEST;
 }
 
-/* JSON in a field must be exactly one value, so that it cannot inject more fields into the body. */
+/* True if `text` is exactly one JSON value. The text is copied into a REST request body, where
+ * anything more could inject additional fields. */
 static bool is_json(struct request_builder *m, struct span text, bool object)
 {
     struct jdoc *doc;

@@ -145,7 +145,9 @@ static enum level level_of(enum acl_policy policy)
     return policy == ACL_WRITE ? WRITE : policy == ACL_DENY ? NONE : READ;
 }
 
-/* Adds the default policy as rules, and keeps the strongest of the rules for each name. */
+/* Merges ACL rules of the same kind and name, keeping the policy with the highest precedence (deny,
+ * write, list, read). Also adds the default policy as a rule for the empty prefix, for each kind
+ * that has no such rule. */
 static void merge_rules(struct acl *a)
 {
     size_t kept = 0, given = a->rules.n;
@@ -166,7 +168,8 @@ static void merge_rules(struct acl *a)
     a->rules.n = kept;
 }
 
-/* How closely a rule fits a name. 0 means not at all. */
+/* Returns how specifically an ACL rule matches `name`: higher for a more specific rule, and 0 if
+ * the rule does not match. */
 static size_t fit_of(struct span rule, bool prefix, struct span name)
 {
     return !span_starts(name, rule) ? 0
@@ -216,8 +219,9 @@ static void add_region(struct regions *r, struct span key, bool prefix, enum lev
     VEC_PUSH(&r->list, r->acl->arena->alloc, ((struct region){ key, prefix, level }));
 }
 
-/* Returns the access level for a key. Rules whose names differ only in letter case cover the same
- * key range, and the lower level then wins. */
+/* Returns the access level of the most specific rule that covers `key`. If two rules are equally
+ * specific, the lower level wins. That happens with service names such as "web" and "Web", which
+ * map to the same keys. */
 static enum level level_at(const struct regions *r, struct span key)
 {
     enum level level = NONE;
@@ -316,8 +320,9 @@ static void translate_sessions(struct acl *a)
     grant(a, keys_prefix(KEYS_SESSION), keys_prefix_end(KEYS_SESSION), lowest);
 }
 
-/* Adds a key range below each of the three prefixes that hold a service's records. Read access is
- * granted only below KEYS_SERVICE, because lookups check only that prefix. */
+/* Grants `level` on a service's keys. `rest` is appended to each of three key prefixes: those for
+ * health, maintenance and registrations. A read-only grant applies only to the registrations
+ * (KEYS_SERVICE), because lookups check only that prefix. */
 static void add_catalog_region(struct regions *out, struct span rest, bool prefix, enum level level)
 {
     static const enum keys_name roots[] = { KEYS_HEALTH, KEYS_MAINTENANCE, KEYS_SERVICE };
@@ -327,9 +332,9 @@ static void add_catalog_region(struct regions *out, struct span rest, bool prefi
                    prefix, level == READ && roots[i] != KEYS_SERVICE ? NONE : level);
 }
 
-/* Translates node rules. A node's records are stored as those of a service with an empty name. A
- * host that registers itself is keyed by its address, so a rule for a prefix of node names has no
- * matching key range. */
+/* Translates Consul's node rules into permissions. A node's records are stored under the keys of a
+ * service with an empty name. A rule such as node_prefix "web-" cannot be translated, because a
+ * host that registers itself is keyed by its IP address, not by its node name. */
 static void add_nodes(struct regions *out)
 {
     struct acl *a = out->acl;
@@ -346,10 +351,12 @@ static void add_nodes(struct regions *out)
     }
 }
 
-/* Translates a service rule. Consul shows an instance only to tokens that may also read its node. A
- * token that cannot read nodes may therefore register the service, but not look it up. To express
- * that, the first key of the service's range is left out: it holds no instance, but lookups need
- * the whole range. */
+/* Translates a Consul service rule into permissions. In Consul, looking up a service also requires
+ * read access to nodes. Without that (`reads_nodes` is false), a write rule must allow registering
+ * but not lookups.
+ *
+ * To get this effect, the grant covers the service's key range except for its first key, "NAME/".
+ * No instance is stored at that key, but a lookup needs permission on the whole range. */
 static void add_service_rule(struct regions *out, const struct acl_rule *r, bool reads_nodes)
 {
     struct acl *a = out->acl;

@@ -172,7 +172,8 @@ static const char *unsupported_error(const struct reading *r, const struct parse
         return "AliasNode is not offered here: AliasService names another service of the same host";
     if (count_targets(c) > 1)
         return "a script or alias check has no other target: register a check for each";
-    /* By default, Consul also limits a check's output to 4096 bytes. */
+    /* The limit on a check's output is fixed at 4096 bytes, which is Consul's default. Reject a
+     * lower limit, because it would not be enforced. */
     if (c->output_max && c->output_max < CATALOG_OUTPUT_MAX)
         return "OutputMaxSize cannot be below 4096 here: leave it out";
     if (c->args.n > 1 && !r->for_agent)

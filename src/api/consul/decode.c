@@ -206,7 +206,7 @@ bool consul_parse_json_body(struct reading *r, const struct jdoc **out)
     struct jdoc_fault fault;
     struct jdoc *doc;
     struct span body = r->http->body;
-    /* A UTF-8 byte order mark, as some editors write. */
+    /* Skip a UTF-8 byte order mark, which some editors write. */
     if (span_starts(body, SPAN("\xef\xbb\xbf")))
         body = span_from(body, 3);
     if (!http_trim(body).len)

@@ -55,6 +55,6 @@ bool consul_reject_wrong_type(struct reading *r, const struct jdoc *v, const cha
 /* True for null, false, 0, "" and "default", and for arrays and objects that hold only such
  * values. */
 bool consul_is_zero_value(const struct jdoc *v);
-/* Session IDs are stored in lower case, and accepted in either case. */
+/* Returns the session ID in lower case, as it is stored. Clients may send either case. */
 struct span consul_lowercase_session_id(struct span id, struct arena *arena);
 bool consul_parse_json_body(struct reading *r, const struct jdoc **out) MUST_CHECK;

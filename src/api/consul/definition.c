@@ -157,7 +157,8 @@ static bool is_users_file(const struct source *s)
 
 static bool is_replaced(const struct jdoc *field, const struct extra *extras, size_t n)
 {
-    /* Token is replaced whatever its JSON type, because the decoders do not check that type. */
+    /* Always drop the original "Token" field. Other fields of the wrong JSON type are kept so that
+     * the decoder rejects them, but the decoder does not check the type of "Token". */
     if (is_named(field, "Token", NULL))
         return true;
     for (size_t i = 0; i < n; i++)
@@ -188,8 +189,10 @@ static void add_default_weights(struct jdoc *weights, struct arena *arena)
     *weights = all;
 }
 
-/* Appends a copy of the object as a definition. The copy has the extra fields, and omits a
- * service's checks. It is only iterated over, so it needs no index of field names. */
+/* Appends the JSON object `v` to s->out as a service or check definition. It works on a copy, to
+ * which the `n` fields in `extras` are added. A service's "Check" and "Checks" are left out,
+ * because they become separate definitions. The copy has no index of field names, so it can be
+ * iterated but not searched. */
 static bool add(struct source *s, enum consul_definition_kind kind, const struct jdoc *v,
                 const struct extra *extras, size_t n)
 {
@@ -546,8 +549,9 @@ void consul_write_agent_check(struct jsonw *w, const struct consul_definition *d
     jsonw_put_string(w, "Status", catalog_status_text(status));
     jsonw_put_text(w, "AgentCheckType", c->type);
     put_duration(w, "TTL", CONSUL_AGENT_CHECK_TTL_S * INT64_C(1000));
-    /* Unless the check sets a limit, tell the members never to hide the failing instance. The agent
-     * would otherwise conclude that the cluster has lost it. */
+    /* If the check has no DeregisterCriticalServiceAfter, send a practically infinite value.
+     * Otherwise the members would eventually hide a failing instance, and the agent would conclude
+     * that the cluster has lost the registration. */
     put_duration(w, "DeregisterCriticalServiceAfter",
                  c->hide_after_ms && c->hide_after_ms < NEVER_HIDE_MS ? c->hide_after_ms
                                                                       : NEVER_HIDE_MS);

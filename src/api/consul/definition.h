@@ -8,9 +8,9 @@
 /* Limit on the services, checks and maintenance entries of one host. */
 enum { CONSUL_DEFINITIONS_MAX = 4096 };
 
-/* `confman agent` needs a node of its own, so it appends this suffix to a member's name or to a
- * name such as "ip-10-0-0-5". Nodes with those names hold what their host registers without an
- * agent. */
+/* `confman agent` appends this suffix to its node name if that name is a cluster member's, or has
+ * the generated form "ip-10-0-0-5". Such nodes hold the services that a host registers without an
+ * agent, and the agent needs a node of its own. */
 #define CONSUL_AGENT_SUFFIX "-agent"
 
 enum consul_definition_kind { CONSUL_IS_SERVICE, CONSUL_IS_CHECK, CONSUL_IS_MAINTENANCE };
@@ -24,7 +24,7 @@ struct consul_definition {
     struct span token; /* may be empty */
     struct span json;  /* the complete definition, which consul_copy_definition parses again */
     size_t line;
-    struct catalog_record service; /* without checks */
+    struct catalog_record service; /* the service's registration, without its checks */
     struct catalog_check check;    /* for maintenance, check.notes is the reason */
     const struct span *args; /* a script's arguments; none if check.target is a shell command */
     size_t n_args;
@@ -74,8 +74,8 @@ void consul_write_agent_check(struct jsonw *w, const struct consul_definition *d
 
 struct consul_host_item {
     const struct consul_definition *is;
-    /* For a check, its result. For a service, the best status that it can have, whatever its checks
-     * report. */
+    /* For a check: its last result. For a service: a status, such as maintenance, that applies
+     * unless one of its checks has a worse one. */
     enum catalog_status status;
     struct span output;
     /* True if the caller may see this item. Hidden items still affect the health of their

@@ -102,7 +102,8 @@ static bool read_external_check(struct reading *r, const struct jdoc *v,
         how.notes = c.is.notes;
         how.status = c.is.status;
         out->check = consul_check_to_catalog(&how);
-        /* Without a target, the definition is stored but not run, as in Consul. */
+        /* If the check has no address or URL to probe, clear its type so that it is stored but
+         * never run, as in Consul. */
         if (!out->check.target.len) {
             out->check.type = SPAN_NONE;
             out->check.ttl_ms = 0;
@@ -225,8 +226,9 @@ bool consul_parse_entry_register(struct reading *r)
     return read_entry(r, &g, &out) && read_registration(r, &g, out);
 }
 
-/* True if the body describes only a part of a node, with fields of catalog/register such as Service
- * or Check. NodeMeta and TaggedAddresses count as such fields only if Address is missing. */
+/* True if a catalog/deregister body has fields of a registration, such as Service or Check. The
+ * client then probably means to remove only that part of the node, not the whole node. NodeMeta and
+ * TaggedAddresses count only if Address is missing. */
 static bool describes_part(const struct given_entry *g)
 {
     return g->id.len || (!g->address.len && (g->facts.n_meta || g->facts.n_tagged)) ||

@@ -36,7 +36,8 @@ struct filter {
      * character. */
     size_t class_weight;
     size_t item_steps; /* budget steps charged for trying one item of the regular expression */
-    /* How many bytes one item of the regular expression may compare before it fails. */
+    /* The most bytes of input that one item of the regular expression can read before it fails to
+     * match, such as 500 for a{500}. Used to estimate the CPU cost of matching. */
     size_t item_reach;
 };
 
@@ -316,7 +317,9 @@ static bool parse_is_empty(struct parser *p, struct filter *f)
     size_t from = p->at;
     if (!accept_keyword(p, "is", TOKEN_IS))
         return false;
-    p->at--; /* the next keyword needs a leading space */
+    /* Give back the last space that accept_keyword consumed, because matching "not" needs a leading
+     * space. */
+    p->at--;
     f->negated = accept_keyword(p, "not", TOKEN_NOT);
     if (f->negated)
         p->at--;
@@ -544,9 +547,10 @@ static bool read_number(struct span s, int64_t *out)
     return true;
 }
 
-/* Estimates the cost of trying one item of a regular expression. Backtracking copies a frame for
- * each item. PCRE2 does not report how far a failing item read, but only a counted repetition or a
- * back reference can read far. */
+/* Estimates the CPU cost of trying one item (such as a literal or a character class) of the regular
+ * expression. `item_steps` covers the backtracking frame that PCRE2 copies for each item.
+ * `item_reach` bounds the bytes that an item reads before it fails, which PCRE2 does not report.
+ * Only a counted repetition such as a{500} or a back reference can read many bytes. */
 static void estimate_cost(struct filter *f)
 {
     size_t frame_bytes = 0, count = 0;
@@ -875,7 +879,8 @@ static bool matches_value(const struct filter *f, const struct jdoc *v, struct f
     return found != f->negated;
 }
 
-/* Returns go-bexpr's result for a missing map key. */
+/* Returns the result of a condition on a map key that does not exist, as Consul's filter library
+ * (go-bexpr) defines it. */
 static bool missing_key_result(const struct filter *f)
 {
     return f->match == MATCH_EMPTY ? !f->negated : f->negated;

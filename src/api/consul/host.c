@@ -15,7 +15,8 @@ static const struct host_view *view_of(const struct telling *t)
     return t->view->context;
 }
 
-/* `service` is NULL for the node itself. */
+/* Converts one of the agent's services to the struct that the JSON writers take. If `service` is
+ * NULL, the result describes the node itself. */
 static struct shown describe(const struct telling *t, const struct consul_host_item *service)
 {
     const struct host_view *v = view_of(t);
@@ -104,7 +105,8 @@ static void answer_service(struct telling *t)
     consul_respond_one_service(t, i < h->n ? &s : NULL);
 }
 
-/* Returns the worst status of the service's checks and the node's. */
+/* Writes a service's entry in an agent/health response. Returns its aggregated status, the worst
+ * among the service's checks and the node's checks. */
 static enum catalog_status write_health(struct telling *t, const struct consul_host_item *service)
 {
     const struct consul_host *h = view_of(t)->host;
@@ -154,7 +156,8 @@ static void (*const answers[CONSUL_OPS])(struct telling *t) = {
     [CONSUL_AGENT_HEALTH_NAME] = answer_health,
 };
 
-/* A request for agent/service with ?hash is a blocking query, so it is left to a member. */
+/* True if `confman agent` answers this read from its own state. That excludes agent/service with
+ * ?hash, which is a blocking query and is forwarded to a member. */
 bool consul_is_agent_local_read(const struct consul_call *c)
 {
     return answers[c->op] && span_is(c->name_space, CATALOG_NS) &&

@@ -212,7 +212,9 @@ void consul_build_kv_response(const struct consul_call *c, const struct coordina
 {
     struct buf b;
     struct jsonw w;
-    if (!n && (!c->keys || c->name.len)) { /* The root folder exists even if it is empty. */
+    /* Answer 404 if nothing was found, except that ?keys with an empty prefix gets an empty
+     * list. */
+    if (!n && (!c->keys || c->name.len)) {
         *out = (struct http_answer){ .status = 404 };
         return;
     }

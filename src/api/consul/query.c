@@ -85,7 +85,7 @@ static const struct member query_members[] = {
 
 /* ---- encoding ---- */
 
-/* Go writes an empty list or map as null. */
+/* Writes a list of strings. An empty list is written as null, as Consul's Go encoder does. */
 static void write_texts(struct jsonw *w, const char *name, struct prepared_texts list)
 {
     if (list.n)

@@ -41,8 +41,10 @@ enum {
     ZONE_CNAMES_MAX = 3,      /* CNAMEs followed in one response */
     /* Limit on SRV targets that are host names, because each needs its registration parsed. */
     ZONE_HOSTS_MAX = 100,
-    ZONE_TAGGED_MAX = 1000, /* registrations parsed for tagged addresses in one response */
-    ZONE_SCAN_MAX = 10000,  /* instances examined for one response */
+    /* Maximum number of registrations that are parsed for one response, to find tagged addresses
+     * such as lan_ipv6. */
+    ZONE_TAGGED_MAX = 1000,
+    ZONE_SCAN_MAX = 10000, /* instances examined for one response */
 };
 
 struct zone;
@@ -83,11 +85,13 @@ struct zone_view {
     bool recursion; /* true if this client's queries may go to a recursor */
 };
 
-/* The part of a response that is known before a recursor is asked. Offsets are in that response. */
+/* Describes a partial DNS response that must be completed by querying a recursor (an upstream DNS
+ * server). Offsets count from the start of the partial response. */
 struct zone_forward {
     size_t name_at, name_len; /* the name to ask for; name_len is 0 if no recursor is needed */
     size_t len;               /* bytes up to the end of the records */
-    uint16_t cnames;          /* number of CNAME records that lead from the question to that name */
+    /* Number of CNAME records that lead from the queried name to the name sent to the recursor. */
+    uint16_t cnames;
     uint8_t scope;
 };
 

@@ -169,7 +169,8 @@ static bool is_srv_name(const struct lookup *l, size_t n)
            dns_name_label_at(&l->name, 1).data[0] == '_';
 }
 
-/* Looks up the first n labels. If needs_datacenter is set, the last must name a datacenter. */
+/* Looks up the first `n` labels of the queried name, such as "web.service.dc1". The last of them
+ * may name a datacenter, and must do so if `needs_datacenter` is set. */
 static enum dns_code below(struct lookup *l, size_t n, bool needs_datacenter)
 {
     const struct zone_view *v = l->view;
@@ -184,7 +185,8 @@ static enum dns_code below(struct lookup *l, size_t n, bool needs_datacenter)
     l->pinned = other || alias || span_equal(last, v->datacenter);
     if (needs_datacenter && !l->pinned)
         return DNS_NXDOMAIN;
-    /* A region's name has names below it, so it gets an empty answer instead of NXDOMAIN. */
+    /* For a name such as "dc1.consul", return an empty answer. NXDOMAIN would tell resolvers that
+     * no name below it exists. */
     if (l->pinned && --n == 0)
         return DNS_OK;
     const struct kind *kind = kind_of(l, n - 1);

@@ -8,7 +8,7 @@
 /* A service owns a VIP address if one of its instances lists the address. The user who registered
  * that instance must also be allowed to register a service with the address as its name. */
 struct vip_owner {
-    struct span vip; /* escaped like a service name in a key, and so in lower case */
+    struct span vip; /* the VIP address, escaped and lower-cased by catalog_escape_name */
     const struct catalog_service *service;
     struct vip_owner *next;
 };
@@ -212,7 +212,8 @@ static void write_full(struct response_writer *t, const struct eureka_info *info
     texts(t, info, EUREKA_ASG, EUREKA_ASG);
 }
 
-/* A request for a single instance always gets the full form, as in Eureka. */
+/* Writes an instance's fields, in the compact form if the client asked for it. A request for a
+ * single instance always gets the full form, as in Eureka. */
 static void write_fields(struct response_writer *t, const struct eureka_info *info)
 {
     if (t->call->compact && t->call->op != EUREKA_INSTANCE && t->call->op != EUREKA_ANY_APP)
@@ -236,7 +237,8 @@ static void add_owner(struct response_writer *t, const struct catalog_instance *
 {
     uint64_t hash = hash_bytes(vip, 0);
     struct vip_owner *first = map_get(&t->owners, hash);
-    /* Only the newest entry can be a duplicate, because the instances of a service are visited
+    /* Skip the service if it is already listed as an owner, or may not use this VIP address.
+     * Checking the head of the list is enough, because the instances of a service are visited
      * consecutively. */
     if ((first && first->service == i->service && span_equal(first->vip, vip)) ||
         !t->view->may_join(t->view->context, i, vip))
@@ -275,9 +277,10 @@ static void find_owners(struct response_writer *t)
     arena_close(&scratch);
 }
 
-/* True if the VIP address belongs to a service that the instance's author may not register. It
- * belongs to the service of that name, and to its owners (struct vip_owner). Finding the owners
- * reads every record, so a lookup of one application skips that step. */
+/* True if instance `i` must not use the VIP address, because the address belongs to a service that
+ * the user who registered `i` may not register. An address belongs to the service with the same
+ * name, and to the services that own it (struct vip_owner). Finding the owners reads every record,
+ * so a lookup of one application checks only the name. */
 static bool is_foreign_vip(struct response_writer *t, const struct catalog_instance *i,
                            struct span vip)
 {
@@ -295,10 +298,12 @@ static bool is_foreign_vip(struct response_writer *t, const struct catalog_insta
     return false;
 }
 
-/* Removes an instance's VIP addresses that belong to another service. The instance may have claimed
- * them before that service was registered. The list of all applications is filtered too, because
- * Java clients resolve VIP addresses from it. A record without an author was written before
- * authentication was enabled. */
+/* Returns `list`, an instance's VIP addresses, without those that belong to another service. The
+ * instance may have claimed them before that service was registered. This also applies when all
+ * applications are listed, because Java clients resolve VIP addresses from that response.
+ *
+ * An instance that was registered before authentication was enabled has no author to check, and
+ * keeps all its addresses. */
 static struct span without_foreign_vips(struct response_writer *t, const struct catalog_instance *i,
                                         struct span list)
 {
@@ -395,10 +400,12 @@ static void end_app(struct response_writer *t)
     t->open = false;
 }
 
-/* Writes a service. In a delta, its deleted instances come first, in a separate application
- * element. The element is separate because Java clients copy an unknown application whole, deleted
- * instances included. It comes first because npm clients identify instances by host and port, and
- * could delete a new instance that reuses those. */
+/* Writes a service's instances. In a delta response, the deleted instances go into an extra
+ * "application" element before the live ones.
+ *
+ * A Java client that does not know the application yet copies a whole element, so the element with
+ * live instances must not contain deleted ones. The npm clients identify instances by host and
+ * port, so a deletion that came last could remove a new instance at the same address. */
 static void write_service(struct response_writer *t, const struct catalog_service *s)
 {
     if (t->call->op == EUREKA_DELTA && s->revision > t->view->since) {

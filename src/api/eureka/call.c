@@ -74,7 +74,7 @@ static enum eureka_op route_of(struct span method, const struct span *segments, 
     return EUREKA_OPS;
 }
 
-/* Formats "GET HEAD POST" for the Allow header. */
+/* Converts "GET HEAD POST" to the comma-separated form of the Allow header. */
 static const char *format_allow(struct buf *methods, struct arena *arena)
 {
     struct buf b;

@@ -261,8 +261,9 @@ static bool registered_via_eureka(const struct catalog_record *r)
     return find_pair(r->more, r->n_more, "hostName").len > 0;
 }
 
-/* Returns the ID that Eureka clients see. Consul clients often use the service name as the ID on
- * every host, so the host's address is prepended to IDs from other APIs. */
+/* Returns the instance ID that Eureka clients see. For an instance registered through another API,
+ * the host's address is prepended to make the ID unique. Consul clients, for example, often use the
+ * service name as the ID on every host. */
 static struct span name_of(const struct catalog_record *r, struct span agent, struct span id,
                            struct arena *arena)
 {
@@ -326,7 +327,9 @@ static bool has_status_check(const struct catalog_record *r)
     return false;
 }
 
-/* Applies Eureka's DownOrStartingRule and OverrideExistsRule, then the catalog's health status. */
+/* Returns the status that Eureka clients see. A status such as DOWN or STARTING that the instance
+ * itself reported comes first (Eureka's DownOrStartingRule). Next comes an override
+ * (OverrideExistsRule), and last the health status in the catalog. */
 static enum eureka_status status_of(const struct catalog_instance *i,
                                     const struct catalog_record *r, struct arena *arena)
 {
@@ -353,7 +356,7 @@ bool eureka_get_effective_status(const struct catalog_instance *i, struct arena 
     if (!i->record || is_evicted(i))
         return false;
     if (catalog_instance_status(i) <= CATALOG_WARNING)
-        return true; /* the common case, which needs no record parsing */
+        return true; /* a healthy instance is UP, so its record need not be parsed */
     catalog_read_instance(i, arena, &r);
     *out = status_of(i, &r, arena);
     return true;
@@ -477,7 +480,8 @@ const struct catalog_instance *eureka_find_instance(const struct catalog *c, str
     const struct catalog_service *s = catalog_find_service(c, ns, app);
     if (!s)
         return NULL;
-    /* Clients know an instance by its own ID, by that ID without "app:", or as "agent:ID". */
+    /* The ID that Eureka clients use may differ from the catalog's. Try three forms: `id` as it is,
+     * `id` with the prefix "APP:" added, and `id` split at a colon into a host and a catalog ID. */
     i = NULL;
     find_in_list(catalog_service_instances_with_id(s, id, SPAN_NONE), id, arena, &i, record);
     find_in_list(catalog_service_instances_with_id(s, joined(key, id, arena), SPAN_NONE), id, arena,

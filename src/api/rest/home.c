@@ -16,7 +16,9 @@ bool rest_needs_home_region(const struct rest_call *c)
     if (c->secret) /* each region seals and unseals itself */
         return c->secret->verb == SECRET_ROTATE_ROOT ||
                (c->secret->verb != SECRET_STATUS && c->secret->verb < SECRET_INIT);
-    if (c->mesh) /* each region issues certificates and join tokens itself */
+    /* Certificates and join tokens are issued locally, so only the other administrative mesh
+     * requests go to the home region. */
+    if (c->mesh)
         return c->mesh->verb >= MESH_INIT && c->mesh->verb != MESH_ADMIT && !c->mesh->local;
     if (c->change) /* the service registry is local to each region */
         return !c->change->services;

@@ -51,7 +51,8 @@ static struct span translate_query(struct span query, const struct rest_page *p,
                                             : REST_PAGE_MAX;
     struct buf b;
     buf_open(&b, arena->alloc);
-    /* Strip leading separators, because some routes accept only an empty query. */
+    /* Strip leading '&' characters, so that a query without parameters is an empty string. Routes
+     * that take no parameters reject anything else. */
     while (query.len && query.data[0] == '&')
         query = span_from(query, 1);
     buf_span(&b, query);
@@ -242,8 +243,9 @@ const struct http_answer *rest_convert_to_paged_response(const struct rest_call 
         if (is_next && !token.len)
             token = has_own_tokens(l) ? text_of(value, arena)
                                       : encode_token(text_of(value, arena), arena);
-        /* Drop the route's own paging fields. They include "more" in the list of secrets, which
-         * would be wrong if this page was shortened. */
+        /* Skip the route's original list and cursor fields, because "items" and "next_page_token"
+         * replace them. Also skip the field "more" of the list of secrets, which would be wrong if
+         * this page was shortened. */
         if (is_next || span_is(name, l->field) ||
             (call->route == ROUTE_SECRETS && span_is(name, "more")))
             continue;

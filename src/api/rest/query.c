@@ -102,7 +102,8 @@ static enum err parse_query_param(void *context, struct span name, struct span v
             return http_refuse(r->detail, ERR_BAD_REQUEST, "change_log is for writes of a config");
     } else if (span_is(name, "lease") && r->call->route == ROUTE_KEY) {
         q->lease = value;
-        if (!value.len) /* Ignoring an empty lease would create a key that never expires. */
+        /* Reject an empty lease ID, because ignoring it would create a key that never expires. */
+        if (!value.len)
             return http_refuse(r->detail, ERR_BAD_REQUEST,
                                "lease is empty; give the ID of a lease");
     } else if (span_is(name, "page_token")) {

@@ -46,7 +46,8 @@ static const char *parse_data(json_t *data, struct arena *arena, struct secret_a
     return NULL;
 }
 
-/* In a patch, null removes a key. A null instead of the object removes all keys. */
+/* Parses a secret's custom_metadata. In a PATCH request, {"key": null} removes that key, and null
+ * in place of the whole object removes all keys. */
 static const char *parse_custom_metadata(json_t *custom, struct arena *arena, struct secret_ask *a)
 {
     const char *why = NULL, *name;
@@ -206,7 +207,7 @@ static void write_subkeys(struct jsonw *w, const struct secret_answer *a)
     struct buf b;
     buf_open(&b, w->out->alloc);
     enum err e = jsonr_read_lossless(a->data.len ? a->data : SPAN("{}"), &data, why);
-    CHECK(e == ERR_OK); /* it was valid JSON when it was encrypted */
+    CHECK(e == ERR_OK); /* the secret was valid JSON when it was stored */
     json_t *keys = keys_of(data, a->ask->depth ? a->ask->depth : JSONR_DEPTH_MAX);
     jsonr_write_lossless(keys, &b);
     jsonw_put_raw(w, "subkeys", a->data.len ? buf_all(&b) : SPAN("null"));

@@ -67,7 +67,9 @@ static const char *read_setting(struct span name, struct span value, struct aren
     bool *flag = span_is(name, "identity")  ? &c->identity
                  : span_is(name, "tracing") ? &c->tracing
                                             : NULL;
-    if (flag) { /* bool_value is field 4 */
+    /* Compare the raw protobuf bytes: 0x20 is the tag of bool_value (field 4), and the next byte is
+     * 0 or 1. */
+    if (flag) {
         *flag = span_equal(value, SPAN("\x20\x01"));
         return *flag || span_equal(value, SPAN("\x20\x00"))
                    ? NULL

@@ -90,8 +90,9 @@ static void keep_healthy(struct selection *c)
     c->home_percent = home ? OVERPROVISION_PERCENT * home_kept / home : 0;
 }
 
-/* Returns an endpoint's weight. gRPC cannot send part of the calls to a lower priority, so a
- * partial overflow to other zones is expressed by weights instead. */
+/* Returns an endpoint's load balancing weight. If too few instances in the client's zone are
+ * healthy, that zone should get only `home_percent` of the calls. gRPC cannot split calls between
+ * xDS priorities, so the weights are scaled to produce that split. */
 static uint64_t weight_of(const struct selection *c, const struct xds_instance *i)
 {
     bool home = in_client_zone(c, i), spills = c->home_percent && c->home_percent < 100;

@@ -6,8 +6,9 @@
 #pragma once
 #include "api/xds/message.h"
 
-/* Concatenates n spans, stopping early at a span of length SIZE_MAX. Unless number is 0, wraps the
- * result as a length-delimited protobuf field with that number. */
+/* Concatenates `parts` and wraps the result as the length-delimited protobuf field `number`. If
+ * `number` is 0, returns the plain concatenation. The array ends after `n` spans, or at a
+ * terminator span whose length is SIZE_MAX. */
 struct span xds_encode_nested_field(struct arena *a, uint32_t number, const struct span *parts,
                                     size_t n);
 struct span xds_encode_varint(struct arena *a, uint32_t number, uint64_t value);

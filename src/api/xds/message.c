@@ -39,7 +39,8 @@ struct span xds_encode_duration(struct arena *a, uint32_t number, uint64_t ms)
 
 void xds_list_append(struct arena *a, struct xds_list *list, struct span item)
 {
-    if (!(list->n & (list->n - 1))) { /* the array is full at each power of two */
+    /* The list stores no capacity. Grow the array whenever its length is 0 or a power of two. */
+    if (!(list->n & (list->n - 1))) {
         struct span *more = arena_alloc(a, (2 * list->n + 1) * sizeof(*more));
         if (list->n)
             memcpy(more, list->items, list->n * sizeof(*more));

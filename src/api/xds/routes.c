@@ -36,7 +36,9 @@ static struct span retry_policy(struct xds_builder *m, const struct mesh_traffic
     struct span on = SPAN_NONE;
     if (!t->retries)
         return SPAN_NONE;
-    if (m->client->grpc) /* gRPC retries only on status codes */
+    /* gRPC clients can retry only on gRPC status codes, so they ignore `t->retry_on` and retry on
+     * UNAVAILABLE. */
+    if (m->client->grpc)
         return MSG(retry_policy, 9, TEXT(retry_on, 1, "unavailable"),
                    WRAPPED(num_retries, 2, t->retries));
     for (int i = 0; i < MESH_RETRIES; i++)
@@ -97,9 +99,9 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
                retry_policy(m, t), LIST(more));
 }
 
-/* Builds a service's virtual host. It strips XDS_UNREACHED from responses, because an application
- * that passed the header on would make its own callers retry. `more` holds the domains, and any
- * routes that precede the service's own. */
+/* Builds a service's virtual host. `more` holds its domains, and any routes that precede the
+ * service's own. The header XDS_UNREACHED, which tells Envoy that a retry is safe, is stripped from
+ * responses. Otherwise an application could pass it on, and make its own callers retry. */
 static struct span virtual_host(struct xds_builder *m, struct mesh_name name, struct span more)
 {
     struct arena *a = m->arena;
@@ -140,9 +142,10 @@ static struct span tunnel(struct arena *a, struct span address)
         WHEN(address.len, rewrite));
 }
 
-/* Builds the routes for http_proxy. Upstreams are matched by host name, and all other requests are
- * forwarded unchanged. A tunnel to an upstream ends at that upstream's own listener, so that the
- * requests in it follow the service's routes. */
+/* Builds the routes for an application that uses Envoy as its http_proxy. Requests for an upstream
+ * service are recognized by host name, and all others are forwarded unchanged. A CONNECT to an
+ * upstream is tunneled to Envoy's local listener for that upstream, so the service's routing rules
+ * also apply inside the tunnel. */
 static struct span proxy_routes(struct xds_builder *m)
 {
     struct arena *a = m->arena;
@@ -168,8 +171,9 @@ static struct span proxy_routes(struct xds_builder *m)
                    MSG(routes, 3, MSG(match, 1, TEXT(prefix, 1, "/")), MSG(route, 2, outside))));
 }
 
-/* The RBAC rules are in the route rather than the listener, so that a change applies to open
- * connections. */
+/* Builds the route for incoming calls to the xDS client's own service. The RBAC rules are attached
+ * to this route instead of the listener, so that a change of rules also applies to connections that
+ * are already open. */
 static struct span inbound_routes(struct xds_builder *m)
 {
     struct arena *a = m->arena;

@@ -64,7 +64,7 @@ static void refresh_services(struct xds_session *s, const struct xds_view *world
         xds_service_refresh(s->xds, u->service, world);
         if (s->epoch != s->xds->epoch && update_permissions(s, u)) {
             reshaped = true;
-            u->service->version++; /* forces its endpoints to be rebuilt */
+            u->service->version++; /* forces the service's endpoints to be rebuilt */
             s->xds->facts++;
         }
         s->watches[XDS_ENDPOINTS].dirty |= u->version != u->service->version;
@@ -97,10 +97,11 @@ struct response {
     bool news;
 };
 
-/* Determines the resources that a wildcard subscription covers. If `keep` is set, obsolete clusters
- * that the client still has are included, because its routes may use them. When a
- * state-of-the-world client reconnects, those clusters are inferred from its endpoint
- * subscriptions. */
+/* Determines which clusters or listeners a wildcard subscription covers. If `keep` is set, this
+ * includes obsolete clusters that the client still has, because its current routes may use them.
+ *
+ * A state-of-the-world (non-delta) client does not list its clusters when it reconnects, so they
+ * are inferred from the endpoints that it subscribes to. */
 static void expand_wildcard(struct xds_builder *m, bool keep)
 {
     struct xds_session *s = m->session;

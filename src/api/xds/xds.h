@@ -72,7 +72,8 @@ struct xds_session_ops {
     bool (*may)(void *context, struct mesh_name name, bool rules);
 };
 
-/* seed makes the nonces differ from those of the client's earlier streams. */
+/* Opens the session for one xDS stream. `seed` makes its response nonces differ from those of the
+ * client's earlier streams. */
 struct xds_session *xds_session_open(struct xds *x, bool delta, uint64_t seed,
                                      const struct xds_session_ops *ops, void *context);
 void xds_session_close(struct xds_session *s);

@@ -14,7 +14,7 @@ enum can_i_kind {
 };
 
 struct can_i_query {
-    struct span user; /* empty for the caller */
+    struct span user; /* the user whose permissions are checked; empty means the caller */
     struct span verb; /* the action to check; the valid verbs depend on `kind` */
     enum can_i_kind kind;
     struct span resource;

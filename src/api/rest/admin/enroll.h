@@ -17,7 +17,7 @@ enum enroll_verb {
 
 enum { ENROLL_TEXT_MAX = 16384 }; /* maximum length of any string in a request */
 
-/* Omitted fields are empty or 0. */
+/* A parsed request for the cluster CA, a join token or a join. Omitted fields are empty or 0. */
 struct enroll_request {
     enum enroll_verb verb;
     struct span certificate, key; /* a CA that the operator supplies */

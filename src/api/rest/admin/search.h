@@ -11,7 +11,7 @@ enum {
     SEARCH_FIELD_MAX = 256, /* a description, owner or tag is truncated to this many bytes */
 };
 
-/* Results are sorted by kind, in this order, and then by position. */
+/* The kinds of search result, in the order in which a response lists them. */
 enum search_kind { SEARCH_CONFIG, SEARCH_FLAG, SEARCH_SECRET, SEARCH_SERVICE, SEARCH_KINDS };
 
 struct search_query {
@@ -29,7 +29,7 @@ struct search_item {
     struct span scope, name;
     int64_t version, updated_ms; /* 0 if there is none */
     struct span by;
-    struct span description, owner; /* of a flag */
+    struct span description, owner; /* set only if the item is a feature flag */
     struct span tags[SEARCH_TAGS_MAX];
     size_t n_tags;
     bool more_tags;

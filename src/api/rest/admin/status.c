@@ -26,7 +26,7 @@ enum err rest_read_cluster(const struct http_request *http, struct arena *arena,
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
     c->request.type = REQUEST_MEMBERS;
-    c->request.serializable = true; /* return this node's own view */
+    c->request.serializable = true; /* answer from this member's local state */
     return e;
 }
 
@@ -44,8 +44,8 @@ enum err rest_read_cluster_change(const struct http_request *http, struct arena 
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
     c->request.type = REQUEST_MEMBER_CANCEL;
-    /* Reject dry_run here. rest_check normally handles it, but runs only for requests that are
-     * proposed. */
+    /* Reject ?dry_run, which this route does not support. Other writes leave that to rest_check,
+     * but rest_check runs only before a Raft proposal, and this request skips it. */
     if (e == ERR_OK && c->dry_run)
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "this route has no dry_run; use confman member cancel --dry-run");

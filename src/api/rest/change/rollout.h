@@ -38,9 +38,10 @@ void rest_respond_rollout_clients(const struct rest_call *call, const struct rol
 
 /* True if a rollout in the set changes a key within the subscription's scope. */
 bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct rollout_set *set);
-/* Input of rest_encode_rollout_update, which encodes what has changed for one subscriber between
- * two revisions. It compares the given changes and the keys that rollouts affect. If `anew` is set,
- * the rollouts' keys are sent even if they are unchanged. */
+/* Input of rest_encode_rollout_update, which encodes the values that differ for one subscriber
+ * between the states `before` and `after`. It examines the keys in `changes` and the keys that are
+ * being rolled out. If `anew` is set, the keys being rolled out are sent even if their values are
+ * unchanged. */
 struct push_step {
     struct rollout_view before, after;
     const struct kv_change *const *changes;

@@ -94,7 +94,7 @@ static void inherited_write(struct jsonw *w, const struct rest_call *call, const
     }
 }
 
-/* If kv is NULL, the values are omitted. */
+/* Writes the rollout's "changes" array. If `kv` is NULL, the old and new values are omitted. */
 static void changes_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
                           const struct kv *kv, struct arena *arena)
 {
@@ -254,7 +254,8 @@ static void log_write(struct jsonw *w, const struct rest_call *call, const struc
     jsonw_array_end(w);
 }
 
-/* A caller who can stop a rollout but cannot read all its keys gets only its id and state. */
+/* Responds with a rollout's details. A caller who may stop the rollout but may not read all of its
+ * keys gets only its id and state. */
 void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
                           const struct rollout_live_status *told, const struct kv *kv,
                           struct arena *arena, struct http_answer *out)

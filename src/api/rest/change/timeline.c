@@ -206,7 +206,9 @@ void rest_respond_timeline(const struct timeline_query *ask, struct timeline *t,
     for (size_t size; at < n && told < (size_t)ask->limit; at += size, told++) {
         size = event_size(c + at, n - at);
         if (cut && told && at + size == n)
-            break; /* this event may be truncated; the next page has all of it */
+            /* The scan hit its limit, so the last event may lack some changes. Leave it for the
+             * next page. */
+            break;
         write_event(w, c + at, size);
     }
     jsonw_array_end(w);

@@ -64,7 +64,7 @@ static enum err parse_parameter(void *context, struct span name, struct span val
     } else if (span_is(name, "wait_ms")) {
         *p->detail = "wait_ms must be a number from 0 to 600000";
         valid = query_parse_int(value, 0, DOCUMENT_WAIT_MAX_MS, &c->document->wait_ms) == ERR_OK;
-    } else { /* rest_parse_request has parsed the consistency */
+    } else { /* only "consistency" is valid here; rest_parse_request has parsed it */
         *p->detail = "unknown query parameter; known are: prefix environment format wait_ms "
                      "consistency max_staleness_ms";
         valid = span_is(name, "consistency");
@@ -99,13 +99,14 @@ struct writer {
     const struct document *document;
     struct arena *arena;
     struct buf *out;
-    /* The configs, sorted so that nested keys follow their parent. In the JSON tree, a value's
-     * `mark` is its config's index in this array plus 1, or 0 for a value inside a config. */
+    /* The configs, sorted so that nested keys follow their parent. Each node of the output JSON
+     * tree records its origin in `mark`: i + 1 if it is the whole value of sorted[i], or 0 if it is
+     * nested inside a config's value. */
     struct document_config *sorted;
     size_t values; /* number of JSON values in all parsed configs */
     /* For flat formats: maps the hash of each written name to the config that produced it. */
     struct map names;
-    struct buf name; /* of the current property */
+    struct buf name; /* the name of the property that is being written */
     enum err err;
     const char *detail;
 };
@@ -146,7 +147,8 @@ struct path_node {
     const struct document_config *config;
 };
 
-/* Sorts a slash before all other bytes, so that the keys of a folder follow its own key. */
+/* Compares keys with '/' sorting before all other bytes, so that "db/host" directly follows "db"
+ * and precedes "db-old". */
 static int compare_paths(const void *config, const struct tree_node *node)
 {
     struct span a = ((const struct document_config *)config)->key;
@@ -205,8 +207,9 @@ struct folder {
 
 static struct jdoc build_object(struct writer *w, struct folder f, const struct jdoc *base);
 
-/* Builds one JSON field from the keys that share their first f.offset bytes. Each key ends there or
- * continues with a slash. `base` is the field of that name in an enclosing JSON config, or NULL. */
+/* Builds the JSON value for one path, such as "db", from the configs in `f`: the config "db"
+ * itself, if it exists, and those below "db/". `base` is the value that a JSON config higher up
+ * already has for this path, or NULL. */
 static struct jdoc build_field(struct writer *w, struct folder f, const struct jdoc *base)
 {
     const struct document_config *c = &w->sorted[f.first];
@@ -310,7 +313,8 @@ static void write_properties(struct writer *w, const struct jdoc *parent, uint32
     }
 }
 
-/* As in an export, each config is one variable, and a JSON value stays JSON. */
+/* Writes the document as a .env file with one variable per config. As in an export, a JSON value is
+ * written as JSON text instead of being flattened. */
 static void write_env(struct writer *w)
 {
     const struct document *d = w->document;

@@ -1,4 +1,4 @@
-/* export: exports of configs. One that is longer than a page is sent as it is built. */
+/* export: exports configs as a file. An export of more than one page is streamed. */
 #pragma once
 #include "api/rest/rest.h"
 

@@ -46,8 +46,9 @@ enum err config_item_resolve_references(struct resolving *r, struct config_item 
     r->revealed = false;
     enum err e = resolve(r, item->mark.key, item->environment, item->value, item->type, &value);
     item->secret = r->revealed;
-    /* Compute the template hash even if a secret could not be read. A client can then distinguish
-     * that failure from a change of its configs. */
+    /* The template hash covers the configs' text before secrets are substituted. Compute it even if
+     * a secret could not be read, so that a client can tell whether its configs have changed or
+     * only the secret is unavailable. */
     bool only_secret_failed = e != ERR_OK && r->needs_secret &&
                               resolve_complete_template_hash(r, item->mark.key, item->environment,
                                                              item->value, item->type);
@@ -185,7 +186,9 @@ static void detach(struct config_items *x, struct arena *arena)
     x->deferred.bytes = PAGE_BYTES + x->next_page_token.len;
     for (struct config_item *i = x->items; i < x->items + x->n; i++) {
         i->environment = environment;
-        if (i->mark.staged) /* the key points into the rollout's plan */
+        /* Copy the key of a value that comes from a rollout, because it points into the rollout's
+         * plan instead of into the store. */
+        if (i->mark.staged)
             i->mark.key = arena_copy(arena, i->mark.key);
         x->deferred.bytes += max_encoded_size(i);
     }

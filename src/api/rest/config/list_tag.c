@@ -86,8 +86,9 @@ void config_list_cache_put_body(const struct rest_call *call, uint64_t key,
     struct span text = answer->body;
     if (answer->status != 200 || answer->deferred || text.len > CONFIG_LIST_BODY_BYTES)
         return;
-    /* Cut off the value of "revision". It is the last field, because a cacheable page has no page
-     * token and is not filtered. */
+    /* Cache the body only up to the last colon, without the value of "revision", which changes with
+     * every write. In a cacheable page "revision" is always the last field, because such a page has
+     * no page token and is not filtered. */
     while (text.data[text.len - 1] != ':')
         text.len--;
     struct config_list_body *body = body_of(call, key);
@@ -117,7 +118,8 @@ struct span config_list_format_etag(uint64_t tag, struct arena *arena)
     return span_text(arena_format(arena, "W/\"%016llx\"", (unsigned long long)tag));
 }
 
-/* If-None-Match may be a list, and its comparison ignores the "W/" (RFC 9110 13.1.2). */
+/* Searches If-None-Match for the quoted ETag without its "W/" prefix, because the header may list
+ * several ETags and uses weak comparison (RFC 9110 13.1.2). */
 bool config_list_respond_if_not_modified(const struct rest_call *call, uint64_t tag,
                                          struct arena *arena, struct http_answer *out)
 {

@@ -16,9 +16,11 @@
 
 #define SHARED "application"
 #define BASE "default"
-/* The name of a special config of an application. For multi-document Spring files without a profile
- * in their name, it maps each property to the number of the document that set it. `import spring`
- * writes it if a document has an on-profile condition. */
+/* Key of a helper config that `import spring` stores for an application. A Spring file such as
+ * application.yml can contain several documents, some of which apply only to certain profiles (an
+ * on-profile condition). In that case this config maps each property to the number of the document
+ * that set it, which preserves the documents' precedence. Files with a profile in their name are
+ * not covered. */
 #define NUMBERS "@on-profile"
 
 enum {
@@ -28,8 +30,10 @@ enum {
     /* Limits the response size plus the work of resolving references. Flattening repeats a name for
      * every value nested under it, so a small config can produce an arbitrarily large response. */
     ANSWER_BYTES_MAX = 64 << 20,
-    DOCUMENTS_MAX = 1000, /* in one response */
-    /* Budget in bytes charged for looking up a property's document, plus the length of its name. */
+    /* Maximum number of documents from multi-document Spring files in one response. */
+    DOCUMENTS_MAX = 1000,
+    /* Each lookup of a property in an "@on-profile" config counts against ANSWER_BYTES_MAX. It is
+     * charged this many bytes plus the length of the property's name. */
     LOOKUP_COST = 32,
 };
 
@@ -38,20 +42,22 @@ struct spring_ask {
     struct span branch;      /* "@LABEL/" if the label is a branch, else empty */
     enum spring_format format;
     bool placeholders; /* true to replace Spring's ${...} placeholders in a merged file */
-    /* In the order of the request, in which later names override earlier ones. */
+    /* The requested applications and profiles, in the request's order. The properties of later ones
+     * override those of earlier ones. */
     struct span applications[APPLICATIONS_MAX + 1], profiles[PROFILES_MAX];
     size_t n_applications, n_profiles;
     /* The environments to read, highest precedence first. owners[i] is the requested profile for
      * which environments[i] is read. */
     struct span *environments, *owners;
     size_t n_environments;
-    /* The profiles that have no parent other than "default". */
+    /* The requested profiles whose environment inherits only from "default", or from nothing. */
     struct span flat[PROFILES_MAX];
     size_t n_flat;
 };
 
-/* Returns the index of a property source's environment. Sources are numbered like the transaction's
- * read operations, highest precedence first. */
+/* Returns the index in a->environments of the environment that `source` was read from. There is one
+ * source for each pair of environment and application, numbered by environment first, with the
+ * highest precedence at 0. */
 static size_t level_of(const struct spring_ask *a, size_t source)
 {
     return source / a->n_applications;
@@ -73,7 +79,8 @@ static struct span cut(struct span *rest, uint8_t separator)
     return part;
 }
 
-/* Spring writes a slash in an application or label as "(_)". */
+/* Replaces each "(_)" with "/". Spring's clients use that escape in application names and
+ * labels. */
 static struct span with_slashes(struct span name, struct arena *arena)
 {
     uint8_t *out = arena_alloc(arena, name.len + 1);
@@ -226,8 +233,9 @@ static void place_last(struct spring_ask *a, struct span environment, struct spa
     a->n_environments = n + 1;
 }
 
-/* True if the caller may read the requested applications in the environment "default". That is
- * optional, because a role for an environment without a parent need not include it. */
+/* True if the caller may read the requested applications in the environment "default". Lacking this
+ * permission is not an error, because a role may be limited to an environment that does not inherit
+ * from "default". */
 static bool may_read_base(const struct rest_call *c, struct arena *arena)
 {
     for (size_t i = 0; c->world && c->world->permits && i < c->spring->n_applications; i++) {
@@ -238,9 +246,10 @@ static bool may_read_base(const struct rest_call *c, struct arena *arena)
     return true;
 }
 
-/* Lists the environments to read, by precedence. As in Spring, profiles add to the properties
- * without a profile, which are in "default". "default" is left out if every profile is a declared
- * environment that does not inherit from it. */
+/* Lists the environments to read for the requested profiles, highest precedence first. The list
+ * normally includes "default", which holds the properties that Spring applies to all profiles.
+ * "default" is left out only if every profile is a declared environment that does not inherit from
+ * it. */
 static enum err order_environments(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     struct spring_ask *a = c->spring;
@@ -293,18 +302,21 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
 
 /* ---- properties ---- */
 
-/* One property source in the response. It has all or some of the configs that were read for one
- * application and environment (a "source"). */
+/* One property source in the response to Spring. In this file a "source" is the set of configs read
+ * for one application and environment, and a part holds all or some of them. */
 struct part {
     enum part_kind {
-        PART_MAIN,        /* the properties that are in no document with an on-profile condition */
-        PART_CONDITIONAL, /* one document with an on-profile condition */
-        /* A copy of those properties of an unconditional document that a conditional document also
-         * sets. */
+        PART_MAIN, /* the properties that are in no document with an on-profile condition */
+        /* The properties of one document in a multi-document Spring file, where an on-profile
+         * condition limits that document to certain profiles. */
+        PART_CONDITIONAL,
+        /* Duplicates of properties from a document without an on-profile condition, for names that
+         * a document with such a condition also sets. They preserve the precedence between the two;
+         * see "conditional documents" below. */
         PART_COPY,
     } kind;
     size_t source;
-    size_t application; /* 0 has the highest precedence */
+    size_t application; /* the application's rank in the request; 0 has the highest precedence */
     json_int_t document;
 };
 
@@ -318,18 +330,23 @@ struct property_writer {
     const struct part *part;    /* the property source being written */
     /* Each source's parsed "@on-profile" config, or NULL if none applies. */
     json_t *numbers[KV_OPS_MAX];
-    /* The property names, up to the first '[', that documents with an on-profile condition set. */
+    /* The set of property names that appear in any Spring document with an on-profile condition. A
+     * list item such as "x[0]" is recorded as "x". */
     json_t *contested;
     struct jsonw w;
     json_t *source;  /* collects the properties for a merged file; NULL if they go to w */
     struct buf name; /* name of the current property */
-    size_t work;     /* the cost of references and of collected properties, in bytes */
-    enum err err;    /* any error fails the whole response */
+    /* Bytes processed to resolve references and collect properties. They count against
+     * ANSWER_BYTES_MAX, together with the output. */
+    size_t work;
+    enum err err; /* any error fails the whole response */
     const char *detail;
 };
 
-/* Returns false once the response has failed. An error from an external Vault may only mean that
- * its reply is pending, so the other references are still requested, in parallel. */
+/* Returns false if building the response must stop, because of an error or the size limit.
+ * ERR_PROVIDER does not stop it, because that error may only mean that a fetch from an external
+ * Vault is still pending. Continuing starts the fetches for the remaining references, so that they
+ * run in parallel. */
 static bool may_continue(struct property_writer *x)
 {
     size_t len = x->w.out->len;
@@ -354,7 +371,8 @@ static bool is_base(const struct spring_ask *a, size_t source)
     return span_is(a->environments[level_of(a, source)], BASE);
 }
 
-/* Returns true if the named property, which is from p->source, is sent in the property source p. */
+/* True if the property `name` belongs in `p`. The configs of one application and environment can be
+ * split over several property sources, according to the Spring document that set each property. */
 static bool part_holds(struct property_writer *x, const struct part *p, struct span name)
 {
     if (p->kind == PART_MAIN && (!x->numbers[p->source] || is_base(x->call->spring, p->source)))
@@ -422,7 +440,7 @@ static bool flatten(struct property_writer *x, struct span json)
     return parsed;
 }
 
-/* Makes the key's property the current one, and returns its name. */
+/* Converts a config key to a Spring property name, stores it in x->name and returns it. */
 static struct span set_name(struct property_writer *x, struct span key)
 {
     buf_reset(&x->name);
@@ -491,14 +509,16 @@ static bool is_object(const struct kv_version *v)
     return v->type == KV_JSON && span_starts(json, SPAN("{"));
 }
 
-/* True if an overridden config is omitted from the response. Spring's server sends overridden
- * values, and so does this one, with two exceptions:
+/* True if the config `v` is omitted from the response because a property source of higher
+ * precedence sets the same key. Like Spring's server, confman normally sends both values and lets
+ * the client choose. There are two exceptions.
  *
- * A value with references is omitted, because it could fail the request or reveal a secret
- * needlessly. An inherited JSON object is omitted, because the client would merge it instead of
- * replacing it. The object "APPLICATION/" is still sent, because it holds unrelated properties.
+ * A value with references is omitted, because resolving it could fail the request or reveal a
+ * secret needlessly. An inherited JSON object is omitted, because the client would merge its fields
+ * into the object that should replace it. The object at the key "APPLICATION/" is still sent,
+ * because it holds unrelated properties.
  *
- * A PART_COPY never counts as overriding, because the client may discard it. */
+ * A PART_COPY source never causes an omission, because the client may discard that source. */
 static bool is_left_out(struct property_writer *x, size_t source, const struct kv_version *v)
 {
     const struct spring_ask *a = x->call->spring;
@@ -553,18 +573,24 @@ static void write_properties(struct property_writer *x, const struct part *part)
             write_property(x, relative_key(x, source, v), value, v->type);
             continue;
         }
-        /* An unresolved reference must fail the request. Spring would read "${secret:PATH}" as a
-         * placeholder with the default PATH, and would replace an omitted property with one from a
-         * lower source. The status must not be 404, which Spring treats as "no configs". */
+        /* Fail the whole request if a reference cannot be resolved. If the text "${secret:PATH}"
+         * were sent, Spring would read it as a placeholder with the default value PATH. If the
+         * property were omitted, Spring would use a value of lower precedence. Never answer 404,
+         * which Spring treats as "no configs". */
         x->err = err_http(e) == 404 ? ERR_REFERENCE_UNKNOWN : e;
         x->detail = resolve_error_message(r, full, r->chain[0], x->arena);
     }
 }
 
-/* Returns a property source's name, which affects Spring's client in two ways. The client ranks the
- * source above its local application-PROFILE.properties only if the name contains "-PROFILE". It
- * also requests the profile "default" first, and uses those sources in place of later ones with the
- * same name, even though their references were resolved without the profiles. */
+/* Returns a property source's name, such as "confman:shop-prod". Spring's client depends on the
+ * name in two ways.
+ *
+ * It ranks the source above its local application-PROFILE.properties only if the name contains
+ * "-PROFILE".
+ *
+ * It also requests the profile "default" first, and reuses those sources in place of later ones
+ * with the same name. Their references were resolved without the profiles, so the later ones get
+ * the suffix " (inherited)" to keep them distinct. */
 static struct span source_name(const struct spring_ask *a, size_t source, struct arena *arena)
 {
     struct span application = application_of(a, source);
@@ -618,8 +644,9 @@ static bool outranks(const struct part *p, const struct part *q)
     return p->document != q->document ? p->document > q->document : p->source < q->source;
 }
 
-/* Inserts a document's property source among the documents at the end of x->parts, in order of
- * precedence. Returns false if it is already there. */
+/* Inserts `p`, the property source for one document of a multi-document Spring file, into x->parts.
+ * Such sources are at the end of that list, sorted by precedence. Returns false if `p` is already
+ * there. */
 static bool insert_document(struct property_writer *x, struct part p)
 {
     size_t n = x->parts.n, at = n;
@@ -665,9 +692,10 @@ static bool read_numbers(struct property_writer *x, size_t source, struct span j
     return json_is_object(x->numbers[source]);
 }
 
-/* Adds a property source for each document that an "@on-profile" config lists. `base` is the first
- * source of the environment "default"; later environments are skipped. So is a profile with a
- * parent other than "default", because that parent would override its documents. */
+/* Adds a property source for each Spring document that an "@on-profile" config lists. `base` is the
+ * index of the first source of the environment "default". Environments that rank below "default"
+ * are skipped. A profile that inherits from an environment other than "default" is skipped too,
+ * because that parent's values would override the profile's documents. */
 static void add_documents(struct property_writer *x, size_t base)
 {
     const struct spring_ask *a = x->call->spring;
@@ -774,9 +802,10 @@ static struct kv_range_result keys_below(const struct property_writer *x, struct
     return found;
 }
 
-/* True if the requested branch has a config of any application in "default", or in a requested or
- * declared environment. Other environments count because the client first requests only "default",
- * and that must succeed even if only profiles have values. */
+/* True if any config exists on the requested branch (Spring's label). It searches the environment
+ * "default", the requested environments and all declared ones. Spring's client starts by requesting
+ * only the profile "default", and that request must succeed even if the branch has configs only for
+ * other profiles. */
 static bool branch_exists(const struct property_writer *x)
 {
     const struct spring_ask *a = x->call->spring;

@@ -11,7 +11,7 @@ enum { NESTING_MAX = 64 /* limits the parts of a name, and the nesting of placeh
 struct merging {
     const struct spring_file *file;
     json_t *lookup;   /* every property of every source, for placeholders */
-    struct span name; /* of the current property */
+    struct span name; /* the name of the property that is being processed */
     size_t cost;
     enum err err;
     const char *detail;
@@ -93,8 +93,9 @@ static bool take_index(struct span *rest, int64_t *index)
     return true;
 }
 
-/* Later sources override earlier ones. All names with the same text before "[" are replaced
- * together, so that a list is never a mixture of two. */
+/* Merges all property sources into one flat object, in which later sources override earlier ones. A
+ * list is replaced as a whole: a source that sets "x[0]" also removes an earlier source's
+ * "x[1]". */
 static json_t *merge(struct merging *m)
 {
     json_t *merged = json_object(), *lists = json_object();
@@ -107,8 +108,8 @@ static json_t *merge(struct merging *m)
                 to = set(own, root, json_object());
             set(to, name, json_incref(json_object_iter_value(at)));
             set(m->lookup, name, json_incref(json_object_iter_value(at)));
-            /* A plain value replaces an earlier list of the same name. It stands for an empty list,
-             * or for one written as "a,b". */
+            /* A scalar property "x" removes the items "x[0]", "x[1]", ... of earlier sources,
+             * because Spring reads a scalar such as "" or "a,b" as a whole list. */
             if (to == merged)
                 json_object_deln(lists, (const char *)name.data, name.len);
         }
@@ -128,8 +129,9 @@ static json_t *merge(struct merging *m)
 
 /* ---- placeholders ---- */
 
-/* Returns the length of the placeholder at the start of the text, or 0 if there is none. After
- * an error nothing is scanned, because the budget no longer limits the work. */
+/* Returns the length of the "${...}" placeholder at the start of `text`, or 0 if there is none.
+ * Once the merge has failed, returns 0 without scanning, so that no more work is done after the
+ * budget has run out. */
 static size_t placeholder_len(struct merging *m, struct span text)
 {
     size_t open = 0, i = 1;
@@ -229,7 +231,9 @@ static bool fits(const json_t *holder, struct span rest)
     return rest.len && (rest.data[0] == '.' ? json_is_object(holder) : json_is_array(holder));
 }
 
-/* Each step function consumes one part of *rest, and returns the node that it leads to. */
+/* Follows one list index of a property name while the JSON tree is built. Consumes a leading "[N]"
+ * from *rest and returns element N of `list`, creating it if necessary. Returns NULL if the
+ * existing element conflicts with the rest of the name. */
 static json_t *step_into_list(struct merging *m, json_t *list, struct span *rest, json_t *value)
 {
     int64_t index;
@@ -244,8 +248,9 @@ static json_t *step_into_list(struct merging *m, json_t *list, struct span *rest
     return json_array_get(list, (size_t)index);
 }
 
-/* If "a" already has a value, "a.b" is not nested but kept as one dotted name next to it. Logger
- * levels often have this form. */
+/* Consumes a leading ".name" from *rest and returns that field of `map`, creating it if necessary.
+ * If "a" already has a scalar value, the property "a.b" cannot be nested, and becomes a sibling
+ * field named "a.b". This is common with logger levels. */
 static json_t *step_into_map(json_t *map, struct span *rest, json_t *value)
 {
     struct span name = span_from(*rest, 1), key = span_of(name.data, part_len(name));

@@ -39,7 +39,9 @@ struct push_message {
     struct span instance;    /* identifies one process of the application, from the hello message */
     struct span labels;      /* the client's labels as a JSON object, from the hello message */
     bool waves;              /* true if the client takes part in the waves of rollouts */
-    /* True if the client read `revision` with the same client labels that this connection has. */
+    /* True if the client has read its configs at `revision` with the same labels as on this
+     * connection. Labels decide which rollout values a client gets, so those values need not be
+     * sent again. */
     bool fresh;
     bool has_reads; /* true if the subscribe message has the field "reads" */
     struct span reads;
@@ -110,10 +112,11 @@ enum {
 struct push_view_config {
     struct span name, json, value;
     uint8_t type;
-    uint64_t hash;          /* changes if the client must get the config again */
-    uint64_t template_hash; /* see struct resolving */
-    enum err err;           /* why its references cannot be resolved */
-    const char *detail;     /* the message for `err`, which names the config */
+    uint64_t hash; /* changes if the client must get the config again */
+    /* A hash of the unresolved text of this config and of the configs that it refers to. */
+    uint64_t template_hash;
+    enum err err;       /* the error from resolving the config's references, or ERR_OK */
+    const char *detail; /* the message for `err`, which names the config */
 };
 struct push_view_reader {
     const struct kv *kv;
@@ -122,7 +125,9 @@ struct push_view_reader {
     const struct rollout_view *rollouts;
     const struct delivery_scope *scope;
     uint64_t seed;
-    void (*on_lookup)(void *context, struct span key); /* see struct resolving */
+    /* Called with the store key of each config that is looked up while references are resolved,
+     * whether or not that config exists. */
+    void (*on_lookup)(void *context, struct span key);
     void (*on_config)(void *context, const struct push_view_config *config);
 };
 /* Calls on_config for each current config of the subscription, in name order. The caller must have
@@ -156,7 +161,8 @@ struct secret_user {
     int64_t now_ms;
 };
 struct secret_changes {
-    int64_t revision; /* of the last write to one of the secrets; 0 if none has changed */
+    /* The revision of the last write to any of the secrets; 0 if none has changed. */
+    int64_t revision;
     struct span json; /* a JSON array with the names and versions of the changed secrets */
 };
 /* Finds the subscriber's secrets whose newest version has changed since revision user->since. */

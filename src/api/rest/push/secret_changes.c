@@ -58,8 +58,8 @@ static void examine_secret(void *context, struct span name_space, struct span pa
     const struct kv_version *now = kv_get(u->kv, *key, 0);
     if ((now && now->mod_revision <= u->since) || !may_read(u, *key))
         return;
-    /* If u->since is compacted, the earlier version is unknown, so any later write counts as a
-     * change. */
+    /* Compare the secret's current ciphertext with the one at revision u->since. If that revision
+     * is compacted, the old ciphertext is unknown, and any later write counts as a change. */
     int64_t version = 0, earlier;
     struct span before = newest_ciphertext(x, kv_get(u->kv, *key, u->since), &earlier);
     if (span_equal(before, newest_ciphertext(x, now, &version)))

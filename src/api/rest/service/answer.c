@@ -312,7 +312,8 @@ static bool is_alphanumeric(uint8_t c)
     return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9');
 }
 
-/* Prometheus label names allow only letters, digits and underscores. */
+/* Writes a metadata pair as the Prometheus label __meta_confman_metadata_NAME. Characters that are
+ * not valid in a label name become underscores. */
 static void pair_label(struct response_writer *t, const struct catalog_pair *p)
 {
     struct buf b;

@@ -3,6 +3,7 @@
 #include "core/catalog/catalog.h"
 #include "wire/jdoc/jdoc.h"
 
-/* Returns an error message, or NULL on success. */
+/* Parses one health check of a registration into *c. Returns an error message, or NULL on
+ * success. */
 const char *service_parse_health_check(const struct jdoc *v, struct arena *arena,
                                        struct catalog_check *c);

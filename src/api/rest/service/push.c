@@ -155,7 +155,9 @@ bool push_encode_service_update(const struct catalog *c, const struct service_to
     struct span region = other ? other->name : SPAN_NONE;
     now->region = other ? hash_bytes(region, 1) : 0;
     if (before && before->region != now->region)
-        before = NULL; /* failover to another region replaces the whole list */
+        /* The instances now come from a different region, so send the full list instead of a
+         * diff. */
+        before = NULL;
     const struct catalog_service *s =
         catalog_find_service(other ? other->catalog : c, t->ns, t->service);
     struct instance_change *lines =
@@ -169,7 +171,8 @@ bool push_encode_service_update(const struct catalog *c, const struct service_to
     now->out = hash_unhealthy(out_zones, n_out);
     news += write_gone(NULL, "", ns, key, before, now, scratch);
     news += before && before->out != now->out;
-    /* A subscription to all services is notified of every change. */
+    /* Send nothing if the watched service is unchanged. A subscription to all services (an empty
+     * name) always gets a message. */
     if (before && !news && t->service.len)
         return false;
     buf_format(out, "\"revision\":%lld,\"service\":", (long long)revision);
