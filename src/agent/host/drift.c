@@ -11,7 +11,7 @@ static const struct jdoc *parse(struct agent *a, struct span text)
     return jdoc_read_large(text, &a->sync.arena, &doc, &fault) == ERR_OK ? doc : NULL;
 }
 
-/* NULL stands for an absent field. */
+/* True if two JSON values differ. Either may be NULL, which stands for an absent field. */
 static bool differs(const struct jdoc *one, const struct jdoc *other)
 {
     uint64_t steps = 0;
@@ -51,8 +51,9 @@ static bool service_differs(const struct agent_entry *e, const struct jdoc *list
 void drift_compare_service(struct agent_entry *e, const struct jdoc *listed)
 {
     const struct jdoc *tags = jdoc_get_typed(listed, "Tags", JDOC_ARRAY);
-    /* A new definition replaces tags that were overridden in the catalog. Sending the same
-     * definition again to repair a difference keeps them. */
+    /* With EnableTagOverride, others may change the service's tags in the catalog. Keep those tags
+     * if the agent resends an unchanged definition to repair the catalog, but not if it sends a new
+     * definition. */
     bool is_new = e->unsent && !e->kept_tags.len;
     e->unsent = e->unsent || !listed || service_differs(e, listed);
     if (listed && !span_equal(jdoc_get_text(listed, "Service"), e->is.service.name))

@@ -72,8 +72,9 @@ static bool is_same_active_check(const struct agent_entry *e, const struct consu
     return e && !e->gone && d->check.target.len && span_equal(e->is.json, d->json);
 }
 
-/* Some clients register periodically. Restarting an unchanged check each time would cancel a slow
- * run before its timeout, so a hung service would never turn critical. */
+/* Handles a repeated registration of an unchanged check, without interrupting a probe in progress.
+ * Some clients register periodically. If each registration restarted the check, a slow probe would
+ * never reach its timeout, and a hung service would never turn critical. */
 static struct agent_entry *renew_check(struct agent_entry *e, bool from_file)
 {
     e->from_file = from_file;
@@ -112,9 +113,9 @@ struct agent_entry *agent_entry_put(struct agent *a, const struct consul_definit
     e->sent_ms = e->critical_ms = loop_now_ms(a->loop);
     inherit_results(e, old);
     e->status_unsent = old && d->kind == CONSUL_IS_CHECK;
-    /* Send the checks and maintenance of a renamed service again, because members of earlier
-     * releases drop them. If a file renamed the service, its maintenance is left to the next
-     * comparison with the catalog. */
+    /* If the service's name has changed, queue its checks and maintenance to be sent again, because
+     * members of earlier releases drop them in a rename. If the new name comes from a definition
+     * file, do not queue the maintenance here: the next comparison with the catalog handles it. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
     for (size_t i = 0; renamed && i < a->entries.n; i++)
         if (agent_entry_belongs_to_service(a->entries.items[i], e->is.id) &&
@@ -135,7 +136,8 @@ void agent_entry_remove(struct agent_entry *e)
 {
     struct agent *a = e->agent;
     agent_check_stop(e);
-    /* Log a refusal of the removal, even if a refusal of the entry was logged before. */
+    /* Clear `complained` when the entry is first removed. If a member then refuses the
+     * deregistration, that is logged even if an earlier refusal of the registration was. */
     e->complained = e->complained && e->gone;
     e->gone = true;
     e->refused = false;
@@ -247,7 +249,9 @@ static const char *definition_error(const struct loading *l, const struct loaded
 {
     const struct consul_definition *d = one->is;
     const struct loaded *first = find_loaded(l, d->kind, d->id);
-    size_t n = !d->service_id.len; /* The node's heartbeat is one of its checks. */
+    /* Counts the checks of the same service or node. For the node, start at 1 to include its
+     * built-in heartbeat check. */
+    size_t n = !d->service_id.len;
     if (first != one)
         return arena_format(l->arena, "the ID \"%.*s\" is already used at %s:%zu", SPAN_ARG(d->id),
                             first->path, first->is->line);
@@ -328,7 +332,9 @@ static bool is_ttl_check(const struct agent_entry *e)
     return !e->gone && e->is.kind == CONSUL_IS_CHECK && !e->is.check.target.len;
 }
 
-/* An encoded ID has no space or newline, so a line cannot match a part of another line. */
+/* Formats the line "STATUS ID\n" with which a failing TTL check is saved. The ID is percent-encoded
+ * and so has no space or newline. A substring search for one line therefore cannot match a part of
+ * another. */
 static struct span failure_line(const struct agent_entry *e, enum catalog_status status,
                                 struct arena *arena)
 {

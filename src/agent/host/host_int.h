@@ -19,7 +19,9 @@ enum {
     AGENT_RESPONSE_BYTES_MAX = 256 << 20,
     AGENT_FILE_BYTES_MAX = 8 << 20,
     AGENT_CONNECT_MS = 2000,
-    AGENT_REQUEST_MS = 15000, /* longer than a member takes to report that it has no quorum */
+    /* Timeout of a request to a member. It is longer than a member takes to report that it has no
+     * quorum. */
+    AGENT_REQUEST_MS = 15000,
     AGENT_RETRY_MS = 2000,
     AGENT_SEEN_MARKS_MAX = 1024,
     AGENT_LATE_WRITES_MAX = 16,
@@ -35,10 +37,10 @@ struct agent_link;
 struct link_options {
     struct tcp_address address;
     struct tls_context *tls; /* NULL for plaintext */
-    struct span tls_name;    /* empty for the address's host */
+    struct span tls_name;    /* the TLS server name; if empty, the host of the address is used */
     bool datagram;
-    /* True if the host is a cluster member. Its name lookup then does not wait behind the lookups
-     * for health checks. */
+    /* True if the link goes to a cluster member. Its host name is then resolved without queuing
+     * behind the DNS lookups of health checks. */
     bool to_member;
 };
 
@@ -86,7 +88,8 @@ struct exchange {
     struct loop_timer timer;
 };
 
-/* `headers` are complete lines. */
+/* Sends an HTTP request to the cluster; x->done receives the result. `headers` holds complete
+ * header lines, including their line endings. */
 void agent_upstream_send_request(struct agent *a, struct exchange *x, struct span method,
                                  struct span target, struct span headers, struct span body);
 /* does nothing unless the exchange is running */
@@ -109,9 +112,9 @@ struct agent_cache {
     size_t bytes, bytes_max;
 };
 
-/* An empty value removes the key. */
+/* Stores a response in the cache. An empty `value` removes the key. */
 void agent_cache_put(struct agent *a, struct span key, struct span value);
-/* The value is valid until the next put. */
+/* Looks up a cached response and its age. *value is valid until the next agent_cache_put. */
 bool agent_cache_get(struct agent *a, struct span key, struct span *value, int64_t *age_ms);
 void agent_cache_drop_prefix(struct agent *a, struct span prefix);
 void agent_cache_close(struct agent *a);
@@ -178,8 +181,9 @@ struct agent_entry {
     struct arena arena;
     struct consul_definition is;
     bool from_file;
-    /* If a file has renamed this service, the token of its old name, which is kept until the
-     * cluster accepts the new name. The new token may not be allowed to remove the old instance. */
+    /* If a definition file has renamed this service: the token that was used with the old name. It
+     * is kept until the cluster accepts the new name, because the new token may not be allowed to
+     * remove the old instance. */
     struct span former_token;
     /* Changes that have yet to be sent to the cluster: the removal, the definition and the status.
      * A removed (`gone`) entry is kept only until its removal is sent. */
@@ -192,16 +196,18 @@ struct agent_entry {
     /* The service's tags as overridden in the catalog, in JSON. The agent keeps them when it
      * registers the service again to repair a difference. */
     struct buf kept_tags;
-    /* `seen` is false if the service was missing when the catalog was last listed with the agent's
-     * token. The service may be lost, or only hidden from that token. The agent then reads first
-     * the service and then its checks with the service's own token; `list_due` is the next such
-     * read. */
+    /* `seen` is true if the service appeared when the agent last listed the catalog with the
+     * agent's token. A missing service may only be hidden from that token, so the agent follows up
+     * with two reads that use the service's own token: first the service, then its checks.
+     * `list_due` says which of these reads is next. */
     enum { LIST_NOTHING, LIST_SERVICE, LIST_CHECKS } list_due;
     bool seen;
     /* For a maintenance entry: it was missing from the cluster's last list of the node's checks. */
     bool unlisted;
-    /* Remove this entry with catalog/deregister. Unlike the agent endpoints, that one distinguishes
-     * a refusal from an entry that does not exist. */
+    /* True if this entry is to be removed with catalog/deregister instead of a /v1/agent endpoint.
+     * It is set for an entry that only the catalog has, and after a first removal has failed. The
+     * /v1/agent endpoints can answer 404 when a permission is missing, whereas catalog/deregister
+     * reports the denial. */
     bool foreign;
 
     enum catalog_status status;
@@ -234,7 +240,8 @@ void agent_entry_free(struct agent_entry *e);
 bool agent_entry_belongs_to_service(const struct agent_entry *e, struct span service_id);
 /* Returns the entry's token, or the agent's token if the entry has none. */
 struct span agent_entry_token(const struct agent_entry *e);
-/* On failure, changes nothing and sets *why. */
+/* Loads the agent's service and check definition files. On failure, changes nothing and sets
+ * *why. */
 bool agent_load_definition_files(struct agent *a, struct span *why, struct arena *arena);
 /* Load and save the entries in the data directory. Both functions log their errors. */
 bool agent_load_saved_registrations(struct agent *a);
@@ -249,7 +256,8 @@ struct jdoc;
 /* Returns the maintenance entry (the "mark") of a service, or of the node if the ID is empty.
  * Returns NULL if there is none. */
 struct agent_entry *maintenance_find_entry(const struct agent *a, struct span service_id);
-/* True if the node or any of its services is in maintenance in the cluster. */
+/* True if the agent knows that the cluster has this node, or one of its services, in
+ * maintenance. */
 bool maintenance_has_synced_entry(const struct agent *a);
 /* Compares the agent's maintenance entries with a response to health/node. Call
  * maintenance_reconcile_unlisted afterwards. */
@@ -257,10 +265,11 @@ void maintenance_reconcile_node(struct agent *a, const struct http1_response *r,
                                 const struct jdoc *checks);
 /* True if the response shows that the cluster was restored since the last comparison. */
 bool maintenance_detect_cluster_restore(const struct agent *a, const struct http1_response *r);
-/* Handles each service whose maintenance the cluster no longer lists. If the service is in
- * `services`, its maintenance has ended. Otherwise the cluster has lost both, and the maintenance
- * is sent again. NULL stands for all services. Skips services that have yet to be read with their
- * own token. */
+/* Handles the services that the agent has in maintenance but the cluster does not. `services` is
+ * the cluster's list of this node's services; NULL means that it has all of them. If a service is
+ * in that list, its maintenance has ended. Otherwise the cluster has lost the service, and the
+ * agent sends the maintenance again. Services that have yet to be read with their own token are
+ * skipped. */
 void maintenance_reconcile_unlisted(struct agent *a, const struct jdoc *services);
 /* Compares a service's maintenance with a response to agent/checks that was requested with the
  * service's own token. */
@@ -297,7 +306,9 @@ const char *agent_check_validate(const struct agent *a, const struct consul_defi
 void agent_check_start(struct agent_entry *e);
 void agent_check_stop(struct agent_entry *e);
 void agent_check_report_ttl(struct agent_entry *e, enum catalog_status status, struct span output);
-void agent_reap_critical_services(struct agent *a); /* for DeregisterCriticalServiceAfter */
+/* Deregisters the services that have been critical for longer than their
+ * DeregisterCriticalServiceAfter. */
+void agent_reap_critical_services(struct agent *a);
 
 /* ---- sync.c: all writes about the node, one at a time, so that they keep their order ---- */
 
@@ -325,55 +336,68 @@ struct late_write {
     int64_t until_ms;
     bool on;
     bool reversed; /* A later write through this agent has made the opposite change. */
-    /* Set if a provisional write has ended this maintenance. Committing that write normally ends it
-     * on all members. But correcting the service's name writes the maintenance again, so the agent
-     * must undo it only in that case. */
+    /* Set if this record tracks a maintenance that was turned off without a quorum, by a
+     * provisional write. If the maintenance appears again, the agent turns it off only if the
+     * service was renamed in the meantime, because a rename writes the maintenance again. Otherwise
+     * committing the provisional write ends it on all members. */
     bool only_if_renamed;
 };
 
 struct agent_sync {
     struct exchange exchange, heartbeat;
-    struct arena arena; /* of the request in flight */
+    struct arena arena; /* holds the data of the agent's current request to a member */
     struct loop_timer wake, compare, beat, after_merge;
-    enum sync_step step; /* of the comparison with the cluster that is under way */
+    enum sync_step step; /* the current step of comparing the agent's entries with the catalog */
     /* Clients' writes wait until the entries that the cluster has lost are registered again. */
     bool holds_writes;
     bool node_unsent;
     /* The node's address and metadata have yet to be sent. They are written with catalog/register,
      * which needs a quorum. */
     bool record_unsent;
-    uint64_t old_address; /* hash of the address that the node had when it was last seen dead */
-    size_t next_to_ask;   /* without a quorum: the member that gets the next heartbeat */
-    bool lacks_quorum;    /* according to the last answer to `exchange` or `heartbeat` */
+    /* Hash of the node's address in the catalog, taken when the catalog last showed the node as not
+     * alive. The agent may replace that address without reporting a name conflict. */
+    uint64_t old_address;
+    size_t next_to_ask; /* without a quorum: the member that gets the next heartbeat */
+    /* True if the last response to a heartbeat or to another of the agent's own requests reported
+     * that there is no quorum. */
+    bool lacks_quorum;
     /* The last comparison with the catalog failed with an error that is not transient. */
     bool node_refused;
     /* A lock that keeps other agents on this host from using the same node; may be -1. */
     int lock_fd;
     uint64_t lock_key;
-    /* The cluster's ID and revision when the maintenance state was last compared. */
+    /* The cluster's ID and revision when the agent last read the maintenance state from it. A
+     * different ID or a lower revision later on means that the cluster was restored. */
     struct agent_history history;
     /* Incremented at each update of the maintenance entries. It shows whether a cached response is
      * older than those entries. */
     uint64_t marks_version;
-    /* Hashes of the maintenances that the cluster has listed, oldest first. */
+    /* A hash of each maintenance check that the agent has seen in the catalog, oldest first. They
+     * let the agent recognize an old maintenance that a restore from a backup brings back. */
     uint64_t seen_marks[AGENT_SEEN_MARKS_MAX];
     size_t n_seen_marks;
     struct late_write late_writes[AGENT_LATE_WRITES_MAX];
     /* The cluster was restored from a backup, and may still have the backup's maintenance state. */
     bool restored;
-    bool renamed; /* A file has renamed a service since the last comparison began. */
-    bool paused;  /* Sending is paused until the next comparison with the catalog. */
+    /* True if a definition file has changed a service's name since the agent last began to compare
+     * its entries with the catalog. */
+    bool renamed;
+    bool paused; /* Sending is paused until the next comparison with the catalog. */
     /* A client's write is sent next. Clients' writes alternate with the agent's own requests. */
     bool clients_turn;
-    enum consul_definition_kind kind; /* of the entry in flight */
+    /* `kind` and `id` identify the service, check or maintenance that the agent is currently
+     * sending to a member. */
+    enum consul_definition_kind kind;
     struct span id;
     bool removes;
-    bool ambiguous;  /* A 404 for the removal in flight may stand for a refusal. */
+    /* True if the current deregistration uses a /v1/agent endpoint because catalog/deregister needs
+     * a quorum. A 404 can then mean either "not registered" or "permission denied". */
+    bool ambiguous;
     bool keeps_node; /* The agent is stopping, and cannot deregister the node. */
     /* `leaving` is set when the stopping agent reads the maintenance state for the last time. */
     bool leaving, left;
     bool warned;    /* The warning that the agent's token cannot read services has been logged. */
-    char why[1024]; /* of the last failure */
+    char why[1024]; /* the error message of the last failure */
 };
 
 void agent_sync_start(struct agent *a);
@@ -425,16 +449,19 @@ struct agent {
     struct file *folder_lock;
 
     struct agent_servers servers, dns_servers;
-    size_t dns_followed; /* the member of the last agent_dns_prefer_server that took effect */
-    /* When DNS queries return to the member `dns_followed`, if they have failed over to another. */
+    /* The member with a quorum to whose host DNS queries were last directed; see
+     * agent_dns_prefer_server. */
+    size_t dns_followed;
+    /* The earliest time at which DNS queries switch back to the member `dns_followed`, after they
+     * have failed over to another. */
     int64_t dns_follow_ms;
     struct tls_context *tls, *check_tls[2][2];
     struct worker *lookups[2];
     struct member_connection *connections;
-    bool reachable; /* False from a request that no member answered until the next response. */
-    /* True from a member's report that it has no quorum until any member reports a quorum. */
+    bool reachable; /* Cleared when no member answers a request; set again at the next response. */
+    /* Set when a member reports that it has no quorum; cleared when any member reports one. */
     bool no_quorum;
-    bool joined; /* the cluster has accepted this host as the node */
+    bool joined; /* the cluster has accepted this host's registration under its node name */
     bool serving, ready, stopping;
 
     int http_fd, dns_fd, signals_fd;

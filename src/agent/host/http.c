@@ -1,5 +1,5 @@
-/* Serves Consul's HTTP API by passing requests to a member. While none can be reached, lookups get
- * the last answer that the same credentials were given. */
+/* Serves Consul's HTTP API by forwarding requests to a member. While no member can be reached, a
+ * lookup gets the cached response to the last such lookup with the same credentials. */
 #include "agent/host/host_int.h"
 #include "api/gateway/gateway.h"
 #include "base/format.h"
@@ -11,11 +11,13 @@ enum { HOLD_STEP_MS = 250 };
 struct api_request {
     struct agent_client *client;
     struct arena arena;
-    struct http_request http; /* points into the client's parser until the response */
+    /* The request. It points into the client's HTTP parser, and is valid until the response is
+     * sent. */
+    struct http_request http;
     struct consul_call call;
     struct span token, headers;
     struct span key;     /* the cache key; empty if the response is never cached */
-    int64_t deadline_ms; /* of a blocking query */
+    int64_t deadline_ms; /* when a blocking query's wait ends */
     /* The agent builds the response itself, with the member's response as input; see local.c. */
     bool local;
     struct exchange exchange;
@@ -71,8 +73,9 @@ void agent_respond_unreachable(struct agent_client *c, const struct exchange *x)
 
 /* ---- the cache ---- */
 
-/* False for a refusal or failure. A response with X-Consul-Reason is a result whatever its HTTP
- * status, because that status reports a service's health. */
+/* True if a member's response answers the lookup, rather than reporting a failure or a denied
+ * request. That means 200, 404, or any response with X-Consul-Reason. The health endpoints send
+ * that header, and use statuses such as 503 to report a service's health. */
 static bool is_result(const struct http1_response *r)
 {
     return r->status == 200 || r->status == 404 || http1_response_header(r, "x-consul-reason").len;
@@ -220,7 +223,9 @@ static bool adapt_index(struct api_request *q, struct span *text, uint64_t *inde
     return !consul_index_is_behind_client(*index, q->call.index);
 }
 
-/* Adds the time in the cache to the member's lag. Returns false if the sum exceeds ?max_stale. */
+/* Updates the staleness header of a cached response. *text holds the milliseconds of lag that the
+ * member reported, and `age_ms`, the time spent in the cache, is added to it. Returns false if the
+ * sum exceeds the request's ?max_stale. */
 static bool adapt_lag(struct api_request *q, struct span *text, int64_t age_ms)
 {
     uint64_t lag_ms = 0;
@@ -344,8 +349,9 @@ static enum err add_unless_local(void *query, struct span name, struct span valu
     return ERR_OK;
 }
 
-/* If the agent builds the response itself, removes the parameters that filter or format it from the
- * forwarded request. An invalid request is forwarded unchanged, so that the member rejects it. */
+/* Returns true if the agent builds the response to this read itself. The request still goes to a
+ * member, to check permissions, but without its filter and format parameters. Returns false for an
+ * invalid request, which is forwarded unchanged so that the member rejects it. */
 static bool make_local(struct api_request *q)
 {
     struct http_answer refusal;
@@ -400,7 +406,8 @@ static void pass_on(struct api_request *q, bool understood)
 
 /* ---- requests ---- */
 
-/* Finds the token where a member looks for it, in the same order. */
+/* Returns the request's token. Like a member, it tries X-Consul-Token, then ?token=, then the
+ * Authorization header. Without any of these, returns the agent's default token. */
 static struct span token_of(struct api_request *q)
 {
     struct span token;
@@ -451,7 +458,9 @@ static enum err check_access(const struct api_request *q)
     struct http_header cors[GATEWAY_CORS_HEADERS];
     size_t n;
     if (agent_is_local_write(&q->call) && !gateway_same_place(&q->http, false))
-        return ERR_ORIGIN; /* Some writes use GET, so a link on another site could make them. */
+        /* Reject cross-site writes whatever their method. Some Consul routes write on GET, so a
+         * link on another site could trigger them. */
+        return ERR_ORIGIN;
     return gateway_access(&access, &q->http, false, cors, &n);
 }
 

@@ -1,12 +1,14 @@
-/* Tracks the maintenance state of the node and its services. The cluster owns that state, and the
- * agent keeps a copy in entries called marks. It sends them only if the cluster was restored from a
- * backup, or has lost their node or service.
+/* Tracks the maintenance mode of the node and its services. The cluster owns that state, and the
+ * agent keeps a copy in entries called marks. The agent writes its copy back only if the cluster
+ * was restored from a backup, or has lost the node or service.
  *
- * A restore can also bring back a maintenance that has ended. The agent ends it again only if it
- * has seen that same maintenance before, because any other may be newer than the agent's copy.
+ * A restore can also turn on a maintenance that had ended. The agent turns it off again only if it
+ * has seen that same maintenance before, because an unknown one may have been set after the
+ * restore.
  *
- * A write that got no response may be applied late, after a client has made the opposite change.
- * The agent undoes a change that matches such a write. */
+ * A write that got no response may be applied late. For example, "enable" times out, a client sends
+ * "disable", and then the cluster applies "enable". The agent remembers unanswered writes, and
+ * undoes such a change. */
 #include <errno.h>
 #include "agent/host/host_int.h"
 #include "base/format.h"
@@ -35,7 +37,8 @@ bool maintenance_has_synced_entry(const struct agent *a)
     return false;
 }
 
-/* Members list a default text in place of an empty reason. */
+/* Hashes a maintenance reason. An empty reason and the default text both hash to 0, because members
+ * report the default text when no reason was given. */
 static uint64_t hash_reason(struct span reason)
 {
     bool none = !reason.len || span_starts(reason, SPAN("Maintenance mode is enabled for this "));
@@ -85,8 +88,10 @@ void maintenance_on_service_rename(struct agent *a, struct span service_id)
             a->sync.late_writes[i].only_if_renamed = false;
 }
 
-/* True if a change of maintenance in the cluster matches an unanswered write, which may have been
- * applied late. The write is then forgotten, because an operator's change would look the same. */
+/* True if a maintenance change seen in the cluster matches an earlier write that got no response
+ * and that a client has since reversed. The cluster may have applied that write late, so the caller
+ * undoes it. Each write matches only once, because an operator's deliberate change would look the
+ * same. */
 static bool take_late_write(struct agent *a, struct span service_id, bool on, struct span reason,
                             bool renamed)
 {
@@ -106,8 +111,9 @@ static bool take_late_write(struct agent *a, struct span service_id, bool on, st
     return false;
 }
 
-/* Handles a maintenance that has ended in the cluster. Sends it again if a delayed write may have
- * ended it, and otherwise frees the agent's copy. */
+/* Handles a maintenance that the agent has on but the cluster has off. If an old, unanswered
+ * "disable" request may have been applied late, queues the maintenance to be turned on again.
+ * Otherwise frees the agent's copy. */
 static void free_or_resend(struct agent_entry *mark)
 {
     if (!mark->gone && take_late_write(mark->agent, mark->is.service_id, false, SPAN_NONE, false))
@@ -116,7 +122,8 @@ static void free_or_resend(struct agent_entry *mark)
         agent_entry_free(mark);
 }
 
-/* Returns true if the hash was known already. */
+/* Adds the hash of a maintenance check to `seen_marks`, evicting the oldest if the array is full.
+ * Returns true if the hash was already there. */
 static bool remember_mark(struct agent_sync *s, uint64_t hash)
 {
     for (size_t i = 0; i < s->n_seen_marks; i++)
@@ -128,8 +135,10 @@ static bool remember_mark(struct agent_sync *s, uint64_t hash)
     return false;
 }
 
-/* Remembers a maintenance that the cluster lists. If a restore from a backup brought it back,
- * queues the agent's state to replace it and returns true. */
+/* Records that the agent has seen the maintenance `check` in the catalog. If the cluster was
+ * restored from a backup and the agent has seen this same check before, the check may be outdated.
+ * Returns true if the agent overwrites it, either by ending the maintenance again or by sending a
+ * newer reason. */
 static bool replace_restored_mark(struct agent *a, const struct jdoc *check, struct span token)
 {
     struct span id = jdoc_get_text(check, "CheckID"), reason = jdoc_get_text(check, "Notes");
@@ -149,7 +158,9 @@ static bool replace_restored_mark(struct agent *a, const struct jdoc *check, str
     return mark->gone || (mark->unsent && !span_equal(mark->is.check.notes, reason));
 }
 
-/* If a delayed write turned on this maintenance in the cluster, queues its end and returns true. */
+/* Checks whether the maintenance `check` was turned on by an unanswered write that the cluster
+ * applied late, after a client had turned maintenance off. If so, queues a request to turn it off
+ * again and returns true. */
 static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span token,
                           bool renamed)
 {
@@ -183,9 +194,12 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
         service && !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
     if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token, renamed))
         return;
-    /* Send the maintenance again if a rename of its service is pending, because members of earlier
-     * releases drop it in a rename. A client's rename is not pending but already accepted. The list
-     * is then stale, and the maintenance may have ended. */
+    /* If the catalog still has the service's old name and the agent has yet to send the new one,
+     * queue the maintenance to be sent again. Members of earlier releases drop it in a rename.
+     *
+     * Do not queue it if a client renamed the service through the API. The cluster has already
+     * accepted that rename, so this response is outdated, and the maintenance may have ended
+     * since. */
     bool resend = renamed && (service->from_file || (mark && mark->unsent));
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
         consul_build_maintenance_entry(service_id, reason, token, &a->sync.arena, &d);
@@ -222,7 +236,8 @@ static const char *history_path(struct agent *a)
     return arena_format(&a->sync.arena, "%s.cluster", a->saved_path);
 }
 
-/* The file has "CLUSTER_ID/REVISION", and then a space before each hash of a seen maintenance. */
+/* Loads the file that save_history wrote. Its format is "CLUSTER_ID/REVISION HASH HASH ...", with
+ * one hash for each maintenance that the agent has seen. */
 static void load_history(struct agent *a)
 {
     struct span saved;
@@ -235,7 +250,9 @@ static void load_history(struct agent *a)
             (void)remember_mark(&a->sync, hash);
 }
 
-/* Returns true if the cluster was restored, which may have happened while the agent was down. */
+/* Records the cluster ID and revision from the response `r`. Returns true if they show that the
+ * cluster was restored from a backup. After a restart of the agent, they are compared with the
+ * values saved on disk. */
 static bool advance_history(struct agent *a, const struct http1_response *r)
 {
     struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
@@ -247,7 +264,8 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     return restored;
 }
 
-/* True if a maintenance entry has yet to be sent, or to be compared with a restored cluster. */
+/* True if the agent has a maintenance change that it has not sent yet. Also true if the cluster was
+ * restored from a backup, and some service's state has yet to be read from it. */
 static bool has_pending_marks(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
@@ -258,8 +276,9 @@ static bool has_pending_marks(const struct agent *a)
     return false;
 }
 
-/* Saves the cluster's ID and revision, to detect a later restore. Does nothing while maintenance
- * entries are pending, because the cluster must have all of them at the saved revision. */
+/* Saves the cluster's ID and revision to disk, so that a restarted agent can detect that the
+ * cluster was restored from a backup. The saved revision must include all of the agent's
+ * maintenance changes, so nothing is saved while any of them is pending. */
 static void save_history(struct agent *a)
 {
     if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_has_synced_entry(a)) ||
@@ -276,8 +295,9 @@ static void save_history(struct agent *a)
         AGENT_LOG("cannot write %s: %s", path, strerror(errno));
 }
 
-/* Frees the node's maintenance entry if the cluster no longer lists it. Also drops pending removals
- * of maintenance that are no longer needed. */
+/* Cleans up the maintenance entries that were missing from the cluster's last list of checks. If
+ * the node's own maintenance is missing, it has ended. If the agent was about to end a missing
+ * maintenance, it no longer needs to. */
 static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {

@@ -14,12 +14,16 @@
 #include "wire/jdoc/jdoc.h"
 
 enum {
-    HEARTBEAT_MS = 2000, /* or a fifth of the TTL, if that is less */
+    /* Interval between the agent's heartbeats. A fifth of the heartbeat's TTL is used instead if
+     * that is shorter. */
+    HEARTBEAT_MS = 2000,
     REFUSED_RETRY_MS = 10000,
     /* Interval for resending an unchanged check status. It is far below the TTL with which the
      * check is registered in the cluster. */
     STATUS_REPEAT_MS = CONSUL_AGENT_CHECK_TTL_S * 1000 / 24,
-    AFTER_MERGE_MS = 5000, /* longer than members wait before they merge provisional writes */
+    /* Delay from the return of the quorum until the agent compares its entries with the catalog a
+     * second time. It is longer than members wait before they commit their provisional writes. */
+    AFTER_MERGE_MS = 5000,
     REASON_MAX = 300,
     RESTORED_REASON_MAX = 2000, /* Limits a maintenance reason, because it is sent in the URL. */
 };
@@ -157,8 +161,9 @@ static void on_heartbeat(struct exchange *x, const struct http1_response *r)
             agent_set_timer(a, &a->sync.beat, 0, beat, a);
         agent_on_server_lacks_quorum(a, x->server);
     }
-    /* Only heartbeats try other members in search of a quorum, because the next member may hang.
-     * Other requests go to the member that answered last. */
+    /* While there is no quorum, each heartbeat goes to the next member (`next_to_ask`) to look for
+     * one. All other requests stay with the member that just answered, because an untried member
+     * may hang. */
     bool follows = a->no_quorum && (r->status == 200 || agent_is_not_found_response(r));
     a->sync.next_to_ask = (x->server + 1) % a->servers.n;
     if (follows)
@@ -273,7 +278,9 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
         a->sync.record_unsent = true;
     if (same || !alive)
         return NULL;
-    /* A node that was registered without a quorum has no address yet, or still its old one. */
+    /* The catalog lists this node name without this host's address. That is not a name conflict if
+     * the address is empty, or is the outdated one that this agent has yet to replace. Both occur
+     * after registering without a quorum, because writing the address needs one. */
     if (!address.len || (a->sync.record_unsent && a->sync.old_address == hash_bytes(address, 0))) {
         a->sync.record_unsent = true;
         return NULL;
@@ -293,8 +300,10 @@ static void release_lock(struct agent_sync *s)
     s->lock_fd = -1;
 }
 
-/* To the members, a second agent on this host looks like a restart of the first. A local lock tells
- * the two apart. The members' addresses, in any order, identify the cluster. */
+/* Takes a host-wide lock, so that two agents on this host cannot use the same node name in the same
+ * cluster. The members cannot detect that, because a second agent looks like a restart of the
+ * first. The lock's name is a hash of the node name and the members' addresses, in any order.
+ * Returns an error message, or NULL. */
 static const char *lock_node(struct agent *a, const struct jdoc *members)
 {
     struct agent_sync *s = &a->sync;
@@ -334,8 +343,9 @@ static void remove_foreign_check(struct agent *a, const struct jdoc *listed)
                                        service ? service->is.token : SPAN_NONE);
 }
 
-/* Returns true if the service or check will be compared later, after reading it with the service's
- * own token. */
+/* Returns true if `e` cannot be compared with the catalog yet. A service that is missing from the
+ * catalog's list (`listed` is NULL) may only be hidden from the agent's token. If it has its own
+ * token, the service and its checks are compared after a second read with that token. */
 static bool defer_comparison(struct agent_entry *e, const struct jdoc *listed)
 {
     if (e->is.kind == CONSUL_IS_SERVICE) {
@@ -378,7 +388,8 @@ static const struct jdoc *read_body(struct agent *a, const struct http1_response
     return ok && doc->type == (array ? JDOC_ARRAY : JDOC_OBJECT) ? doc : NULL;
 }
 
-/* Returns the reason why the comparison cannot go on, or NULL. May change the next step. */
+/* Handles the response to one step of comparing the agent's entries with the catalog. May change
+ * *next, the step that follows. Returns an error message if the comparison must stop, or NULL. */
 static const char *take_step_response(struct agent *a, const struct http1_response *r,
                                       enum sync_step *next)
 {
@@ -473,10 +484,12 @@ static void send_step(struct agent *a)
 
 /* ---- sending entries ---- */
 
-/* Returns true if a failed removal is retried. The service's token may be revoked or be valid for
- * another name only, so its former token and the agent's token are tried next. A 404 does not prove
- * that the service is gone, because agent endpoints also return it for a service that the token
- * cannot read. */
+/* Prepares to retry a deregistration with another token, and returns true if it is to be retried.
+ * The service's own token may have been revoked, or may not cover the name that the service had
+ * before a rename. The next tokens tried are `former_token` and then the agent's token.
+ *
+ * A service's first 404 is retried too, because the /v1/agent endpoints also return 404 for a
+ * service that the token cannot read. */
 static bool retries_removal(struct agent_entry *e, const struct http1_response *r)
 {
     if (!e || !r || !e->agent->sync.removes || !e->gone)
@@ -490,8 +503,9 @@ static bool retries_removal(struct agent_entry *e, const struct http1_response *
     return true;
 }
 
-/* Returns true if the removal is postponed until a later comparison with the catalog, when the
- * cluster may have a quorum. */
+/* Postpones a deregistration that got 404 while the cluster had no quorum, and returns true if it
+ * did so. That 404 may hide a permission error. The deregistration is retried after the next
+ * comparison with the catalog, when there may be a quorum. */
 static bool postpones_removal(struct agent_entry *e, const struct http1_response *r)
 {
     if (!e || !r || !e->gone || !e->agent->sync.ambiguous || r->status != 404)
@@ -559,15 +573,18 @@ static void on_service_listed(struct exchange *x, const struct http1_response *r
         agent_schedule_anti_entropy(a, r ? REFUSED_RETRY_MS : AGENT_RETRY_MS);
     } else {
         e->unsent = true;
-        /* Resend the service's checks and maintenance only after a 404. A refused token does not
-         * show that the cluster has lost them. */
+        /* A 404 means that the cluster has lost the service, so queue its checks and maintenance to
+         * be sent again as well. After a permission error the cluster may still have them. */
         for (size_t i = 0; r->status == 404 && i < a->entries.n; i++)
             if (agent_entry_belongs_to_service(a->entries.items[i], e->is.id))
                 a->entries.items[i]->unsent = true;
     }
 }
 
-/* Finds a service's maintenance, and the checks that an import or an earlier run has left on it. */
+/* Handles the list of checks that was read with one service's own token. Updates the agent's copy
+ * of the service's maintenance state, and compares the service's checks with the agent's. Checks
+ * that only the catalog has, for example from an import or an earlier run of the agent, are
+ * deregistered. */
 static void on_checks_listed(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
@@ -575,7 +592,7 @@ static void on_checks_listed(struct exchange *x, const struct http1_response *r)
     const struct jdoc *list = read_body(a, r, false);
     agent_sync_wake(a);
     if (!e || !list)
-        return; /* The next comparison tries again. */
+        return; /* The checks are read again at the next comparison with the catalog. */
     maintenance_reconcile_service(a, e->is.id, list);
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_entry *check = a->entries.items[i];
@@ -598,8 +615,9 @@ static void send_list(struct agent_entry *e)
                     e->is.token, SPAN_NONE, checks ? on_checks_listed : on_service_listed);
 }
 
-/* Builds a body for catalog/deregister. Unlike the agent endpoints, that one does not report a
- * missing permission as an unknown service or check. */
+/* Builds the body of a catalog/deregister request for the entry. That endpoint reports a missing
+ * permission as such, whereas the /v1/agent endpoints answer "unknown service" or "unknown
+ * check". */
 static struct span removal_body(const struct agent_entry *e)
 {
     struct jsonw *w = begin_body(e->agent);
@@ -687,7 +705,8 @@ static enum send_rank rank_of(const struct agent_entry *e)
     return e->is.kind == CONSUL_IS_MAINTENANCE ? RANK_MARK : RANK_CHECK;
 }
 
-/* Among entries of equal rank, the one that has waited longest goes first. */
+/* Returns the next entry to send to the cluster, or NULL if none is pending. Entries go in the
+ * order of enum send_rank, and within a rank the one that has waited longest goes first. */
 static struct agent_entry *next_entry(const struct agent *a)
 {
     struct agent_entry *best = NULL;
@@ -758,9 +777,12 @@ static void on_last_checks(struct exchange *x, const struct http1_response *r)
     agent_sync_wake(a);
 }
 
-/* Returns the next service to read from the cluster or to deregister at shutdown, or NULL. All
- * reads come first, because each one saves the entries to disk. A service with its own token is
- * deregistered separately, because the agent's token may not be allowed to remove it. */
+/* Returns the next service that needs a request during shutdown, or NULL.
+ *
+ * Services whose state must still be read from the cluster come first, because each such read saves
+ * the agent's entries to disk. Then come the services to deregister one by one: all that are not in
+ * maintenance if `node_stays`, and otherwise only those with their own token, which the agent's
+ * token may not be allowed to remove. */
 static struct agent_entry *next_to_leave(const struct agent *a, bool node_stays)
 {
     for (size_t i = 0; i < a->entries.n; i++)
@@ -802,7 +824,9 @@ static void leave(struct agent *a)
     }
 }
 
-/* Clients' writes alternate with the agent's own requests. `next` is the entry to send, if any. */
+/* Returns true if a client's write should be sent next, and false if the agent's own request
+ * should. The two alternate, except that `holds_writes` delays clients until the catalog is
+ * repaired. `next` is the agent's next entry to send, or NULL. */
 static bool take_clients_turn(struct agent_sync *s, const struct agent_entry *next)
 {
     bool compares = s->step != STEP_NONE;

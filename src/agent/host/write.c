@@ -69,7 +69,8 @@ static struct agent_entry *target_of(const struct client_write *w)
 
 /* ---- changing the entries ---- */
 
-/* `sent` says that a member has the change already. */
+/* Removes a service, check or maintenance entry from the agent. `sent` is true if a member has
+ * already applied the removal, so that the agent need not send it. */
 static void remove_entry(struct agent_entry *e, bool sent)
 {
     if (!e)
@@ -104,8 +105,9 @@ static void apply_maintenance(struct client_write *w)
 {
     struct consul_definition d;
     consul_build_maintenance_entry(w->call.name, w->call.reason, w->token, &w->arena, &d);
-    /* The new version makes all maintenance entries override cached responses, so refresh the other
-     * entries from the cluster now. */
+    /* Incrementing `marks_version` makes local reads take all maintenance state from the agent's
+     * own copy instead of from cached responses. The copy may be outdated for other services, so
+     * refresh it from the cluster now. */
     w->agent->sync.marks_version++;
     agent_schedule_anti_entropy(w->agent, 0);
     if (!w->call.enable)
@@ -156,7 +158,9 @@ static bool is_by_owner(const struct client_write *w)
     if (!e || is_registration(w->call.op) || is_maintenance(w->call.op))
         return false;
     if (is_update(w->call.op) && e->complained)
-        return false; /* The cluster refused the last result, and would refuse this one too. */
+        /* Do not accept a check update locally if the cluster refused this check's last update,
+         * because it would refuse the new one too. */
+        return false;
     return span_equal(w->token, agent_entry_token(e)) ||
            (e->has_reporter && span_equal(w->token, buf_all(&e->reporter)));
 }
@@ -170,9 +174,9 @@ bool agent_is_not_found_response(const struct http1_response *r)
                                 memmem(r->body.data, r->body.len, text.data, text.len));
 }
 
-/* Stops trusting this write's token to update the check. Otherwise the agent would keep accepting
- * its updates, and send them with another token. A member reports a lost permission as an unknown
- * check. */
+/* Forgets that this write's token was allowed to update the check. Called after a 403 or an
+ * "unknown check" error, which is how a member reports a lost permission. Otherwise the agent would
+ * keep accepting updates with that token, and would send them to the cluster with another token. */
 static void forget_reporter(const struct client_write *w)
 {
     struct agent_entry *e = target_of(w);
@@ -205,8 +209,9 @@ static void on_response(struct exchange *x, const struct http1_response *r)
     bool accepted = r && r->status == 200;
     agent_uncache_invalid_credential(a, w->token, r);
     note_maintenance(w, x, r);
-    /* Compare with the catalog soon. The cluster may have lost the entry, or applied the write
-     * without responding. */
+    /* After no response, a server error or a 404, schedule a comparison of the agent's services and
+     * checks with the catalog. The cluster may have applied the write without responding, or may
+     * have lost the service or check. */
     if (!r || r->status >= 500 || r->status == 404)
         agent_schedule_anti_entropy(a, AGENT_RETRY_MS);
     if (r && (r->status == 403 || agent_is_not_found_response(r)))
@@ -309,8 +314,9 @@ static int refusal_of(struct client_write *w, struct span *why)
     return (w->defined.n || w->call.enable) && n >= CONSUL_DEFINITIONS_MAX ? 400 : 0;
 }
 
-/* A registration must not overtake the pending removal of its ID, or it would inherit the old
- * maintenance and checks. Returns true if it has sent that removal, which is tried once. */
+/* If a client registers an ID whose deregistration is still queued, sends the deregistration first
+ * and returns true. Otherwise the new registration would inherit the old checks and maintenance
+ * state. This is tried only once for each write. */
 static bool send_removal_first(struct client_write *w)
 {
     if (!is_registration(w->call.op) || w->retried || !w->agent->joined)

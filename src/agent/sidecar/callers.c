@@ -27,7 +27,8 @@ static void count_call(struct relay *r, const char *result, const char *what)
         due = full ? due : now + REPORT_NEW_MS;
     }
     c->seen_ms = now;
-    /* Allowed calls are not counted, so that steady traffic causes no writes to the cluster. */
+    /* Count only calls that the rules deny. Each change of a count is reported to the cluster, so
+     * counting allowed calls would turn normal traffic into constant writes. */
     c->count += result != allowed;
     if ((!known || result != allowed) && (!r->report_ms || due < r->report_ms))
         r->report_ms = due;
@@ -43,7 +44,9 @@ static void parse_log_line(struct relay *r, struct span line)
     if (span_starts(line, SPAN("rbac_access_denied")))
         result = refused;
     else if (!span_is(method, "-") && !span_is(line, "via_upstream") && result == allowed)
-        return; /* the call ended before authorization, or the application did not respond */
+        /* Do not record an HTTP call as allowed unless the application answered it. It may have
+         * ended before Envoy authorized it. */
+        return;
     if (!mesh_parse_spiffe_id(uri, &domain, &from))
         return;
     if (result == allowed)

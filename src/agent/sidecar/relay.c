@@ -138,8 +138,8 @@ static void handle_ack(struct link *l, const struct xds_request *q)
         r->sidecar->shared->until_s = r->credentials.until_s;
     } else if (xds_decode_response(buf_all(sent), &r->turn, &response) &&
                span_equal(response.nonce, q->nonce)) {
-        /* Only Envoy's configuration is cached; a gRPC client has several streams with different
-         * resources. */
+        /* Cache the acknowledged response only if the client is Envoy (`admin` is set). A gRPC
+         * client opens several streams with different resources. */
         if (r->sidecar->admin)
             relay_merge_into_cache(r, &response, &q->names);
         buf_reset(sent);
@@ -439,7 +439,9 @@ static void on_guest_ready(void *context, int fd, int ready)
     struct guest *g = context;
     uint8_t bytes[READ_BYTES];
     long n = (ready & LOOP_READ) ? tcp_read(fd, bytes, sizeof(bytes)) : TCP_AGAIN;
-    h2_second(g->h2); /* resets the rate limit: the local client may reset any number of streams */
+    /* Refill the HTTP/2 allowance for stream resets at each read instead of once a second, so that
+     * the local client is not rate-limited. */
+    h2_second(g->h2);
     if (n != TCP_AGAIN && (n <= 0 || h2_feed(g->h2, span_of(bytes, (size_t)n)) != ERR_OK))
         g->broken = true;
 }

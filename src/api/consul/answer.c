@@ -18,8 +18,8 @@ static bool may_read_record(const struct telling *t, const struct catalog_instan
            v->may_read_record(v->context, kv_key(i->record));
 }
 
-/* True if the caller may read this node. A permission on just this node is enough, as an agent's
- * token that was imported from Consul has. */
+/* True if the caller may read this node. A permission on this single node is enough; agent tokens
+ * imported from Consul have such permissions. */
 static bool may_read_node_itself(const struct telling *t, const struct catalog_agent *a)
 {
     return consul_may_read_service(t, SPAN_NONE) || may_read_record(t, a->itself);
@@ -603,7 +603,8 @@ static void answer_datacenters(struct telling *t)
     jsonw_array_end(&t->w);
 }
 
-/* `agent` is the node's key in the catalog. */
+/* Writes one member in the format of /v1/agent/members. `agent` is its node's key in the
+ * catalog. */
 static void write_member(struct telling *t, const struct consul_member *m, struct span agent,
                          bool server)
 {
@@ -741,10 +742,13 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
     return catalog_blocking_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE, r);
 }
 
-/* A client's index can be higher than this member's. It may come from provisional writes at another
- * member, from a member that is further ahead, or from before a restore. Some clients ignore a
- * response unless its index rises, so they get this member's index plus a multiple of INDEX_STEP.
- * The index modulo INDEX_STEP still identifies the result, so members need no state per client. */
+/* Keeps X-Consul-Index from going backward, because some clients ignore a response unless its index
+ * rises. If a client's ?index is above this member's index, the member adds a multiple of
+ * INDEX_STEP to its own. The real index is still the value modulo INDEX_STEP, so members need no
+ * state per client.
+ *
+ * A client can get a higher index from a member that is further ahead or has provisional writes, or
+ * from the cluster before a restore. */
 #define INDEX_STEP UINT64_C(1000000000000)
 
 uint64_t consul_keep_index_monotonic(uint64_t index, uint64_t clients)

@@ -110,7 +110,8 @@ struct consul_call {
     /* Fields for writes. */
     bool enable;
     struct span reason;
-    /* Set if the request ends a maintenance by deregistering its check: that check's ID. */
+    /* If the request deregisters a maintenance check such as "_node_maintenance", which turns
+     * maintenance off, this is the check's ID. */
     struct span maintenance_check;
     struct span status, output;   /* the status and output that a TTL check's heartbeat reports */
     struct span id;               /* ID of the instance to register */
@@ -178,9 +179,10 @@ struct consul_view {
 
 /* Returns the X-Consul-Index of a response. It changes whenever the response may have changed. */
 uint64_t consul_compute_response_index(const struct consul_call *c, const struct catalog *catalog);
-/* Returns the X-Consul-Index for a client that sent the index `clients`. Adds the smallest multiple
- * of 10^12 to `index` that keeps the client's index from going backward. The result equals
- * `clients` if the data is unchanged. */
+/* Returns the X-Consul-Index to send, given this member's `index` and the ?index of the request
+ * (`clients`). Adds the smallest multiple of 10^12 to `index` that makes it at least `clients`, so
+ * a client never sees the index go backward. If the data is unchanged, the result equals
+ * `clients`. */
 uint64_t consul_keep_index_monotonic(uint64_t index, uint64_t clients);
 /* True if the client has already seen newer data. `index` must come from
  * consul_keep_index_monotonic. */

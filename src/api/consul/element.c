@@ -48,9 +48,9 @@ static const struct catalog_record *node_record(struct telling *t, const struct 
     if (t->node == a)
         return &t->node_record;
     size_t stored = a->itself ? stored_bytes(a->itself) : 0;
-    /* Reading a node normally adds to the ?filter= evaluation budget in proportion to the node's
-     * stored size. /v1/catalog/services reads the same node once per service, so there the size is
-     * left out, or the repeated reads would inflate the budget. */
+    /* The CPU budget for ?filter= normally grows by the size of each record that is read. Do not
+     * add the node's size for /v1/catalog/services, which reads the same node once per service and
+     * would inflate the budget. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
     (void)consul_filter_charge_budget(&t->run, stored);
@@ -60,7 +60,8 @@ static const struct catalog_record *node_record(struct telling *t, const struct 
     return &t->node_record;
 }
 
-/* Without a registered ID, writes the first half of the address's SHA-256, formatted as a UUID. */
+/* Writes a node's ID as the JSON field `name`. If the node was registered without an ID, a UUID is
+ * derived from the first 16 bytes of the SHA-256 of `address`. */
 void consul_write_node_id(struct telling *t, const char *name, const struct catalog_agent *a,
                           struct span address)
 {
@@ -95,8 +96,8 @@ static bool has_tagged(const struct catalog_record *r, const char *name)
     return false;
 }
 
-/* Writes the registered tagged addresses. Hosts that register themselves also get the defaults of a
- * Consul agent. */
+/* Writes a node's "TaggedAddresses". Unless the node was registered by name, missing "lan" and
+ * "wan" entries are filled in with the host's address, as a Consul agent does. */
 static void write_node_addresses(struct telling *t, const struct catalog_agent *a,
                                  const struct catalog_record *r)
 {
@@ -191,7 +192,9 @@ static bool passes_filter(struct telling *t, struct span element, bool named)
     return out;
 }
 
-/* The output since the mark is one array element or, if named is set, one field of an object. */
+/* Applies the request's ?filter= to the JSON written since `mark`. That JSON is one array element
+ * or, if `named` is set, one object field. If it does not match, removes it from the output and
+ * returns false. */
 bool consul_end_and_filter_item(struct telling *t, struct mark mark, bool named)
 {
     if (!t->call->filter ||

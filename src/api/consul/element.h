@@ -106,7 +106,7 @@ const struct catalog_check *consul_find_heartbeat_check(const struct catalog_rec
  * t->arena and t->out. */
 void consul_run_response_writer(struct telling *t, void (*write)(struct telling *t),
                                 struct buf *body);
-/* s is NULL if the service is unknown. */
+/* Writes the response to GET agent/service/ID. `s` is NULL if the service is unknown. */
 void consul_respond_one_service(struct telling *t, const struct shown *s);
 void consul_respond_health_status(struct telling *t, enum catalog_status status);
 void consul_respond_health_not_found(struct telling *t);

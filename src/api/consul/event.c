@@ -47,7 +47,8 @@ bool consul_event_is_valid(struct span event, struct span name, struct alloc *al
     for (uint32_t i = 0; valid && i < doc->n; i++)
         valid = doc->items[i].type != JDOC_ARRAY && doc->items[i].type != JDOC_OBJECT;
     const struct jdoc *stated = valid ? jdoc_get(doc, "Name") : NULL;
-    /* Do not compare a name that is invalid UTF-8, because JSON encoding has altered it. */
+    /* The stored "Name" must equal `name`. Skip that comparison if `name` is invalid UTF-8, because
+     * such a name was altered when it was stored as JSON. */
     valid = stated && stated->type == JDOC_STRING &&
             (span_equal(stated->text, name) || !utf8_valid(name));
     arena_close(&arena);

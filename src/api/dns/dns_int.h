@@ -68,8 +68,9 @@ enum dns_code zone_lookup_prepared_query(struct lookup *l, size_t n);
 /* record.c */
 bool zone_put_address(const struct lookup *l, struct dns_ref owner,
                       const struct catalog_address *a);
-/* Finds the instance's address in the other IP version than `primary`, if the query asks for that
- * version. It comes from the tagged address lan_ipv4 or lan_ipv6. i may be NULL. */
+/* For a dual-stack instance, finds its IPv6 address if `primary` is IPv4, and vice versa. The
+ * address comes from the tagged address lan_ipv6 or lan_ipv4. Returns false if there is none, if
+ * the query does not ask for that record type, or if `i` is NULL. */
 bool zone_find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
                               const struct catalog_address *primary, struct catalog_address *out);
 bool zone_same_address(const struct catalog_address *a, const struct catalog_address *b);

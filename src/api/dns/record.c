@@ -29,8 +29,8 @@ bool zone_find_tagged_address(const struct lookup *l, const struct catalog_insta
     struct catalog_record r;
     if (!i || !i->record || !zone_query_wants_type(l, six ? DNS_AAAA : DNS_A))
         return false;
-    /* Search the raw record before parsing it. Most clients ask for both IPv4 and IPv6, but few
-     * registrations have both. */
+    /* Skip parsing if the raw record does not contain the tag's name. This is the common case: most
+     * clients ask for both IPv4 and IPv6, but few instances register both. */
     struct span value = kv_value(i->record);
     if (l->zone->parsed == ZONE_TAGGED_MAX || !memmem(value.data, value.len, name.data, name.len))
         return false;
@@ -77,7 +77,9 @@ void zone_put_cname(struct lookup *l, const struct catalog_instance *i)
         if (l->type == DNS_A || l->type == DNS_AAAA)
             l->zone->forward = (struct zone_forward){ .name_at = place, .name_len = name.len };
     } else if (further.n) {
-        (void)zone_lookup(&further); /* A missing target does not change the response code. */
+        /* Add the records of the CNAME's target. Ignore the result, because the response succeeds
+         * even if that target does not exist. */
+        (void)zone_lookup(&further);
     }
 }
 
@@ -126,9 +128,10 @@ void zone_put_node_records(struct lookup *l, const struct catalog_agent *a)
     l->answer->ttl_s = 0;
 }
 
-/* Appends kind, the local datacenter and the domain to the len bytes in out. Returns an empty span
- * if the name is too long. A PTR query belongs to none of the served domains, so the first domain
- * is used for it. */
+/* Completes a DNS name in wire format whose first `len` bytes are in `out`. Appends the label
+ * `kind` (such as "node"), the local datacenter and the query's domain. For a PTR query, which is
+ * outside the served domains, it appends the first served domain. Returns an empty span if the name
+ * is too long. */
 static struct span finish_name(const struct lookup *l, const char *kind, uint8_t out[TARGET_BYTES],
                                size_t len)
 {
@@ -198,8 +201,8 @@ static struct dns_ref uncompressed_name(struct span name)
     return (struct dns_ref){ span_of(name.data, name.len - 1), 0 };
 }
 
-/* An empty answer carries the SOA in its authority section (RFC 2308 2.1), with a negative caching
- * TTL of 0. */
+/* Writes the domain's SOA record. Unless the query asks for that record, it goes into the authority
+ * section, as an empty answer requires (RFC 2308 2.1). Its negative caching TTL is 0. */
 void zone_put_soa(const struct lookup *l)
 {
     struct dns_ref owner = domain_of(l);
@@ -232,8 +235,9 @@ void zone_put_ns_records(const struct lookup *l, enum dns_section section)
         const struct catalog_agent *a = s->instances.items[i]->agent;
         char text[CATALOG_NODE_NAME];
         struct span name = catalog_node_name(a, text);
-        /* If the node's name has a dot, use its name below "addr" instead. A resolver with QNAME
-         * minimization would first query the part after the dot, and get NXDOMAIN. */
+        /* If the node's name has a dot, as in "a.b", use the form "0a000005.addr.dc1.consul"
+         * instead. A resolver with QNAME minimization would first query "b.node.dc1.consul", and
+         * stop at its NXDOMAIN. */
         names[i] = memchr(name.data, '.', name.len)
                        ? zone_build_address_name(l, &a->address, bytes[i])
                        : build_node_name(l, a, bytes[i]);

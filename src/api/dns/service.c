@@ -7,9 +7,9 @@
 
 enum { ADDRESS_RECORD = 12 }; /* size of an additional record without its address */
 
-/* Visits a list of instances from a random start, with a stride coprime to its length. Each
- * instance is visited once, and the instance that follows an unhealthy one varies between
- * responses, which spreads the load evenly. */
+/* An iterator that visits each instance of a list once, in a random order. It uses a random start
+ * and a stride that is coprime to the list's length. With a fixed stride of 1, the instance after
+ * an unhealthy one would come first twice as often, and get twice the load. */
 struct walk {
     const struct catalog_list *list;
     struct span tag; /* only instances with this tag are visited; empty for all */
@@ -70,9 +70,10 @@ static uint32_t clear_seen(struct zone *z, uint32_t n)
     return slots;
 }
 
-/* Returns the hash set slot in which to store the address's offset in the response, or NULL if the
- * response already contains the address. At most half of the slots are used. In the response, a
- * record's data is preceded by its length. */
+/* Looks `address` up in the hash set of addresses that the response already contains. Returns NULL
+ * if it is there, and otherwise the free slot for it. A slot holds the offset of an address in the
+ * response, where the preceding byte is its length. Probing always ends, because at most half of
+ * the slots are used. */
 static uint16_t *find_free_slot(struct lookup *l, uint32_t slots, struct span address)
 {
     uint16_t *seen = l->zone->seen;
@@ -108,7 +109,8 @@ static bool points_to_itself(const struct lookup *l, const struct catalog_instan
     if (i->address.host != CATALOG_HOST_NAME || !i->record || l->zone->parsed == ZONE_TAGGED_MAX)
         return false;
     struct span name = zone_join_labels(l, l->n + l->domain->labels, room);
-    if (!has_string_with_prefix(kv_value(i->record), name)) /* avoids parsing most records */
+    /* Search the raw record for the name first, which avoids parsing most records. */
+    if (!has_string_with_prefix(kv_value(i->record), name))
         return false;
     l->zone->parsed++;
     catalog_read_instance(i, l->view->arena, &r);
@@ -297,8 +299,9 @@ static void put_txt_records(struct lookup *l, struct walk *w)
 
 /* ---- names ---- */
 
-/* True if tag is a dotted suffix of one of the service's tags. Such a name must not get NXDOMAIN:
- * for a tag "v1.2", resolvers first query "2.web.service". */
+/* True if one of the service's tags ends in a dot followed by `tag`. To resolve "v1.2.web.service",
+ * a resolver with QNAME minimization first queries "2.web.service". It would give up if that name
+ * got NXDOMAIN. */
 static bool is_tag_suffix(const struct catalog_service *s, struct span tag)
 {
     for (uint32_t i = 0; i < s->instances.n; i++)
@@ -389,7 +392,9 @@ static const struct catalog_service *find_service(const struct lookup *l, struct
     return here;
 }
 
-/* "_tcp.service" has names below it, so it gets an empty answer instead of NXDOMAIN. */
+/* Returns the response code for a service name that was not found, normally NXDOMAIN. A name such
+ * as "_tcp.service" gets an empty answer instead, because NXDOMAIN would tell resolvers that
+ * "_web._tcp.service" does not exist either. */
 static enum dns_code missing_service(const struct lookup *l, size_t n)
 {
     return n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_' ? DNS_OK : DNS_NXDOMAIN;
@@ -459,7 +464,7 @@ enum dns_code zone_lookup_prepared_query(struct lookup *l, size_t n)
     if (here && l->view->kv && !is_protocol &&
         prepared_query_resolve(l->view->kv, name, &arena, &q))
         code = execute_query(l, &q, &scratch);
-    else if (l->domain->brief) /* read the name as TAG.query, for a service named "query" */
+    else if (l->domain->brief) /* read "X.query" as tag X of a service named "query" */
         code = is_protocol ? DNS_OK : zone_lookup_service(l, n + 1);
     else /* For another region answer SERVFAIL, because its prepared queries are not known here. */
         code = here ? missing_service(l, n) : DNS_SERVFAIL;
@@ -496,7 +501,8 @@ enum dns_code zone_lookup_geo(struct lookup *l, size_t n)
         return missing_service(l, n);
     bool calm = !wish.regions->unsettled && c.fit == CATALOG_FIT;
     l->answer->ttl_s = calm ? ZONE_GEO_TTL_S : ZONE_GEO_SHORT_TTL_S;
-    /* A failing instance is better than no answer, because the checks themselves may be broken. */
+    /* If the chosen region has only failing instances, return them anyway. That is better than an
+     * empty answer, because the health checks themselves may be broken. */
     enum catalog_status worst =
         c.fit == CATALOG_FIT_FAILING ? CATALOG_MAINTENANCE : CATALOG_WARNING;
     if (l->view->settings.only_passing && has_instance(c.service, wish.tag, CATALOG_PASSING))

@@ -122,8 +122,9 @@ struct span session_encode_tokens(const struct session *s, struct arena *arena);
 bool rest_needs_home_region(const struct rest_call *c);
 /* True if the route accesses plain key-value keys (/v1/keys). c->request then holds those keys. */
 bool rest_accesses_plain_keys(const struct rest_call *c);
-/* True if building the write's version check requires reading the key's value. The local state must
- * then be up to date. */
+/* True for a write with a version precondition on a key that several regions can write. That
+ * version includes a hash of the key's value, so the member must catch up before it checks the
+ * precondition. */
 bool rest_key_condition_needs_value(const struct rest_call *c);
 /* True if the request writes nothing but flags whose new definitions are switched off. */
 bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *arena);
@@ -132,9 +133,9 @@ bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *a
 bool rest_should_shed_request(struct rest_call *c);
 /* True if the request changes state. POSTs that only evaluate or validate do not. */
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http);
-/* Rewrites local revisions in a request as versions or times, which are also valid in the home
- * region. If that is impossible, returns ERR_PRECONDITION or ERR_REGION_ELSEWHERE and sets
- * *detail. */
+/* Prepares a request for forwarding to the home region. Revision numbers differ between regions, so
+ * each revision in `http` is replaced by an equivalent version number or timestamp. If there is no
+ * equivalent, returns ERR_PRECONDITION or ERR_REGION_ELSEWHERE and sets *detail. */
 enum err rest_rewrite_for_home_region(const struct rest_call *c, const struct kv *kv,
                                       struct arena *arena, struct http_request *http,
                                       const char **detail) MUST_CHECK;
