@@ -167,7 +167,9 @@ void print_changes(const json_t *answer)
     size_t i, n = json_array_size(json_object_get(answer, "items"));
     long long all = jsonr_get_integer(answer, "changed");
     json_t *item;
-    if (json_object_get(answer, "change")) /* the dry run of one config, schema or guard */
+    /* The dry run of a single config, schema or guard has no "items"; the response itself is the
+     * item. */
+    if (json_object_get(answer, "change"))
         print_item(answer);
     json_array_foreach(json_object_get(answer, "items"), i, item)
     {
@@ -218,8 +220,8 @@ int cli_check_environment_typo(const struct options *o)
         return EXIT_DONE;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/environments");
-    /* The list may be missing or filtered, because a user who may write need not have permission to
-     * list environments. */
+    /* Look for a similar name only if the complete list of environments is available. A user who
+     * may write configs may be allowed to list only some environments, or none. */
     json_t *list = door_try(o, "GET", &path, SPAN_NONE);
     bool told = list && !jsonr_get_bool(list, "filtered");
     const char *near = told ? meant(list, option_text(o, "environment")) : NULL;

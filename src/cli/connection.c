@@ -85,15 +85,18 @@ static void apply_context(struct options *o, const struct context *c)
         o->insecure_skip_verify = c->insecure_skip_verify;
     default_to(&o->cacert, c->cacert);
     if (c->insecure_skip_verify && !o->insecure_skip_verify)
-        default_to(&o->cacert, ""); /* TLS stays on, with the system's CAs */
+        /* The user has overridden the context's insecure_skip_verify. An empty `cacert` keeps TLS
+         * on, and verifies the server against the system's CAs. */
+        default_to(&o->cacert, "");
     if (!o->cert) {
         o->cert = c->cert;
         default_to(&o->key, c->key);
     }
     if (!o->timeout_given && c->timeout_ms)
         o->timeout_ms = c->timeout_ms;
-    /* A command that supervises a program can run longer than a login token lasts. It therefore
-     * uses the context's password instead, if the login belongs to the same user. */
+    /* Log in with the context's user and password if there is no token. A command that supervises a
+     * program (`o->command`) does so even if the context has a token of that user, because it may
+     * run for longer than the token is valid. */
     if (!o->token && (!c->token || (c->login_is_renewable && o->command)))
         default_to(&o->user, c->user);
     if (c->user && (!o->user || strcmp(o->user, c->user) == 0))
@@ -340,9 +343,9 @@ bool connection_forces_tls(const struct options *o)
     return o->cacert || o->insecure_skip_verify;
 }
 
-/* True if the cluster lists this local address as a member. The cluster must be asked, because the
- * user's endpoint may be a tunnel or a container's port. The list is cached, since a command may
- * visit every member. */
+/* True if the loopback address `endpoint` is in the member list of the cluster that the user named.
+ * That the user's endpoint is also local proves nothing, because it may be a tunnel or a
+ * container's port. The list is cached, since a command may visit every member. */
 static bool is_local_member(const struct options *o, const char *endpoint)
 {
     static char asked[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];
@@ -375,8 +378,9 @@ bool connection_trusts_endpoint(const struct options *o, const char *endpoint)
            (endpoints_are_local(named) && is_local_member(o, endpoint));
 }
 
-/* True if the member that answered runs on this machine, at the port that it advertises. Behind a
- * tunnel or on another host, the cluster's loopback addresses lead to other servers. */
+/* True if the command line is connected directly to a member on this machine, at the port that the
+ * member advertises. Only then are loopback addresses in `members` usable. Through a tunnel or from
+ * another host, they would lead to unrelated servers. */
 static bool is_reached_locally(const struct options *o, const json_t *members)
 {
     char one[TCP_ADDRESS_MAX];

@@ -18,7 +18,7 @@ struct option_value {
 /* To send a request to another server or with other settings, modify a copy of this struct. */
 struct options {
     const struct cli_command *of;
-    const struct cli_verb *verb;         /* may be NULL only if help is set */
+    const struct cli_verb *verb;         /* the subcommand to run; can be NULL only with --help */
     const char *args[VERB_ARGS_MAX + 1]; /* includes the subcommand's name; ends with NULL */
     int n_args;
     char **command;                               /* what follows "--", or NULL; ends with NULL */
@@ -33,7 +33,7 @@ struct options {
     int64_t confirm_deletions;
     bool insecure_skip_verify, json, help, dry_run, yes;
     bool insecure_given, timeout_given;
-    const char *context_name;      /* of --context */
+    const char *context_name;      /* the value of --context */
     const struct context *context; /* NULL if none applies */
     /* The endpoint that the user chose, under which the stored login is found. Keep it when copying
      * the options to contact another member of the same cluster. For another cluster, use
@@ -44,8 +44,8 @@ struct options {
     /* The options are for a second cluster; see connection_resolve_source_cluster. */
     bool is_source;
 
-    bool quiet;   /* a refusal by the server is not printed */
-    bool patient; /* a request may take minutes */
+    bool quiet;   /* if true, the server's error responses are not printed */
+    bool patient; /* if true, wait longer than --timeout, for requests that may take minutes */
     /* A login needs a quorum. If it fails for lack of one, REST requests carry the password instead
      * (HTTP Basic authentication). gRPC calls then fail. */
     bool basic_fallback;
@@ -66,9 +66,11 @@ void argv_move_command_to_front(char **argv, int leading);
 /* The name of the option that a word such as --limit=3 or -e stands for, or NULL. The result is
  * valid until the next call. */
 const char *option_name_from_arg(const char *word);
-/* The name of the option in a word such as -eprod or -ojson, or NULL. */
+/* For a short option with an attached value, such as -eprod or -ojson, returns the option's long
+ * name. Returns NULL for any other word. */
 const char *option_name_from_short_with_value(const char *word);
-/* The global option that a word such as -json or -env spells with one dash, or NULL. */
+/* If `word` is a global option mistyped with one dash, such as -json or -env, returns the option's
+ * name. Otherwise returns NULL. */
 const char *option_find_single_dash_typo(const char *word);
 char option_letter(const char *name); /* returns the letter of an option's short form, or 0 */
 /* Finds an option by name, among the global options and those of all the command's verbs. Returns
@@ -83,7 +85,8 @@ int cli_usage(const struct options *o);
  * aborts, if the verb does not declare the option or declares it with another type. */
 bool option_flag(const struct options *o, const char *name);
 const char *option_text(const struct options *o, const char *name);
-int64_t option_number(const struct options *o, const char *name); /* also durations and sizes */
+/* Returns the value of an option that is a number, a duration or a size. */
+int64_t option_number(const struct options *o, const char *name);
 const struct option_list *option_list(const struct options *o, const char *name);
 /* True if the option was given, even with the value false or 0. */
 bool option_given(const struct options *o, const char *name);

@@ -26,7 +26,8 @@ struct cli_option {
     enum option_type type;
     const char *value; /* what help shows for the value, such as FILE or a|b; NULL for a flag */
     const char *text;
-    const char *excludes; /* options that must not be given with it, separated by spaces */
+    /* Space-separated names of the options that cannot be combined with this option. */
+    const char *excludes;
 };
 
 /* What a verb does to the cluster's data, or to the user's contexts and logins. */
@@ -48,7 +49,7 @@ struct cli_verb {
     enum verb_effect effect;
     /* Returns the exit status. The number of arguments has been checked against the usage. */
     int (*run)(const struct options *o, struct arena *arena);
-    const char *text; /* NULL in a command without verbs */
+    const char *text; /* the subcommand's help text; NULL if the command has no subcommands */
     const struct cli_option *options[VERB_OPTIONS_MAX];
     const char *ignores; /* like cli_command.ignores, for this verb only */
     /* Describes a writing verb's effect, for --dry-run and the confirmation prompt. $1 stands for
@@ -86,8 +87,9 @@ struct cli_command {
     /* Ends with an empty row. NULL for a command that parses its own arguments and is declared only
      * to appear in the help. */
     const struct cli_verb *verbs;
-    /* Options that only cause a warning if given to a verb that does not declare them. Any other
-     * such option is an error. List only harmless options that an earlier release accepted. */
+    /* Names of options that are ignored with a warning, instead of rejected, if given to a
+     * subcommand that does not declare them. List only harmless options that an earlier release
+     * accepted. */
     const char *ignores;
     bool offline; /* connects to no server, so --help is its only global option */
     /* Uses the global options as typed, without defaults from environment variables or the stored

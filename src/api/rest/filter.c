@@ -34,8 +34,8 @@ bool filter_allows_name(const struct rest_call *call, const struct kv *kv,
         buf_span(&key, name);
         exists = kv_get_from_retained_history(kv, buf_all(&key), call->revision, &v) != ERR_OK ||
                  rollout_select_version(view, buf_all(&key), v);
-        /* A flag that exists only in a rollout is authorized in the first environment of the
-         * chain. */
+        /* Check the permission in the environment that has the flag. If none has it, because only a
+         * rollout creates it, the result for the requested environment (i == 0) stands. */
         if (exists || i == 0)
             allowed = filter_allows_key(call, buf_all(&key));
     }

@@ -114,7 +114,8 @@ static enum err check_body_dry_run(const struct http_request *http, const struct
                              "?dry_run=true");
 }
 
-/* Rejects a write that asks for a dry run only in a header, which no route reads. */
+/* Rejects a write that has dry_run as an HTTP header but not as a query parameter. Routes ignore
+ * that header, so they would perform the write. */
 static enum err check_header_dry_run(const struct http_request *http, const struct rest_call *c,
                                      struct arena *arena, const char **detail)
 {
@@ -252,8 +253,8 @@ static enum err extract_common_params(struct http_request *http, struct arena *a
     return e == ERR_CONSISTENCY ? ERR_BAD_REQUEST : e;
 }
 
-/* The consistency levels "session", "home" and "global" also make a read linearizable within the
- * serving region. */
+/* Makes the read linearizable within this region if its consistency level requires that. Besides
+ * "linearizable", the levels "session", "home" and "global" do. */
 static void apply_consistency(struct rest_call *c)
 {
     if (c->consistency < CONSISTENCY_LINEARIZABLE || c->consistency == CONSISTENCY_BOUNDED)
@@ -263,7 +264,9 @@ static void apply_consistency(struct rest_call *c)
         c->service->linearizable = true;
 }
 
-/* A staleness bound applies only to reads of local state. Reads that use a read index are fresh. */
+/* Rejects max_staleness_ms unless the request is a read that supports it. The limit is then
+ * enforced only for reads of the member's local state, because a read that waits for a read index
+ * is never stale. */
 static enum err check_staleness(struct rest_call *c, bool reads, const char **detail)
 {
     if (!reads || !(routes[c->route].options & STALE))
@@ -354,8 +357,9 @@ enum err rest_parse_request(const struct http_request *http, struct arena *arena
     return e == ERR_OK && out->bounded ? check_staleness(out, reads || evaluates, detail) : e;
 }
 
-/* REST clients compare confman's version numbers (kv_cumulative_version), because etcd's versions
- * restart at 1 when a key is deleted and recreated. */
+/* Changes the transaction's version compares to use the cumulative version (kv_cumulative_version),
+ * which is the number that REST clients see. Unlike etcd's version, it does not restart at 1 when a
+ * key is deleted and recreated. */
 static void plan_versions(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     struct kv_txn *t = &c->request.txn;

@@ -59,8 +59,8 @@ static struct span file_log(struct arena *a, bool tcp, struct span path, struct 
                    BYTES(path, 1, path), MSG(log_format, 5, format)));
 }
 
-/* Configures the access log and the callers log. The sidecar reads the callers log to report who
- * calls the service. */
+/* Builds the settings for Envoy's two logs: the user's access log and, on inbound listeners, a log
+ * of each caller's identity. The sidecar reads the second log to report who calls the service. */
 static struct span logs(struct xds_builder *m, bool tcp, bool inbound)
 {
     struct arena *a = m->arena;
@@ -75,7 +75,8 @@ static struct span logs(struct xds_builder *m, bool tcp, bool inbound)
              file_log(a, tcp, c->callers_log, text_format(a, line))));
 }
 
-/* The cluster "otlp" is defined in the bootstrap config. */
+/* Builds the settings that make Envoy send OpenTelemetry traces. They go to the Envoy cluster
+ * "otlp", which Envoy's bootstrap file defines. */
 static struct span tracing(struct xds_builder *m)
 {
     struct arena *a = m->arena;
@@ -166,7 +167,8 @@ static struct span normalization(struct xds_builder *m)
                     INT(path_with_escaped_slashes_action, 45, UNESCAPE_AND_REDIRECT)));
 }
 
-/* The RBAC filter denies everything that the route's rules do not allow. */
+/* Builds the HTTP connection manager for incoming calls. Its RBAC filter has no rules, and so
+ * denies by default. The rules that allow callers are attached to the route. */
 static struct span inbound_http(struct xds_builder *m, uint32_t connection_ms)
 {
     struct arena *a = m->arena;
@@ -228,7 +230,8 @@ static struct span proxy_chain(struct xds_builder *m)
 
 /* ---- listeners ---- */
 
-/* SO_REUSEPORT is off, so that two sidecars cannot share a port by mistake. */
+/* Builds a Listener for the address `at`. SO_REUSEPORT is turned off, so that two sidecars cannot
+ * share a port by mistake. */
 static struct span listener(struct arena *a, struct span name, struct span at, unsigned direction,
                             struct span chain)
 {
@@ -238,8 +241,9 @@ static struct span listener(struct arena *a, struct span name, struct span at, u
                     INT(traffic_direction, 16, direction), WRAPPED(enable_reuse_port, 29, false)));
 }
 
-/* A service without instances still gets a listener. Otherwise calls hang for 15 s, and some
- * clients never recover. */
+/* Builds the Listener resource that a gRPC client or server has requested by name. It is built even
+ * for a service without instances. If it were missing, calls would hang for 15 s, and some clients
+ * would never recover. */
 static struct span grpc_listener(struct xds_builder *m, struct span name)
 {
     struct arena *a = m->arena;

@@ -36,7 +36,8 @@ static struct span common_tls(struct xds_builder *m, struct span peer, struct sp
                        BY_ADS(sds_config, 2))));
 }
 
-/* TLS sessions are not resumed, because resumption skips the expiry and revocation checks. */
+/* Encodes the mutual TLS settings for connections to `server`. TLS session resumption is turned
+ * off, because it skips the checks for expired and revoked certificates. */
 struct span xds_encode_client_tls(struct xds_builder *m, struct mesh_name server,
                                   enum mesh_protocol protocol)
 {
@@ -155,7 +156,7 @@ struct span xds_encode_rbac(struct xds_builder *m, bool tcp)
     struct mesh_callers callers;
     struct xds_source sources[MESH_LISTS];
     if (!load_rules(m, &callers, sources))
-        return EMPTY(rules, 1); /* denies all callers */
+        return EMPTY(rules, 1); /* an empty set of RBAC rules denies all callers */
     m->config_version = sources[MESH_ALLOW].version;
     if (!callers.lists[MESH_ALLOW].given)
         callers.lists[MESH_ALLOW] = (struct mesh_rules){ true, &open, 1 };

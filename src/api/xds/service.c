@@ -118,7 +118,8 @@ struct sorted {
     struct xds_instance instance;
 };
 
-/* Never returns 0, so that equal instances keep the catalog's order. */
+/* Orders instances by zone and then by weight. On a tie it returns 1 instead of 0, so that equal
+ * instances keep the catalog's order. */
 static int compare_locality(const void *key, const struct tree_node *node)
 {
     const struct xds_instance *i = key, *k = &((const struct sorted *)node)->instance;

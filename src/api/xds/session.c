@@ -77,8 +77,9 @@ void xds_prune_unused_resources(struct xds_session *s, enum xds_type type)
 static void subscribe(struct xds_watch *w, struct xds_entry *e, bool wanted)
 {
     e->subscribed = wanted;
-    /* Under a wildcard, respond even to an unsubscribe, because the client cannot know whether the
-     * wildcard still covers this name. */
+    /* If the client also has a wildcard subscription, send a response even when it unsubscribes
+     * from a name. The client cannot know by itself whether the wildcard still covers that
+     * resource. */
     e->owed = wanted || w->wildcard;
     if (!e->owed)
         e->hash = 0;
@@ -135,8 +136,9 @@ static void apply_delta_request(struct xds_session *s, const struct xds_request 
             xds_find_or_add_resource(s, r->type, xds_find_field(r->initial.items[i], 1));
         if (!number_digits(xds_find_field(r->initial.items[i], 2), &e->hash) || !e->hash)
             e->hash = 1;
-        /* Always resend endpoints: a cluster may have been warming when the previous stream broke,
-         * and then it still waits for them. */
+        /* Resend endpoints even if the reconnecting client has the current version. Envoy does not
+         * use a new or changed cluster until it receives the endpoints ("warming"), and the
+         * previous stream may have broken during that wait. */
         e->owed = r->type == XDS_ENDPOINTS;
     }
 }

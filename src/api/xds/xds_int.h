@@ -182,5 +182,6 @@ struct span xds_encode_client_tls(struct xds_builder *m, struct mesh_name server
                                   enum mesh_protocol protocol);
 struct span xds_encode_server_tls(struct xds_builder *m, bool tcp);
 struct span xds_encode_rbac(struct xds_builder *m, bool tcp);
-/* True if an enforced rule of the client's own service has paths. */
+/* True if any enforced authorization rule for calls to the xDS client's own service matches on HTTP
+ * paths. */
 bool xds_has_path_rules(struct xds_builder *m);

@@ -13,8 +13,9 @@
 
 /* ---- versions ---- */
 
-/* The ranges of the hash and the write count that make up a version in rest_key_version. Their
- * product is below 2^53, so that versions are exact in JavaScript. */
+/* For a key that several regions write, rest_key_version returns count * DIGESTS + hash % DIGESTS,
+ * where the write count wraps after COUNTS. The result stays below 2^53, so that it is exact in
+ * JavaScript. */
 enum { DIGESTS = 10000000, COUNTS = 900000000 };
 
 static bool has_many_writers(const struct rest_call *c, struct span key)
@@ -23,9 +24,10 @@ static bool has_many_writers(const struct rest_call *c, struct span key)
            c->world->has_many_writers(c->world->context, key);
 }
 
-/* Returns a key's version. If several regions can write the key, concurrent writes reach the same
- * write count. The version is then that count followed by seven digits of the value's hash. It
- * still rises with each write, and clients can send it back as a precondition. */
+/* Returns the version number that REST clients see for a key, normally its write count. If several
+ * regions can write the key, concurrent writes can give different values the same count. For such a
+ * key, seven decimal digits of the value's hash are appended to the count. The result still rises
+ * with each write, and works as a precondition. */
 int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v)
 {
     if (!v || !has_many_writers(c, kv_key(v)))
@@ -50,9 +52,10 @@ bool rest_key_condition_needs_value(const struct rest_call *c)
            has_many_writers(c, c->key);
 }
 
-/* Rewrites the version check for a key that several regions write, because the store cannot compare
- * versions that include a hash. The first compare checks mod_revision instead: the key's current
- * one if the version matches, and otherwise an impossible one. */
+/* Handles a version precondition on a key that several regions can write. Such a version includes a
+ * hash of the value, which the store cannot compare, so it is checked here. The transaction's first
+ * compare is then replaced by one on mod_revision: the current value if the version matches, or
+ * INT64_MAX to make the transaction fail. */
 enum err rest_plan_key(struct rest_call *c, const struct kv *kv, struct arena *arena,
                        const char **detail)
 {
@@ -113,7 +116,8 @@ static enum err read_put_or_delete(const struct http_request *http, const struct
     return ERR_OK;
 }
 
-/* Plain keys have no environment and no references, so those parameters are rejected. */
+/* Parses the query of a /v1/keys request. Rejects the parameters for environments, inheritance and
+ * references, which apply only to configs. */
 static enum err read_query(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, struct query *q, const char **detail)
 {

@@ -220,7 +220,8 @@ static bool has_tags(const struct rest_call *call)
     return call->world && call->world->list_tags && call->world->list_state;
 }
 
-/* `cache_key` is from config_list_cache_key, or 0. */
+/* Responds with a page of configs, or with 304 if the client's ETag matches. `cache_key` comes from
+ * config_list_cache_key, and is 0 if the page must not be cached. */
 static void respond_page(const struct rest_call *call, const struct kv *kv, struct config_items *x,
                          uint64_t cache_key, struct arena *arena, struct http_answer *out)
 {
