@@ -9,7 +9,7 @@ void print_changes(const json_t *answer); /* prints the response's items as text
 void cli_print_change_impact(FILE *to, const json_t *answer);
 /* Like cli_print_change_impact, but prints nothing if the change affects only one environment, with
  * no guards or dependent configs. */
-void cli_print_indirect_impact(FILE *to, const json_t *answer);
+void cli_print_impact_if_nontrivial(FILE *to, const json_t *answer);
 /* Sends a write that may take more than one transaction, and prints its progress and result. */
 int cli_run_bulk_write(const struct options *o, struct buf *path, struct span body);
 /* Like cli_run_bulk_write, but does not print the result. Set `waits` if the request may take long

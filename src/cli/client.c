@@ -302,7 +302,7 @@ struct client *client_open(const struct options *o)
         rest = "";
     }
     while (!connected && endpoints_next(&rest, one)) {
-        if (!connection_is_to_one_member(o))
+        if (!connection_is_pinned_to_member(o))
             endpoints_skip_unresponsive(o, &rest, one);
         connected = open_one(c, o, one, why);
         if (!connected && (!*rest || (!cli_errors_are_muted() && endpoint_is_first_failure(one)))) {
@@ -312,14 +312,14 @@ struct client *client_open(const struct options *o)
             reported = true;
         }
     }
-    if (connected && reported && connection_is_to_one_member(o))
+    if (connected && reported && connection_is_pinned_to_member(o))
         cli_error(EXIT_DONE, "warning: this command applies to the member at %s instead", one);
     if (!connected && !connection_print_other_members(o, why))
         print_hint(c, why);
     if (connected) {
         c->untried = rest;
         start_http2(c);
-        if (*rest && !connection_is_to_one_member(o))
+        if (*rest && !connection_is_pinned_to_member(o))
             client_try_healthy_member(c, endpoint_check_readiness(o, one));
         return c;
     }
@@ -421,7 +421,7 @@ static bool leave_silent_member(struct client *c)
     struct pollfd input = { .fd = c->fd, .events = POLLIN };
     const char *rest = c->untried;
     char one[TCP_ADDRESS_MAX];
-    if (!*rest || connection_is_to_one_member(o) || !send_all(c) || c->over ||
+    if (!*rest || connection_is_pinned_to_member(o) || !send_all(c) || c->over ||
         poll(&input, 1, readiness_timeout_ms(o)) != 0)
         return false;
     memcpy(one, c->endpoint, sizeof(one));
@@ -440,7 +440,7 @@ bool client_try_healthy_member(struct client *c, enum err reason)
     const struct options *o = c->options;
     char one[TCP_ADDRESS_MAX];
     struct client *next = NULL;
-    const char *rest = reason == ERR_OK || connection_is_to_one_member(o) ? "" : c->untried;
+    const char *rest = reason == ERR_OK || connection_is_pinned_to_member(o) ? "" : c->untried;
     bool hushed = cli_mute_errors(true);
     while (!next && endpoints_find_one_with_leader(o, reason, &rest, one))
         if (trusts(c, one))
@@ -496,7 +496,8 @@ bool client_try_next_member(struct client *c)
     if (!c->uses_login)
         return false;
     bool hushed = cli_mute_errors(true);
-    struct client *next = connection_is_to_one_member(c->options) ? NULL : open_next_with_login(c);
+    struct client *next =
+        connection_is_pinned_to_member(c->options) ? NULL : open_next_with_login(c);
     if (!next && can_renew_login(c) && renew_login(c))
         next = open_at(c->options, c->endpoint);
     cli_mute_errors(hushed);

@@ -172,7 +172,7 @@ static const char *list_failover(const struct options *o, struct arena *arena)
     const struct context *c = o->context;
     char one[TCP_ADDRESS_MAX];
     if (!c || !c->members || o->endpoint != c->endpoint || !c->cacert || o->cacert != c->cacert ||
-        o->insecure_skip_verify || connection_is_to_one_member(o))
+        o->insecure_skip_verify || connection_is_pinned_to_member(o))
         return NULL;
     const char *list = c->endpoint;
     for (const char *rest = c->members; endpoints_next(&rest, one);)
@@ -333,7 +333,7 @@ const char *connection_endpoints(const struct options *o)
     return o->failover && o->endpoint == o->named_endpoint ? o->failover : o->endpoint;
 }
 
-bool connection_is_to_one_member(const struct options *o)
+bool connection_is_pinned_to_member(const struct options *o)
 {
     return o->verb && o->verb->per_member && !option_flag_if_declared(o, "all-members");
 }

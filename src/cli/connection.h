@@ -21,7 +21,7 @@ int connection_resolve_source_cluster(struct options *o, struct arena *arena);
 const char *connection_endpoints(const struct options *o);
 /* True if the command concerns the specific member that it connects to, and so must not fail
  * over. */
-bool connection_is_to_one_member(const struct options *o);
+bool connection_is_pinned_to_member(const struct options *o);
 /* True if the options turn on TLS even for an address without https://. */
 bool connection_forces_tls(const struct options *o);
 /* True if stored credentials may be sent to this endpoint. An address learned from the cluster is

@@ -60,7 +60,7 @@ extern const struct cli_verb cli_globals;
  * not fit its table. */
 int options_parse(const struct cli_command *c, int argc, char **argv, struct options *out);
 /* The number of words at the start that are global options or their values. */
-int options_count_leading_globals(int argc, char **argv);
+int argv_count_leading_global_options(int argc, char **argv);
 /* Moves the command's name in front of the `leading` words of global options that precede it. */
 void argv_move_command_to_front(char **argv, int leading);
 /* The name of the option that a word such as --limit=3 or -e stands for, or NULL. The result is
@@ -68,7 +68,7 @@ void argv_move_command_to_front(char **argv, int leading);
 const char *option_name_from_arg(const char *word);
 /* For a short option with an attached value, such as -eprod or -ojson, returns the option's long
  * name. Returns NULL for any other word. */
-const char *option_name_from_short_with_value(const char *word);
+const char *option_long_name_from_short_arg(const char *word);
 /* If `word` is a global option mistyped with one dash, such as -json or -env, returns the option's
  * name. Otherwise returns NULL. */
 const char *option_find_single_dash_typo(const char *word);

@@ -140,18 +140,18 @@ const char *option_find_single_dash_typo(const char *word)
     return word[0] == '-' ? find_long_option(NULL, word) : NULL;
 }
 
-const char *option_name_from_short_with_value(const char *word)
+const char *option_long_name_from_short_arg(const char *word)
 {
     if (word[0] != '-' || !word[1] || !word[2] || word[2] == '=' || find_long_option(NULL, word))
         return NULL;
     return word[1] == 'o' ? "output" : word[1] == 'e' ? "environment" : NULL;
 }
 
-int options_count_leading_globals(int argc, char **argv)
+int argv_count_leading_global_options(int argc, char **argv)
 {
     int n = 0;
     while (n < argc) {
-        const char *attached = option_name_from_short_with_value(argv[n]);
+        const char *attached = option_long_name_from_short_arg(argv[n]);
         const char *name = attached ? attached : option_name_from_arg(argv[n]);
         const struct cli_option *option = find_global(name);
         if (!option && !(name && strcmp(name, "environment") == 0))
@@ -348,7 +348,7 @@ static void warn_of_option_as_value(const struct options *o, const char *word,
     /* Do not print what follows -e or -o, because the word may be a password. */
     const char *hidden = name ? "" : "...";
     int shown = name ? (int)strcspn(word, "=") : 2;
-    name = name ? name : option_name_from_short_with_value(word);
+    name = name ? name : option_long_name_from_short_arg(word);
     const struct cli_option *meant = name ? option_lookup(o->of, name) : NULL;
     if (meant && of)
         cli_error(EXIT_DONE,
@@ -434,7 +434,7 @@ static int add_dashed_word(struct parser *p, const char *word)
     if (meant)
         return cli_error(EXIT_USAGE, "%s: unknown option %.*s; did you mean --%s?", title(o),
                          (int)strcspn(word, "="), word, meant);
-    name = option_name_from_short_with_value(word);
+    name = option_long_name_from_short_arg(word);
     if (name && option_lookup(o->of, name))
         return add_named_option(p, name, word + 2); /* -eprod */
     return cli_error(EXIT_USAGE,

@@ -185,17 +185,17 @@ TEST(cli_global_options_before_the_command)
 {
     char words[][12] = { "--json", "--user", "get", "-o=json", "put", "--json" };
     char *argv[] = { words[0], words[1], words[2], words[3], words[4], words[5] };
-    EXPECT(options_count_leading_globals(6, argv) == 4 &&
-           options_count_leading_globals(2, argv) == 2);
+    EXPECT(argv_count_leading_global_options(6, argv) == 4 &&
+           argv_count_leading_global_options(2, argv) == 2);
     argv_move_command_to_front(argv, 4);
     EXPECT(argv[0] == words[4] && argv[1] == words[0] && argv[4] == words[3] &&
            argv[5] == words[5]);
     char scoped[][16] = { "-e", "get", "--environment=a", "config" };
-    EXPECT(options_count_leading_globals(
+    EXPECT(argv_count_leading_global_options(
                4, (char *[]){ scoped[0], scoped[1], scoped[2], scoped[3] }) == 3);
     char attached[][8] = { "-eprod", "-ojson", "-env" };
-    EXPECT(options_count_leading_globals(3, (char *[]){ attached[0], attached[1], attached[2] }) ==
-           2);
+    EXPECT(argv_count_leading_global_options(
+               3, (char *[]){ attached[0], attached[1], attached[2] }) == 2);
 }
 
 static void read_flag(void *name)

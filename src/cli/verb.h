@@ -106,7 +106,7 @@ bool word_is_listed(const char *list, const char *word);
 int verb_name_length(const struct cli_verb *v);
 /* Returns the rest of the usage string, starting at word number `position`, or "" if it has fewer
  * words. */
-const char *verb_usage_from_word(const struct cli_verb *v, int position);
+const char *verb_usage_skip_words(const struct cli_verb *v, int position);
 /* The least and the greatest number of arguments, including the words of the name. */
 void verb_get_arg_count_range(const struct cli_verb *v, int *min, int *max);
 /* True if the argument at this position is a value, which may start with a dash. */

@@ -48,7 +48,7 @@ static bool service_differs(const struct agent_entry *e, const struct jdoc *list
            differs(jdoc_get(expected, "Tags"), jdoc_get(listed, "Tags"));
 }
 
-void drift_compare_service(struct agent_entry *e, const struct jdoc *listed)
+void drift_resync_service_if_changed(struct agent_entry *e, const struct jdoc *listed)
 {
     const struct jdoc *tags = jdoc_get_typed(listed, "Tags", JDOC_ARRAY);
     /* With EnableTagOverride, others may change the service's tags in the catalog. Keep those tags
@@ -77,7 +77,7 @@ struct consul_definition drift_build_repair_definition(const struct agent_entry 
     return d;
 }
 
-bool drift_check_differs(const struct agent_entry *e, const struct jdoc *listed)
+bool drift_health_check_differs(const struct agent_entry *e, const struct jdoc *listed)
 {
     return !listed || !span_equal(jdoc_get_text(listed, "ServiceID"), e->is.service_id) ||
            !span_equal(jdoc_get_text(listed, "Name"), e->is.check.name) ||

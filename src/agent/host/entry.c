@@ -147,8 +147,8 @@ void agent_entry_remove(struct agent_entry *e)
     agent_sync_wake(a);
 }
 
-void agent_deregister_unknown_entry(struct agent *a, enum consul_definition_kind kind,
-                                    struct span id, struct span token)
+void agent_deregister_catalog_only_entry(struct agent *a, enum consul_definition_kind kind,
+                                         struct span id, struct span token)
 {
     if (!id.len || agent_entry_get_even_if_removed(a, kind, id) ||
         a->entries.n >= 2 * (size_t)CONSUL_DEFINITIONS_MAX)

@@ -151,8 +151,8 @@ void agent_respond_text(struct agent_client *c, int status, struct span text);
 void agent_relay_response(struct agent_client *c, const struct http1_response *r);
 void agent_respond_unreachable(struct agent_client *c, const struct exchange *x);
 /* Drops the cached answers of a credential if the response says that it is not valid. */
-void agent_uncache_invalid_credential(struct agent *a, struct span credential,
-                                      const struct http1_response *r);
+void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
+                                        const struct http1_response *r);
 void agent_dns_receive(void *agent, int fd, int events);
 /* Prefers the DNS server on the host of this member, which has a quorum. */
 void agent_dns_prefer_server(struct agent *a, size_t server);
@@ -234,8 +234,8 @@ struct agent_entry *agent_entry_put(struct agent *a, const struct consul_definit
 void agent_entry_remove(struct agent_entry *e);
 /* Queues the deregistration of a service or check that the cluster has and the agent does not. It
  * uses `token`, or the agent's token if that is empty. */
-void agent_deregister_unknown_entry(struct agent *a, enum consul_definition_kind kind,
-                                    struct span id, struct span token);
+void agent_deregister_catalog_only_entry(struct agent *a, enum consul_definition_kind kind,
+                                         struct span id, struct span token);
 void agent_entry_free(struct agent_entry *e);
 bool agent_entry_belongs_to_service(const struct agent_entry *e, struct span service_id);
 /* Returns the entry's token, or the agent's token if the entry has none. */
@@ -258,9 +258,9 @@ struct jdoc;
 struct agent_entry *maintenance_find_entry(const struct agent *a, struct span service_id);
 /* True if the agent knows that the cluster has this node, or one of its services, in
  * maintenance. */
-bool maintenance_has_synced_entry(const struct agent *a);
+bool maintenance_any_active_in_cluster(const struct agent *a);
 /* Compares the agent's maintenance entries with a response to health/node. Call
- * maintenance_reconcile_unlisted afterwards. */
+ * maintenance_sync_missing_in_catalog afterwards. */
 void maintenance_reconcile_node(struct agent *a, const struct http1_response *r,
                                 const struct jdoc *checks);
 /* True if the response shows that the cluster was restored since the last comparison. */
@@ -270,7 +270,7 @@ bool maintenance_detect_cluster_restore(const struct agent *a, const struct http
  * in that list, its maintenance has ended. Otherwise the cluster has lost the service, and the
  * agent sends the maintenance again. Services that have yet to be read with their own token are
  * skipped. */
-void maintenance_reconcile_unlisted(struct agent *a, const struct jdoc *services);
+void maintenance_sync_missing_in_catalog(struct agent *a, const struct jdoc *services);
 /* Compares a service's maintenance with a response to agent/checks that was requested with the
  * service's own token. */
 void maintenance_reconcile_service(struct agent *a, struct span service_id,
@@ -289,11 +289,11 @@ void maintenance_on_service_rename(struct agent *a, struct span service_id);
 /* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
 
 /* Queues the service for sending if `listed`, the catalog's copy, differs from its definition. */
-void drift_compare_service(struct agent_entry *e, const struct jdoc *listed);
+void drift_resync_service_if_changed(struct agent_entry *e, const struct jdoc *listed);
 /* Returns the service definition to send, with any overridden tags that must be kept. The result
  * may point into sync.arena. */
 struct consul_definition drift_build_repair_definition(const struct agent_entry *e);
-bool drift_check_differs(const struct agent_entry *e, const struct jdoc *listed);
+bool drift_health_check_differs(const struct agent_entry *e, const struct jdoc *listed);
 /* True if the node's metadata differs between `registration`, the agent's body for
  * catalog/register, and `self`, a member's response to agent/self. */
 bool drift_node_meta_differs(struct agent *a, struct span registration, const struct jdoc *self);
@@ -408,7 +408,7 @@ void agent_sync_send_entry(struct agent_entry *e);
 void agent_schedule_anti_entropy(struct agent *a, int64_t ms);
 /* Starts comparing the agent's entries with the catalog. Clients' writes wait until the differences
  * are repaired. No request may be in flight. */
-void agent_sync_repair_before_writes(struct agent *a);
+void agent_pause_writes_and_resync(struct agent *a);
 /* Sends a request below /v1/ as this node. The arguments may be in a->sync.arena. */
 void agent_sync_send(struct agent *a, const char *method, struct span path, struct span token,
                      struct span body,

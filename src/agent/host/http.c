@@ -123,8 +123,8 @@ static void open_key(struct buf *key, struct span credential)
     buf_sized(key, credential);
 }
 
-void agent_uncache_invalid_credential(struct agent *a, struct span credential,
-                                      const struct http1_response *r)
+void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
+                                        const struct http1_response *r)
 {
     struct buf prefix;
     if (!r || r->status != 403 || !span_starts(r->body, SPAN("ACL not found")))
@@ -293,7 +293,7 @@ static bool respond_without_member(struct api_request *q)
 static void on_response(struct exchange *x, const struct http1_response *r)
 {
     struct api_request *q = x->context;
-    agent_uncache_invalid_credential(q->client->agent, credential_of(q), r);
+    agent_evict_cache_if_token_invalid(q->client->agent, credential_of(q), r);
     if (r)
         remember(q, r);
     if (r && q->local && is_result(r)) {

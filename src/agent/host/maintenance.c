@@ -29,7 +29,7 @@ struct agent_entry *maintenance_find_entry(const struct agent *a, struct span se
     return NULL;
 }
 
-bool maintenance_has_synced_entry(const struct agent *a)
+bool maintenance_any_active_in_cluster(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         if (a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE && !a->entries.items[i]->unsent)
@@ -281,7 +281,7 @@ static bool has_pending_marks(const struct agent *a)
  * maintenance changes, so nothing is saved while any of them is pending. */
 static void save_history(struct agent *a)
 {
-    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_has_synced_entry(a)) ||
+    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_any_active_in_cluster(a)) ||
         has_pending_marks(a))
         return;
     struct buf text;
@@ -329,7 +329,7 @@ void maintenance_reconcile_node(struct agent *a, const struct http1_response *r,
     save_history(a);
 }
 
-void maintenance_reconcile_unlisted(struct agent *a, const struct jdoc *services)
+void maintenance_sync_missing_in_catalog(struct agent *a, const struct jdoc *services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_entry *e = a->entries.items[i];

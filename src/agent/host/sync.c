@@ -223,7 +223,7 @@ void agent_schedule_anti_entropy(struct agent *a, int64_t ms)
         agent_set_timer(a, t, ms, begin_comparison, a);
 }
 
-void agent_sync_repair_before_writes(struct agent *a)
+void agent_pause_writes_and_resync(struct agent *a)
 {
     a->sync.holds_writes = true;
     a->sync.step = STEP_NONE;
@@ -325,7 +325,7 @@ static const char *lock_node(struct agent *a, const struct jdoc *members)
 
 static void compare_check(struct agent_entry *e, const struct jdoc *listed)
 {
-    e->unsent = e->unsent || drift_check_differs(e, listed);
+    e->unsent = e->unsent || drift_health_check_differs(e, listed);
     e->status_unsent = e->status_unsent ||
                        loop_now_ms(e->agent->loop) - e->sent_ms > STATUS_REPEAT_MS ||
                        !span_is(jdoc_get_text(listed, "Status"), catalog_status_text(e->status)) ||
@@ -339,8 +339,8 @@ static void remove_foreign_check(struct agent *a, const struct jdoc *listed)
     const struct agent_entry *service =
         agent_entry_get(a, CONSUL_IS_SERVICE, jdoc_get_text(listed, "ServiceID"));
     if (!span_is(jdoc_get_text(listed, "Type"), "maintenance"))
-        agent_deregister_unknown_entry(a, CONSUL_IS_CHECK, listed->name,
-                                       service ? service->is.token : SPAN_NONE);
+        agent_deregister_catalog_only_entry(a, CONSUL_IS_CHECK, listed->name,
+                                            service ? service->is.token : SPAN_NONE);
 }
 
 /* Returns true if `e` cannot be compared with the catalog yet. A service that is missing from the
@@ -367,15 +367,16 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
             continue;
         const struct jdoc *listed = jdoc_member(list, e->is.id);
         if (!defer_comparison(e, listed))
-            (services ? drift_compare_service : compare_check)(e, listed);
+            (services ? drift_resync_service_if_changed : compare_check)(e, listed);
     }
     for (uint32_t i = 0; i < list->n; i++)
         if (services)
-            agent_deregister_unknown_entry(a, CONSUL_IS_SERVICE, list->items[i].name, SPAN_NONE);
+            agent_deregister_catalog_only_entry(a, CONSUL_IS_SERVICE, list->items[i].name,
+                                                SPAN_NONE);
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        maintenance_reconcile_unlisted(a, list);
+        maintenance_sync_missing_in_catalog(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -561,7 +562,7 @@ static void on_service_listed(struct exchange *x, const struct http1_response *r
     if (!e)
         return;
     if (listed) {
-        drift_compare_service(e, listed);
+        drift_resync_service_if_changed(e, listed);
         e->list_due = LIST_CHECKS;
         if (!a->sync.warned)
             AGENT_LOG("the agent's token cannot read service \"%.*s\", so services that are no "
@@ -731,7 +732,7 @@ static void on_left(struct exchange *x, const struct http1_response *r)
     struct agent *a = x->context;
     if (!r || r->status != 200 || !a->sync.left)
         AGENT_LOG("cannot deregister the node, which will turn critical: %s", reason_of(a, x, r));
-    else if (maintenance_has_synced_entry(a))
+    else if (maintenance_any_active_in_cluster(a))
         AGENT_LOG("node \"%.*s\" stays in the catalog as critical, to keep its maintenance state",
                   SPAN_ARG(a->node));
     else if (a->sync.keeps_node)
@@ -773,7 +774,7 @@ static void on_last_checks(struct exchange *x, const struct http1_response *r)
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
     maintenance_reconcile_node(a, r, checks);
-    maintenance_reconcile_unlisted(a, NULL);
+    maintenance_sync_missing_in_catalog(a, NULL);
     agent_sync_wake(a);
 }
 
@@ -802,7 +803,7 @@ static struct agent_entry *next_to_leave(const struct agent *a, bool node_stays)
  * stays registered if there is no quorum. */
 static void leave(struct agent *a)
 {
-    bool stays = maintenance_has_synced_entry(a) || a->sync.lacks_quorum || a->sync.keeps_node;
+    bool stays = maintenance_any_active_in_cluster(a) || a->sync.lacks_quorum || a->sync.keeps_node;
     struct agent_entry *e = a->reachable ? next_to_leave(a, stays) : NULL;
     if (!a->joined) {
         a->sync.left = true;

@@ -207,7 +207,7 @@ static void on_response(struct exchange *x, const struct http1_response *r)
     struct agent *a = x->context;
     struct client_write *w = a->writes;
     bool accepted = r && r->status == 200;
-    agent_uncache_invalid_credential(a, w->token, r);
+    agent_evict_cache_if_token_invalid(a, w->token, r);
     note_maintenance(w, x, r);
     /* After no response, a server error or a 404, schedule a comparison of the agent's services and
      * checks with the catalog. The cluster may have applied the write without responding, or may
@@ -221,7 +221,7 @@ static void on_response(struct exchange *x, const struct http1_response *r)
      * first cause. */
     if (r && agent_is_not_found_response(r) && is_by_owner(w) && !w->retried) {
         w->retried = true;
-        agent_sync_repair_before_writes(a);
+        agent_pause_writes_and_resync(a);
         return;
     }
     if (accepted || (!r && is_by_owner(w)))

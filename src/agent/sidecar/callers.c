@@ -68,7 +68,7 @@ void relay_read_access_log(void *relay, int fd, int events)
     buf_consume(&r->log, r->log.len - rest.len);
 }
 
-struct span relay_encode_caller_counts(struct relay *r)
+struct span relay_encode_requests_per_caller(struct relay *r)
 {
     struct xds_request report = { .type = XDS_CALLERS };
     r->report_ms = 0;

@@ -519,7 +519,7 @@ static void tick(void *context)
     if (r->save_ms && now >= r->save_ms)
         relay_save_xds_cache(r);
     if (r->report_ms && now >= r->report_ms && r->links && r->links->live)
-        send_message(&r->links->member, relay_encode_caller_counts(r));
+        send_message(&r->links->member, relay_encode_requests_per_caller(r));
     loop_timer_set(r->loop, &r->tick, now + TICK_MS);
 }
 

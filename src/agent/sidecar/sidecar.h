@@ -179,5 +179,5 @@ void relay_merge_into_cache(struct relay *r, const struct xds_response *response
                             const struct xds_list *names);
 struct span relay_get_cached_response(struct relay *r, const struct xds_request *request);
 void relay_read_access_log(void *relay, int fd, int events);
-struct span relay_encode_caller_counts(struct relay *r);
+struct span relay_encode_requests_per_caller(struct relay *r);
 void relay_accept_status_conn(void *relay, int fd, int events);

@@ -331,7 +331,7 @@ static void write_catalog_service(struct telling *t, const struct shown *s)
     jsonw_put_number(&t->w, "ServicePort", r->port);
     jsonw_put_bool(&t->w, "ServiceEnableTagOverride", r->tag_override);
     consul_write_empty_mesh_fields(t, "ServiceProxy", "ServiceConnect");
-    consul_write_indexes(t, s->created, s->modified);
+    consul_write_raft_indexes(t, s->created, s->modified);
     jsonw_object_end(&t->w);
 }
 

@@ -214,7 +214,7 @@ void consul_encode_event(struct span id, struct span name, struct span payload, 
  * written through another API than event/fire. */
 bool consul_event_is_valid(struct span event, struct span name, struct alloc *alloc);
 /* Returns the X-Consul-Index of an event list whose newest event is the given event. */
-uint64_t consul_event_list_index(struct span event);
+uint64_t consul_blocking_index_for_event(struct span event);
 
 /* ---- prepared queries ---- */
 

@@ -122,7 +122,7 @@ void consul_write_empty_object(struct telling *t, const char *name)
     jsonw_object_end(&t->w);
 }
 
-void consul_write_indexes(struct telling *t, int64_t create, int64_t modify)
+void consul_write_raft_indexes(struct telling *t, int64_t create, int64_t modify)
 {
     jsonw_put_number(&t->w, "CreateIndex", create);
     jsonw_put_number(&t->w, "ModifyIndex", modify);
@@ -157,10 +157,10 @@ void consul_write_node(struct telling *t, const struct catalog_agent *a)
     jsonw_object(&t->w);
     consul_write_node_fields(t, a, "Meta");
     if (a->itself)
-        consul_write_indexes(t, catalog_instance_create_revision(a->itself),
-                             catalog_instance_mod_revision(a->itself));
+        consul_write_raft_indexes(t, catalog_instance_create_revision(a->itself),
+                                  catalog_instance_mod_revision(a->itself));
     else
-        consul_write_indexes(t, 1, 1);
+        consul_write_raft_indexes(t, 1, 1);
     jsonw_object_end(&t->w);
 }
 
@@ -300,7 +300,7 @@ void consul_write_instance_fields(struct telling *t, const struct shown *s, bool
         jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     } else {
         consul_write_empty_mesh_fields(t, "Proxy", "Connect");
-        consul_write_indexes(t, s->created, s->modified);
+        consul_write_raft_indexes(t, s->created, s->modified);
     }
 }
 
@@ -336,7 +336,7 @@ static void write_check_object(struct telling *t, const struct shown *s,
     /* As in Consul, readers see a check's full definition only if it was registered through
      * catalog/register, not by an agent. */
     consul_write_check_definition(&t->w, c->definition, s->agent->named, &t->own);
-    consul_write_indexes(t, s->created, c->modified);
+    consul_write_raft_indexes(t, s->created, c->modified);
     jsonw_object_end(&t->w);
 }
 

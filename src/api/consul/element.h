@@ -48,7 +48,7 @@ bool consul_response_within_budget(struct telling *t);
 
 /* ---- fields and elements ---- */
 
-void consul_write_indexes(struct telling *t, int64_t create, int64_t modify);
+void consul_write_raft_indexes(struct telling *t, int64_t create, int64_t modify);
 /* True if the caller is allowed to read the service. `service` is the name as escaped in keys; ""
  * stands for node checks. */
 bool consul_may_read_service(const struct telling *t, struct span service);

@@ -57,7 +57,7 @@ bool consul_event_is_valid(struct span event, struct span name, struct alloc *al
 
 /* Computes the index as clients do (IDToIndex in Consul's api package): the XOR of the two halves
  * of the event's UUID. */
-uint64_t consul_event_list_index(struct span event)
+uint64_t consul_blocking_index_for_event(struct span event)
 {
     uint64_t halves[2] = { 0, 0 };
     size_t front = sizeof("{\"ID\":\"") - 1;

@@ -82,8 +82,8 @@ struct span zone_read_host_name(const struct lookup *l, const struct catalog_ins
 void zone_put_cname(struct lookup *l, const struct catalog_instance *i);
 void zone_put_node_records(struct lookup *l, const struct catalog_agent *a);
 /* Builds "0a000005.addr.dc1.consul" in wire format. */
-struct span zone_build_address_name(const struct lookup *l, const struct catalog_address *a,
-                                    uint8_t out[TARGET_BYTES]);
+struct span zone_build_host_name_for_ip(const struct lookup *l, const struct catalog_address *a,
+                                        uint8_t out[TARGET_BYTES]);
 void zone_put_soa(const struct lookup *l);
 void zone_put_ns_records(const struct lookup *l, enum dns_section section);
 enum dns_code zone_lookup_reverse(struct lookup *l);

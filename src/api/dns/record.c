@@ -149,8 +149,8 @@ static struct span finish_name(const struct lookup *l, const char *kind, uint8_t
     return span_of(out, len + d->len);
 }
 
-struct span zone_build_address_name(const struct lookup *l, const struct catalog_address *a,
-                                    uint8_t out[TARGET_BYTES])
+struct span zone_build_host_name_for_ip(const struct lookup *l, const struct catalog_address *a,
+                                        uint8_t out[TARGET_BYTES])
 {
     size_t bytes = a->host == CATALOG_IPV4 ? 4 : 16, len = 1 + 2 * bytes;
     out[0] = (uint8_t)(2 * bytes);
@@ -167,7 +167,7 @@ static struct span build_name(const struct lookup *l, struct span name, const ch
     struct span whole = dns_append_labels(name, out, TARGET_BYTES, &len)
                             ? finish_name(l, kind, out, len)
                             : SPAN_NONE;
-    return whole.len ? whole : zone_build_address_name(l, a, out);
+    return whole.len ? whole : zone_build_host_name_for_ip(l, a, out);
 }
 
 /* Builds "ip-10-0-0-5.node.dc1.consul". Falls back to the form "0a000005.addr.dc1.consul" if the
@@ -186,7 +186,7 @@ static struct span build_service_name(const struct lookup *l, struct span key,
                                       const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {
     if (memchr(key.data, '.', key.len) || memchr(key.data, '%', key.len))
-        return zone_build_address_name(l, a, out);
+        return zone_build_host_name_for_ip(l, a, out);
     return build_name(l, key, "\7service", a, out);
 }
 
@@ -239,7 +239,7 @@ void zone_put_ns_records(const struct lookup *l, enum dns_section section)
          * instead. A resolver with QNAME minimization would first query "b.node.dc1.consul", and
          * stop at its NXDOMAIN. */
         names[i] = memchr(name.data, '.', name.len)
-                       ? zone_build_address_name(l, &a->address, bytes[i])
+                       ? zone_build_host_name_for_ip(l, &a->address, bytes[i])
                        : build_node_name(l, a, bytes[i]);
         places[i] =
             dns_put_name_record(l->answer, domain_of(l), DNS_NS, uncompressed_name(names[i]));

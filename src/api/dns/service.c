@@ -202,7 +202,7 @@ static size_t put_srv(struct lookup *l, const struct catalog_instance *i, struct
     uint8_t bytes[TARGET_BYTES];
     struct span target = t.address->host == CATALOG_HOST_NAME
                              ? zone_read_host_name(l, t.named, bytes)
-                             : zone_build_address_name(l, t.address, bytes);
+                             : zone_build_host_name_for_ip(l, t.address, bytes);
     struct dns_srv srv = { 1, catalog_instance_weight(i), i->port };
     struct dns_answer *a = l->answer;
     if (!target.len)
@@ -264,7 +264,7 @@ static void put_srv_records(struct lookup *l, struct walk *w)
         const struct catalog_address *address = l->zone->srv[k].address;
         struct span data = span_of(address->bytes, address_bytes(address));
         uint16_t *place = find_free_slot(l, slots, data);
-        struct span target = zone_build_address_name(l, address, bytes);
+        struct span target = zone_build_host_name_for_ip(l, address, bytes);
         if (place)
             *place =
                 (uint16_t)dns_put_record(a, dns_ref_to_name(l->zone->srv[k].target, target),

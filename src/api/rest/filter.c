@@ -9,16 +9,16 @@ bool rest_is_client_library_request(const struct http_request *http)
     return http_header_find(http, ROLLOUT_HEADER, &labels);
 }
 
-bool filter_allows_key(const struct rest_call *call, struct span key)
+bool rest_list_caller_may_read_key(const struct rest_call *call, struct span key)
 {
     const struct rest_filter *f = call->filter;
     return !f ||
            auth_may(f->auth, f->user, auth_revision(f->auth), AUTH_READ, key, SPAN_NONE) == ERR_OK;
 }
 
-bool filter_allows_name(const struct rest_call *call, const struct kv *kv,
-                        const struct rollout_view *view, enum keys_name kind, struct span name,
-                        struct alloc *alloc)
+bool rest_list_caller_may_read_name(const struct rest_call *call, const struct kv *kv,
+                                    const struct rollout_view *view, enum keys_name kind,
+                                    struct span name, struct alloc *alloc)
 {
     bool exists = false, allowed = false;
     struct buf key;
@@ -37,13 +37,13 @@ bool filter_allows_name(const struct rest_call *call, const struct kv *kv,
         /* Check the permission in the environment that has the flag. If none has it, because only a
          * rollout creates it, the result for the requested environment (i == 0) stands. */
         if (exists || i == 0)
-            allowed = filter_allows_key(call, buf_all(&key));
+            allowed = rest_list_caller_may_read_key(call, buf_all(&key));
     }
     buf_close(&key);
     return allowed;
 }
 
-void rest_write_filtered_field(struct jsonw *w, const struct rest_call *call)
+void rest_mark_list_if_acl_filtered(struct jsonw *w, const struct rest_call *call)
 {
     if (call->filter)
         jsonw_put_bool(w, "filtered", true);

@@ -147,7 +147,7 @@ enum err rest_parse_request(const struct http_request *http, struct arena *arena
 
 /* Whether rest_parse_request may read this request on any thread, and whether that pays: the routes
  * that programs ask at high rates. */
-bool rest_is_hot_route(struct span path);
+bool rest_can_parse_on_network_thread(struct span path);
 
 /* True if the response is a stream of events. `call` may be NULL. */
 bool rest_is_event_stream(const struct rest_call *call);

@@ -68,14 +68,14 @@ enum err rest_translate_paging_params(struct http_request *http, struct arena *a
  * and relies on a refusal if it may not read all of it. */
 bool rest_is_client_library_request(const struct http_request *http);
 /* True if the list is not filtered, or if the caller may read this store key. */
-bool filter_allows_key(const struct rest_call *call, struct span key);
+bool rest_list_caller_may_read_key(const struct rest_call *call, struct span key);
 /* The same for the config or flag (`kind`) that a name stands for in the environments of
  * call->chain. An inherited value is not listed if an unreadable one overrides it. */
-bool filter_allows_name(const struct rest_call *call, const struct kv *kv,
-                        const struct rollout_view *view, enum keys_name kind, struct span name,
-                        struct alloc *alloc);
+bool rest_list_caller_may_read_name(const struct rest_call *call, const struct kv *kv,
+                                    const struct rollout_view *view, enum keys_name kind,
+                                    struct span name, struct alloc *alloc);
 /* Writes "filtered": true if the list is filtered. */
-void rest_write_filtered_field(struct jsonw *w, const struct rest_call *call);
+void rest_mark_list_if_acl_filtered(struct jsonw *w, const struct rest_call *call);
 
 /* ---- rollout_read.c ---- */
 

@@ -67,7 +67,7 @@ static int route_of(struct span path, struct span *part)
     return found;
 }
 
-bool rest_is_hot_route(struct span path)
+bool rest_can_parse_on_network_thread(struct span path)
 {
     struct span part;
     int route = route_of(path, &part);

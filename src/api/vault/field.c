@@ -315,7 +315,7 @@ void vault_reset_null_settings(const struct vault_route *route, enum vault_metho
 
 #define OLD_NAMES "old_names"
 
-void vault_record_deprecated_names(const char *fields, json_t *parameters, json_t *record)
+void vault_mark_legacy_field_names_used(const char *fields, json_t *parameters, json_t *record)
 {
     json_t *names = json_copy(json_object_get(record, OLD_NAMES));
     names = names ? names : json_object();
@@ -401,8 +401,8 @@ static bool repeats(const struct vault_route *route, json_t *given, const char *
            (route->access & VAULT_FOLDS ? http_is_word(value, part) : span_is(value, part));
 }
 
-void vault_drop_params_repeating_path(json_t *parameters, const struct vault_route *route,
-                                      const char *mount, const char *name)
+void vault_drop_params_duplicated_in_url(json_t *parameters, const struct vault_route *route,
+                                         const char *mount, const char *name)
 {
     static const char *const members[] = { "mount_point", "name", "role_name", "username", "path" };
     if (route->fields[0] == '*')

@@ -128,8 +128,8 @@ json_t *vault_parse_params(const struct http_request *http, enum vault_method me
                            const struct vault_route *route, struct arena *arena, const char **why);
 /* Removes the members that only repeat the mount or the name in the request's path: node-vault
  * sends all arguments of a call in the body too. parameters may be NULL. */
-void vault_drop_params_repeating_path(json_t *parameters, const struct vault_route *route,
-                                      const char *mount, const char *name);
+void vault_drop_params_duplicated_in_url(json_t *parameters, const struct vault_route *route,
+                                         const char *mount, const char *name);
 
 /* Checks parameters against a list of "name:type", "name:type=default" and "old>name", and returns
  * them in one canonical form, since clients send numbers, lists and truth values as text too.
@@ -150,7 +150,7 @@ void vault_reset_null_settings(const struct vault_route *route, enum vault_metho
 /* Those fields of a record, with defaults for what it lacks. */
 json_t *vault_fields_with_defaults(const char *fields, json_t *record);
 /* As in Vault, a field that was written by its old name is shown by both names from then on. */
-void vault_record_deprecated_names(const char *fields, json_t *parameters, json_t *record);
+void vault_mark_legacy_field_names_used(const char *fields, json_t *parameters, json_t *record);
 bool vault_is_empty_value(json_t *value); /* null, false, 0, "", [], [""], {} */
 
 bool vault_has_field(json_t *object, const char *name);

@@ -162,7 +162,7 @@ static struct span local_replies(struct arena *a)
 static struct span normalization(struct xds_builder *m)
 {
     struct arena *a = m->arena;
-    return WHEN(xds_has_path_rules(m),
+    return WHEN(xds_rbac_has_http_path_rules(m),
                 ALL(WRAPPED(normalize_path, 30, true), INT(merge_slashes, 33, true),
                     INT(path_with_escaped_slashes_action, 45, UNESCAPE_AND_REDIRECT)));
 }

@@ -136,7 +136,7 @@ static bool load_rules(struct xds_builder *m, struct mesh_callers *out,
     return true;
 }
 
-bool xds_has_path_rules(struct xds_builder *m)
+bool xds_rbac_has_http_path_rules(struct xds_builder *m)
 {
     struct mesh_callers callers;
     struct xds_source sources[MESH_LISTS];

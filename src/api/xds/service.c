@@ -13,7 +13,7 @@ static int compare_name(const void *key, const struct tree_node *node)
 
 const struct tree_type xds_by_name = { .compare = compare_name };
 
-void *xds_tree_add_named(struct tree *t, struct span name, size_t size, struct alloc *alloc)
+void *xds_tree_insert_by_name(struct tree *t, struct span name, size_t size, struct alloc *alloc)
 {
     struct xds_named *n = mem_zero(alloc, size + name.len);
     if (name.len)
@@ -23,7 +23,7 @@ void *xds_tree_add_named(struct tree *t, struct span name, size_t size, struct a
     return n;
 }
 
-void xds_tree_remove_named(struct tree *t, struct xds_named *n, size_t size, struct alloc *alloc)
+void xds_tree_remove_and_free(struct tree *t, struct xds_named *n, size_t size, struct alloc *alloc)
 {
     tree_remove(t, &n->name);
     mem_free(alloc, n, size + n->name.len);
@@ -91,7 +91,7 @@ struct xds_service *xds_acquire_service(struct xds *x, struct span name)
 {
     struct xds_service *v = (void *)tree_find(&x->services, &name);
     if (!v) {
-        v = xds_tree_add_named(&x->services, name, sizeof(*v), x->alloc);
+        v = xds_tree_insert_by_name(&x->services, name, sizeof(*v), x->alloc);
         v->name.service = v->named.name;
         v->name.ns = span_cut(&v->name.service, '/');
         v->stale = v->config_stale = true;
@@ -108,7 +108,7 @@ void xds_release_service(struct xds *x, struct xds_service *v)
         return;
     arena_close(&v->config_memory);
     arena_close(&v->memory);
-    xds_tree_remove_named(&x->services, &v->named, sizeof(*v), x->alloc);
+    xds_tree_remove_and_free(&x->services, &v->named, sizeof(*v), x->alloc);
 }
 
 /* ---- instances ---- */

@@ -33,8 +33,8 @@ void xds_session_close(struct xds_session *s)
     struct alloc *alloc = s->xds->alloc;
     for (struct xds_watch *w = s->watches; w < s->watches + XDS_SERVED; w++) {
         while (w->entries.root)
-            xds_tree_remove_named(&w->entries, (void *)w->entries.root, sizeof(struct xds_entry),
-                                  alloc);
+            xds_tree_remove_and_free(&w->entries, (void *)w->entries.root, sizeof(struct xds_entry),
+                                     alloc);
         buf_close(&w->reason);
     }
     for (size_t i = 0; i < s->uses.n; i++)
@@ -52,7 +52,7 @@ struct xds_entry *xds_find_or_add_resource(struct xds_session *s, enum xds_type 
     struct xds_watch *w = &s->watches[type];
     struct xds_entry *e = (void *)tree_find(&w->entries, &name);
     w->n += !e;
-    return e ? e : xds_tree_add_named(&w->entries, name, sizeof(*e), s->xds->alloc);
+    return e ? e : xds_tree_insert_by_name(&w->entries, name, sizeof(*e), s->xds->alloc);
 }
 
 /* Removes the entries that the client neither wants nor has. */
@@ -67,8 +67,8 @@ void xds_prune_unused_resources(struct xds_session *s, enum xds_type type)
             xds_list_append(&s->xds->scratch, &gone, e->named.name);
     }
     for (size_t i = 0; i < gone.n; i++)
-        xds_tree_remove_named(&w->entries, (void *)tree_find(&w->entries, &gone.items[i]),
-                              sizeof(*e), s->xds->alloc);
+        xds_tree_remove_and_free(&w->entries, (void *)tree_find(&w->entries, &gone.items[i]),
+                                 sizeof(*e), s->xds->alloc);
     w->n -= gone.n;
 }
 

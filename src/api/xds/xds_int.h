@@ -24,8 +24,9 @@ struct xds_named {
 };
 extern const struct tree_type xds_by_name;
 /* Allocates a zeroed struct of the given size and inserts it under name. */
-void *xds_tree_add_named(struct tree *t, struct span name, size_t size, struct alloc *alloc);
-void xds_tree_remove_named(struct tree *t, struct xds_named *n, size_t size, struct alloc *alloc);
+void *xds_tree_insert_by_name(struct tree *t, struct span name, size_t size, struct alloc *alloc);
+void xds_tree_remove_and_free(struct tree *t, struct xds_named *n, size_t size,
+                              struct alloc *alloc);
 
 /* ---- service.c ---- */
 
@@ -184,4 +185,4 @@ struct span xds_encode_server_tls(struct xds_builder *m, bool tcp);
 struct span xds_encode_rbac(struct xds_builder *m, bool tcp);
 /* True if any enforced authorization rule for calls to the xDS client's own service matches on HTTP
  * paths. */
-bool xds_has_path_rules(struct xds_builder *m);
+bool xds_rbac_has_http_path_rules(struct xds_builder *m);

@@ -78,8 +78,8 @@ int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bo
                   struct arena *arena);
 /* Logs in with OIDC. `method` is the issuer's entry in the response of GET /v1/login. *token is in
  * the arena. */
-int login_by_issuer(const struct options *o, const json_t *method, struct arena *arena,
-                    struct span *token);
+int login_with_oidc_issuer(const struct options *o, const json_t *method, struct arena *arena,
+                           struct span *token);
 /* Builds a range request from the options. Prints an error and returns false if --sort-by or
  * --order is invalid. */
 bool get_request(const struct options *o, struct span key, struct arena *arena,

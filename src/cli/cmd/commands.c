@@ -262,7 +262,7 @@ int cli_run(int argc, char **argv)
     alloc_heap(&cli_heap);
     jsonr_use(&cli_heap);
     terminal_enable_escaping();
-    int leading = options_count_leading_globals(argc, argv);
+    int leading = argv_count_leading_global_options(argc, argv);
     if (leading == argc && argc && !is_help(argv[argc - 1]))
         return cli_error(EXIT_USAGE, "no command follows the options; see confman help");
     if (leading == argc)

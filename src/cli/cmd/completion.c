@@ -235,7 +235,7 @@ static void offer_verbs(const struct typed *t)
 {
     const char *previous = "";
     for (const struct cli_verb *v = t->c->verbs; v->usage; v++) {
-        const char *word = verb_usage_from_word(v, t->n_args);
+        const char *word = verb_usage_skip_words(v, t->n_args);
         size_t n = strcspn(word, " ");
         if (!verb_starts_with(v, t->args, t->n_args) || word - v->usage >= verb_name_length(v))
             continue;
@@ -259,7 +259,7 @@ static void complete(const struct typed *t)
     } else if (!v || (!t->n_args && command_has_verbs(t->c))) {
         offer_verbs(t);
     } else {
-        const char *next = verb_usage_from_word(v, t->n_args);
+        const char *next = verb_usage_skip_words(v, t->n_args);
         bool first = next == v->usage + verb_name_length(v) + 1;
         if (!offer_choices(next, last(t)) && first &&
             strncmp(next + (*next == '['), "FILE", 4) != 0)
@@ -296,7 +296,7 @@ int cli_complete(int argc, char **argv)
 {
     if (argc < 1)
         return EXIT_USAGE;
-    int leading = options_count_leading_globals(argc - 1, argv);
+    int leading = argv_count_leading_global_options(argc - 1, argv);
     if (argc > 1 && leading == argc - 1 && strcmp(argv[argc - 2], "--context") == 0) {
         struct arena arena;
         arena_open(&arena, &cli_heap);

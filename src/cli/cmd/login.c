@@ -81,7 +81,7 @@ static int run_login(const struct options *o, struct arena *arena)
         if (status == EXIT_DONE && dry_run_is_active())
             status = dry_run_report("the login at the issuer");
         if (status == EXIT_DONE)
-            status = login_by_issuer(o, oidc, arena, &token);
+            status = login_with_oidc_issuer(o, oidc, arena, &token);
     }
     json_decref(ways);
     if (status != EXIT_DONE)

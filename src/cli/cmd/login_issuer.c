@@ -347,8 +347,8 @@ static bool is_headless_ssh(void)
 
 /* ---- choosing the flow ---- */
 
-int login_by_issuer(const struct options *o, const json_t *method, struct arena *arena,
-                    struct span *token)
+int login_with_oidc_issuer(const struct options *o, const json_t *method, struct arena *arena,
+                           struct span *token)
 {
     struct flow f = { .o = o, .arena = arena, .listener = -1 };
     struct span code;

@@ -369,7 +369,7 @@ static const char *proposal_kind(const struct options *o)
 
 static int check_proposal(struct run *r)
 {
-    const char *obstacle = directory_find_draft_blocker(r, option_flag(&r->options, "rollout"));
+    const char *obstacle = directory_why_draft_impossible(r, option_flag(&r->options, "rollout"));
     return obstacle
                ? cli_error(EXIT_REFUSED, "%s; split the change into separate applies", obstacle)
                : EXIT_DONE;
@@ -529,7 +529,7 @@ static void advise(struct run *r)
         cli_error(EXIT_REFUSED, "apply it without --rollout; if a guard requires one, add --now");
     if (!rollout && !span_is(r->error_code, "guard_approvals"))
         return;
-    const char *obstacle = directory_explain_draft_blocker(r, rollout);
+    const char *obstacle = directory_advise_if_draft_impossible(r, rollout);
     if (obstacle)
         cli_error(EXIT_REFUSED, "this needs a %s, but %s", rollout ? "rollout" : "draft", obstacle);
     else if (!rollout && option_flag(&r->options, "rollout"))

@@ -299,7 +299,7 @@ struct defect directory_find_schema_violation(struct object *schema, const struc
                                               struct arena *arena);
 /* True if the first len bytes of a config's key can name one of its schemas: the whole key, a
  * prefix that ends in a slash, or the empty name. */
-bool directory_is_schema_prefix_length(struct span key, size_t len);
+bool directory_key_prefix_can_have_schema(struct span key, size_t len);
 void directory_fetch_schemas(struct run *r); /* fills r->schemas */
 /* Returns a bit for each schema that the config violates, before or after the apply. */
 uint32_t directory_violated_schemas_mask(struct run *r, struct span key,
@@ -309,8 +309,8 @@ uint32_t directory_violated_schemas_mask(struct run *r, struct span key,
 void directory_warn_if_undo_breaks_schema(struct run *r);
 /* Warns of stored values that the apply keeps, and that violate a new schema. `survey` is the field
  * `values` of the schema's dry run. */
-void directory_warn_of_stored_violations(struct run *r, struct object *schema,
-                                         const struct jdoc *survey);
+void directory_warn_if_values_break_schema(struct run *r, struct object *schema,
+                                           const struct jdoc *survey);
 
 /* ---- limits.c ---- */
 
@@ -380,10 +380,10 @@ int directory_build_plan(struct run *r);
 /* Sends a dry run of each step. With as_draft, guards do not require approvals or a rollout. */
 int directory_dry_run_steps(struct run *r, bool as_draft);
 /* Returns why the changes cannot be one draft or one rollout, or NULL. */
-const char *directory_find_draft_blocker(struct run *r, bool rollout);
-/* Like directory_find_draft_blocker, for changes that a guard has refused, but adds advice. For a
+const char *directory_why_draft_impossible(struct run *r, bool rollout);
+/* Like directory_why_draft_impossible, for changes that a guard has refused, but adds advice. For a
  * rollout, it also sends a dry run to the server. */
-const char *directory_explain_draft_blocker(struct run *r, bool rollout);
+const char *directory_advise_if_draft_impossible(struct run *r, bool rollout);
 /* If the step exceeded a quota, prints what the step writes, because the server's error does not
  * include that. */
 void directory_explain_quota_error(struct run *r, struct step step);

@@ -182,7 +182,7 @@ static bool resolve_config(struct model *m, struct span environment, struct kv_p
 static void check_schemas(struct model *m, struct span key, const struct kv_put *resolved)
 {
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_is_schema_prefix_length(key, len))
+        if (!directory_key_prefix_can_have_schema(key, len))
             continue;
         struct span name = span_of(key.data, len);
         struct object *schema = objects_find(m->objects, KIND(SCHEMA), name);

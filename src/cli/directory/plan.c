@@ -409,7 +409,7 @@ static int check_write(struct run *r, const struct planned *c)
     if (status == EXIT_REFUSED && (r->http_status != 403 || is_apply))
         cli_error(status, "%s is refused:", directory_object_label(c->kind, c->name, &r->scratch));
     if (status == EXIT_DONE && c->kind == KIND(SCHEMA) && c->after)
-        directory_warn_of_stored_violations(r, c->after, jdoc_get(answer, "values"));
+        directory_warn_if_values_break_schema(r, c->after, jdoc_get(answer, "values"));
     return status;
 }
 
@@ -526,7 +526,7 @@ static void find_reach_of_each(struct run *r)
 
 /* ---- drafts and rollouts ---- */
 
-const char *directory_find_draft_blocker(struct run *r, bool rollout)
+const char *directory_why_draft_impossible(struct run *r, bool rollout)
 {
     const char *proposal = rollout ? "rollout" : "draft";
     for (size_t i = 0; i < r->changes.n; i++) {
@@ -544,9 +544,9 @@ const char *directory_find_draft_blocker(struct run *r, bool rollout)
                         r->changes.n, proposal);
 }
 
-const char *directory_explain_draft_blocker(struct run *r, bool rollout)
+const char *directory_advise_if_draft_impossible(struct run *r, bool rollout)
 {
-    const char *obstacle = directory_find_draft_blocker(r, rollout);
+    const char *obstacle = directory_why_draft_impossible(r, rollout);
     const struct jdoc *answer;
     if (obstacle)
         return arena_format(r->arena, "%s: split the change into separate applies", obstacle);
@@ -593,7 +593,7 @@ static int advise(struct run *r)
         (r->steps.n == 1 && dry_run(&plain, r->steps.items[0], "", &answer) == EXIT_DONE))
         return EXIT_DONE;
     const char *demand = draft ? "A guard asks for approvals" : "A guard requires a rollout";
-    const char *obstacle = directory_explain_draft_blocker(r, !draft);
+    const char *obstacle = directory_advise_if_draft_impossible(r, !draft);
     if (draft && obstacle && lacks_approvals(r))
         return cli_error(EXIT_REFUSED, "a guard asks for approvals, but %s", obstacle);
     r->advice = obstacle ? arena_format(r->arena, "%s, but %s", demand, obstacle)

@@ -101,7 +101,7 @@ static const struct planned *find_oversized(struct run *r, const struct reach *x
         struct span environment, key = directory_split_env_and_name(c->kind, c->name, &environment);
         arena_reset(&r->scratch);
         if (c->kind == KIND(CONFIG) && span_equal(environment, x->environment) &&
-            span_starts(key, x->guard) && directory_is_schema_prefix_length(key, x->guard.len) &&
+            span_starts(key, x->guard) && directory_key_prefix_can_have_schema(key, x->guard.len) &&
             stored_bytes(c->before, SPAN_NONE, &r->scratch) > max)
             return c;
     }

@@ -24,7 +24,7 @@ struct defect directory_find_schema_violation(struct object *schema, const struc
                             first.pointer };
 }
 
-bool directory_is_schema_prefix_length(struct span key, size_t len)
+bool directory_key_prefix_can_have_schema(struct span key, size_t len)
 {
     return !len || len == key.len || key.data[len - 1] == '/';
 }
@@ -45,7 +45,7 @@ uint32_t directory_violated_schemas_mask(struct run *r, struct span key,
 {
     uint32_t all = 0, bit = 1;
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_is_schema_prefix_length(key, len))
+        if (!directory_key_prefix_can_have_schema(key, len))
             continue;
         struct span name = span_of(key.data, len);
         struct object *schema = after ? objects_find(&r->desired, KIND(SCHEMA), name) : NULL;
@@ -125,8 +125,8 @@ static bool read_covered(struct run *r, struct span name, const struct jdoc *sur
     return complete;
 }
 
-void directory_warn_of_stored_violations(struct run *r, struct object *schema,
-                                         const struct jdoc *survey)
+void directory_warn_if_values_break_schema(struct run *r, struct object *schema,
+                                           const struct jdoc *survey)
 {
     struct objects stored = { 0 };
     struct span example = SPAN_NONE;

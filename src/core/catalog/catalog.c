@@ -206,7 +206,7 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     catalog_set_instance_address(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
     if (i->service) {
         struct catalog_service *s = i->service;
-        if (!i->hidden && !catalog_neighbor_has_same_tags(i))
+        if (!i->hidden && !catalog_adjacent_instance_shares_tags(i))
             catalog_invalidate_service_list_hash(c, s);
         catalog_list_remove(&s->by_id, c->alloc, i, catalog_compare_by_id_and_agent);
         catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i,
@@ -247,7 +247,7 @@ static bool index_record(struct catalog *c, struct catalog_instance *i,
     for (size_t k = 0; k < r->n_checks; k++) {
         i->statuses |= (uint64_t)r->checks[k].status << 2 * k;
         i->ttls |= (uint32_t)(r->checks[k].ttl_ms > 0) << k;
-        i->open |= (uint32_t)catalog_must_store_next_result(&r->checks[k]) << k;
+        i->open |= (uint32_t)catalog_must_store_next_probe_result(&r->checks[k]) << k;
         if (i->held < r->checks[k].held)
             i->held = (uint8_t)r->checks[k].held;
         if (i->own < r->checks[k].status)
@@ -320,7 +320,7 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     place_instance(c, i, s, fresh, h.hidden);
     /* Invalidate the service list hash only if it may change, because recomputing it visits all of
      * the service's instances. */
-    if (fresh ? h.hidden || !catalog_neighbor_has_same_tags(i)
+    if (fresh ? h.hidden || !catalog_adjacent_instance_shares_tags(i)
               : !had_record || !same_tags || h.hidden != was_hidden)
         catalog_invalidate_service_list_hash(c, s);
     if (h.hidden || was_hidden)

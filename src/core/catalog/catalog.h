@@ -401,7 +401,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
                           int64_t ms_ago, uint8_t via);
 /* Sets the time of the last heartbeat to assume for checks that have never received one. A new
  * leader calls this when it begins to expire checks. */
-void catalog_set_default_heartbeat_time(struct catalog *c, int64_t at_ms);
+void catalog_set_assumed_last_heartbeat(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_ttl_expiry(const struct catalog *c);
 /* Returns the timer of a check whose TTL has expired. The caller must pass it to
@@ -453,7 +453,7 @@ bool catalog_is_probe_newly_assigned(const struct catalog *c, const struct catal
  * last probe may have been missed. */
 void catalog_schedule_reassigned_probes(struct catalog *c, const struct catalog_instance *i);
 /* True if any instance has been registered, so that there is probing work to assign. */
-bool catalog_has_records(const struct catalog *c);
+bool catalog_has_registrations(const struct catalog *c);
 
 /* Returns the time of the next probe, or INT64_MAX if none is scheduled. */
 int64_t catalog_next_probe_ms(const struct catalog *c);
@@ -512,8 +512,9 @@ void catalog_mass_failure_guard_tick(struct catalog_guard *g, int64_t now_ms);
 /* True if one member's timed-out probe is enough to mark this instance critical, without
  * confirmation by a second member. Each service has a limit on such failures, and a true result
  * counts against it. */
-bool catalog_may_mark_critical(struct catalog_guard *g, const struct catalog_instance *i,
-                               int64_t now_ms, int64_t wall_ms);
+bool catalog_may_mark_critical_unconfirmed(struct catalog_guard *g,
+                                           const struct catalog_instance *i, int64_t now_ms,
+                                           int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
 bool catalog_may_dampen_flapping(const struct catalog_instance *i);
@@ -553,8 +554,8 @@ int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
 /* Returns the blocking-query index of a response that includes provisional (uncommitted) writes, or
  * 0 if it includes none. A committed revision has the index revision << 8, and this index lies
  * between two of those. An empty service means the whole namespace. */
-uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns,
-                                         struct span service);
+uint64_t catalog_provisional_blocking_index(const struct catalog *c, struct span ns,
+                                            struct span service);
 /* Returns the blocking-query index of a response with this revision. The index rises whenever the
  * response changes, even if the cause is a dropped provisional write. */
 uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
@@ -755,4 +756,4 @@ void catalog_put_service_list_hashes(struct catalog *c, struct txn *out);
 /* Provisional writes can leave this member with a higher blocking-query index than the other
  * members. Adds writes to the empty transaction `out` that make the indexes equal again. Call it
  * periodically. */
-void catalog_resync_query_indexes(struct catalog *c, struct txn *out);
+void catalog_resync_blocking_indexes(struct catalog *c, struct txn *out);

@@ -49,7 +49,7 @@ void catalog_apply_probe_result(struct catalog_check *c, struct catalog_health *
                                 const struct catalog_result *r, int64_t now_ms,
                                 struct arena *arena);
 /* True if the check's next result must be stored even if it equals the current status. */
-bool catalog_must_store_next_result(const struct catalog_check *c);
+bool catalog_must_store_next_probe_result(const struct catalog_check *c);
 
 /* Parses a health record and copies its results into the matching checks of r. */
 void catalog_decode_health(struct span value, struct arena *arena, struct catalog_record *r,
@@ -266,7 +266,7 @@ int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
                                     const struct catalog_instance *b);
 /* True if an adjacent instance in the service's list has the same tags as this visible instance.
  * Adding or removing this instance then does not change the hash of the service list. */
-bool catalog_neighbor_has_same_tags(const struct catalog_instance *i);
+bool catalog_adjacent_instance_shares_tags(const struct catalog_instance *i);
 typedef int catalog_order(const struct catalog_instance *a, const struct catalog_instance *b);
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                       catalog_order *order);

@@ -104,8 +104,9 @@ static struct burst *burst_of(struct catalog_guard *g, const struct catalog_serv
     return b;
 }
 
-bool catalog_may_mark_critical(struct catalog_guard *g, const struct catalog_instance *i,
-                               int64_t now_ms, int64_t wall_ms)
+bool catalog_may_mark_critical_unconfirmed(struct catalog_guard *g,
+                                           const struct catalog_instance *i, int64_t now_ms,
+                                           int64_t wall_ms)
 {
     if (!i->service)
         return true;

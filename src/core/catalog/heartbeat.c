@@ -314,7 +314,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
         schedule(c, t, at_ms + t->ttl_ms);
 }
 
-void catalog_set_default_heartbeat_time(struct catalog *c, int64_t at_ms)
+void catalog_set_assumed_last_heartbeat(struct catalog *c, int64_t at_ms)
 {
     c->floor_ms = at_ms;
     c->expiring_ms = c->now_ms;

@@ -423,7 +423,7 @@ TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
     w.plan = late;
     EXPECT(!commit(&w, ERR_OK) && update_check(&w, "a", CATALOG_CRITICAL));
     w.x.now_ms += 90000;
-    catalog_set_default_heartbeat_time(w.c, 0); /* a new leader waits */
+    catalog_set_assumed_last_heartbeat(w.c, 0); /* a new leader waits */
     EXPECT(catalog_expire_instance(&w.x, get(&w, "1"), &late) == ERR_OK && !late.n_ops);
     catalog_set_clock(w.c, INT64_C(2) * CATALOG_HIDE_MS_MIN);
     EXPECT(commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !get(&w, "1"));

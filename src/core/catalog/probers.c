@@ -126,7 +126,7 @@ bool catalog_must_store_probe_result(const struct catalog_instance *i, size_t at
            (i->hidden && found != CATALOG_CRITICAL);
 }
 
-bool catalog_has_records(const struct catalog *c)
+bool catalog_has_registrations(const struct catalog *c)
 {
     struct tree_path path;
     const struct catalog_ns *ns;

@@ -59,7 +59,7 @@ static struct provisional_group *open_group(struct provisional *p,
     return g;
 }
 
-void provisional_show_instance_writes(struct provisional *p, struct provisional_group *g)
+void provisional_apply_writes_to_catalog(struct provisional *p, struct provisional_group *g)
 {
     struct span name = span_of(g->name, g->size);
     if (g->entries.n) {
@@ -191,7 +191,7 @@ enum err provisional_insert_entry(struct provisional *p, struct provisional_entr
     g->entries.items[at] = e;
     for (size_t younger = 0; younger < g->entries.n; younger++)
         supersede(p, g, g->entries.n - 1 - younger);
-    provisional_show_instance_writes(p, g);
+    provisional_apply_writes_to_catalog(p, g);
     return ERR_OK;
 }
 
@@ -325,7 +325,7 @@ void provisional_update_catalog(struct provisional *p, bool has_leader)
             VEC_PUSH(&stale, p->alloc, g);
     }
     for (size_t i = 0; i < stale.n; i++) {
-        provisional_show_instance_writes(p, stale.items[i]);
+        provisional_apply_writes_to_catalog(p, stale.items[i]);
         arena_reset(&p->scratch);
     }
     VEC_CLOSE(&stale, p->alloc);
@@ -368,7 +368,7 @@ void provisional_close(struct provisional *p)
         struct provisional_group *g = (struct provisional_group *)p->groups.root;
         while (g->entries.n)
             provisional_remove_entry(p, g, g->entries.n - 1);
-        provisional_show_instance_writes(p, g);
+        provisional_apply_writes_to_catalog(p, g);
     }
     map_close(&p->arrivals);
     buf_close(&p->round);

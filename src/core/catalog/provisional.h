@@ -103,7 +103,7 @@ void provisional_record_status_time(struct provisional *p, const struct catalog_
                                     struct buf *out);
 /* Records the time at which a client's write defined or replaced checks or maintenance. w->record
  * may be NULL. */
-void provisional_record_definition_time(struct provisional *p, const struct catalog_write *w,
+void provisional_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
                                         const struct catalog_key_parts *at, int64_t accepted_ms);
 /* Selects the next batch of pending writes to merge. They may conflict with committed writes, so
  * this appends a request that asks the other members how long ago those were accepted. */

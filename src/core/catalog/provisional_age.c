@@ -67,7 +67,7 @@ bool provisional_is_status_superseded(const struct provisional *p,
     return differs;
 }
 
-void provisional_record_definition_time(struct provisional *p, const struct catalog_write *w,
+void provisional_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
                                         const struct catalog_key_parts *at, int64_t accepted_ms)
 {
     struct provisional_arrival a = { accepted_ms, true };
@@ -105,7 +105,7 @@ static size_t list_overrides(const struct provisional_body *b, bool registered, 
     return n;
 }
 
-bool provisional_is_definition_superseded(const struct provisional *p,
+bool provisional_is_check_edit_superseded(const struct provisional *p,
                                           const struct provisional_entry *e,
                                           const struct provisional_body *b, bool registered)
 {
@@ -335,7 +335,7 @@ void provisional_on_kv_changes(struct provisional *p, const struct kv_change *ch
             map_remove(&p->arrivals,
                        version_id(provisional_key_for_op(CATALOG_MAINTAIN, &at, &p->scratch), 0));
         if (g)
-            provisional_show_instance_writes(p, g);
+            provisional_apply_writes_to_catalog(p, g);
         arena_reset(&p->scratch);
     }
 }

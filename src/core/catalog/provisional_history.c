@@ -84,8 +84,8 @@ static const struct kv_version *committed(struct provisional *p, enum catalog_op
     return kv_get(p->now.kv, provisional_key_for_op(op, at, &p->scratch), 0);
 }
 
-struct catalog_key_parts provisional_committed_key_parts(struct provisional *p,
-                                                         struct catalog_key_parts at)
+struct catalog_key_parts provisional_find_committed_key(struct provisional *p,
+                                                        struct catalog_key_parts at)
 {
     const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at.ns, at.agent);
     const struct catalog_instance *const *all = NULL;
@@ -111,11 +111,11 @@ static bool is_deregistration(const struct provisional_entry *e, const struct ca
     return at->id.len || before->address.len || (e->op == CATALOG_MAINTAIN && !before->n_checks);
 }
 
-struct provisional_history provisional_read_history(struct provisional *p,
-                                                    const struct provisional_entry *e,
-                                                    const struct catalog_key_parts *at)
+struct provisional_history provisional_read_instance_history(struct provisional *p,
+                                                             const struct provisional_entry *e,
+                                                             const struct catalog_key_parts *at)
 {
-    struct catalog_key_parts now = provisional_committed_key_parts(p, *at);
+    struct catalog_key_parts now = provisional_find_committed_key(p, *at);
     const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;
     const struct kv_version *own = committed(p, CATALOG_REGISTER, at);
     const struct kv_version *health = committed(p, CATALOG_CHECK_UPDATE, &now);

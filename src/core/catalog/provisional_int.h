@@ -75,7 +75,7 @@ enum err provisional_insert_entry(struct provisional *p, struct provisional_entr
                                   struct span body) MUST_CHECK;
 void provisional_remove_entry(struct provisional *p, struct provisional_group *g, size_t at);
 /* Updates the catalog to show one instance's pending writes. Frees the group if it has none. */
-void provisional_show_instance_writes(struct provisional *p, struct provisional_group *g);
+void provisional_apply_writes_to_catalog(struct provisional *p, struct provisional_group *g);
 /* Returns the store key that an operation writes, and on which it may conflict with a committed
  * write. */
 struct span provisional_key_for_op(enum catalog_op op, const struct catalog_key_parts *at,
@@ -106,7 +106,7 @@ bool provisional_is_status_superseded(const struct provisional *p,
                                       const struct provisional_body *b);
 /* True if a later write has defined or replaced the check or maintenance that the pending write e
  * sets. */
-bool provisional_is_definition_superseded(const struct provisional *p,
+bool provisional_is_check_edit_superseded(const struct provisional *p,
                                           const struct provisional_entry *e,
                                           const struct provisional_body *b, bool registered);
 /* True if version v of a record only edits the checks of `before`, which may be NULL. */
@@ -128,13 +128,13 @@ struct provisional_history {
      * that write is a check update. */
     bool health_changed;
 };
-struct provisional_history provisional_read_history(struct provisional *p,
-                                                    const struct provisional_entry *e,
-                                                    const struct catalog_key_parts *at);
+struct provisional_history provisional_read_instance_history(struct provisional *p,
+                                                             const struct provisional_entry *e,
+                                                             const struct catalog_key_parts *at);
 /* Returns `at` with its service name replaced by the one that the instance has in the committed
  * store. The names differ if the same instance ID was registered again under another service. */
-struct catalog_key_parts provisional_committed_key_parts(struct provisional *p,
-                                                         struct catalog_key_parts at);
+struct catalog_key_parts provisional_find_committed_key(struct provisional *p,
+                                                        struct catalog_key_parts at);
 bool provisional_was_check_edited(const struct provisional_history *h, struct span check);
 /* Returns the newest version of an instance's record, at or before v, that changed more than its
  * checks. */

@@ -112,9 +112,9 @@ static bool is_outdated(struct provisional *p, const struct provisional_group *g
 {
     if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
         return false;
-    if (provisional_is_definition_superseded(p, e, b, registered))
+    if (provisional_is_check_edit_superseded(p, e, b, registered))
         return true;
-    struct provisional_history h = provisional_read_history(p, e, &b->place);
+    struct provisional_history h = provisional_read_instance_history(p, e, &b->place);
     struct span record = provisional_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
     if (e->op == CATALOG_MAINTAIN)
         return h.deregistered && was_written_later(p, record, e);
@@ -136,7 +136,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_group *g
 static bool is_within_ttl(struct provisional *p, const struct provisional_group *g,
                           const struct provisional_entry *e, const struct provisional_body *b)
 {
-    struct provisional_history h = provisional_read_history(p, e, &b->place);
+    struct provisional_history h = provisional_read_instance_history(p, e, &b->place);
     const struct catalog_check *c = catalog_record_find_check(&h.record, b->write.check_id);
     for (size_t i = 0; g->entries.items[i] != e; i++) {
         if (g->entries.items[i]->op != CATALOG_CHECK_ADD)
@@ -351,7 +351,7 @@ static void merge_registration(struct provisional *p, struct provisional_group *
         e->fate = PROVISIONAL_LOSES;
         return;
     }
-    struct provisional_history h = provisional_read_history(p, e, committed);
+    struct provisional_history h = provisional_read_instance_history(p, e, committed);
     struct provisional_body later = { .place = b->place, .write.id = b->write.id };
     apply(p, g, e, b, true);
     if (e->fate != PROVISIONAL_WINS || b->write.anew)
@@ -446,7 +446,7 @@ void provisional_replay_instance_writes(struct provisional *p, struct provisiona
         /* Look up the instance's committed service name before replaying the first pending write,
          * because a replayed registration can change the name. */
         if (k == 0)
-            committed = provisional_committed_key_parts(p, b.place);
+            committed = provisional_find_committed_key(p, b.place);
         if (merging && e->fate == PROVISIONAL_LOSES)
             end_earlier_maintenance(p, g, e, b);
         if (e->fate == PROVISIONAL_LOSES || (merging && e->fate == PROVISIONAL_WAITS))
@@ -557,7 +557,7 @@ bool provisional_build_next_merge(struct provisional *p, struct arena *arena,
         }
         if (g && g->waiting_ms == PROVISIONAL_NEVER) {
             g->waiting_ms = p->now.clock_ms;
-            provisional_show_instance_writes(p, g);
+            provisional_apply_writes_to_catalog(p, g);
         }
     }
     return false;
@@ -573,5 +573,5 @@ void provisional_remove_merged(struct provisional *p, struct span group, uint64_
             provisional_remove_entry(p, g, i);
     g->waiting_ms = PROVISIONAL_NEVER;
     p->stats.merges++;
-    provisional_show_instance_writes(p, g);
+    provisional_apply_writes_to_catalog(p, g);
 }

@@ -21,7 +21,7 @@ static bool take_segment(struct span *key, struct span *out)
     return out->len > 0 && out->len <= 3 * CATALOG_NAME_MAX;
 }
 
-bool catalog_parse_published_chunk_key(struct span key, struct catalog_piece *out)
+bool catalog_parse_cross_region_chunk_key(struct span key, struct catalog_piece *out)
 {
     int64_t number;
     if (!span_starts(key, SPAN(CATALOG_PIECES)))

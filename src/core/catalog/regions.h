@@ -33,7 +33,7 @@ struct catalog_piece {
     struct span region, ns, service; /* as stored in keys */
     uint32_t number;
 };
-bool catalog_parse_published_chunk_key(struct span key, struct catalog_piece *out);
+bool catalog_parse_cross_region_chunk_key(struct span key, struct catalog_piece *out);
 
 /* Builds the puts and deletes that publish a service to other regions, and returns their count.
  * They must be written in the order of *out. `of` names the service; of->number is ignored. */

@@ -14,7 +14,7 @@ enum {
     DAMP_MS_MAX = 5 * 60 * 1000,
 };
 
-bool catalog_must_store_next_result(const struct catalog_check *c)
+bool catalog_must_store_next_probe_result(const struct catalog_check *c)
 {
     bool unexplained = c->target.len && c->status == CATALOG_CRITICAL && !c->since_ms;
     return c->failed || c->passed || c->held || unexplained;

@@ -43,14 +43,17 @@ TEST(catalog_judge_counts_in_a_row)
     o.c.failures = 3;
     o.c.warnings = 2;
     o.c.successes = 2;
-    EXPECT(catalog_must_store_next_result(&o.c) && FAIL(&o) == CATALOG_CRITICAL && o.c.since_ms);
-    EXPECT(!catalog_must_store_next_result(&o.c) && o.h.n_changes == 0);
-    EXPECT(PASS(&o) == CATALOG_CRITICAL && o.c.passed == 1 && catalog_must_store_next_result(&o.c));
+    EXPECT(catalog_must_store_next_probe_result(&o.c) && FAIL(&o) == CATALOG_CRITICAL &&
+           o.c.since_ms);
+    EXPECT(!catalog_must_store_next_probe_result(&o.c) && o.h.n_changes == 0);
+    EXPECT(PASS(&o) == CATALOG_CRITICAL && o.c.passed == 1 &&
+           catalog_must_store_next_probe_result(&o.c));
     EXPECT(FAIL(&o) == CATALOG_CRITICAL && o.c.passed == 0);
     EXPECT(PASS(&o) == CATALOG_CRITICAL && PASS(&o) == CATALOG_PASSING &&
-           !catalog_must_store_next_result(&o.c));
+           !catalog_must_store_next_probe_result(&o.c));
     EXPECT(o.h.n_changes == 1 && o.h.changes[0].status == CATALOG_CRITICAL);
-    EXPECT(FAIL(&o) == CATALOG_PASSING && o.c.failed == 1 && catalog_must_store_next_result(&o.c));
+    EXPECT(FAIL(&o) == CATALOG_PASSING && o.c.failed == 1 &&
+           catalog_must_store_next_probe_result(&o.c));
     EXPECT(PASS(&o) == CATALOG_PASSING && o.c.failed == 0);
     EXPECT(FAIL(&o) == CATALOG_PASSING && FAIL(&o) == CATALOG_WARNING && o.c.failed == 2);
     EXPECT(FAIL(&o) == CATALOG_CRITICAL && o.c.failed == 0 && span_is(o.c.output, "so it is"));
@@ -77,7 +80,7 @@ TEST(catalog_judge_holds_until_a_second_look)
     EXPECT(o.c.held == CATALOG_UNCONFIRMED && o.c.second == 7 && o.c.held_ms == o.now_ms);
     int64_t since_ms = o.now_ms;
     EXPECT(apply_result(&o, CATALOG_CRITICAL, 8) == CATALOG_PASSING && o.c.held_ms == since_ms);
-    EXPECT(PASS(&o) == CATALOG_PASSING && !o.c.held && !catalog_must_store_next_result(&o.c));
+    EXPECT(PASS(&o) == CATALOG_PASSING && !o.c.held && !catalog_must_store_next_probe_result(&o.c));
     EXPECT(apply_result(&o, CATALOG_CRITICAL, 7) == CATALOG_PASSING &&
            FAIL(&o) == CATALOG_CRITICAL);
     EXPECT(!o.c.held && !o.c.second);

@@ -343,7 +343,7 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
         outcome_set_error(out, e, NULL);
         return;
     }
-    bool names_keys = c->plan == change_set_plan_from_list || c->n_keys;
+    bool names_keys = c->plan == change_set_plan_listed_changes || c->n_keys;
     drop_unchanged(c, kv, names_keys ? REWRITE_FOR_DRAFTS : REWRITE_FOR_ROLLOUTS, arena);
     change_build_txn(c, arena, out);
 }

@@ -249,7 +249,7 @@ static void on_guard_error(void *context, struct span pointer, const char *why)
 static void check_leases(struct validator *c, const struct guard *g, struct span guard_key)
 {
     struct span name = span_from(guard_key, keys_prefix(KEYS_GUARD).len);
-    struct span key = guard_find_leased_key(c->world, c->kv, g, name, c->scratch);
+    struct span key = guard_find_leased_dependency(c->world, c->kv, g, name, c->scratch);
     struct request read = { .type = REQUEST_RANGE, .range = { .key = key } };
     if (!key.len)
         return;
@@ -358,9 +358,9 @@ static void require_rollout(struct validator *c, const struct guard_walk *w)
     /* The guard requires a rollout, but a rollout can only change a flag that exists. So allow two
      * harmless ways to create a flag directly: switched off, or as an exact copy of the inherited
      * flag. */
-    if (v->kind == LINK_FLAG &&
-        (!v->change || (!v->source[IMPACT_BEFORE].len &&
-                        flagset_is_off_and_false(v->stored[IMPACT_AFTER].value, c->scratch))))
+    if (v->kind == LINK_FLAG && (!v->change || (!v->source[IMPACT_BEFORE].len &&
+                                                flagset_flag_is_off_and_serves_false(
+                                                    v->stored[IMPACT_AFTER].value, c->scratch))))
         return;
     add_guard_error(c, w, ERR_GUARD_ROLLOUT, rollout_advice(c, v));
 }
@@ -488,7 +488,7 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
         impact_charge_work_budget(&c->impact, IMPACT_LOOKUP_COST);
         if (!rule || batch_has_checked(c, rule, source))
             continue;
-        if (schema_author_is_restricted_caller(&c->impact, rule) &&
+        if (schema_is_by_caller_without_read_all(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))
             refuse_schema_author(c, v);
         else if (v->change)
@@ -593,7 +593,7 @@ static void on_staged_config(void *context, const struct staged_config *x)
         const struct schema *schema = rule ? get_schema(c, rule) : NULL;
         if (!schema)
             continue;
-        if (x->hidden && schema_author_is_restricted_caller(&c->impact, rule))
+        if (x->hidden && schema_is_by_caller_without_read_all(&c->impact, rule))
             refuse_schema_author(c, x->value);
         else if (is_invalid(c, schema, x->read[IMPACT_AFTER]) &&
                  (before != ERR_OK || !is_invalid(c, schema, x->read[IMPACT_BEFORE])))
@@ -621,10 +621,11 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
     for (const struct impact_value *v = all.values; v && !all.over; v = v->next) {
         struct guard_walk w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
-        const struct rollout *r = guarded ? impact_find_new_rollout_dep(&all, v, c->scratch) : NULL;
+        const struct rollout *r =
+            guarded ? impact_find_new_dependency_in_rollout(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
-            hidden = impact_find_shadowed_rollout(&c->impact, &all, v, c->scratch);
+            hidden = impact_find_conflicting_rollout(&c->impact, &all, v, c->scratch);
         if (hidden)
             add_staged_error(c, ERR_ROLLOUT_OVERLAPS, hidden, "a guarded change would be hidden");
         if (r)

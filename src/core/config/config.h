@@ -420,7 +420,7 @@ struct change_set {
     int64_t version;  /* the rollback's target as a version of the single key being rolled back */
     int64_t undoes;   /* id of the batch being undone, or 0 */
     int64_t batch;    /* id of the batch that this set was stored as, or 0 */
-    /* The changes as given in the request, for change_set_plan_from_list and drafts. */
+    /* The changes as given in the request, for change_set_plan_listed_changes and drafts. */
     const struct jdoc *list;
     const char *list_at;         /* JSON Pointer to `list` */
     struct span environment;     /* default for changes that name no environment */
@@ -472,8 +472,8 @@ void change_set_parse_items(struct change_set *c, struct arena *arena);
 #define CHANGE_DEREGISTER "deregister"
 #define CHANGE_MAINTENANCE "maintenance"
 bool change_item_targets_service(const struct jdoc *item);
-enum err change_set_plan_from_list(struct change_set *c, const struct kv *kv,
-                                   struct arena *arena) MUST_CHECK;
+enum err change_set_plan_listed_changes(struct change_set *c, const struct kv *kv,
+                                        struct arena *arena) MUST_CHECK;
 enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
                                   struct arena *arena) MUST_CHECK;
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an

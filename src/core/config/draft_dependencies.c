@@ -399,7 +399,7 @@ void draft_write_affected_environments(struct jsonw *w, const struct change_set 
     jsonw_array_end(w);
 }
 
-bool draft_list_contains(const struct jdoc *list, struct span name)
+bool draft_json_array_contains(const struct jdoc *list, struct span name)
 {
     for (uint32_t i = 0; jdoc_is(list, JDOC_ARRAY) && i < list->n; i++)
         if (list->items[i].type == JDOC_STRING && span_equal(list->items[i].text, name))
@@ -433,7 +433,7 @@ static bool approval_covers(const struct jdoc *reached, const struct reached *gu
         return covers && covers_values(&reached->items[reached->n - 1], guarded, arena);
     /* An approval from an older version lists only environments. */
     for (size_t i = 0; i < guarded->n && covers; i++)
-        covers = draft_list_contains(reached, guarded->names[i]);
+        covers = draft_json_array_contains(reached, guarded->names[i]);
     return covers;
 }
 

@@ -37,7 +37,7 @@ static bool has_permission(const struct change_set *c, struct span as, struct sp
                            enum keys_name right)
 {
     struct keys_buffer from, to;
-    return keys_get_permission_range(right, key, SPAN_NONE, UINT32_MAX, &from, &to) &&
+    return keys_range_for_special_permission(right, key, SPAN_NONE, UINT32_MAX, &from, &to) &&
            may_put(c, as, from.key);
 }
 
@@ -175,7 +175,7 @@ void draft_write_earlier_authors(struct jsonw *w, const struct draft *d, struct 
     for (uint32_t i = 0; i < n; i++)
         if (list->items[i].type == JDOC_STRING)
             jsonw_text(w, list->items[i].text);
-    if (added.len && !draft_list_contains(list, added))
+    if (added.len && !draft_json_array_contains(list, added))
         jsonw_text(w, added);
     jsonw_array_end(w);
 }
@@ -185,7 +185,7 @@ void draft_write_earlier_authors(struct jsonw *w, const struct draft *d, struct 
 static bool is_author(const struct kv *kv, const struct draft *d, struct span user)
 {
     return span_equal(user, draft_author(kv, d->record)) ||
-           draft_list_contains(d->earlier_authors, user);
+           draft_json_array_contains(d->earlier_authors, user);
 }
 
 size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,

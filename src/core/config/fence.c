@@ -23,7 +23,8 @@ static struct kv_compare key_unchanged(struct span key, int64_t mod_revision)
 /* Returns a compare that fails if a key in the range is put. A range compare cannot detect a
  * deletion. That is safe, because a deletion that matters also puts "confman/fence", which is
  * compared separately. */
-struct kv_compare fence_range_unchanged(const struct kv *kv, struct span key, struct span end)
+struct kv_compare fence_build_range_unchanged_compare(const struct kv *kv, struct span key,
+                                                      struct span end)
 {
     return (struct kv_compare){ .key = key,
                                 .range_end = end,
@@ -40,7 +41,7 @@ static struct kv_compare span_of_reads_unchanged(const struct impact *m, struct 
         first = span_compare(k->key, first) < 0 ? k->key : first;
         last = span_compare(k->key, last) > 0 ? k->key : last;
     }
-    return fence_range_unchanged(m->kv, first, ARENA_JOIN(arena, last, SPAN("\0")));
+    return fence_build_range_unchanged_compare(m->kv, first, ARENA_JOIN(arena, last, SPAN("\0")));
 }
 
 /* Builds at most `room` compares that cover the keys read. It uses the narrowest form that fits:
@@ -53,16 +54,18 @@ static size_t compare_reads(const struct impact *m, struct kv_compare *out, size
     for (const struct impact_environment *e = m->environments; e && m->scanned; e = e->next)
         needed += e->read ? 2 : 0;
     if (seen->over || needed + seen->n > room) {
-        *out = seen->over || m->scanned ? fence_range_unchanged(m->kv, keys_prefix(KEYS_CONFIG),
-                                                                keys_prefix_end(KEYS_FLAG))
-                                        : span_of_reads_unchanged(m, arena);
+        *out = seen->over || m->scanned
+                   ? fence_build_range_unchanged_compare(m->kv, keys_prefix(KEYS_CONFIG),
+                                                         keys_prefix_end(KEYS_FLAG))
+                   : span_of_reads_unchanged(m, arena);
         return 1;
     }
     for (const struct impact_environment *e = m->environments; e && m->scanned; e = e->next) {
         struct span prefixes[] = { config_build_store_key(arena, e->name, SPAN_NONE),
                                    flagset_key(arena, e->name, SPAN_NONE) };
         for (size_t i = 0; i < 2 && e->read; i++)
-            out[n++] = fence_range_unchanged(m->kv, prefixes[i], kv_prefix_end(prefixes[i], arena));
+            out[n++] = fence_build_range_unchanged_compare(m->kv, prefixes[i],
+                                                           kv_prefix_end(prefixes[i], arena));
     }
     for (size_t i = 0; i < seen->n; i++)
         out[n++] = key_unchanged(seen->items[i].key, seen->items[i].mod_revision);
@@ -100,7 +103,7 @@ void impact_build_raw_conflict_compares(const struct impact *m, struct span dele
     size_t n = 0;
     all[n++] = config_build_unchanged_compare(m->kv, KEYS_GUARD);
     if (deleted.len)
-        all[n++] = fence_range_unchanged(m->kv, deleted, deleted_end);
+        all[n++] = fence_build_range_unchanged_compare(m->kv, deleted, deleted_end);
     n += add_compares(m, all + n, KV_OPS_MAX - n, arena);
     *out = (struct request_fence){ .condition = { .compares = all, .n_compares = n },
                                    .puts = m->structural };

@@ -161,8 +161,8 @@ static enum guard_raw_verdict check_value(struct impact *m, const struct impact_
     while (guard_walk_next(&w)) {
         if (!w.guard.refuse_raw)
             continue;
-        bool may = keys_get_permission_range(KEYS_OVERRIDE, impact_value_key(v, m->arena),
-                                             SPAN_NONE, UINT32_MAX, &from, &to) &&
+        bool may = keys_range_for_special_permission(KEYS_OVERRIDE, impact_value_key(v, m->arena),
+                                                     SPAN_NONE, UINT32_MAX, &from, &to) &&
                    may_override(m->world, from.key, SPAN_NONE);
         return may ? GUARD_RAW_OVERRIDDEN : GUARD_RAW_REFUSED;
     }
@@ -229,8 +229,9 @@ static bool add_if_leased(void *context, struct span key, const struct kv_versio
     return !w->over;
 }
 
-struct span guard_find_leased_key(const struct config_callbacks *world, const struct kv *kv,
-                                  const struct guard *g, struct span name, struct arena *arena)
+struct span guard_find_leased_dependency(const struct config_callbacks *world, const struct kv *kv,
+                                         const struct guard *g, struct span name,
+                                         struct arena *arena)
 {
     struct raw_write w = { .kv = kv, .arena = arena };
     w.changes = ARENA_NEW(arena, struct change_set);

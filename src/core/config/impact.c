@@ -529,7 +529,7 @@ void impact_compute(struct impact *m, size_t from, size_t to)
         if (span_starts(key, records))
             environment_of(m, span_from(key, records.len));
     }
-    impact_add_spring_views(m);
+    impact_add_spring_client_envs(m);
     for (size_t i = from; i < to && !m->over; i++) {
         struct span key = written_key(&m->txn->success[i]);
         if (impact_is_tracked_key(key))
@@ -541,7 +541,7 @@ void impact_compute(struct impact *m, size_t from, size_t to)
         v->queued = false;
         follow(m, v);
     }
-    impact_merge_spring_views(m);
+    impact_merge_spring_client_changes(m);
     arena_close(&m->scratch);
     map_close(&m->by_name);
     map_close(&m->environments_by_name);

@@ -179,8 +179,8 @@ struct impact_value *impact_find_or_add_value(struct impact *m, enum link_kind k
 
 /* ---- impact_spring.c: the first and last steps of impact_compute ---- */
 
-void impact_add_spring_views(struct impact *m);
-void impact_merge_spring_views(struct impact *m);
+void impact_add_spring_client_envs(struct impact *m);
+void impact_merge_spring_client_changes(struct impact *m);
 /* True if the config name ends with a slash, as in "shop/". Such a config holds an object of Spring
  * properties for a whole application. A Spring client gets it from every ancestor environment, not
  * only the nearest, with the references resolved in the client's environment. */
@@ -223,7 +223,7 @@ const struct rollout *impact_find_rollout_with_broken_flag(struct impact *all,
 /* ---- schema_access.c ---- */
 
 /* True if the caller wrote the stored schema and cannot read all configs. */
-bool schema_author_is_restricted_caller(const struct impact *m, const struct kv_version *schema);
+bool schema_is_by_caller_without_read_all(const struct impact *m, const struct kv_version *schema);
 /* True if the result of validating the value depends on a config that the caller cannot read. */
 bool schema_validation_would_leak_value(struct impact *m, const struct impact_value *v,
                                         struct arena *scratch);
@@ -312,7 +312,7 @@ struct span draft_dependencies_digest(const struct change_set *c, const struct k
 void draft_write_affected_environments(struct jsonw *w, const struct change_set *c,
                                        const struct kv *kv, struct arena *arena);
 /* True if the stored JSON value is an array that contains the name. `list` may be NULL. */
-bool draft_list_contains(const struct jdoc *list, struct span name);
+bool draft_json_array_contains(const struct jdoc *list, struct span name);
 /* Marks the loaded approvals that are outdated, and returns true if there are any. An approval is
  * outdated if its digest of dependencies no longer matches, or if the draft has come to affect
  * another guarded value. `c` must hold the draft's changes. */
@@ -346,8 +346,9 @@ bool rollout_build_final_write_txn(const struct rollout *r, const struct kv *kv,
  * is deleted when its lease expires, which no guard can prevent. So a guard with "refuse_raw" must
  * never cover a value that depends on a leased key.
  */
-struct span guard_find_leased_key(const struct config_callbacks *world, const struct kv *kv,
-                                  const struct guard *g, struct span name, struct arena *arena);
+struct span guard_find_leased_dependency(const struct config_callbacks *world, const struct kv *kv,
+                                         const struct guard *g, struct span name,
+                                         struct arena *arena);
 
 /* ---- impact_reads.c ---- */
 
@@ -358,8 +359,9 @@ bool impact_adds_leased_dependency(struct impact *m, const struct impact_value *
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
  * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
  * computed with `ignore_values` set. */
-const struct rollout *impact_find_new_rollout_dep(struct impact *m, const struct impact_value *v,
-                                                  struct arena *arena);
+const struct rollout *impact_find_new_dependency_in_rollout(struct impact *m,
+                                                            const struct impact_value *v,
+                                                            struct arena *arena);
 /* Returns a running rollout that conflicts with the write over the value `v`, or NULL. There are
  * two cases. The write may cut `v` off from a key that is being rolled out, for example by adding
  * an override with the old value. Or the rollout may add such an override, which hides the write
@@ -367,9 +369,9 @@ const struct rollout *impact_find_new_rollout_dep(struct impact *m, const struct
  *
  * `write` is the write's normal impact. `all`, which contains `v`, is the same impact computed with
  * the fields `ignore_values` and `rollouts` set. */
-const struct rollout *impact_find_shadowed_rollout(struct impact *write, struct impact *all,
-                                                   const struct impact_value *v,
-                                                   struct arena *arena);
+const struct rollout *impact_find_conflicting_rollout(struct impact *write, struct impact *all,
+                                                      const struct impact_value *v,
+                                                      struct arena *arena);
 
 /* ---- guard_plan.c ---- */
 
@@ -393,7 +395,8 @@ struct span impact_to_json(struct impact *m, struct arena *arena);
 /* ---- fence.c ---- */
 
 /* Returns a compare that fails if a key in the range is put after the current revision. */
-struct kv_compare fence_range_unchanged(const struct kv *kv, struct span key, struct span end);
+struct kv_compare fence_build_range_unchanged_compare(const struct kv *kv, struct span key,
+                                                      struct span end);
 
 enum { FENCE_COMPARES_MIN = 2 };
 

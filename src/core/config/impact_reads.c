@@ -130,8 +130,9 @@ static bool has_key(struct read_set keys, struct span key)
     return false;
 }
 
-const struct rollout *impact_find_new_rollout_dep(struct impact *m, const struct impact_value *v,
-                                                  struct arena *arena)
+const struct rollout *impact_find_new_dependency_in_rollout(struct impact *m,
+                                                            const struct impact_value *v,
+                                                            struct arena *arena)
 {
     struct read_set after = keys_of(m, v, IMPACT_AFTER, arena), before = { .arena = NULL };
     for (size_t i = 0; i < after.n; i++) {
@@ -228,9 +229,9 @@ static const struct rollout *find_pinning_rollout(struct impact *write, struct i
     return NULL;
 }
 
-const struct rollout *impact_find_shadowed_rollout(struct impact *write, struct impact *all,
-                                                   const struct impact_value *v,
-                                                   struct arena *arena)
+const struct rollout *impact_find_conflicting_rollout(struct impact *write, struct impact *all,
+                                                      const struct impact_value *v,
+                                                      struct arena *arena)
 {
     const struct rollout *r = find_dropped_rollout(all, v, arena);
     struct found flag;

@@ -458,17 +458,17 @@ size_t prerequisite_build_compares(const struct prerequisite_check *c, struct kv
     if (!c || !c->levels || !c->world->guards_11 || may_read(c, flags, keys_prefix_end(KEYS_FLAG)))
         return 0;
     if (!c->links_unreadable) {
-        out[0] = fence_range_unchanged(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
+        out[0] = fence_build_range_unchanged_compare(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
         return 1;
     }
-    out[0] = fence_range_unchanged(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
+    out[0] = fence_build_range_unchanged_compare(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
     for (const struct level *l = c->levels; l; l = l->next) {
         if (!l->linked)
             continue;
         if (n == PARENT_COMPARES_MAX || used + n + FENCE_COMPARES_MIN >= KV_OPS_MAX)
             return 1; /* no room: use only out[0], which covers all flags and shared rules */
         struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
-        out[n++] = fence_range_unchanged(c->kv, prefix, kv_prefix_end(prefix, arena));
+        out[n++] = fence_build_range_unchanged_compare(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
     /* out[0] covers all flags and shared rules. The relevant flags now have their own compares, so
      * move its start past the last flag. The start must stay inside the flag prefix, because

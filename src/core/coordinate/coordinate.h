@@ -117,7 +117,7 @@ struct coordinate_result {
     bool with_value;
     bool absent; /* get-or-empty found no key, so the indexes are 0 */
     /* True for a result of get-tree. The transaction has no compare that would detect this key's
-     * deletion before the commit; see consul_kv_drop_deleted_results. */
+     * deletion before the commit; see consul_kv_omit_deleted_keys_in_result. */
     bool unguarded;
 };
 
@@ -162,8 +162,8 @@ enum err consul_kv_plan_txn(const struct kv *kv, int64_t now_ms, const struct co
 struct kv_txn consul_kv_plan_to_txn(const struct coordinate_plan *plan, struct arena *arena);
 /* Removes from the results of get-tree the keys that were deleted between building the transaction
  * and applying it. Call it right after the transaction was applied. */
-void consul_kv_drop_deleted_results(struct coordinate_plan *plan, const struct kv *kv,
-                                    const struct kv_txn_result *result, struct arena *arena);
+void consul_kv_omit_deleted_keys_in_result(struct coordinate_plan *plan, const struct kv *kv,
+                                           const struct kv_txn_result *result, struct arena *arena);
 
 /* Builds the transaction that releases the lock on `key` after its session has ended. The write
  * wakes blocking queries on the key.

@@ -712,8 +712,8 @@ static bool changes_something(const struct kv_txn_result *result)
     return false;
 }
 
-void consul_kv_drop_deleted_results(struct coordinate_plan *plan, const struct kv *kv,
-                                    const struct kv_txn_result *result, struct arena *arena)
+void consul_kv_omit_deleted_keys_in_result(struct coordinate_plan *plan, const struct kv *kv,
+                                           const struct kv_txn_result *result, struct arena *arena)
 {
     int64_t before = kv_revision(kv) - changes_something(result);
     size_t kept = 0;

@@ -162,7 +162,7 @@ struct span flagset_apply_kill_switch(struct span definition, struct span off, s
     return arena_take(arena, &out);
 }
 
-bool flagset_is_off_and_false(struct span definition, struct arena *arena)
+bool flagset_flag_is_off_and_serves_false(struct span definition, struct arena *arena)
 {
     struct fval def;
     char why[FLAG_WHY_MAX];
@@ -302,8 +302,9 @@ static void copy_member(const struct side *s, const char *name, struct buf *out)
     }
 }
 
-const char *flagset_merge_by_condition(struct span before, struct span after, struct span condition,
-                                       struct arena *arena, struct buf *out)
+const char *flagset_build_conditional_flag(struct span before, struct span after,
+                                           struct span condition, struct arena *arena,
+                                           struct buf *out)
 {
     struct side sides[2], *old = &sides[0], *new = &sides[1];
     const struct flag *flag;

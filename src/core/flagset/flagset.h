@@ -119,8 +119,9 @@ enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span
 
 /* Appends one definition that evaluates as `after` where the rule `condition` holds, and as
  * `before` elsewhere. NULL, or why there is no such definition. */
-const char *flagset_merge_by_condition(struct span before, struct span after, struct span condition,
-                                       struct arena *arena, struct buf *out);
+const char *flagset_build_conditional_flag(struct span before, struct span after,
+                                           struct span condition, struct arena *arena,
+                                           struct buf *out);
 /* Whether the definition switches its flag off for everybody. */
 bool flagset_is_flag_switched_off(struct span definition, struct arena *arena);
 /* True if `after` switches the flag off and differs from `before` in nothing else. A kill that
@@ -130,7 +131,7 @@ bool flagset_change_only_switches_off(struct span before, struct span after, str
  * could switch somebody on. If `definition` is no JSON object, returns `off`. */
 struct span flagset_apply_kill_switch(struct span definition, struct span off, struct arena *arena);
 /* True if the flag is switched off, and then serves false or no value at all. */
-bool flagset_is_off_and_false(struct span definition, struct arena *arena);
+bool flagset_flag_is_off_and_serves_false(struct span definition, struct arena *arena);
 
 /* Where the key of a flag has its environment and name; false: it is none of a flag, or the name is
  * not UTF-8 (such flags are passed over). */

@@ -103,8 +103,9 @@ static bool replace_prefix(struct span key, struct span from, struct span to,
     return true;
 }
 
-bool keys_get_permission_range(enum keys_name right, struct span key, struct span end,
-                               unsigned level, struct keys_buffer *from, struct keys_buffer *to)
+bool keys_range_for_special_permission(enum keys_name right, struct span key, struct span end,
+                                       unsigned level, struct keys_buffer *from,
+                                       struct keys_buffer *to)
 {
     const struct keys_row *row = row_of(key);
     CHECK(keys_rows[right].who == KEYS_WHO_RIGHT);
@@ -146,7 +147,7 @@ bool keys_range_keeps_history(struct span key, struct span end)
     return end.len == n + 1 && end.data[n] == '/' + 1 && memcmp(end.data, row->prefix.data, n) == 0;
 }
 
-struct span keys_seek_retained_history(struct span at)
+struct span keys_seek_next_prefix_with_history(struct span at)
 {
     for (size_t i = 0; i < KEYS_COUNT; i++) {
         if (!keys_rows[i].history)

@@ -87,9 +87,9 @@ struct keys_buffer {
  * reserved prefix, such as "confman/put/". Sets `from` and `to` to the reserved range that grants
  * `permission` on [key, end), or on `key` alone if `end` is empty. `permission` must be a row of
  * keys.def with KEYS_WHO_RIGHT. Returns false if the permission does not apply to these keys. */
-bool keys_get_permission_range(enum keys_name permission, struct span key, struct span end,
-                               unsigned cluster_version, struct keys_buffer *from,
-                               struct keys_buffer *to);
+bool keys_range_for_special_permission(enum keys_name permission, struct span key, struct span end,
+                                       unsigned cluster_version, struct keys_buffer *from,
+                                       struct keys_buffer *to);
 
 /* If the key stores the reason (change log) for a change to another key, computes that other key.
  * Otherwise returns false. */
@@ -109,4 +109,4 @@ bool keys_range_keeps_history(struct span key, struct span end);
 
 /* Returns where a scan over the keys with history continues: `at` itself if it is in such a prefix,
  * else the next such prefix, or SPAN_NONE if there is none. */
-struct span keys_seek_retained_history(struct span at);
+struct span keys_seek_next_prefix_with_history(struct span at);

@@ -44,20 +44,20 @@ TEST(keys_walk_with_history)
 {
     struct span at = SPAN_NONE, last = SPAN_NONE;
     size_t n = 0;
-    while ((at = keys_seek_retained_history(at)).len) {
+    while ((at = keys_seek_next_prefix_with_history(at)).len) {
         EXPECT(span_compare(last, at) < 0 && keys_is_history_retained(at));
         last = at;
         uint8_t behind[64];
         EXPECT(at.len < sizeof(behind));
         memcpy(behind, at.data, at.len);
         behind[at.len - 1]++;
-        at = keys_seek_retained_history(span_of(behind, at.len));
+        at = keys_seek_next_prefix_with_history(span_of(behind, at.len));
         n++;
         if (!at.len)
             break;
     }
-    EXPECT(n == 7 && keys_seek_retained_history(SPAN("zz")).len == 0);
-    EXPECT(span_is(keys_seek_retained_history(SPAN("confman/env/eu")), "confman/env/eu"));
+    EXPECT(n == 7 && keys_seek_next_prefix_with_history(SPAN("zz")).len == 0);
+    EXPECT(span_is(keys_seek_next_prefix_with_history(SPAN("confman/env/eu")), "confman/env/eu"));
 }
 
 /* Each row is found by its own prefix, so no prefix hides another. */
@@ -75,19 +75,20 @@ TEST(keys_rows_are_in_order_and_apart)
 TEST(keys_that_stand_for_rights)
 {
     struct keys_buffer from, to;
-    EXPECT(keys_get_permission_range(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 4, &from,
-                                     &to));
+    EXPECT(keys_range_for_special_permission(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 4,
+                                             &from, &to));
     EXPECT(span_is(from.key, "confman/put/prod/a") && !to.key.len);
-    EXPECT(keys_get_permission_range(KEYS_DELETE, SPAN("confman/flag/p/"), SPAN("confman/flag/p0"),
-                                     4, &from, &to));
+    EXPECT(keys_range_for_special_permission(KEYS_DELETE, SPAN("confman/flag/p/"),
+                                             SPAN("confman/flag/p0"), 4, &from, &to));
     EXPECT(span_is(from.key, "confman/delete/p/") && span_is(to.key, "confman/delete/p0"));
-    EXPECT(!keys_get_permission_range(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 3, &from,
-                                      &to));
-    EXPECT(!keys_get_permission_range(KEYS_PUT, SPAN("confman/config/a"), SPAN("confman/config0"),
-                                      4, &from, &to));
-    EXPECT(
-        !keys_get_permission_range(KEYS_PUT, SPAN("confman/env/prod"), SPAN_NONE, 4, &from, &to));
-    EXPECT(!keys_get_permission_range(KEYS_PUT, SPAN("confman/config/"), SPAN_NONE, 4, &from, &to));
+    EXPECT(!keys_range_for_special_permission(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 3,
+                                              &from, &to));
+    EXPECT(!keys_range_for_special_permission(KEYS_PUT, SPAN("confman/config/a"),
+                                              SPAN("confman/config0"), 4, &from, &to));
+    EXPECT(!keys_range_for_special_permission(KEYS_PUT, SPAN("confman/env/prod"), SPAN_NONE, 4,
+                                              &from, &to));
+    EXPECT(!keys_range_for_special_permission(KEYS_PUT, SPAN("confman/config/"), SPAN_NONE, 4,
+                                              &from, &to));
 }
 
 TEST(keys_that_tell_of_others)

@@ -69,7 +69,7 @@ bool kv_trim_old_versions(struct kv *kv, struct kv_key *key, size_t passed)
 struct kv_key *kv_next_key_with_retention(const struct kv *kv, struct buf *at)
 {
     for (;;) {
-        struct span from = keys_seek_retained_history(buf_all(at));
+        struct span from = keys_seek_next_prefix_with_history(buf_all(at));
         if (!from.len)
             return NULL;
         struct kv_walk w = kv_keys_from(&kv->keys, from, false);

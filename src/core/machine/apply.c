@@ -498,8 +498,10 @@ static enum err apply_region(struct apply *a)
                                          a->machine->level >= MACHINE_LEVEL_REWINDS);
     region_enable_failover_features(a->machine->region,
                                     a->machine->level >= MACHINE_LEVEL_FAILOVER);
-    region_enable_persistent_epochs(a->machine->region, a->machine->level >= MACHINE_LEVEL_ERAS);
-    region_set_conflict_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_CONFLICTS);
+    region_enable_durable_failover_epochs(a->machine->region,
+                                          a->machine->level >= MACHINE_LEVEL_ERAS);
+    region_enable_conflict_filtering(a->machine->region,
+                                     a->machine->level >= MACHINE_LEVEL_CONFLICTS);
     region_enable_recovery_features(a->machine->region,
                                     a->machine->level >= MACHINE_LEVEL_RECOVERY);
     struct region_done done = region_execute_command(a->machine->region, &a->request->region,

@@ -87,8 +87,9 @@ enum {
     MACHINE_LEVEL_FAILOVER = 18,      /* see region_enable_failover_features */
     MACHINE_LEVEL_CA_RING = 19,       /* the key that encrypts CA keys can have several versions */
     MACHINE_LEVEL_WAVE_LIMITS = 20,   /* see struct rollout_selection */
-    MACHINE_LEVEL_ERAS = 20, /* transit key versions jump; see region_enable_persistent_epochs */
-    MACHINE_LEVEL_CONFLICTS = 21, /* see region_set_conflict_rules */
+    MACHINE_LEVEL_ERAS =
+        20, /* transit key versions jump; see region_enable_durable_failover_epochs */
+    MACHINE_LEVEL_CONFLICTS = 21, /* see region_enable_conflict_filtering */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

@@ -79,8 +79,8 @@ enum err shared_keys_validate_request(struct machine *m, struct request *r, enum
     region_enable_vault_merging(m->region, m->level >= MACHINE_LEVEL_VAULT_MERGE);
     region_enable_disk_rollback_handling(m->region, m->level >= MACHINE_LEVEL_REWINDS);
     region_enable_failover_features(m->region, m->level >= MACHINE_LEVEL_FAILOVER);
-    region_enable_persistent_epochs(m->region, m->level >= MACHINE_LEVEL_ERAS);
-    region_set_conflict_rules(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
+    region_enable_durable_failover_epochs(m->region, m->level >= MACHINE_LEVEL_ERAS);
+    region_enable_conflict_filtering(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
     if (err)
         return err;
     if (r->id && region_find_request_revision(m->region, r->id))

@@ -96,7 +96,7 @@ const struct mount *mount_find_storage_conflict(const struct mount_table *t, con
 
 /* The built-in AppRole mount never shares roles, because it stores them under a separate key
  * prefix. */
-bool mount_shares_role_storage(const struct mount *m, const char *type, const char *store)
+bool mount_role_storage_collides(const struct mount *m, const char *type, const char *store)
 {
     return m->state != MOUNT_DUPLICATE && mount_is_auth_path(m->path) && !strcmp(m->store, store) &&
            strcmp(m->type, type) != 0 &&
@@ -144,7 +144,7 @@ static bool is_in_the_way(const struct mount *m, const struct mount *r)
     /* An active built-in mount also conflicts with `r` if they have the same storage name, because
      * storing `r` would hide the built-in mount. */
     return (same_store && has_path && !m->recorded) ||
-           mount_shares_role_storage(m, r->type, r->store);
+           mount_role_storage_collides(m, r->type, r->store);
 }
 
 const struct mount *mount_find_conflicting(const struct mount_table *t, const struct mount *r)
@@ -217,7 +217,7 @@ static void mark_displaced(const struct mount_table *t, struct mount *m)
             (wins(above, m) ? m : above)->state = MOUNT_DISPLACED;
     }
     for (const struct mount *x = NULL; (x = mount_next_with_storage_id(t, m->store, x));)
-        if (mount_shares_role_storage(x, m->type, m->store) && wins(x, m))
+        if (mount_role_storage_collides(x, m->type, m->store) && wins(x, m))
             m->state = MOUNT_DISPLACED;
 }
 

@@ -58,7 +58,7 @@ const struct mount *mount_next_with_storage_id(const struct mount_table *t, cons
 const struct mount *mount_find_storage_conflict(const struct mount_table *t, const char *type,
                                                 const char *store);
 /* True if m and an auth method of another type keep their roles or users under the same keys. */
-bool mount_shares_role_storage(const struct mount *m, const char *type, const char *store);
+bool mount_role_storage_collides(const struct mount *m, const char *type, const char *store);
 /* Returns a mount whose record is at, above or below the path, or NULL. */
 const struct mount *mount_find_overlapping(const struct mount_table *t, const char *path);
 /* True if a stored mount uses the path or the storage name of this built-in mount. */

@@ -19,7 +19,7 @@ json_t *policy_normalize(struct span text);
 json_t *policy_diff(json_t *before, json_t *after);
 /* Returns a new object with the patterns that policy_apply_restrictions would change, and their new
  * rules. */
-json_t *policy_paths_restricted_by_diff(json_t *policy, json_t *edit);
+json_t *policy_find_paths_losing_access(json_t *policy, json_t *edit);
 /* Removes from a normalized policy the access that the edit removed. Returns true if the policy
  * changed. */
 bool policy_apply_restrictions(json_t *policy, json_t *edit);

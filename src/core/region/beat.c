@@ -38,7 +38,7 @@ void region_encode_heartbeat(const struct region_state *s, struct span to, struc
         buf_u8(out, sync_can_serve_catch_up(s, group));
         buf_u8(out, region_is_catching_up(s, group));
         buf_reset(&heads);
-        stream_positions_encode(s, group, false, &heads);
+        replication_positions_encode(s, group, false, &heads);
         buf_sized(out, buf_all(&heads));
     }
     buf_close(&heads);
@@ -195,7 +195,8 @@ static void receive_group_heads(struct region_sync *y, struct peer *p, struct ta
     g->source = decoder_read_byte(in, 1);
     g->comparing = decoder_read_byte(in, 1);
     struct span bytes = decoder_read_bytes(in, INT32_MAX);
-    in->bad = in->bad || !group || g->told || !stream_positions_decode(bytes, &p->arena, &g->heads);
+    in->bad =
+        in->bad || !group || g->told || !replication_positions_decode(bytes, &p->arena, &g->heads);
     g->told = !in->bad;
     if (!shares_group(y, p, group))
         return;
@@ -360,7 +361,7 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
     struct arena arena;
     struct heads h;
     arena_open_small(&arena, y->alloc);
-    bool good = stream_positions_decode(buf_all(&g->waiting), &arena, &h) &&
+    bool good = replication_positions_decode(buf_all(&g->waiting), &arena, &h) &&
                 h.epoch == state_table(s)->epoch;
     bool arrived = good && region_has_applied_vector(s, group, &h.applied);
     if (arrived && !sync_find_diverged_writer(y, group, &h) &&

@@ -113,7 +113,7 @@ static enum err do_table(struct execution *x)
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
     uint64_t cut = state_table(s)->cut;
-    struct era_carry eras = failover_epoch_before_rule_change(s, x->arena);
+    struct era_carry eras = failover_epoch_save_for_rule_change(s, x->arena);
     record_cluster_identity(x);
     struct before_table before = {
         origin, x->c->number, s->table->renewing == REGION_END_RESTORED && !s->table->reissuing
@@ -128,11 +128,11 @@ static enum err do_table(struct execution *x)
         writer_id_on_region_table_change(s,
                                          s->recovery_rules ? before : (struct before_table){ 0 });
     if (cut != state_table(s)->cut) {
-        rule_change_regroup_crdt_items(s);
-        failover_epoch_after_rule_change(s, eras, x->now_ms);
+        region_move_crdt_parts_to_new_group(s);
+        failover_epoch_restore_saved(s, eras, x->now_ms);
     }
     if (epoch != state_table(s)->epoch)
-        failover_epoch_raise_for_new_rules(s, x->now_ms);
+        failover_epoch_bump_for_new_prefixes(s, x->now_ms);
     return err;
 }
 
@@ -166,7 +166,7 @@ static enum err do_move(struct execution *x)
     for (size_t i = 0; i < n; i++)
         region_apply_home_change_op(s, &ops[i], mark);
     if (starts_eras)
-        failover_epoch_raise_above_stored(s, rule, x->now_ms);
+        failover_epoch_bump_past_key_versions(s, rule, x->now_ms);
     if (m.kind == REGION_MOVE_TAKE)
         failover_epoch_bump_after_data_loss(s, rule, earlier_home, x->now_ms);
     revocation_enforce_all(s, NULL);
@@ -237,7 +237,7 @@ static enum err end_comparison(struct execution *x)
     bool joins = regions_is_joining(x->s->table, x->c->group);
     enum err err = anti_entropy_finish_merge(x->s, x->c, x->arena);
     if (!err && joins)
-        failover_epoch_raise_for_new_rules(x->s, x->now_ms);
+        failover_epoch_bump_for_new_prefixes(x->s, x->now_ms);
     for (size_t i = 0; !err && joins && i < t->n_rules; i++)
         if (t->rules[i].group == x->c->group)
             failover_epoch_bump_after_data_loss(x->s, &t->rules[i], SPAN_NONE, x->now_ms);
@@ -251,7 +251,7 @@ static enum err do_leftover(struct execution *x)
 {
     if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
         return ERR_BAD_REQUEST;
-    rule_change_delete_leftover_key(x->s, (uint8_t)x->c->number, x->c->bytes, x->c->flag,
+    prefix_rule_delete_leftover_key(x->s, (uint8_t)x->c->number, x->c->bytes, x->c->flag,
                                     x->now_ms);
     return ERR_OK;
 }
@@ -266,7 +266,7 @@ static enum err do_merge(struct execution *x)
     case REGION_DO_JOINED:
         return end_comparison(x);
     default:
-        return merge_apply_repair_command(x->s, x->c);
+        return anti_entropy_apply_repair_command(x->s, x->c);
     }
 }
 

@@ -15,7 +15,7 @@ enum region_command_kind {
      * the table version on which the leader based the change. */
     REGION_DO_CHANGE = 1,
     /* Applies another region's gossip about the region table. bytes: the message; flag: adopt the
-     * sender's table after a split brain; number: from region_sync_maybe_diverged_groups. */
+     * sender's table after a split brain; number: from region_sync_find_groups_that_may_fork. */
     REGION_DO_GOSSIP,
     REGION_DO_CLOCK, /* Sets the clock for write stamps to the leader's time in the command. */
     /*

@@ -119,7 +119,7 @@ void anti_entropy_start(struct region_sync *y, struct peer *p, uint32_t group, b
     map_open(&c->received, y->alloc);
     map_open(&c->lacked, y->alloc);
     sync_begin_peer_exchange(y, p);
-    stream_positions_encode(*y->state, group, !p, sync_get_scratch_buffer(y));
+    replication_positions_encode(*y->state, group, !p, sync_get_scratch_buffer(y));
     if (!p) { /* no other region is in the group: only remove discarded entries */
         propose(y, REGION_DO_COMPARE, 0, buf_all(&y->bytes));
         c->phase = BEGUN;
@@ -170,7 +170,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     const struct region_state *s = *y->state;
     struct peer *p = y->exchange.peer;
     struct heads h;
-    if (!stream_positions_decode(y->exchange.in.rest, &c->arena, &h) ||
+    if (!replication_positions_decode(y->exchange.in.rest, &c->arena, &h) ||
         h.epoch != state_table(s)->epoch || sync_find_diverged_writer(y, c->group, &h))
         return FAILED;
     c->theirs = h.applied;
@@ -181,7 +181,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     if (c->repair)
         return region_vector_dominates(&h.applied, &s->groups[c->group].stable) ? CONTINUING
                                                                                 : FAILED;
-    p->clock_ahead = region_skew_wait_ms(s, h.last_hlc, y->wall_ms) > 0;
+    p->clock_ahead = region_clock_skew_wait_ms(s, h.last_hlc, y->wall_ms) > 0;
     if (p->clock_ahead)
         return FAILED;
     c->verification = (struct verification){
@@ -319,7 +319,7 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                           const struct entry *e)
 {
     if (c->repair)
-        return merge_entry_needs_repair(s, e);
+        return anti_entropy_entry_needs_repair(s, e);
     if (e->there != THERE_DELETED || e->past || s->groups[c->group].voids)
         return true;
     struct entry here = region_entry_find(s, e->space, e->key);
@@ -335,7 +335,7 @@ static void restore_hidden_winner(struct region_sync *y, const struct entry *the
 {
     const struct region_state *s = *y->state;
     struct entry here = region_entry_find(s, theirs->space, theirs->key), buried;
-    if (!merge_find_overwritten_value(s, &here, &buried) ||
+    if (!anti_entropy_find_overwritten_value(s, &here, &buried) ||
         region_entry_compare(s, &buried, theirs) <= 0)
         return;
     region_entry_encode(&buried, sync_get_scratch_buffer(y));
@@ -352,7 +352,7 @@ static void keep_unverified_entry(struct region_sync *y, const struct entry *the
     if (!c->verification.unverified.n)
         return;
     struct entry here = region_entry_find(s, theirs->space, theirs->key);
-    if (!history_check_failed_for_entry(y, &c->verification, &here) ||
+    if (!history_source_may_have_missed_entry(y, &c->verification, &here) ||
         region_entry_compare(s, theirs, &here) <= 0 ||
         !conflict_encode_entry(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
         return;
@@ -368,7 +368,7 @@ static bool source_is_outdated(const struct region_state *s, const struct compar
     struct entry here = region_entry_find(s, theirs->space, theirs->key);
     if (!theirs->there || !entry_is_valid(&here) || !entry_is_in_vector(&here, &c->theirs) ||
         (here.there == THERE_DELETED && theirs->there == THERE_DELETED) ||
-        merge_entry_needs_repair(s, theirs))
+        anti_entropy_entry_needs_repair(s, theirs))
         return false;
     int order = region_entry_compare(s, theirs, &here);
     return order ? order < 0
@@ -429,14 +429,14 @@ static struct entry replacement_entry(struct region_sync *y, const struct entry 
 {
     const struct comparison *c = y->comparison;
     struct entry here = region_entry_find(*y->state, e->space, e->key), buried;
-    if (merge_find_overwritten_value(*y->state, &here, &buried) &&
+    if (anti_entropy_find_overwritten_value(*y->state, &here, &buried) &&
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
     /* If our entry was replicated under the prefix's previous sharing rule, the source once had it
      * too, and so must have deleted it. Replace it with a tombstone, so that no conflict is stored.
      * reshare.c later removes that tombstone. */
-    if (rule_change_entry_was_replicated(*y->state, &here) && c->theirs.n) {
+    if (region_entry_synced_under_old_rule(*y->state, &here) && c->theirs.n) {
         next.there = THERE_DELETED;
         next.hlc = here.hlc;
         next.origin = c->theirs.items[0].origin;
@@ -467,7 +467,7 @@ static bool visit_prune(void *context, const struct entry *e)
     const struct region_state *s = *y->state;
     struct comparison *c = y->comparison;
     bool goes = source_lacks_key(y, e);
-    if (e->fate && merge_must_discard_entry(s, c->group, e))
+    if (e->fate && anti_entropy_must_discard_entry(s, c->group, e))
         goes = region_entry_find(s, e->space, e->key).fate != FATE_VALID;
     if (goes) {
         struct entry next = replacement_entry(y, e);

@@ -84,12 +84,12 @@ static bool takes_effect(const struct region_state *s, uint32_t group, const str
         return false;
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
-    if (revocation_covers_secret_change(s, lost, won))
+    if (revocations_subsume_lost_secret_write(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !deletion_may_be_undone(s, group, lost)) ||
-               entry_is_marker(lost) || revocation_covers_deletion(s, lost) ||
-               revocation_cascades_to_winner(s, lost, won);
+               entry_is_marker(lost) || deletion_has_revocation_marker(s, lost) ||
+               revocation_will_delete_winning_write(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
 }

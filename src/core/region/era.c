@@ -180,8 +180,8 @@ bool region_write_may_be_split_brain(const struct region_state *s, const struct 
            (forced && forced->mark.number > region_vector_get(&g->stable, forced->mark.origin));
 }
 
-struct era_carry failover_epoch_before_rule_change(const struct region_state *s,
-                                                   struct arena *arena)
+struct era_carry failover_epoch_save_for_rule_change(const struct region_state *s,
+                                                     struct arena *arena)
 {
     struct span prefix = state_table(s)->target.prefix;
     if (!s->failover_rules || !prefix.len || !regions_get_key_failover_epoch(s->table, prefix))
@@ -193,8 +193,7 @@ struct era_carry failover_epoch_before_rule_change(const struct region_state *s,
  * is computed from the number of home takeovers, which a new rule resets to 0. So the region that
  * shares the prefix records `carry.takeovers` takeovers again, in the command that lets it write.
  * This works for regions on older releases too. */
-void failover_epoch_after_rule_change(struct region_state *s, struct era_carry carry,
-                                      int64_t now_ms)
+void failover_epoch_restore_saved(struct region_state *s, struct era_carry carry, int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_rule *rule = carry.prefix.len ? rule_with_eras(r, carry.prefix) : NULL;
@@ -225,8 +224,8 @@ static bool note_version(void *context, struct span key, const struct kv_version
  * version range (era) lies above it. Otherwise two home regions could both increment such a version
  * and produce the same number. The scan is needed because the takeover count, which determines the
  * era, is forgotten while a prefix has no home region. */
-void failover_epoch_raise_above_stored(struct region_state *s, const struct region_rule *rule,
-                                       int64_t now_ms)
+void failover_epoch_bump_past_key_versions(struct region_state *s, const struct region_rule *rule,
+                                           int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct version_search x = { .prefix = rule->prefix };
@@ -243,7 +242,7 @@ void failover_epoch_raise_above_stored(struct region_state *s, const struct regi
                        now_ms);
 }
 
-void failover_epoch_raise_for_new_rules(struct region_state *s, int64_t now_ms)
+void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_table *t = state_table(s);
@@ -257,6 +256,6 @@ void failover_epoch_raise_for_new_rules(struct region_state *s, int64_t now_ms)
          * be writing. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
-        failover_epoch_raise_above_stored(s, rule, now_ms);
+        failover_epoch_bump_past_key_versions(s, rule, now_ms);
     }
 }

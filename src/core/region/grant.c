@@ -243,8 +243,8 @@ static bool has_version(struct secret *s, const struct secret *from, const struc
             (is_deleted(s, same, time_ms) && is_deleted(from, v, time_ms)));
 }
 
-bool grants_secret_is_superset(const struct entry *kept, const struct entry *lost,
-                               struct arena *arena)
+bool secret_entry_is_superset_of(const struct entry *kept, const struct entry *lost,
+                                 struct arena *arena)
 {
     struct secret *a = ARENA_NEW(arena, struct secret), *b = ARENA_NEW(arena, struct secret);
     if (secret_read(kept->value, a) != ERR_OK || secret_read(lost->value, b) != ERR_OK)
@@ -269,7 +269,7 @@ bool grants_are_tracked_for_key(uint8_t space, struct span key)
            row == KEYS_APPROLE || row == KEYS_POLICY || row == KEYS_VAULT || row == KEYS_SECRET;
 }
 
-bool grants_key_is_auth_identity(uint8_t space, struct span key)
+bool region_key_is_auth_identity(uint8_t space, struct span key)
 {
     int row = row_of(space, key);
     return space == REGION_USER || space == REGION_ROLE || row == KEYS_ACCOUNT ||
@@ -343,7 +343,7 @@ static void index_ids(struct map *out, const uint64_t *ids, size_t n, struct are
         map_set(out, ids[i], no_replacement);
 }
 
-bool grants_entry_has_grant(const struct entry *e, uint64_t id, bool deletions, struct alloc *alloc)
+bool region_entry_has_grant(const struct entry *e, uint64_t id, bool deletions, struct alloc *alloc)
 {
     struct arena arena;
     struct grants all;
@@ -394,7 +394,7 @@ void grants_for_each_change(const struct entry *before, const struct entry *afte
     grants_close(&is, arena);
 }
 
-bool grants_entry_has_any(const struct entry *e, struct arena *arena)
+bool region_entry_grants_any_access(const struct entry *e, struct arena *arena)
 {
     struct grants all;
     list(e, false, arena, &all);
@@ -486,7 +486,7 @@ bool region_restore_may_undo_revocation(const struct region_conflict *c)
     int row = row_of(c->space, c->key);
     if (c->lost.deleted || row < 0)
         return false;
-    if (grants_key_is_auth_identity(c->space, c->key) || row == KEYS_POLICY ||
+    if (region_key_is_auth_identity(c->space, c->key) || row == KEYS_POLICY ||
         span_is(c->why, "revoked") || span_starts(c->key, SPAN("confman/vault/data/")) ||
         span_starts(c->key, SPAN(SECRET_TRANSIT "~auth:")))
         return true;

@@ -25,16 +25,17 @@ enum {
 /* False if this kind of entry never has grants. */
 bool grants_are_tracked_for_key(uint8_t space, struct span key);
 /* True for users, roles, service accounts and the records of Vault auth methods. */
-bool grants_key_is_auth_identity(uint8_t space, struct span key);
+bool region_key_is_auth_identity(uint8_t space, struct span key);
 uint64_t grant_id_for_role(struct span role); /* Returns the grant id for membership in the role. */
 /* Returns the grant id that stands for the settings of the secret `e`. Removing a secret revokes
  * this grant as well as the secret's versions. The id is a hash of the settings, so settings that a
  * second home region changed concurrently are not revoked. */
 uint64_t grant_id_for_secret_settings(const struct entry *e, struct arena *arena);
 
-bool grants_entry_has_grant(const struct entry *e, uint64_t id, bool deletions,
+bool region_entry_has_grant(const struct entry *e, uint64_t id, bool deletions,
                             struct alloc *alloc);
-bool grants_entry_has_any(const struct entry *e, struct arena *arena); /* true if e has any grant */
+/* true if e has any grant */
+bool region_entry_grants_any_access(const struct entry *e, struct arena *arena);
 
 /* Reports each grant that a write has revoked or added. `replacement` is the new hash if the grant
  * is a revoked password. */
@@ -48,5 +49,5 @@ bool grants_remove_revoked(struct entry *e, const struct map *revoked, bool dele
                            struct arena *arena);
 
 /* True if the secret `kept` has the settings and versions of `lost`, each in the same state. */
-bool grants_secret_is_superset(const struct entry *kept, const struct entry *lost,
-                               struct arena *arena);
+bool secret_entry_is_superset_of(const struct entry *kept, const struct entry *lost,
+                                 struct arena *arena);

@@ -9,8 +9,8 @@
 
 /* Encodes this region's stream positions. If `whole` is false, each writer's version vector and the
  * home regions are omitted, to keep heartbeats small. */
-void stream_positions_encode(const struct region_state *s, uint32_t group, bool whole,
-                             struct buf *out)
+void replication_positions_encode(const struct region_state *s, uint32_t group, bool whole,
+                                  struct buf *out)
 {
     const struct group *g = &s->groups[group];
     buf_varint(out, state_table(s)->epoch);
@@ -31,7 +31,7 @@ void stream_positions_encode(const struct region_state *s, uint32_t group, bool 
     region_encode_home_entries(s->table, whole ? group : UINT32_MAX, out);
 }
 
-bool stream_positions_decode(struct span bytes, struct arena *arena, struct heads *out)
+bool replication_positions_decode(struct span bytes, struct arena *arena, struct heads *out)
 {
     enum { HEAD_MIN = 18 };
     struct take in = { bytes, arena, false };
@@ -75,12 +75,12 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 
 /* ---- beginning and ending a comparison ---- */
 
-/* True if merge_find_overwritten_value may still need old versions from the store. */
+/* True if anti_entropy_find_overwritten_value may still need old versions from the store. */
 static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         const struct group *g = &s->groups[group];
-        if ((g->comparison || g->voids || region_data_is_ahead_of_vector(s, group)) &&
+        if ((g->comparison || g->voids || region_data_is_ahead_of_version_vector(s, group)) &&
             region_self_is_in_group(s, group))
             return true;
     }
@@ -109,7 +109,7 @@ enum err anti_entropy_begin_merge(struct region_state *s, const struct region_co
 {
     struct group *g = &s->groups[c->group];
     struct heads heads;
-    if (c->chain && (!stream_positions_decode(c->bytes, arena, &heads) ||
+    if (c->chain && (!replication_positions_decode(c->bytes, arena, &heads) ||
                      !heads_acceptable(s, c->group, &heads)))
         return ERR_REGION_PENDING;
     if (!has_unsettled_group(s))
@@ -139,7 +139,7 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
     struct group *g = &s->groups[c->group];
     struct heads heads;
     if (!c->chain || c->chain != g->comparison || c->number != g->entries ||
-        !stream_positions_decode(buf_all(&g->heads), arena, &heads) ||
+        !replication_positions_decode(buf_all(&g->heads), arena, &heads) ||
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
@@ -164,8 +164,8 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
 
 /* True if the local entry must yield to the source region's: it was discarded after a fork, or this
  * region wrote it as a local key before it knew that the prefix is shared. */
-bool merge_must_discard_entry(const struct region_state *s, uint32_t group,
-                              const struct entry *here)
+bool anti_entropy_must_discard_entry(const struct region_state *s, uint32_t group,
+                                     const struct entry *here)
 {
     if (here->fate != FATE_UNSTAMPED)
         return here->fate != FATE_VALID;
@@ -193,8 +193,8 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
  * The history is usable only if its newest version is `here`. That is not certain, because deleting
  * an already deleted key stores no version, so time and author are compared. Older deletions in the
  * history have no replication timestamp, and are assumed to be valid. */
-bool merge_find_overwritten_value(const struct region_state *s, const struct entry *here,
-                                  struct entry *out)
+bool anti_entropy_find_overwritten_value(const struct region_state *s, const struct entry *here,
+                                         struct entry *out)
 {
     const struct kv_version *v;
     if (here->fate != FATE_REVIEW || writer_ids_are_of_same_region(here->origin, s->table->origin))
@@ -214,11 +214,11 @@ static void replace(struct region_state *s, uint32_t group, const struct entry *
     /* An entry that was replicated under the prefix's previous sharing rule can be replaced without
      * a conflict. All regions had it when the rule changed, so the source's entry is the same or
      * newer. */
-    bool superseded = theirs->there && rule_change_entry_was_replicated(s, here);
+    bool superseded = theirs->there && region_entry_synced_under_old_rule(s, here);
     region_save_overwritten_entry(s, group, here, theirs);
     region_entry_store(s, group, theirs);
     if (conflict ||
-        (here->fate > FATE_DROP && !superseded && merge_must_discard_entry(s, group, here)))
+        (here->fate > FATE_DROP && !superseded && anti_entropy_must_discard_entry(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
     else
         keyring_retain_destroyed_versions(s, here, theirs);
@@ -232,7 +232,7 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
     bool known_here = entry_is_in_vector(theirs, &g->applied);
     bool known_there = entry_is_in_vector(&here, &g->theirs);
     if (!theirs->there) {
-        if (here.fate ? merge_must_discard_entry(s, group, &here)
+        if (here.fate ? anti_entropy_must_discard_entry(s, group, &here)
                       : here.there == THERE_VALUE && known_there)
             replace(s, group, &here, theirs, never_had);
     } else if (here.fate) {
@@ -260,7 +260,7 @@ static bool replace_outdated(struct region_state *s, uint32_t group, const struc
 {
     struct entry here = region_entry_find(s, theirs->space, theirs->key);
     if (!region_key_was_local_before_sharing(s, &here) ||
-        !merge_must_discard_entry(s, group, &here))
+        !anti_entropy_must_discard_entry(s, group, &here))
         return false;
     region_entry_store(s, group, theirs);
     return true;
@@ -302,7 +302,7 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
  * older or missing entry means corruption. A later deletion cannot explain a missing entry, because
  * we have dropped no tombstones since the source took its snapshot. If the timestamps are equal but
  * the values differ, the greater value wins in all regions and the other becomes a conflict. */
-bool merge_entry_needs_repair(const struct region_state *s, const struct entry *theirs)
+bool anti_entropy_entry_needs_repair(const struct region_state *s, const struct entry *theirs)
 {
     struct entry here = region_entry_find(s, theirs->space, theirs->key);
     if (!theirs->there || !entry_is_in_vector(theirs, region_applied_version_vector(
@@ -318,7 +318,7 @@ bool merge_entry_needs_repair(const struct region_state *s, const struct entry *
     return theirs->type != here.type ? theirs->type > here.type : theirs->version > here.version;
 }
 
-enum err merge_apply_repair_command(struct region_state *s, const struct region_command *c)
+enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c)
 {
     struct entry theirs;
     int asker = c->flag ? region_find(state_table(s), c->bytes) : -1;
@@ -328,7 +328,7 @@ enum err merge_apply_repair_command(struct region_state *s, const struct region_
         return ERR_REGION_PENDING;
     if (!read_entry(s, c, &theirs) || entry_is_conflict(&theirs))
         return ERR_CORRUPT;
-    if (!merge_entry_needs_repair(s, &theirs))
+    if (!anti_entropy_entry_needs_repair(s, &theirs))
         return ERR_OK;
     struct entry here = region_entry_find(s, theirs.space, theirs.key);
     region_entry_store(s, c->group, &theirs);

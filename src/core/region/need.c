@@ -30,7 +30,8 @@ static bool is_homed_here(const struct region_state *s, const struct kv_op *op)
     return ours;
 }
 
-struct region_need region_quorum_classify_op(const struct region_state *s, const struct kv_op *op)
+struct region_need region_quorum_requirement_for_op(const struct region_state *s,
+                                                    const struct kv_op *op)
 {
     struct region_need need = { REGION_NEEDS_ALL, SPAN_NONE };
     if (!s)

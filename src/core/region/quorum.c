@@ -96,8 +96,8 @@ static bool may_vote(const struct region_state *s, uint32_t group)
            !region_is_catching_up(s, group);
 }
 
-bool region_quorum_try_vote(const struct region_sync *y, struct span to,
-                            const struct region_poll *p, struct buf *out)
+bool region_try_answer_quorum_poll(const struct region_sync *y, struct span to,
+                                   const struct region_poll *p, struct buf *out)
 {
     const struct region_state *s = *y->state;
     if (!may_vote(s, p->group) || state_table(s)->epoch != p->epoch ||

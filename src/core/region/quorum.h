@@ -29,7 +29,8 @@ struct region_need {
     enum { REGION_NEEDS_ALL, REGION_NEEDS_KEY, REGION_NEEDS_HOME } kind;
     struct span key; /* REGION_NEEDS_KEY: the only key that the request reads */
 };
-struct region_need region_quorum_classify_op(const struct region_state *s, const struct kv_op *op);
+struct region_need region_quorum_requirement_for_op(const struct region_state *s,
+                                                    const struct kv_op *op);
 
 /* Requests a vote from another region. The receiver votes once it has applied the record positions
  * in `heads`. If `heads` is empty, it votes once it has applied everything that its own region has
@@ -85,5 +86,5 @@ bool region_request_may_have_conflicted(const struct region_state *s, const uint
  * Returns true if another region's quorum poll can be answered now, and then appends this region's
  * replication positions to `out`.
  */
-bool region_quorum_try_vote(const struct region_sync *y, struct span to,
-                            const struct region_poll *p, struct buf *out);
+bool region_try_answer_quorum_poll(const struct region_sync *y, struct span to,
+                                   const struct region_poll *p, struct buf *out);

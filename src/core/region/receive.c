@@ -57,7 +57,7 @@ enum region_admission region_check_record_admission(const struct region_state *s
         return REGION_WAIT_EPOCH;
     if (outcome == REGION_OWN || outcome == REGION_ENDED || outcome == REGION_BUSY)
         return REGION_WAIT;
-    if (region_skew_wait_ms(s, a->record->hlc, a->wall_ms))
+    if (region_clock_skew_wait_ms(s, a->record->hlc, a->wall_ms))
         return REGION_WAIT_CLOCK;
     /* Earlier records are in the Raft log but not applied yet, so a gap or hash mismatch against
      * the applied state proves nothing. Check only that this record's dependencies have been

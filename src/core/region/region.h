@@ -228,10 +228,10 @@ uint64_t region_dependency_record_number(const struct region_state *s, uint32_t 
 uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
                                    const struct region_vector *v);
 
-/* A record may be timestamped this far in the future. region_skew_wait_ms returns how long a record
- * must wait before it may enter the log, or 0. */
+/* A record may be timestamped this far in the future. region_clock_skew_wait_ms returns how long a
+ * record must wait before it may enter the log, or 0. */
 enum { REGION_AHEAD_MS = 2000 };
-int64_t region_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
+int64_t region_clock_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
 
 /* Returns a counter that increases when a version vector changes other than by applying a record:
  * anti-entropy ended, or records were discarded after a fork. Outboxes and subscriptions must then

@@ -75,7 +75,7 @@ static bool end_is_verified(const struct region_sync *y, const struct region_end
     return sync_lookup_history_hash(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
 }
 
-uint64_t region_sync_maybe_diverged_groups(const struct region_sync *y, struct span gossip)
+uint64_t region_sync_find_groups_that_may_fork(const struct region_sync *y, struct span gossip)
 {
     struct region_table t, next;
     struct arena arena;

@@ -42,7 +42,7 @@ bool region_key_was_local_before_sharing(const struct region_state *s, const str
             (!rule->previous_group && !span_equal(rule->founder, regions_local_name(s->table))));
 }
 
-bool rule_change_entry_was_replicated(const struct region_state *s, const struct entry *e)
+bool region_entry_synced_under_old_rule(const struct region_state *s, const struct entry *e)
 {
     const struct region_rule *rule =
         e->fate == FATE_UNSTAMPED && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
@@ -140,7 +140,7 @@ static void regroup_item(struct region_state *s, struct non_kv_item *x)
         non_kv_item_add(s, rule->group, &e, x->stamp);
 }
 
-void rule_change_regroup_crdt_items(struct region_state *s)
+void region_move_crdt_parts_to_new_group(struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
         for (struct non_kv_item *x = s->groups[group].first; x; x = x->next)
@@ -173,7 +173,7 @@ bool region_entry_is_orphaned(const struct region_state *s, const struct entry *
     return rule->type ? !region_count_crdt_parts(s, e->key) : !e->hlc && is_settled(s, rule);
 }
 
-void rule_change_delete_leftover_key(struct region_state *s, uint8_t space, struct span key,
+void prefix_rule_delete_leftover_key(struct region_state *s, uint8_t space, struct span key,
                                      bool outdated, int64_t now_ms)
 {
     struct entry here = region_entry_find(s, space, key);
@@ -186,7 +186,7 @@ void rule_change_delete_leftover_key(struct region_state *s, uint8_t space, stru
     region_entry_store(s, rule->group, &none);
     if (outdated && region_key_was_local_before_sharing(s, &here))
         return;
-    if (listed || !rule_change_entry_was_replicated(s, &here))
+    if (listed || !region_entry_synced_under_old_rule(s, &here))
         conflict_add(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }
@@ -210,7 +210,7 @@ static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
     return true;
 }
 
-void rule_change_activate_if_ready(struct region_sync *y)
+void prefix_rule_activate_next_if_ready(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
     const struct region_table *t = state_table(s);
@@ -226,7 +226,8 @@ void rule_change_activate_if_ready(struct region_sync *y)
     if (y->frozen_epoch != t->epoch)
         region_vector_copy(&y->frozen, y->alloc, &s->groups[group].applied);
     y->frozen_epoch = t->epoch;
-    if (!peers_are_frozen(y, group, &y->frozen) || region_skew_wait_ms(s, s->last_hlc, y->wall_ms))
+    if (!peers_are_frozen(y, group, &y->frozen) ||
+        region_clock_skew_wait_ms(s, s->last_hlc, y->wall_ms))
         return;
     struct region_change c = { .kind = REGION_CHANGE_SWITCH, .id = s->last_hlc };
     region_change_encode(&c, sync_get_scratch_buffer(y));
@@ -234,7 +235,7 @@ void rule_change_activate_if_ready(struct region_sync *y)
                         .kind = REGION_DO_CHANGE, .chain = t->epoch, .bytes = buf_all(&y->bytes) });
 }
 
-void rule_change_cleanup_stop(struct region_sync *y)
+void prefix_rule_change_cleanup_stop(struct region_sync *y)
 {
     region_snapshot_close(y->sweep.pin);
     y->sweep = (struct sweep){ 0 };
@@ -269,14 +270,14 @@ static uint32_t settled_groups(const struct region_state *s)
     return changed & ~unsettled;
 }
 
-bool rule_change_cleanup_step(struct region_sync *y)
+bool prefix_rule_change_cleanup_step(struct region_sync *y)
 {
     struct region_state *s = *y->state;
     struct sweep *w = &y->sweep;
     if (!state_table(s)->cut)
         return false;
     if (w->version != s->table->version || (w->pin && !region_snapshot_is_valid(w->pin)))
-        rule_change_cleanup_stop(y);
+        prefix_rule_change_cleanup_stop(y);
     w->version = s->table->version;
     uint32_t settled = settled_groups(s), due = settled & ~w->done;
     if (!w->pin && !due)

@@ -608,7 +608,7 @@ static bool policy_violates(struct restriction_check *c, struct span restriction
     if (!c->policy)
         return false;
     json_t *edit = read_object(restriction),
-           *narrowed = policy_paths_restricted_by_diff(c->policy, edit);
+           *narrowed = policy_find_paths_losing_access(c->policy, edit);
     bool violates = json_object_size(narrowed) > 0;
     json_decref(narrowed);
     json_decref(edit);

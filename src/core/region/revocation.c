@@ -115,7 +115,7 @@ static void find_markers_for(const struct region_state *s, const struct entry *e
     arena_close(&arena);
 }
 
-bool revocation_covers_deletion(const struct region_state *s, const struct entry *e)
+bool deletion_has_revocation_marker(const struct region_state *s, const struct entry *e)
 {
     struct items found = { 0 };
     if (is_tracked(s, e->space, e->key))
@@ -366,8 +366,8 @@ static bool is_orphan(const struct region_state *s, const struct entry *e,
     return orphan;
 }
 
-bool revocation_cascades_to_winner(const struct region_state *s, const struct entry *lost,
-                                   const struct entry *won)
+bool revocation_will_delete_winning_write(const struct region_state *s, const struct entry *lost,
+                                          const struct entry *won)
 {
     struct items markers = { 0 };
     bool deletes = false;
@@ -439,7 +439,8 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
 static bool is_removed_secret(const struct region_state *s, const struct entry *e,
                               const struct map *revoked, struct arena *arena)
 {
-    return s->cascade_rules && revoked->n && is_secret(e) && !grants_entry_has_any(e, arena) &&
+    return s->cascade_rules && revoked->n && is_secret(e) &&
+           !region_entry_grants_any_access(e, arena) &&
            map_get(revoked, grant_id_for_secret_settings(e, arena));
 }
 
@@ -512,8 +513,8 @@ void revocation_erase_destroyed_versions(const struct region_state *s, struct en
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool revocation_covers_secret_change(const struct region_state *s, const struct entry *lost,
-                                     const struct entry *won)
+bool revocations_subsume_lost_secret_write(const struct region_state *s, const struct entry *lost,
+                                           const struct entry *won)
 {
     struct entry result = *won, cause = { 0 };
     struct arena arena;
@@ -521,7 +522,7 @@ bool revocation_covers_secret_change(const struct region_state *s, const struct 
         return false;
     arena_open_small(&arena, s->alloc);
     bool kept = remove_revoked(s, &result, NULL, true, &arena, &cause) &&
-                (lost->there == THERE_VALUE ? grants_secret_is_superset(&result, lost, &arena)
+                (lost->there == THERE_VALUE ? secret_entry_is_superset_of(&result, lost, &arena)
                                             : result.there == THERE_DELETED);
     arena_close(&arena);
     return kept;
@@ -567,7 +568,8 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
         add_parent_marker(s, deleted);
     if (orphan || changed) {
         overwrite(s, &e, &next, &cause);
-        if (e.origin && (!is_secret(&e) || (orphan && grants_entry_has_any(&lost, &arena))))
+        if (e.origin &&
+            (!is_secret(&e) || (orphan && region_entry_grants_any_access(&lost, &arena))))
             conflict_add_for_revocation(s, &lost, &next, cause.origin);
     }
     if (space == REGION_KEY && next.there == THERE_DELETED)
@@ -664,7 +666,7 @@ static bool has_grant(const struct region_state *s, struct restriction_check *c,
 {
     return is_restriction(s, m)
                ? acl_restriction_is_violated(s, c, m->replacement)
-               : grants_entry_has_grant(c->entry, m->grant, s->cascade_rules, s->alloc);
+               : region_entry_has_grant(c->entry, m->grant, s->cascade_rules, s->alloc);
 }
 
 /* Detects that another region's write `e` deliberately restores revoked access: `e` has a grant

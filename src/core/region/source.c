@@ -93,7 +93,8 @@ static bool handle_open(struct region_source *x, struct take *in)
     x->opened_ms = x->asked_ms;
     arena_open(&x->arena, s->alloc);
     map_open(&x->hashes, s->alloc);
-    if (!stream_positions_decode(in->rest, &x->arena, &theirs) || theirs.epoch != x->pin->epoch)
+    if (!replication_positions_decode(in->rest, &x->arena, &theirs) ||
+        theirs.epoch != x->pin->epoch)
         return false;
     x->theirs = theirs.applied;
     uint64_t fork = sync_find_diverged_writer(x->sync, group, &theirs);
@@ -102,7 +103,7 @@ static bool handle_open(struct region_source *x, struct take *in)
         buf_u64(&x->body, fork);
         buf_u64(&x->body, region_last_chain_hash(s, group, fork));
     } else {
-        stream_positions_encode(s, group, true, &x->body);
+        replication_positions_encode(s, group, true, &x->body);
     }
     return true;
 }

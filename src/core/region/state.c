@@ -94,12 +94,12 @@ void region_enable_failover_features(struct region_state *s, bool enabled)
     s->failover_rules = enabled;
 }
 
-void region_enable_persistent_epochs(struct region_state *s, bool enabled)
+void region_enable_durable_failover_epochs(struct region_state *s, bool enabled)
 {
     s->era_rules = enabled;
 }
 
-void region_set_conflict_rules(struct region_state *s, bool enabled)
+void region_enable_conflict_filtering(struct region_state *s, bool enabled)
 {
     s->conflict_rules = enabled;
 }
@@ -225,7 +225,7 @@ void region_advance_stable_vector(struct region_state *s, uint32_t group,
     g->unswept = true;
 }
 
-bool region_data_is_ahead_of_vector(const struct region_state *s, uint32_t group)
+bool region_data_is_ahead_of_version_vector(const struct region_state *s, uint32_t group)
 {
     const struct group *g = &s->groups[group];
     for (size_t i = 0; i < g->rows.n; i++) {
@@ -362,7 +362,7 @@ struct region_vector region_visible_version_vector(const struct region_state *s,
                                                    struct arena *arena)
 {
     const struct region_vector *applied = region_applied_version_vector(s, group);
-    if (applied == &empty || !region_data_is_ahead_of_vector(s, group))
+    if (applied == &empty || !region_data_is_ahead_of_version_vector(s, group))
         return *applied;
     const struct group *g = &s->groups[group];
     struct region_vector v = { 0 };
@@ -463,7 +463,8 @@ const struct span *region_get_users_to_log_out(const struct region_state *s, siz
 bool region_is_catching_up(const struct region_state *s, uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX &&
-           (region_is_replication_paused(s, group) || region_data_is_ahead_of_vector(s, group));
+           (region_is_replication_paused(s, group) ||
+            region_data_is_ahead_of_version_vector(s, group));
 }
 
 uint64_t region_dependency_record_number(const struct region_state *s, uint32_t group,
@@ -483,7 +484,7 @@ uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
     return lost;
 }
 
-int64_t region_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms)
+int64_t region_clock_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms)
 {
     int64_t due = region_hlc_ms(hlc) - REGION_AHEAD_MS;
     return due <= wall_ms || (s && due <= state_table(s)->accepted_ms) ? 0 : due - wall_ms;

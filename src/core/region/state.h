@@ -57,11 +57,11 @@ void region_enable_failover_features(struct region_state *s, bool enabled);
 /* Enables the behavior added in cluster version 20. Version number ranges (era.h) survive every
  * change of a prefix's sharing rule, and a mount's lowered TTLs apply even if the mount has moved.
  * Call before each command that may write shared keys. */
-void region_enable_persistent_epochs(struct region_state *s, bool enabled);
+void region_enable_durable_failover_epochs(struct region_state *s, bool enabled);
 /* Enables the behavior added in cluster version 21. A stored conflict omits a secret's destroyed
  * versions. No conflicts are stored for the keys that record resolved conflicts (KEYS_RESOLVED).
  * Call before each command that may write shared keys. */
-void region_set_conflict_rules(struct region_state *s, bool enabled);
+void region_enable_conflict_filtering(struct region_state *s, bool enabled);
 
 /* Returns the user whose deletion the last command received through anti-entropy, or an empty span.
  * If the user has been recreated, this is the only sign of the deletion. */

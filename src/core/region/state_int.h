@@ -141,8 +141,8 @@ struct region_state {
     bool vault_rules;      /* see region_enable_vault_merging */
     bool rewind_rules;     /* see region_enable_disk_rollback_handling */
     bool failover_rules;   /* see region_enable_failover_features */
-    bool era_rules;        /* see region_enable_persistent_epochs */
-    bool conflict_rules;   /* see region_set_conflict_rules */
+    bool era_rules;        /* see region_enable_durable_failover_epochs */
+    bool conflict_rules;   /* see region_enable_conflict_filtering */
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
     struct arena out;
     struct buf scratch;
@@ -181,7 +181,7 @@ bool region_has_applied_vector(const struct region_state *s, uint32_t group,
 bool region_is_replication_paused(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied entries from records that the applied version vector does not
  * include yet. */
-bool region_data_is_ahead_of_vector(const struct region_state *s, uint32_t group);
+bool region_data_is_ahead_of_version_vector(const struct region_state *s, uint32_t group);
 void region_advance_stable_vector(struct region_state *s, uint32_t group,
                                   const struct region_vector *v);
 /* Begins a store transaction, unless this command already has one. */
@@ -403,17 +403,16 @@ struct era_carry {
     struct span prefix; /* empty if there is nothing to carry over */
     uint64_t takeovers;
 };
-struct era_carry failover_epoch_before_rule_change(const struct region_state *s,
-                                                   struct arena *arena);
-void failover_epoch_after_rule_change(struct region_state *s, struct era_carry carry,
-                                      int64_t now_ms);
+struct era_carry failover_epoch_save_for_rule_change(const struct region_state *s,
+                                                     struct arena *arena);
+void failover_epoch_restore_saved(struct region_state *s, struct era_carry carry, int64_t now_ms);
 /* Raises this home region's range of version numbers (era.h) above the versions that the prefix's
  * keys got under earlier sharing rules. */
-void failover_epoch_raise_above_stored(struct region_state *s, const struct region_rule *rule,
-                                       int64_t now_ms);
-/* Calls failover_epoch_raise_above_stored for each prefix that this region is about to share as its
- * home. */
-void failover_epoch_raise_for_new_rules(struct region_state *s, int64_t now_ms);
+void failover_epoch_bump_past_key_versions(struct region_state *s, const struct region_rule *rule,
+                                           int64_t now_ms);
+/* Calls failover_epoch_bump_past_key_versions for each prefix that this region is about to share as
+ * its home. */
+void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
 
@@ -429,19 +428,19 @@ void region_write_auth_record(struct region_state *s, uint64_t hlc, const struct
                               size_t n, const struct region_write_info *about);
 /* True if the deletion `lost` takes effect although it lost to `won`. Its writer also deleted the
  * enclosing Vault mount or AppRole, so the home region will delete `won`. */
-bool revocation_cascades_to_winner(const struct region_state *s, const struct entry *lost,
-                                   const struct entry *won);
+bool revocation_will_delete_winning_write(const struct region_state *s, const struct entry *lost,
+                                          const struct entry *won);
 /* True if revocation markers will apply every change of the losing write `lost` to the winning
  * secret `won`. */
-bool revocation_covers_secret_change(const struct region_state *s, const struct entry *lost,
-                                     const struct entry *won);
+bool revocations_subsume_lost_secret_write(const struct region_state *s, const struct entry *lost,
+                                           const struct entry *won);
 /* Call before storing the secret `lost` as a conflict. Erases the versions that another home region
  * has destroyed, so that the conflict does not preserve their data. */
 void revocation_erase_destroyed_versions(const struct region_state *s, struct entry *lost,
                                          struct arena *arena);
 /* True if the deletion e has a revocation marker, so that it takes effect even if it loses to a
  * concurrent write. */
-bool revocation_covers_deletion(const struct region_state *s, const struct entry *e);
+bool deletion_has_revocation_marker(const struct region_state *s, const struct entry *e);
 /* True if the revocation marker's record was discarded, but revocation_enforce_all will replicate
  * the marker again. */
 bool revocation_needs_rereplication(const struct region_state *s, struct span marker);
@@ -475,24 +474,24 @@ struct heads {
     struct region_vector applied, stable;
     struct span homes;
 };
-void stream_positions_encode(const struct region_state *s, uint32_t group, bool with_details,
-                             struct buf *out);
-bool stream_positions_decode(struct span bytes, struct arena *arena, struct heads *out);
+void replication_positions_encode(const struct region_state *s, uint32_t group, bool with_details,
+                                  struct buf *out);
+bool replication_positions_decode(struct span bytes, struct arena *arena, struct heads *out);
 enum err anti_entropy_begin_merge(struct region_state *s, const struct region_command *c,
                                   struct arena *arena);
 enum err anti_entropy_merge_entry(struct region_state *s, const struct region_command *c);
 enum err anti_entropy_finish_merge(struct region_state *s, const struct region_command *c,
                                    struct arena *arena);
 void anti_entropy_abort_merge(struct region_state *s, uint32_t group);
-bool merge_entry_needs_repair(const struct region_state *s, const struct entry *theirs);
+bool anti_entropy_entry_needs_repair(const struct region_state *s, const struct entry *theirs);
 /* Finds the value that the local entry `here` overwrote, if `here` is another region's write that
  * has since been discarded. This happens when anti-entropy copies a write and the source region is
  * lost before the run completes. Returns false if there is no such value. */
-bool merge_find_overwritten_value(const struct region_state *s, const struct entry *here,
-                                  struct entry *out);
-bool merge_must_discard_entry(const struct region_state *s, uint32_t group,
-                              const struct entry *here);
-enum err merge_apply_repair_command(struct region_state *s, const struct region_command *c);
+bool anti_entropy_find_overwritten_value(const struct region_state *s, const struct entry *here,
+                                         struct entry *out);
+bool anti_entropy_must_discard_entry(const struct region_state *s, uint32_t group,
+                                     const struct entry *here);
+enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c);
 
 /* ---- origin.c ---- */
 
@@ -500,7 +499,7 @@ enum err merge_apply_repair_command(struct region_state *s, const struct region_
 struct before_table {
     uint64_t origin; /* this region's writer id */
     /* Bit mask of the groups in which our records from a retired writer id may differ from other
-     * regions' copies (region_sync_maybe_diverged_groups). */
+     * regions' copies (region_sync_find_groups_that_may_fork). */
     uint64_t unverified;
     bool restored; /* this region was restored from a backup, and has written nothing since */
 };
@@ -527,14 +526,14 @@ bool region_entry_predates_prefix_rule(const struct region_state *s, uint32_t gr
                                        const struct entry *e);
 /* True if `e` was replicated under an earlier sharing rule of its prefix. Every region under that
  * rule had `e`, because a rule is replaced only once they all have the same writes. */
-bool rule_change_entry_was_replicated(const struct region_state *s, const struct entry *e);
+bool region_entry_synced_under_old_rule(const struct region_state *s, const struct entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */
 void region_save_late_write_as_conflict(struct region_state *s, const struct entry *late);
 /* Call after sharing rules were replaced. Moves CRDT parts to their new replication group, and
  * drops the items that are no longer needed. */
-void rule_change_regroup_crdt_items(struct region_state *s);
-void rule_change_delete_leftover_key(struct region_state *s, uint8_t space, struct span key,
+void region_move_crdt_parts_to_new_group(struct region_state *s);
+void prefix_rule_delete_leftover_key(struct region_state *s, uint8_t space, struct span key,
                                      bool outdated, int64_t now_ms);
 
 /* ---- verdict.c ---- */

@@ -28,7 +28,7 @@ void region_sync_set_leader(struct region_sync *y, bool leads)
     y->exchange.waits = false;
     anti_entropy_close(y);
     region_rereplication_stop(y);
-    rule_change_cleanup_stop(y);
+    prefix_rule_change_cleanup_stop(y);
     y->bisection.version = 0;
     y->pending = 0;
     y->status.no_source = false;
@@ -162,7 +162,7 @@ static bool peer_has_auth(const struct region_sync *y, uint32_t group)
     return false;
 }
 
-bool region_auth_is_off_unlike_peers(const struct region_sync *y, uint32_t group)
+bool region_auth_is_off_but_on_in_peers(const struct region_sync *y, uint32_t group)
 {
     return !auth_enabled((*y->state)->auth) && peer_has_auth(y, group);
 }
@@ -196,7 +196,7 @@ static void expel_silent(struct region_sync *y, const struct region_state *s)
         first = first && i > 0;
     }
     if (region_find_prefix_without_replica(t, silent, 0) ||
-        region_auth_is_off_unlike_peers(y, AUTH_GROUP))
+        region_auth_is_off_but_on_in_peers(y, AUTH_GROUP))
         return;
     if (news && 2 * (t->n_regions - n) + first > t->n_regions)
         sync_propose_region_table_change(y, (struct region_change){ .kind = REGION_CHANGE_EXPEL,
@@ -227,7 +227,7 @@ static void each_second(struct region_sync *y, const struct region_state *s)
     y->stable_ms = y->now_ms + SYNC_RETRY_MS;
     remember_peer_auth(y, s);
     expel_silent(y, s);
-    struct span returning = region_get_rejoining_name(s->table);
+    struct span returning = region_name_of_rejoining_region(s->table);
     y->returning_s = returning.len ? y->returning_s + 1 : 0;
     if (y->returning_s > SYNC_RETURN_S)
         sync_propose_region_table_change(
@@ -240,12 +240,12 @@ static void each_second(struct region_sync *y, const struct region_state *s)
                 y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
     for (size_t i = 0; i < t->n_groups; i++)
         sync_advance_stable_vector(y, t->groups[i].id);
-    rule_change_activate_if_ready(y);
+    prefix_rule_activate_next_if_ready(y);
 }
 
 static void step_while_removed(struct region_sync *y, const struct region_state *s)
 {
-    rule_change_cleanup_stop(y);
+    prefix_rule_change_cleanup_stop(y);
     anti_entropy_close(y);
     region_rereplication_stop(y);
     if (regions_removal_reason(s->table) == REGION_END_LEFT && region_has_replicated_data(s))
@@ -280,7 +280,7 @@ bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
     if (y->comparison && !y->pending)
         more = anti_entropy_run_step(y) || more;
     if (!y->pending)
-        more = rule_change_cleanup_step(y) || more;
+        more = prefix_rule_change_cleanup_step(y) || more;
     if (now_ms >= y->stable_ms)
         each_second(y, s);
     return more;

@@ -101,7 +101,7 @@ void region_sync_on_records_unavailable(struct region_sync *y, struct span regio
 /* Call before proposing REGION_DO_GOSSIP. If the message's table retires a writer id, our records
  * of that writer may differ from other regions' records with the same numbers. Returns a bit mask
  * of the groups in which the chain hashes cannot prove that they match. */
-uint64_t region_sync_maybe_diverged_groups(const struct region_sync *y, struct span gossip);
+uint64_t region_sync_find_groups_that_may_fork(const struct region_sync *y, struct span gossip);
 /* After a split brain, adopting the region table in `gossip` discards our side's writes since the
  * split. Returns true if that would silently undo deletions or revocations, because we have already
  * dropped their tombstones. */
@@ -160,4 +160,4 @@ bool anti_entropy_server_step(struct region_source *x, int64_t now_ms, struct bu
 
 /* True if authentication is off in this region but on in another region of the group. Anybody could
  * then control this region, so it must not become a home region or remove other regions. */
-bool region_auth_is_off_unlike_peers(const struct region_sync *y, uint32_t group);
+bool region_auth_is_off_but_on_in_peers(const struct region_sync *y, uint32_t group);

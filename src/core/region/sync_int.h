@@ -192,9 +192,9 @@ bool region_detect_diverged_history(struct region_sync *y); /* true if it propos
 bool region_renew_writer_id_step(struct region_sync *y);
 bool region_rereplication_step(struct region_sync *y);
 void region_rereplication_stop(struct region_sync *y);
-void rule_change_activate_if_ready(struct region_sync *y);
-bool rule_change_cleanup_step(struct region_sync *y);
-void rule_change_cleanup_stop(struct region_sync *y);
+void prefix_rule_activate_next_if_ready(struct region_sync *y);
+bool prefix_rule_change_cleanup_step(struct region_sync *y);
+void prefix_rule_change_cleanup_stop(struct region_sync *y);
 void catch_up_start_if_needed(struct region_sync *y);
 
 /* ---- verify.c ---- */
@@ -218,8 +218,8 @@ void history_check_switch_to_source_peer(struct region_sync *y, const struct ver
 /* True if the local entry `e` comes from a writer whose history we could not verify against the
  * source region's. The source then may never have had `e`, even though it has applied a record with
  * the same number. */
-bool history_check_failed_for_entry(const struct region_sync *y, const struct verification *v,
-                                    const struct entry *e);
+bool history_source_may_have_missed_entry(const struct region_sync *y, const struct verification *v,
+                                          const struct entry *e);
 
 /* ---- compare.c ---- */
 

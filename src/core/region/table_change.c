@@ -248,7 +248,7 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
                                struct draft *d)
 {
     const struct region_table *was = &r->now.table;
-    struct span returning = region_get_rejoining_name(r);
+    struct span returning = region_name_of_rejoining_region(r);
     /* If a removed region is in the middle of rejoining, cancel that by retiring its writer id. The
      * region may have failed again, and if it is alive it will retry. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {

@@ -258,7 +258,7 @@ void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint
     r->turns.n = kept;
 }
 
-void region_drop_homes_of_old_rules(struct regions *r, const struct region_table *t)
+void region_clear_homes_of_changed_prefixes(struct regions *r, const struct region_table *t)
 {
     for (size_t i = 0; i < r->homes.n; i++) {
         struct home *h = &r->homes.items[i];

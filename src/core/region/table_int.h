@@ -136,7 +136,7 @@ bool region_new_writer_id_is_confirmed(const struct regions *r);
 void region_activate_new_writer_id(struct regions *r, const struct ending *endings,
                                    struct arena *arena);
 /* Returns the removed region whose rejoin this region has confirmed, or an empty name. */
-struct span region_get_rejoining_name(const struct regions *r);
+struct span region_name_of_rejoining_region(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void region_table_mark_joining(struct regions *r, uint32_t group);
 
@@ -153,7 +153,7 @@ void region_record_home_move(struct regions *r, struct span prefix, struct turn 
 void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t origin,
                                          uint64_t number);
 /* Clears the recorded home region of each prefix whose rule the new table t replaces or drops. */
-void region_drop_homes_of_old_rules(struct regions *r, const struct region_table *t);
+void region_clear_homes_of_changed_prefixes(struct regions *r, const struct region_table *t);
 /* True if an operation that moves a home region was written under an earlier sharing rule of its
  * prefix. */
 bool region_home_move_is_stale(const struct regions *r, struct span body, uint32_t group,

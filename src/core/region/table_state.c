@@ -191,7 +191,7 @@ void regions_mark_joined(struct regions *r, uint32_t group)
         }
 }
 
-struct span region_get_rejoining_name(const struct regions *r)
+struct span region_name_of_rejoining_region(const struct regions *r)
 {
     bool outsider = r->now.table.epoch && r->proposer != r->origin &&
                     region_find_by_writer_id(&r->now.table, r->proposer) < 0;
@@ -267,7 +267,7 @@ void region_table_activate(struct regions *r, const struct region_table *t, int6
             region_table_mark_joining(r, id);
     }
     if (t->cut != was->cut)
-        region_drop_homes_of_old_rules(r, t);
+        region_clear_homes_of_changed_prefixes(r, t);
     follow_origin(r, t, now_ms);
     region_table_copy_set(&r->now, r->alloc, t);
     region_table_copy_clear(&r->next);

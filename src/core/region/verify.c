@@ -94,8 +94,8 @@ bool history_check_step(struct region_sync *y, struct verification *v)
     return true;
 }
 
-bool history_check_failed_for_entry(const struct region_sync *y, const struct verification *v,
-                                    const struct entry *e)
+bool history_source_may_have_missed_entry(const struct region_sync *y, const struct verification *v,
+                                          const struct entry *e)
 {
     return entry_is_valid(e) && entry_is_in_vector(e, &v->unverified) &&
            !is_stable(y, v, (struct region_dot){ e->origin, e->number });

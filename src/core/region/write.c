@@ -65,7 +65,7 @@ struct region_mark region_write_record(struct region_state *s, uint32_t group, u
                                .ops = ops,
                                .n_ops = n };
     find_deps(s, group, &r.deps);
-    r.ahead = region_data_is_ahead_of_vector(s, group);
+    r.ahead = region_data_is_ahead_of_version_vector(s, group);
     r.applied = s->groups[group].applied;
     buf_reset(&s->scratch);
     region_record_encode(&r, &s->scratch);

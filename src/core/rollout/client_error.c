@@ -11,8 +11,8 @@
 /* Reasons are truncated, so a long key is shortened to a prefix to leave room for the error. */
 enum { TAG_BYTES_MAX = 160 };
 
-struct span client_error_tag_with_key(struct span error, struct span key, bool prefix,
-                                      struct arena *arena)
+struct span client_error_restrict_to_key_readers(struct span error, struct span key, bool prefix,
+                                                 struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);

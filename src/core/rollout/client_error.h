@@ -11,8 +11,8 @@
 
 /* Prepends a tag that restricts the error text to users who can read `key`, or all keys below it if
  * `prefix` is set. */
-struct span client_error_tag_with_key(struct span error, struct span key, bool prefix,
-                                      struct arena *arena);
+struct span client_error_restrict_to_key_readers(struct span error, struct span key, bool prefix,
+                                                 struct arena *arena);
 
 /* Returns true if the caller may read the range. `end` is empty for a single key. */
 typedef bool client_error_allows(const void *context, struct span key, struct span end);

@@ -157,7 +157,7 @@ static bool continue_rollout(struct step_context *x)
 static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
-    int64_t bound = rollout_throttle_wave_by_restarts(&x->r->plan, s, x->f->census, x->arena);
+    int64_t bound = rollout_max_bucket_for_restart_limit(&x->r->plan, s, x->f->census, x->arena);
     bool writes = bound > rollout_current_wave_bound(s) || s->skip;
     if (!writes)
         return continue_rollout(x);
@@ -175,14 +175,14 @@ static bool fill_wave(struct step_context *x)
 
 static void set_goal(struct step_context *x, int64_t goal)
 {
-    int64_t stop = rollout_next_bake_threshold(&x->r->plan, x->s, x->f->census);
+    int64_t stop = rollout_next_bucket_to_pause_at(&x->r->plan, x->s, x->f->census);
     x->s->goal = stop < goal ? stop : goal;
     x->s->final_goal = stop < goal ? goal : 0;
 }
 
 /* Lets the current wave grow towards its full size after a pause partway through. The pause
  * observes an environment whose clients missed an earlier, smaller wave
- * (rollout_next_bake_threshold). */
+ * (rollout_next_bucket_to_pause_at). */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);
@@ -271,7 +271,8 @@ static struct rollout_selection limit_refill(const struct step_context *x,
     size_t wave = grown.n_waves - 1;
     int64_t bound = x->s->bounds[wave];
     grown.bounds[wave] = 0;
-    int64_t paced = rollout_throttle_wave_by_restarts(&x->r->plan, &grown, x->f->census, x->arena);
+    int64_t paced =
+        rollout_max_bucket_for_restart_limit(&x->r->plan, &grown, x->f->census, x->arena);
     if (paced >= bound || !(old->limited >> wave & 1))
         return kept;
     if (kept.limits[wave] > paced)

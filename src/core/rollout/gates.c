@@ -172,7 +172,7 @@ void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader
 {
     struct rollout_gate_result *clients = &m->gates[ROLLOUT_CLIENTS];
     *clients = evaluate_clients(r, m, f, k);
-    rollout_keep_worse_result(clients, rollout_evaluate_region_reports(r, f, k->failed));
+    rollout_keep_worse_gate_result(clients, rollout_evaluate_region_reports(r, f, k->failed));
     m->gates[ROLLOUT_HEALTH] = evaluate_health(r, m, f->now_ms, k);
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind == ROLLOUT_PERSON)

@@ -23,8 +23,8 @@ struct span rollout_flag_key_for_override(struct span pending, struct keys_buffe
     return buffer->key = span_of(buffer->bytes, root.len + rest.len);
 }
 
-struct kv_range_result rollout_list_overrides(const struct kv *kv, int64_t revision,
-                                              struct arena *arena)
+struct kv_range_result rollout_list_local_flag_overrides(const struct kv *kv, int64_t revision,
+                                                         struct arena *arena)
 {
     struct kv_range all = { .key = ROLLOUT_OVERRIDES,
                             .range_end = kv_prefix_end(ROLLOUT_OVERRIDES, arena),
@@ -33,7 +33,8 @@ struct kv_range_result rollout_list_overrides(const struct kv *kv, int64_t revis
     return kv_range(kv, &all, arena, &found) == ERR_OK ? found : (struct kv_range_result){ 0 };
 }
 
-const struct kv_version *rollout_find_override(const struct rollout_view *v, struct span key)
+const struct kv_version *rollout_find_local_flag_override(const struct rollout_view *v,
+                                                          struct span key)
 {
     struct keys_buffer buffer;
     if (!v || !v->set->n_overrides || !span_starts(key, keys_prefix(KEYS_FLAG)))

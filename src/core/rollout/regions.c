@@ -66,7 +66,7 @@ static int severity(enum rollout_verdict v)
     return v == ROLLOUT_BREAKS ? 3 : v == ROLLOUT_HOLDS ? 2 : v == ROLLOUT_PENDING;
 }
 
-void rollout_keep_worse_result(struct rollout_gate_result *a, struct rollout_gate_result by)
+void rollout_keep_worse_gate_result(struct rollout_gate_result *a, struct rollout_gate_result by)
 {
     if (severity(by.verdict) > severity(a->verdict))
         *a = by;
@@ -125,7 +125,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
     struct rollout_gate_result worst = m->gates[ROLLOUT_CLIENTS];
     struct buf b;
     struct jsonw w = { &b, false };
-    rollout_keep_worse_result(&worst, m->gates[ROLLOUT_HEALTH]);
+    rollout_keep_worse_gate_result(&worst, m->gates[ROLLOUT_HEALTH]);
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
     jsonw_put_number_if_set(&w, "wave", (int64_t)s->n_waves);
@@ -161,27 +161,27 @@ struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout 
         struct span name = seen->tally.name;
         failed += seen->tally.failed;
         if (seen->silent)
-            rollout_keep_worse_result(
+            rollout_keep_worse_gate_result(
                 &all,
                 rollout_make_gate_result(ROLLOUT_HOLDS, "region %.*s is silent", SPAN_ARG(name)));
         if (!is_current(seen, &r->state))
-            rollout_keep_worse_result(
+            rollout_keep_worse_gate_result(
                 &all, rollout_make_gate_result(ROLLOUT_PENDING,
                                                "region %.*s has not reported on this wave",
                                                SPAN_ARG(name)));
-        rollout_keep_worse_result(&all,
-                                  rollout_make_gate_result(seen->verdict, "region %.*s: %.*s",
-                                                           SPAN_ARG(name), SPAN_ARG(seen->why)));
+        rollout_keep_worse_gate_result(
+            &all, rollout_make_gate_result(seen->verdict, "region %.*s: %.*s", SPAN_ARG(name),
+                                           SPAN_ARG(seen->why)));
     }
     if (failed > r->plan.errors_max)
-        rollout_keep_worse_result(
+        rollout_keep_worse_gate_result(
             &all,
             rollout_make_gate_result(ROLLOUT_BREAKS, "%lld units of all regions report errors",
                                      (long long)failed));
     /* A gate failed here while another region was still the home and drove the rollout. That
      * failure still counts. */
     if (r->stopped)
-        rollout_keep_worse_result(
+        rollout_keep_worse_gate_result(
             &all, rollout_make_gate_result(ROLLOUT_BREAKS, "this region has stopped it"));
     return all;
 }

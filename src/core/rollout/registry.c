@@ -100,9 +100,10 @@ static void build_index(struct rollout_registry *g, const struct kv *kv)
     arena_close(&scratch);
 }
 
-const struct kv_version *rollout_find_registration(struct rollout_index *x, const struct kv *kv,
-                                                   struct span client, struct span instance,
-                                                   const struct rollout_registrants *trusted)
+const struct kv_version *rollout_find_client_in_registry(struct rollout_index *x,
+                                                         const struct kv *kv, struct span client,
+                                                         struct span instance,
+                                                         const struct rollout_registrants *trusted)
 {
     struct rollout_registry *g = rollout_get_service_index(x);
     if (!g->built)
@@ -125,8 +126,8 @@ struct span rollout_labels_from_registry(struct rollout_index *x, const struct k
                                          struct arena *arena)
 {
     const struct kv_version *v =
-        rollout_find_registration(x, kv, rollout_get_label(labels, SPAN("client")),
-                                  rollout_get_label(labels, SPAN("instance")), trusted);
+        rollout_find_client_in_registry(x, kv, rollout_get_label(labels, SPAN("client")),
+                                        rollout_get_label(labels, SPAN("instance")), trusted);
     const struct jdoc *record = v ? rollout_parse_object(kv_value(v), arena) : NULL;
     if (!record)
         return SPAN_NONE;

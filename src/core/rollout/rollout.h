@@ -323,7 +323,7 @@ const struct rollout *rollout_find_by_changed_key(const struct rollout_set *s, s
 /* True if a write to this key could change the set of active rollouts. */
 bool rollout_key_affects_active_set(const struct rollout_set *s, struct span key);
 /* Returns the id of an older rollout that r must wait for, or 0. */
-int64_t rollout_find_blocker_id(const struct rollout_set *s, const struct rollout *r);
+int64_t rollout_find_blocking_rollout_id(const struct rollout_set *s, const struct rollout *r);
 
 /* ---- choosing the value for a caller ---- */
 
@@ -369,12 +369,13 @@ struct span rollout_override_key_for_flag(struct span key, struct keys_buffer *b
 /* Given the key of a region-local flag override, returns the key of the flag. Returns an empty span
  * for any other key. */
 struct span rollout_flag_key_for_override(struct span pending, struct keys_buffer *buffer);
-struct kv_range_result rollout_list_overrides(const struct kv *kv, int64_t revision,
-                                              struct arena *arena);
+struct kv_range_result rollout_list_local_flag_overrides(const struct kv *kv, int64_t revision,
+                                                         struct arena *arena);
 /* Returns the override that switches this flag off in this region, or NULL. An override can exist
  * for a flag that the environment merely inherits. rollout_select_version prefers an override to
  * everything else. */
-const struct kv_version *rollout_find_override(const struct rollout_view *v, struct span key);
+const struct kv_version *rollout_find_local_flag_override(const struct rollout_view *v,
+                                                          struct span key);
 
 /* Says which rollout, if any, affects a config or flag version that is returned to a caller. */
 struct rollout_mark {
@@ -428,9 +429,10 @@ struct rollout_registrants {
 };
 /* Returns the service registry record that names this client and instance, or NULL. Only records
  * written by a trusted user, or while authentication was off, are considered. */
-const struct kv_version *rollout_find_registration(struct rollout_index *x, const struct kv *kv,
-                                                   struct span client, struct span instance,
-                                                   const struct rollout_registrants *trusted);
+const struct kv_version *rollout_find_client_in_registry(struct rollout_index *x,
+                                                         const struct kv *kv, struct span client,
+                                                         struct span instance,
+                                                         const struct rollout_registrants *trusted);
 /* Returns extra labels for a client, taken from the zone and metadata of its service registration.
  * Names already in `labels` are skipped. The result has the form "; name=value; ...". */
 struct span rollout_labels_from_registry(struct rollout_index *x, const struct kv *kv,

@@ -88,13 +88,13 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 /* Returns the hash value at which the current wave must pause for observation, or ROLLOUT_BOUND_ALL
  * for no pause. This keeps an environment from skipping a wave. For example, if it had no clients
  * during the 10% wave, the 50% wave pauses once 10% of its clients have the new values. */
-int64_t rollout_next_bake_threshold(const struct rollout_plan *p, const struct rollout_state *s,
-                                    const struct rollout_census *c);
+int64_t rollout_next_bucket_to_pause_at(const struct rollout_plan *p, const struct rollout_state *s,
+                                        const struct rollout_census *c);
 /* Returns how far the current wave's hash bound can rise without restarting too many instances of
  * one application at once. */
-int64_t rollout_throttle_wave_by_restarts(const struct rollout_plan *p,
-                                          const struct rollout_state *s,
-                                          const struct rollout_census *c, struct arena *arena);
+int64_t rollout_max_bucket_for_restart_limit(const struct rollout_plan *p,
+                                             const struct rollout_state *s,
+                                             const struct rollout_census *c, struct arena *arena);
 
 /* ---- gates.c ---- */
 
@@ -120,7 +120,8 @@ static inline int64_t rollout_current_wave_bound(const struct rollout_state *s)
 void rollout_apply_local_region_report(struct rollout *r,
                                        const struct rollout_region_report *local_report);
 /* Replaces *a with the candidate if the candidate's verdict is worse. */
-void rollout_keep_worse_result(struct rollout_gate_result *a, struct rollout_gate_result candidate);
+void rollout_keep_worse_gate_result(struct rollout_gate_result *a,
+                                    struct rollout_gate_result candidate);
 /* Combines the other regions' reports into one verdict. `failed` is the number of client groups in
  * this region that report errors. */
 struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout *r,

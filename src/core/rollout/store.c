@@ -97,7 +97,7 @@ struct rollout *rollout_load(const struct kv *kv, int64_t id, int64_t revision, 
 static void load_overrides(struct rollout_set *s, const struct kv *kv, int64_t revision,
                            struct arena *arena)
 {
-    struct kv_range_result all = rollout_list_overrides(kv, revision, arena);
+    struct kv_range_result all = rollout_list_local_flag_overrides(kv, revision, arena);
     struct span *keys = all.n ? ARENA_ARRAY(arena, struct span, all.n) : NULL;
     struct keys_buffer buffer;
     for (size_t i = 0; i < all.n; i++)
@@ -180,7 +180,7 @@ static bool scopes_overlap(const struct rollout_plan *a, const struct rollout_pl
     return false;
 }
 
-int64_t rollout_find_blocker_id(const struct rollout_set *s, const struct rollout *r)
+int64_t rollout_find_blocking_rollout_id(const struct rollout_set *s, const struct rollout *r)
 {
     if (r->plan.beside || r->state.n_waves)
         return 0;

@@ -100,7 +100,7 @@ static const struct kv_version *staged(const struct rollout_view *v, const struc
 const struct kv_version *rollout_select_version(const struct rollout_view *v, struct span key,
                                                 const struct kv_version *stored)
 {
-    const struct kv_version *override = rollout_find_override(v, key);
+    const struct kv_version *override = rollout_find_local_flag_override(v, key);
     if (override)
         return override;
     for (size_t i = 0; v && !v->stable && i < v->set->n; i++) {
@@ -266,7 +266,7 @@ const char *rollout_merge_flag_versions(const struct rollout_plan *p, const stru
         }
     buf_text(&rule, "false]}");
     const char *why =
-        flagset_merge_by_condition(before, after, arena_take(arena, &rule), arena, &mix);
+        flagset_build_conditional_flag(before, after, arena_take(arena, &rule), arena, &mix);
     *out = arena_take(arena, &mix);
     return why;
 }

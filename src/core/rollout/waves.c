@@ -209,8 +209,8 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-int64_t rollout_next_bake_threshold(const struct rollout_plan *p, const struct rollout_state *s,
-                                    const struct rollout_census *c)
+int64_t rollout_next_bucket_to_pause_at(const struct rollout_plan *p, const struct rollout_state *s,
+                                        const struct rollout_census *c)
 {
     int64_t lowest = ROLLOUT_BOUND_ALL;
     for (struct rollout_census one = *c; next_environment(&one);)
@@ -253,9 +253,9 @@ static void count_once(int64_t *count, int64_t *last, const struct rollout_clien
     *last = (int64_t)x->place.bucket + 1;
 }
 
-int64_t rollout_throttle_wave_by_restarts(const struct rollout_plan *p,
-                                          const struct rollout_state *s,
-                                          const struct rollout_census *c, struct arena *arena)
+int64_t rollout_max_bucket_for_restart_limit(const struct rollout_plan *p,
+                                             const struct rollout_state *s,
+                                             const struct rollout_census *c, struct arena *arena)
 {
     int64_t bound = s->goal;
     struct map programs;

@@ -16,7 +16,7 @@ bool keyring_is_transit_key(struct span key)
            !span_starts(key, SPAN(SECRET_TRANSIT "~auth:"));
 }
 
-bool keyring_is_stored_at_key(struct span key)
+bool store_key_holds_keyring(struct span key)
 {
     return span_is(key, SECRET_SEAL) || span_starts(key, SPAN(SECRET_SEAL "/")) ||
            span_starts(key, SPAN(SECRET_MESH)) || keyring_is_transit_key(key);
@@ -89,7 +89,7 @@ struct keyring_loss keyring_find_keys_lost_in_conflict(struct span at, struct sp
     struct keyring_loss out = { 0 };
     struct secret_keys loser, winner;
     size_t n = 0, next = 0;
-    if (!keyring_is_stored_at_key(at) || (deleted && span_starts(at, SPAN(SECRET_TRANSIT))) ||
+    if (!store_key_holds_keyring(at) || (deleted && span_starts(at, SPAN(SECRET_TRANSIT))) ||
         secret_keys_read(lost, arena, &loser) != ERR_OK)
         return out;
     if (secret_keys_read(won, arena, &winner) != ERR_OK)

@@ -20,8 +20,8 @@
 #define KEYRING_DELETED KEYRING_KEPT "deleted/" /* fingerprints of deleted transit keys */
 
 /* True if the store key holds a key ring. */
-bool keyring_is_stored_at_key(struct span key);
-/* Like keyring_is_stored_at_key, but true only for a key of the transit engine. */
+bool store_key_holds_keyring(struct span key);
+/* Like store_key_holds_keyring, but true only for a key of the transit engine. */
 bool keyring_is_transit_key(struct span key);
 /* Returns the key prefix for the saved encryption keys of the key ring stored at `at`. `root` is
  * KEYRING_KEPT or KEYRING_NEW. */

@@ -362,7 +362,7 @@ static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
         r->look *= 2;
 }
 
-bool watch_is_idle(const struct watch_hub *hub)
+bool watch_has_no_catch_up_work(const struct watch_hub *hub)
 {
     return !hub->n_behind && !hub->keeps;
 }

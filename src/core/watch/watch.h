@@ -118,7 +118,7 @@ struct watch_news {
 };
 
 /* Nobody is behind, and there is nothing to tidy: the calls above and below have nothing to do. */
-bool watch_is_idle(const struct watch_hub *hub);
+bool watch_has_no_catch_up_work(const struct watch_hub *hub);
 /* One step of one run, each in turn: about WATCH_CATCH_UP_MAX history entries, or as many watchers
  * moved, less when many hear of them. In the arena. False: nobody reads. */
 bool watch_read_history_step(struct watch_hub *hub, const struct kv *kv, struct arena *arena,

@@ -444,7 +444,7 @@ const char *x509_verify_member_cert(struct span certificate, struct span chain, 
     return error ? X509_verify_cert_error_string(error) : NULL;
 }
 
-const char *x509_verify_member_to_root(struct span certificate, struct span ca)
+const char *x509_verify_member_chain_to_root(struct span certificate, struct span ca)
 {
     int error = verify_member(certificate, ca, ca, 0);
     if (error == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT)

@@ -69,7 +69,7 @@ const char *x509_verify_member_cert(struct span certificate, struct span chain,
 /* Like x509_verify_member_cert, with `ca` as the trusted CA. If `ca` also contains its root
  * certificate, the constraints and validity of all issuers are checked too, as clients that require
  * a complete chain would do. */
-const char *x509_verify_member_to_root(struct span certificate, struct span ca);
+const char *x509_verify_member_chain_to_root(struct span certificate, struct span ca);
 /* True if `reissued` is the same CA as `ca` (same subject and key), but has name constraints that
  * may reject a name which `ca` allows. Only the first certificate of each PEM text is used. */
 bool x509_narrows_name_constraints(struct span ca, struct span reissued);

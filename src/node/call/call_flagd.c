@@ -23,7 +23,7 @@ static void open_stream(struct call *call)
     if (e == ERR_OK && f->ask == FLAGD_SYNC)
         e = flagset_document(flagset_of_call(call), f->hash, &document);
     if (e != ERR_OK) {
-        audit_log_rejected_request(call, &f->request, e);
+        audit_log_request_outcome(call, &f->request, e);
         call_end(call, e);
         return;
     }

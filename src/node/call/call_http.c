@@ -418,7 +418,8 @@ static bool validates_on_old_state(const struct call *call)
     return !replica_cluster(n)->alone && !call->current && handler_of(call)->catches_up &&
            (dry_run || !read_barrier_is_unnecessary(n)) && cluster_can_serve_reads(n) &&
            rest_request_modifies_state(rest, &call->http) &&
-           (dry_run || !rest_accesses_plain_keys(rest) || rest_key_condition_needs_value(rest)) &&
+           (dry_run || !rest_accesses_plain_keys(rest) ||
+            rest_version_check_must_read_value(rest)) &&
            rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 

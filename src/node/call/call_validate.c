@@ -234,7 +234,7 @@ enum err call_check_raw_write(struct call *call, const struct request *r,
     if (e == ERR_OK)
         e = check_raw_guards(call, r, fence);
     if (e != ERR_OK)
-        audit_log_rejected_request(call, r, e);
+        audit_log_request_outcome(call, r, e);
     return e;
 }
 

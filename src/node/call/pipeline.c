@@ -764,10 +764,9 @@ static void change_members(struct call *call, const struct request *r, struct sp
         store_barrier(call, message);
         return;
     }
-    /* Record in the audit log that the membership change was requested. Despite the function's
-     * name, passing ERR_OK logs the outcome "asked", not a rejection. */
+    /* Record in the audit log that the membership change was requested. */
     if (!call->waiter.dry_run)
-        audit_log_rejected_request(call, r, ERR_OK);
+        audit_log_request_outcome(call, r, ERR_OK);
     call_change_members(call, r);
 }
 
@@ -799,7 +798,7 @@ void call_on_read_index(struct call *call, enum err e)
     if (e == ERR_OK && changes_members(&r)) { /* The caller may have lost its role meanwhile. */
         e = machine_permits(&n->machine, &r);
         if (e != ERR_OK)
-            audit_log_rejected_request(call, &r, e);
+            audit_log_request_outcome(call, &r, e);
     }
     if (e != ERR_OK)
         call_fail(call, e);
@@ -846,7 +845,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     if (e == ERR_OK)
         e = call->admitted ? admit_more_keys(call, NULL, r) : admit_request(call, r);
     if (e != ERR_OK) {
-        audit_log_rejected_request(call, r, e);
+        audit_log_request_outcome(call, r, e);
         call_end(call, e);
     } else if (r->type == REQUEST_LEASE_RENEW) {
         renew(call, r->lease.id);

@@ -426,7 +426,7 @@ struct note *audit_begin_write_record(struct call *call, const struct request *r
     return &note->note;
 }
 
-void audit_log_rejected_request(struct call *call, const struct request *r, enum err e)
+void audit_log_request_outcome(struct call *call, const struct request *r, enum err e)
 {
     audit_end(call->node, begin_record(call, r), e, NULL, NULL);
 }

@@ -8,7 +8,8 @@ static const struct kv_version *serve_flag(const void *index, const struct kv *k
                                            const struct kv_version *stored)
 {
     struct rollout_view view = { .set = rollout_active_set(index), .kv = kv };
-    return stored ? rollout_select_version(&view, key, stored) : rollout_find_override(&view, key);
+    return stored ? rollout_select_version(&view, key, stored)
+                  : rollout_find_local_flag_override(&view, key);
 }
 
 static bool open(struct node *n)

@@ -101,8 +101,8 @@ typedef void audit_done(void *context, const struct audit_found *f);
 struct audit_query;
 enum err audit_start_search(struct node *n, const struct audit_query *query, audit_done *done,
                             void *context) MUST_CHECK;
-/* Logs a write that was rejected before it was proposed. */
-void audit_log_rejected_request(struct call *call, const struct request *r, enum err e);
+/* Logs a write that has not been proposed: as rejected with e, or as "asked" if e is ERR_OK. */
+void audit_log_request_outcome(struct call *call, const struct request *r, enum err e);
 /* audit_log_rejected_write logs a write to these resources that was refused before it was proposed.
  * It does nothing if the call has already been logged (call->audited). */
 struct call_resource;

@@ -236,7 +236,7 @@ static void read_catalog(struct consul_query *q, const struct catalog *c)
         q->call.wait_ms + q->call.wait_ms / 16 *
                               (int64_t)(prng_below(&q->owner->node->state.consul->prng, 256)) / 256;
     if (behind)
-        wait_ms = consul_remaining_catch_up_ms(q);
+        wait_ms = consul_remaining_index_wait_ms(q);
     if (!q->call.blocks || q->request.timed_out || (behind ? wait_ms <= 0 : index != q->call.index))
         respond_from_catalog(q, c);
     else
@@ -737,7 +737,7 @@ static void installed(struct node *n)
 static void tick(struct node *n)
 {
     consul_session_checks_tick(n);
-    consul_wake_on_new_permissions(n);
+    consul_wake_queries_on_acl_change(n);
     consul_cache_clear(n);
 }
 

@@ -114,7 +114,7 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
 int64_t consul_remaining_wait_ms(struct consul_query *q);
 /* Returns how much longer the query may wait for this member to reach the client's index. A query
  * uses either this function or consul_remaining_wait_ms, never both. */
-int64_t consul_remaining_catch_up_ms(struct consul_query *q);
+int64_t consul_remaining_index_wait_ms(struct consul_query *q);
 /* Call after a checkpoint has been loaded. Any key then counts as possibly changed up to the
  * checkpoint's revision, because a checkpoint does not show what was deleted, or undone by a
  * restore. */
@@ -136,7 +136,7 @@ void consul_wake_affected_queries(struct node *n, const struct catalog *c);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
 /* Ends the waits of callers whose permissions have changed, since their responses are filtered. */
-void consul_wake_on_new_permissions(struct node *n);
+void consul_wake_queries_on_acl_change(struct node *n);
 /* Makes all blocked queries respond, a few in each loop iteration. */
 void consul_wake_all_queries(struct node *n);
 bool consul_resume_due_queries(struct node *n);

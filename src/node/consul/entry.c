@@ -471,9 +471,9 @@ void consul_handle_catalog_write(struct call *call)
         deregister(call);
         return;
     }
-    registry_record_check_author(call, q->call.record.checks, q->call.record.n_checks);
+    registry_set_health_check_author(call, q->call.record.checks, q->call.record.n_checks);
     for (size_t i = 0; i < q->call.entry->n_checks; i++)
-        registry_record_check_author(call, &q->call.entry->checks[i].check, 1);
+        registry_set_health_check_author(call, &q->call.entry->checks[i].check, 1);
     bool known = catalog_parse_address(q->entering->agent, &ip);
     struct span address = q->call.entry->facts.address;
     if (!known && call->node->machine.level < MACHINE_LEVEL_CHECKS) {

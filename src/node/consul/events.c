@@ -187,7 +187,7 @@ void consul_list_events(struct consul_query *q)
     }
     if (filtered)
         consul_filter_readable(q, &found, LISTED_MAX);
-    uint64_t index = found.n ? consul_event_list_index(kv_value(found.items[0])) : 1;
+    uint64_t index = found.n ? consul_blocking_index_for_event(kv_value(found.items[0])) : 1;
     if (q->call.blocks && !q->request.timed_out && q->call.index == index)
         consul_suspend_blocking_query(q, CONSUL_OF_TREE, SPAN_NONE, root,
                                       consul_remaining_wait_ms(q));

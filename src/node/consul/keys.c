@@ -202,7 +202,7 @@ static void read_keys(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
-    int64_t wait_ms = ahead ? consul_remaining_catch_up_ms(q) : q->call.wait_ms;
+    int64_t wait_ms = ahead ? consul_remaining_index_wait_ms(q) : q->call.wait_ms;
     if (!q->call.blocks || q->request.timed_out ||
         (ahead ? wait_ms <= 0 : consul_keys_have_changed(q)) || is_stale_miss(q))
         respond_to_read(q);
@@ -247,7 +247,7 @@ static void respond_with_outcome(struct consul_query *q, int64_t revision)
 static void ops_written(struct consul_query *q, const struct reply *reply)
 {
     struct node *n = q->owner->node;
-    consul_kv_drop_deleted_results(&q->plan, n->machine.kv, &reply->txn, &n->turn);
+    consul_kv_omit_deleted_keys_in_result(&q->plan, n->machine.kv, &reply->txn, &n->turn);
     respond_with_outcome(q, reply->revision);
 }
 

@@ -109,7 +109,7 @@ int64_t consul_remaining_wait_ms(struct consul_query *q)
     return remaining_ms(q, q->call.wait_ms);
 }
 
-int64_t consul_remaining_catch_up_ms(struct consul_query *q)
+int64_t consul_remaining_index_wait_ms(struct consul_query *q)
 {
     return remaining_ms(q, CONSUL_CATCH_UP_MS);
 }
@@ -272,7 +272,7 @@ static void check_permissions(struct node *n, struct consul_query *q)
     }
 }
 
-void consul_wake_on_new_permissions(struct node *n)
+void consul_wake_queries_on_acl_change(struct node *n)
 {
     struct consul_waits *w = waits_of(n);
     int64_t now_ms = loop_now_ms(n->loop);

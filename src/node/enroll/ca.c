@@ -309,7 +309,8 @@ static const char *try_hosts(struct enroll_call *c, const struct new_ca *fresh, 
 {
     struct span ca = fresh->record.certificate;
     struct span certificate = sign(c->node, ca, fresh->key, csr, hosts, &c->arena);
-    return certificate.len ? x509_verify_member_to_root(certificate, ca) : "it is not a valid host";
+    return certificate.len ? x509_verify_member_chain_to_root(certificate, ca)
+                           : "it is not a valid host";
 }
 
 /* Checks that TLS accepts the new CA's certificates for all known hosts. Signing blocks the event

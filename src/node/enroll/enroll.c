@@ -120,7 +120,7 @@ static void on_tick(struct node *n)
      * shares, must not block startup. */
     if (n->state.enroll->current && !seal_awaits_key_service(n))
         listen_set_awaits_certificate(n, false);
-    enroll_reset_root_if_requested(n);
+    enroll_reset_root_password_if_asked(n);
 }
 
 static void measure(struct node *n, struct gauges *g)

@@ -164,4 +164,4 @@ void enroll_renew_cert_if_due(struct node *n);
 
 /* ---- root.c ---- */
 
-void enroll_reset_root_if_requested(struct node *n);
+void enroll_reset_root_password_if_asked(struct node *n);

@@ -127,7 +127,7 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    state[1] ^= catalog_uncommitted_query_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
+    state[1] ^= catalog_provisional_blocking_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
     struct share *s = response_cache_acquire(all, &n->alloc, buf_all(&question), state, &old);

@@ -26,8 +26,8 @@ static bool may_keep_house(const struct node *n)
 
 static void tick(struct node *n)
 {
-    heartbeat_poll_members(n);
-    registry_resync_query_indexes(n);
+    heartbeat_request_ages_from_members(n);
+    registry_resync_blocking_indexes(n);
     if (may_keep_house(n))
         registry_run_housekeeping(n);
 }

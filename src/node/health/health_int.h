@@ -46,7 +46,7 @@ void heartbeat_open(struct node *n);
 void heartbeat_close(struct node *n);
 void heartbeat_reset_history(struct node *n); /* called when the catalog is rebuilt */
 bool heartbeat_expire_overdue(struct node *n);
-void heartbeat_poll_members(struct node *n);
+void heartbeat_request_ages_from_members(struct node *n);
 bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Handles the result of probing the port of an instance whose TTL has expired. t is NULL if
  * the check no longer exists. */

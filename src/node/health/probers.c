@@ -133,7 +133,8 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_may_mark_critical(d->guard, i, registry_clock_ms(n), loop_wall_ms(n->loop)))
+    if (catalog_may_mark_critical_unconfirmed(d->guard, i, registry_clock_ms(n),
+                                              loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
     return catalog_pick_second_prober(d->catalog, i, from);
@@ -391,7 +392,7 @@ bool probers_run_due_checks(struct node *n)
     if (is_ready_leader(n) && now - d->probers.looked_ms >= PROBERS_LIVENESS_MS) {
         d->probers.looked_ms = now;
         catalog_mass_failure_guard_tick(d->guard, registry_clock_ms(n));
-        if (n->machine.level >= MACHINE_LEVEL_CHECKS && catalog_has_records(d->catalog))
+        if (n->machine.level >= MACHINE_LEVEL_CHECKS && catalog_has_registrations(d->catalog))
             update_assignment(n);
     }
     bool more = adopt_assignment(n);

@@ -234,8 +234,8 @@ static bool may_expire_now(struct node *n, const struct catalog_ttl *t)
     const struct catalog_instance *i = t->instance;
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
-           (alone ||
-            catalog_may_mark_critical(d->guard, i, registry_clock_ms(n), loop_wall_ms(n->loop)));
+           (alone || catalog_may_mark_critical_unconfirmed(d->guard, i, registry_clock_ms(n),
+                                                           loop_wall_ms(n->loop)));
 }
 
 /* Returns how long expiry of the check has been postponed. The start is in the record, so it
@@ -376,7 +376,7 @@ static bool run_as_leader(struct node *n)
         if (!all_answered(n) && registry_clock_ms(n) - h->since_ms < HEARTBEAT_COLLECT_MS)
             /* Keep waiting. This runs again when a member replies, or at the next tick. */
             return false;
-        catalog_set_default_heartbeat_time(n->state.health->catalog, h->known_ms);
+        catalog_set_assumed_last_heartbeat(n->state.health->catalog, h->known_ms);
         h->phase = HEARTBEAT_EXPIRING;
     }
     return handle_all_overdue(n);
@@ -396,7 +396,7 @@ bool heartbeat_expire_overdue(struct node *n)
     return run_as_leader(n) || more;
 }
 
-void heartbeat_poll_members(struct node *n)
+void heartbeat_request_ages_from_members(struct node *n)
 {
     registry_advance_clock(n);
     note_connected_members(n);

@@ -58,7 +58,7 @@ static enum err make_user(struct mesh_call *c)
     return e;
 }
 
-enum err mesh_admit_service(struct mesh_call *c)
+enum err mesh_create_service_join_token(struct mesh_call *c)
 {
     struct node *n = c->node;
     const struct mesh_rest_request *a = c->ask;
@@ -87,7 +87,7 @@ enum err mesh_admit_service(struct mesh_call *c)
     return ERR_OK;
 }
 
-enum err mesh_remove_service(struct mesh_call *c)
+enum err mesh_delete_service_user(struct mesh_call *c)
 {
     struct request r = { .type = REQUEST_USER_DELETE };
     r.auth.user = mesh_format_name(MESH_USER, c->ask->name, &c->call->arena);

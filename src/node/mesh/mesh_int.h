@@ -148,8 +148,8 @@ enum err mesh_issue_certificate(struct mesh_call *c);
 
 /* ---- admission.c ---- */
 
-enum err mesh_admit_service(struct mesh_call *c);
-enum err mesh_remove_service(struct mesh_call *c);
+enum err mesh_create_service_join_token(struct mesh_call *c);
+enum err mesh_delete_service_user(struct mesh_call *c);
 bool mesh_is_join_token(struct span token);
 /* Returns NULL if the request's join token is valid, or else the reason. t receives the write that
  * consumes one use of the token. */

@@ -38,11 +38,16 @@ static bool dates_the_ca(enum mesh_verb verb)
 static void run(struct call_request *request)
 {
     static enum err (*const verbs[])(struct mesh_call *) = {
-        [MESH_OVERVIEW] = mesh_handle_overview, [MESH_EXPLAIN] = mesh_explain_caller_access,
-        [MESH_TRUST] = mesh_get_trust_bundle,   [MESH_CERTIFICATE] = mesh_issue_certificate,
-        [MESH_INIT] = mesh_create_ca,           [MESH_ADMIT] = mesh_admit_service,
-        [MESH_REMOVE] = mesh_remove_service,    [MESH_REVOKE] = mesh_revoke_certificate,
-        [MESH_ROTATE] = mesh_rotate_ca,         [MESH_RENEW] = mesh_rotate_ca,
+        [MESH_OVERVIEW] = mesh_handle_overview,
+        [MESH_EXPLAIN] = mesh_explain_caller_access,
+        [MESH_TRUST] = mesh_get_trust_bundle,
+        [MESH_CERTIFICATE] = mesh_issue_certificate,
+        [MESH_INIT] = mesh_create_ca,
+        [MESH_ADMIT] = mesh_create_service_join_token,
+        [MESH_REMOVE] = mesh_delete_service_user,
+        [MESH_REVOKE] = mesh_revoke_certificate,
+        [MESH_ROTATE] = mesh_rotate_ca,
+        [MESH_RENEW] = mesh_rotate_ca,
     };
     struct mesh_call *c = request->context;
     enum mesh_verb verb = c->ask->verb;

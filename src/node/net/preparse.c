@@ -59,7 +59,7 @@ static struct net_preparsed *preparsed_new(void)
 struct net_preparsed *preparse_request(struct preparsed_list *spares, const struct http_request *r,
                                        bool copy, bool wipes)
 {
-    if (r->body.len > PREPARSE_BODY_MAX || !rest_is_hot_route(r->path))
+    if (r->body.len > PREPARSE_BODY_MAX || !rest_can_parse_on_network_thread(r->path))
         return NULL;
     struct net_preparsed *p = spares->n ? preparsed_list_pop(spares) : preparsed_new();
     p->heap.wipes = wipes;

@@ -22,7 +22,7 @@ void registry_advance_clock(struct node *n)
     catalog_set_clock(d->catalog, d->clock_ms);
 }
 
-bool heartbeat_flush(struct node *n)
+bool heartbeat_flush_to_members(struct node *n)
 {
     struct buf *pending = &n->state.registry->heartbeats;
     if (!pending->len)
@@ -48,5 +48,5 @@ void heartbeat_record_from_client(struct node *n, const struct catalog_instance 
         return;
     catalog_encode_heartbeat(i, at, 0, &d->heartbeats);
     if (d->heartbeats.len >= HEARTBEAT_BYTES)
-        heartbeat_flush(n);
+        heartbeat_flush_to_members(n);
 }

@@ -41,12 +41,12 @@ void registry_write_service_list_hashes(struct node *n)
     d->lists_due = replica_propose_txn(n, &t) != ERR_OK;
 }
 
-void registry_resync_query_indexes(struct node *n)
+void registry_resync_blocking_indexes(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
     if (!registry_catalog(n) || !replica_leader_id(n))
         return;
-    catalog_resync_query_indexes(n->state.registry->catalog, &t);
+    catalog_resync_blocking_indexes(n->state.registry->catalog, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "cannot realign the indexes of queries", "count=%zu", t.n_ops);
 }

@@ -198,7 +198,7 @@ void registry_record_write_time(struct node *n, const struct catalog_write *w,
                                 const struct catalog_key_parts *at, int64_t accepted_ms,
                                 bool repeat)
 {
-    provisional_record_definition_time(registry_get_provisional_writes(n), w, at, accepted_ms);
+    provisional_record_check_edit_time(registry_get_provisional_writes(n), w, at, accepted_ms);
     provisional_record_accept_time(registry_get_provisional_writes(n), w->op, at, accepted_ms,
                                    repeat ? &state(n)->ages : NULL);
     send_ages(n);
@@ -317,7 +317,8 @@ static void each_second(struct node *n)
 
 static void note_commit(struct node *n)
 {
-    if (!registry_allows_provisional_writes(n) || !catalog_has_records(n->state.registry->catalog))
+    if (!registry_allows_provisional_writes(n) ||
+        !catalog_has_registrations(n->state.registry->catalog))
         return;
     state(n)->commit_due = true;
     arm_timer(n);

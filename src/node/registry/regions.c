@@ -170,7 +170,7 @@ static void scan_some(struct remote *r)
         struct span key = kv_key(page.items[i]);
         struct catalog_piece piece;
         struct catalog_key_parts place;
-        if (catalog_parse_published_chunk_key(key, &piece) &&
+        if (catalog_parse_cross_region_chunk_key(key, &piece) &&
             span_equal(piece.region, r->view.self))
             mark_stale(r, piece.ns, piece.service);
         else if (catalog_parse_key(key, CATALOG_SERVICES, &place))
@@ -186,7 +186,7 @@ static void apply_piece(struct remote *r, const struct kv_version *before,
                         const struct kv_version *now)
 {
     struct catalog_piece p;
-    if (!catalog_parse_published_chunk_key(kv_key(now), &p))
+    if (!catalog_parse_cross_region_chunk_key(kv_key(now), &p))
         return;
     if (span_equal(p.region, r->view.self))
         mark_stale(r, p.ns, p.service);

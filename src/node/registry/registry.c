@@ -105,7 +105,7 @@ static bool turn(struct node *n)
         return false;
     if (!catalog_is_ready(d->catalog) && rebuild(n))
         return true;
-    return heartbeat_flush(n); /* queued frames are sent in the next iteration */
+    return heartbeat_flush_to_members(n); /* queued frames are sent in the next iteration */
 }
 
 /* ---- lifecycle ---- */

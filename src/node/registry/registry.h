@@ -89,7 +89,7 @@ struct span registry_caller_host(struct call *call, const struct http_request *r
 /* Records in each active check who registered it: an administrator, or else the caller's host. This
  * decides later whether the check's output may include the target's response. The caller must have
  * been authenticated. */
-void registry_record_check_author(struct call *call, struct catalog_check *checks, size_t n);
+void registry_set_health_check_author(struct call *call, struct catalog_check *checks, size_t n);
 
 /* ---- for node/health ---- */
 
@@ -117,7 +117,7 @@ bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
                               const struct catalog_report *f);
 /* Call every second on each member. Provisional writes can raise this member's blocking-query
  * indexes above those of the other members; this proposes writes that make them equal again. */
-void registry_resync_query_indexes(struct node *n);
+void registry_resync_blocking_indexes(struct node *n);
 /* Call these two functions only on the leader, once the catalog is ready. */
 void registry_write_service_list_hashes(struct node *n);
 void registry_run_housekeeping(struct node *n);

@@ -19,7 +19,8 @@ enum {
 
 /* Records a client's heartbeat for the check at index `at`. */
 void heartbeat_record_from_client(struct node *n, const struct catalog_instance *i, size_t at);
-bool heartbeat_flush(struct node *n); /* true if it queued frames for the other members */
+/* true if it queued frames for the other members */
+bool heartbeat_flush_to_members(struct node *n);
 
 /* ---- housekeeping.c ---- */
 

@@ -76,7 +76,7 @@ static enum err plan_one(struct call *call, const struct service_request *s, str
                                .arena = &call->arena };
     if (!x.catalog)
         return ERR_UNHEALTHY;
-    registry_record_check_author(call, s->record.checks, s->record.n_checks);
+    registry_set_health_check_author(call, s->record.checks, s->record.n_checks);
     if (s->verb == SERVICE_REGISTER)
         return plan_register(n, &x, s, call->rest->change->dry_run || call->waiter.dry_run, out);
     return s->verb == SERVICE_MAINTAIN ? catalog_set_maintenance(&x, s->id, s->on, s->text, out)

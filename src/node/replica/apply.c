@@ -207,7 +207,7 @@ void apply_abort_large_delete(struct node *n, enum err e)
     n->state.replica->long_done = NULL;
 }
 
-void apply_time_out_large_delete_caller(struct node *n, int64_t before_ms)
+void large_delete_fail_caller_if_timed_out(struct node *n, int64_t before_ms)
 {
     struct waiter *t = n->state.replica->long_proposal.waiter;
     if (!t || n->state.replica->long_proposal.since_ms >= before_ms)

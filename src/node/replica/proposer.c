@@ -667,7 +667,7 @@ void proposer_expire_requests(struct node *n)
         n->metrics.proposals_failed++;
         waiter_deliver_error(n, t, ERR_TIMEOUT);
     }
-    apply_time_out_large_delete_caller(n, before);
+    large_delete_fail_caller_if_timed_out(n, before);
     forward_expire_requests(n);
 }
 

@@ -293,7 +293,7 @@ void apply_committed_entries(struct node *n);
 void apply_abort_large_delete(struct node *n, enum err e);
 /* Fails the client of the large delete in progress with ERR_TIMEOUT, if it has been waiting since
  * before before_ms. */
-void apply_time_out_large_delete_caller(struct node *n, int64_t before_ms);
+void large_delete_fail_caller_if_timed_out(struct node *n, int64_t before_ms);
 void apply_update_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */

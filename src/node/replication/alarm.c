@@ -62,8 +62,8 @@ void alarms_raise(struct region *r, enum alarm_kind kind, struct span region, co
              slog_quote(arena_text(&r->n->turn, buf_all(&a->text))));
 }
 
-void alarms_mark_stored(struct region *r, enum alarm_kind kind, struct span region, struct span key,
-                        int64_t since_ms)
+void alarms_mark_persistent(struct region *r, enum alarm_kind kind, struct span region,
+                            struct span key, int64_t since_ms)
 {
     struct raised *a = find_alarm(r, kind, region);
     if (!a)
@@ -316,7 +316,7 @@ void alarms_check(struct region *r)
 {
     if (region_active_table(r) &&
         regions_removal_reason(r->n->machine.regions) != REGION_END_LEFT) {
-        loss_raise_alarms(r);
+        data_loss_raise_alarms(r);
         for (size_t i = 0; i < r->remotes.n; i++)
             check_remote(r, r->remotes.items[i]);
         for (size_t i = 0; i < r->channels.n; i++)

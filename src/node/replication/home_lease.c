@@ -65,7 +65,7 @@ static bool failover_is_recorded(const struct region *r)
 
 /* On the leader, stores the failover settings that the other regions last reported. A home region
  * that restarts during a partition cannot ask for them. */
-void home_lease_record_failover(struct region *r)
+void home_lease_store_auto_failover_flag(struct region *r)
 {
     const struct region_table *table = region_active_table(r);
     bool automatic = any_region_takes_homes(r);

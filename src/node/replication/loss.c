@@ -43,7 +43,7 @@ static const char *describe(const struct unsaved_loss *u, struct arena *arena)
 
 /* ---- detecting ---- */
 
-void loss_record(struct region *r, enum loss loss, struct span region, uint64_t count)
+void data_loss_record(struct region *r, enum loss loss, struct span region, uint64_t count)
 {
     struct unsaved_loss u = { .loss = loss,
                               .count = count,
@@ -57,26 +57,26 @@ void loss_record(struct region *r, enum loss loss, struct span region, uint64_t 
     VEC_PUSH(&r->losses, &r->n->alloc, u);
 }
 
-void loss_detect(struct region *r)
+void data_loss_detect(struct region *r)
 {
     bool forked =
         r->term && regions_writer_id_change_reason(r->n->machine.regions) == REGION_END_FORKED;
     if (forked && !r->alarms.forked)
-        loss_record(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
+        data_loss_record(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     r->alarms.forked = forked;
     for (size_t i = 0; i < r->remotes.n; i++) {
         struct remote *x = r->remotes.items[i];
         struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
         if (s.lost > x->lost)
-            loss_record(r, LOSS_LOST, x->name, s.lost);
+            data_loss_record(r, LOSS_LOST, x->name, s.lost);
         if (s.left_behind > x->left_behind)
-            loss_record(r, LOSS_LEFT_BEHIND, x->name, s.left_behind);
+            data_loss_record(r, LOSS_LEFT_BEHIND, x->name, s.left_behind);
         x->lost = s.lost;
         x->left_behind = s.left_behind;
     }
 }
 
-bool loss_delays_table(struct region *r, struct span gossip)
+bool region_table_awaits_data_loss_alarm(struct region *r, struct span gossip)
 {
     const struct region_table *own = region_active_table(r);
     uint64_t origin = regions_local_writer_id(r->n->machine.regions);
@@ -86,7 +86,7 @@ bool loss_delays_table(struct region *r, struct span gossip)
         !region_sync_would_lose_deletions(r->sync, gossip) ||
         kv_get(r->n->machine.kv, key_of(r, LOSS_FORGOTTEN, region_own_name(r)), 0))
         return false;
-    loss_record(r, LOSS_FORGOTTEN, region_own_name(r), 0);
+    data_loss_record(r, LOSS_FORGOTTEN, region_own_name(r), 0);
     return true;
 }
 
@@ -117,7 +117,7 @@ static bool save(struct region *r, struct unsaved_loss *u)
     return false;
 }
 
-bool loss_save_all(struct region *r)
+bool data_loss_persist_alarms(struct region *r)
 {
     bool saved = true;
     for (size_t i = r->losses.n; i-- > 0;)
@@ -140,12 +140,12 @@ static bool raise_stored(void *context, struct span key, const struct kv_version
     if (span_u8(&text, &loss) && loss < LOSSES && span_whole(&text, &wall_ms) &&
         span_sized(&text, REGION_NAME_MAX, &region)) {
         alarms_raise(context, alarm_of[loss], region, "%.*s", SPAN_ARG(text));
-        alarms_mark_stored(context, alarm_of[loss], region, key, wall_ms);
+        alarms_mark_persistent(context, alarm_of[loss], region, key, wall_ms);
     }
     return true;
 }
 
-void loss_raise_alarms(struct region *r)
+void data_loss_raise_alarms(struct region *r)
 {
     for (size_t i = 0; i < r->losses.n; i++) {
         const struct unsaved_loss *u = &r->losses.items[i];

@@ -126,7 +126,7 @@ static bool try_finish_poll(struct region *r, const struct poll *p)
     struct region_poll asked = { p->id, p->epoch, p->group, buf_all(&p->heads) };
     buf_reset(&r->scratch);
     if (!region_channel_is_trusted(r, c) ||
-        !region_quorum_try_vote(r->sync, span_text(c->name), &asked, &r->scratch))
+        !region_try_answer_quorum_poll(r->sync, span_text(c->name), &asked, &r->scratch))
         return false;
     region_channel_send_frame(
         r, c, &(struct feed_frame){ FEED_VOTE, .vote = { p->id, buf_all(&r->scratch) } });

@@ -25,7 +25,7 @@ uint64_t region_federation_id(const struct region *r)
 
 enum err region_propose_command(struct region *r, const struct region_command *c, struct waiter *t)
 {
-    if (c->kind == REGION_DO_GOSSIP && loss_delays_table(r, c->bytes))
+    if (c->kind == REGION_DO_GOSSIP && region_table_awaits_data_loss_alarm(r, c->bytes))
         return ERR_REGION_PENDING;
     return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, t, 0);
 }
@@ -36,7 +36,7 @@ enum err region_propose_with_cluster_id(struct region *r, struct region_command 
     if (standby_mode_is_on(r))
         return ERR_REGION_STANDBY;
     if (c.kind == REGION_DO_GOSSIP)
-        c.number = region_sync_maybe_diverged_groups(r->sync, c.bytes);
+        c.number = region_sync_find_groups_that_may_fork(r->sync, c.bytes);
     c.cluster = r->n->header.cluster_id;
     c.proof = secrets_seal_key_fingerprint(r->n, federation);
     /* `proof` is a fingerprint of the seal key; 0 means "unknown" and passes every check. A joining
@@ -99,9 +99,9 @@ static void update_sync_metrics(struct region *r)
     if (s.comparisons > r->synced.comparisons)
         slog(SLOG_INFO, "caught up by comparison", "region=%s", r->sync_source);
     if (s.rollbacks > r->synced.rollbacks)
-        loss_record(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
+        data_loss_record(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     if (s.unverified > r->synced.unverified)
-        loss_record(r, LOSS_UNVERIFIED, region_own_name(r), 0);
+        data_loss_record(r, LOSS_UNVERIFIED, region_own_name(r), 0);
     if (s.source.len)
         snprintf(r->sync_source, sizeof(r->sync_source), "%.*s", SPAN_ARG(s.source));
     r->synced = s;
@@ -111,7 +111,7 @@ static void sync_work(struct region *r)
 {
     loop_spend(r->n->loop, SYNC_US);
     do {
-        if (!loss_save_all(r))
+        if (!data_loss_persist_alarms(r))
             /* A data loss alarm must be stored before recovery continues. The next tick tries
              * again. */
             return;
@@ -150,7 +150,7 @@ static void follow_leadership(struct region *r)
     if (region_propose_with_cluster_id(r, clock, region_federation_id(r), NULL) != ERR_OK)
         return;
     r->term = n->header.term;
-    loss_detect(r);
+    data_loss_detect(r);
     r->intakes.stale = true;
     region_sync_set_leader(r->sync, true);
 }
@@ -164,7 +164,7 @@ static void tick(struct region *r)
     for (; r->sync_refused; r->sync_refused--)
         region_sync_on_applied(r->sync);
     remote_regions_tick(r);
-    loss_detect(r);
+    data_loss_detect(r);
     region_ping_close_unused(r);
     standby_tick(r);
     forwarded_requests_tick(r);

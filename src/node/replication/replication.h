@@ -247,5 +247,5 @@ void region_cancel_unreplicated_query(struct node *n,
 /* Writes a replicated marker that says that the conflict stored under the key `name` is resolved.
  * If this region is later restored from a backup that still has the conflict, the marker causes it
  * to be deleted again. */
-void region_note_resolved_conflict(struct node *n, struct span name,
-                                   const struct region_conflict *c);
+void region_replicate_conflict_resolution(struct node *n, struct span name,
+                                          const struct region_conflict *c);

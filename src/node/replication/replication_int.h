@@ -120,7 +120,7 @@ struct remote {
     int64_t relayed_ms; /* when the region's table was last relayed by a third region, or 0 */
     int64_t compared_ms;
     /* How many of the region's records reached no other region, and how many were not replicated
-     * before it was removed. loss_detect raises an alarm when either count grows. */
+     * before it was removed. data_loss_detect raises an alarm when either count grows. */
     uint64_t lost, left_behind;
     bool ever_heard, takes_homes;
     /* True once we have checked that this remote region has no record written by our region that
@@ -359,13 +359,13 @@ void region_table_relay_on_frame(struct region *r, const struct channel *c,
 bool region_is_reachable(const struct region *r, const struct remote *x);
 /* True if the region is reachable well enough for this change of the region table. It must also be
  * able to exchange the records of the affected prefix. */
-bool region_can_join_change(const struct region *r, const struct remote *x,
-                            const struct region_change *c);
+bool region_is_reachable_for_table_change(const struct region *r, const struct remote *x,
+                                          const struct region_change *c);
 
 /* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
 
 void home_lease_tick(struct region *r);
-void home_lease_record_failover(struct region *r); /* on the leader, every second */
+void home_lease_store_auto_failover_flag(struct region *r); /* on the leader, every second */
 /* True if this region could not write as a home region, because it has no contact with a majority
  * of regions. */
 bool home_lease_lacks_quorum(const struct region *r);
@@ -471,8 +471,8 @@ bool region_explain_if_last_replica(struct region *r, struct span name, char *de
  * empty. Returns ERR_OK if data was compared with each of them. Returns ERR_REGION_WAITING if one
  * has a different version of the region table, and ERR_REGION_UNREACHABLE if one cannot be
  * reached. */
-enum err region_validate_repair_request(struct region *r, struct span only,
-                                        const struct region_result *result, char *detail);
+enum err region_check_repair_completed(struct region *r, struct span only,
+                                       const struct region_result *result, char *detail);
 /* Explains that a region is silent, and what to do. The text begins with `lead`. */
 void region_explain_unreachable(struct region *r, const char *lead, struct span name, char *detail);
 /* True if the change `c` to the list of regions that store a prefix needs --force, because it drops
@@ -483,19 +483,19 @@ bool region_explain_if_change_needs_force(struct region *r, const struct region_
 
 /* ---- loss.c ---- */
 
-void loss_record(struct region *r, enum loss loss, struct span region, uint64_t count);
+void data_loss_record(struct region *r, enum loss loss, struct span region, uint64_t count);
 /* Queues a data loss alarm if this cluster's disk was rolled back, or if more writes of another
  * region are known to be lost. */
-void loss_detect(struct region *r);
+void data_loss_detect(struct region *r);
 /* True if the newer region table in `gossip` must not be adopted yet. If adopting it would bring
  * back data that this region has deleted, a data loss alarm must be stored first. This function
  * queues that alarm. */
-bool loss_delays_table(struct region *r, struct span gossip);
-/* Proposes to store the data loss alarms that loss_record has queued. Returns false while an alarm
- * about this region is not stored yet. Recovery must then wait, because it would erase the evidence
- * of the loss. */
-bool loss_save_all(struct region *r);
-void loss_raise_alarms(struct region *r); /* call during alarms_check */
+bool region_table_awaits_data_loss_alarm(struct region *r, struct span gossip);
+/* Proposes to store the data loss alarms that data_loss_record has queued. Returns false while an
+ * alarm about this region is not stored yet. Recovery must then wait, because it would erase the
+ * evidence of the loss. */
+bool data_loss_persist_alarms(struct region *r);
+void data_loss_raise_alarms(struct region *r); /* call during alarms_check */
 
 /* ---- alarm.c, status.c ---- */
 
@@ -504,8 +504,8 @@ void alarms_check(struct region *r);
 __attribute__((format(printf, 4, 5))) void
 alarms_raise(struct region *r, enum alarm_kind kind, struct span region, const char *format, ...);
 /* Call after alarms_raise if the alarm lasts until `key` is deleted. */
-void alarms_mark_stored(struct region *r, enum alarm_kind kind, struct span region, struct span key,
-                        int64_t since_ms);
+void alarms_mark_persistent(struct region *r, enum alarm_kind kind, struct span region,
+                            struct span key, int64_t since_ms);
 const struct region_alarm *alarms_list(const struct region *r, struct arena *arena, size_t *n);
 void region_alarms_clear(struct region *r);
 void region_update_gauges(struct node *n, struct gauges *g);

@@ -208,7 +208,7 @@ enum err standby_take_over(struct region *r, struct waiter *t)
     if (c) {
         command.kind = REGION_DO_GOSSIP;
         command.bytes = buf_all(&c->word);
-        command.number = region_sync_maybe_diverged_groups(r->sync, command.bytes);
+        command.number = region_sync_find_groups_that_may_fork(r->sync, command.bytes);
     }
     return region_propose_command(r, &command, t);
 }

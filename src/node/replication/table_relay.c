@@ -97,8 +97,8 @@ static bool is_listed(const struct region_change *c, struct span name)
     return !c->n_names;
 }
 
-bool region_can_join_change(const struct region *r, const struct remote *x,
-                            const struct region_change *c)
+bool region_is_reachable_for_table_change(const struct region *r, const struct remote *x,
+                                          const struct region_change *c)
 {
     const struct region_table *t = region_active_table(r);
     if (remote_region_is_alive(r, x) || !region_is_reachable(r, x) || !c->prefix.len)

@@ -157,7 +157,8 @@ static void accept_begin(struct region *r, struct region_task_run *t)
     int64_t held_ms = receivers_max_future_timestamp_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
-    if (!region_skew_wait_ms(r->n->machine.region, region_hlc(ms), loop_wall_ms(r->n->loop))) {
+    if (!region_clock_skew_wait_ms(r->n->machine.region, region_hlc(ms),
+                                   loop_wall_ms(r->n->loop))) {
         EXPLAIN(t, "no record here is ahead of the clock; if an alarm says so, run this in the "
                    "region that it names");
         task_end(t, ERR_REGION_THERE);
@@ -174,8 +175,8 @@ static void restamp_wait(struct region *r, struct region_task_run *t)
     const struct region_state *s = r->n->machine.region;
     if (regions_local_writer_id(table) == t->origin || regions_writer_id_change_reason(table)) {
         task_explain_awaited_region(r, t);
-    } else if (region_skew_wait_ms(s, region_last_hlc(s),
-                                   loop_wall_ms(r->n->loop) + REGION_AHEAD_MS)) {
+    } else if (region_clock_skew_wait_ms(s, region_last_hlc(s),
+                                         loop_wall_ms(r->n->loop) + REGION_AHEAD_MS)) {
         EXPLAIN(t, "the writes still have future timestamps, because some region did not report "
                    "what it has applied. Run this again when all regions are up");
         task_end(t, ERR_REGION_PENDING);
@@ -211,8 +212,9 @@ static void restamp_begin(struct region *r, struct region_task_run *t)
                 slower->channel.name);
     if (slower || clock_skew_blocks_writes(r))
         task_end(t, ERR_REGION_CLOCK_SKEW);
-    else if (region_skew_wait_ms(r->n->machine.region, region_sync_max_replicated_hlc(r->sync),
-                                 loop_wall_ms(r->n->loop)))
+    else if (region_clock_skew_wait_ms(r->n->machine.region,
+                                       region_sync_max_replicated_hlc(r->sync),
+                                       loop_wall_ms(r->n->loop)))
         task_end(t, ERR_REGION_STAMPS_APPLIED);
     else
         task_propose(r, t, REGION_DO_RESTAMP, false, restamp_wait);
@@ -252,7 +254,8 @@ static void home_begin(struct region *r, struct region_task_run *t)
     }
     /* Refuse to move the home to an unreachable or drained region, since no region could write
      * afterwards. */
-    bool reached = region_can_join_change(r, x, &(struct region_change){ .prefix = rule->prefix });
+    bool reached = region_is_reachable_for_table_change(
+        r, x, &(struct region_change){ .prefix = rule->prefix });
     if (!here && (!reached || x->state == FEED_DRAINED)) {
         if (!reached)
             region_explain_unreachable(r, "", t->task.region, t->detail);
@@ -306,7 +309,7 @@ static void repair_wait(struct region *r, struct region_task_run *t)
     else if (!s.repairing && x)
         task_end(t, ERR_REGION_WAITING);
     else if (!s.repairing) {
-        enum err e = region_validate_repair_request(r, t->task.region, &t->result, t->detail);
+        enum err e = region_check_repair_completed(r, t->task.region, &t->result, t->detail);
         if (e != ERR_REGION_WAITING)
             task_end(t, e);
     }

@@ -118,8 +118,8 @@ void region_explain_unreachable(struct region *r, const char *lead, struct span 
                 lead, SPAN_ARG(name), SPAN_ARG(name));
 }
 
-enum err region_validate_repair_request(struct region *r, struct span only,
-                                        const struct region_result *result, char *detail)
+enum err region_check_repair_completed(struct region *r, struct span only,
+                                       const struct region_result *result, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     for (size_t i = 0; table && i < table->n_regions; i++) {
@@ -151,7 +151,7 @@ static enum err check_reachable(struct region *r, struct span name, const struct
                                 char *detail)
 {
     if (region_ms_since_heartbeat(r->n, name) <= REGION_AWAY_MS ||
-        (c && region_can_join_change(r, remote_region_find(r, name), c)))
+        (c && region_is_reachable_for_table_change(r, remote_region_find(r, name), c)))
         return ERR_OK;
     region_explain_unreachable(r, "", name, detail);
     return ERR_REGION_UNREACHABLE;

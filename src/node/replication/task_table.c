@@ -163,8 +163,9 @@ static const struct remote *find_absent_confirmer(const struct region *r,
 {
     for (size_t i = 0; table && i < table->n_regions; i++) {
         const struct remote *x = remote_region_find(r, table->regions[i].name);
-        bool heard = t->step == task_change_begin ? region_can_join_change(r, x, &t->task.change)
-                                                  : region_is_reachable(r, x);
+        bool heard = t->step == task_change_begin
+                         ? region_is_reachable_for_table_change(r, x, &t->task.change)
+                         : region_is_reachable(r, x);
         if (x && awaited >> i & 1 && !heard && !span_equal(x->name, t->task.change.name))
             return x;
     }
@@ -324,7 +325,7 @@ static bool refuse_change(struct region *r, struct region_task_run *t)
     const struct region_change *c = &t->task.change;
     const struct region_table *table = region_active_table(r);
     bool removes = c->kind == REGION_CHANGE_REMOVE;
-    if (table && affects_other_regions(r, c) && region_auth_is_off_unlike_peers(r->sync, 1)) {
+    if (table && affects_other_regions(r, c) && region_auth_is_off_but_on_in_peers(r->sync, 1)) {
         task_end(t, ERR_REGION_AUTH_OFF);
     } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
         region_explain_share_prefix_error(r, t->task.change.prefix, ERR_LEVEL, t->detail);

@@ -21,7 +21,7 @@ enum err region_propose_home_move(struct region *r, const struct region_move *m,
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
     uint32_t group = region_get_key_placement(r->n->machine.regions, m->prefix).group;
-    if (m->kind == REGION_MOVE_FORCE && group && region_auth_is_off_unlike_peers(r->sync, group))
+    if (m->kind == REGION_MOVE_FORCE && group && region_auth_is_off_but_on_in_peers(r->sync, group))
         return ERR_REGION_AUTH_OFF;
     buf_reset(&r->scratch);
     region_home_move_encode(m, &r->scratch);
@@ -140,8 +140,8 @@ static bool may_write_resolved(struct node *n)
 /* Marks a conflict as resolved. The marker's value is the timestamp of the winning write. A
  * conflict's ID identifies only the losing write, and if that write later loses to a different one,
  * the marker must not hide the new conflict. */
-void region_note_resolved_conflict(struct node *n, struct span name,
-                                   const struct region_conflict *c)
+void region_replicate_conflict_resolution(struct node *n, struct span name,
+                                          const struct region_conflict *c)
 {
     struct txn t = { .arena = &n->turn };
     struct buf value;
@@ -241,7 +241,7 @@ static void leader_upkeep(struct region *r, const struct region_table *t)
     if (r->state == FEED_UP || r->state == FEED_JOINING)
         take_over_lost_homes(r, t);
     region_propose_version_upgrade(r);
-    home_lease_record_failover(r);
+    home_lease_store_auto_failover_flag(r);
     r->n->metrics.region_conflicts_dropped +=
         trim_to_conflict_limit(r->n, keys_prefix(KEYS_CONFLICT));
     if (may_write_resolved(r->n))

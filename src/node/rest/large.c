@@ -428,7 +428,7 @@ static bool share_of_batches_is_used_up(struct node *n, struct span user)
     return user_quota_is_exhausted(own, total, BATCHES_RUNNING_MAX);
 }
 
-void large_change_begin(struct call *call)
+void multi_txn_change_begin(struct call *call)
 {
     struct node *n = call->node;
     struct change_set *c = call->rest->change;

@@ -16,4 +16,4 @@ bool accounts_on_reply(struct call *call, const struct reply *reply);
 
 enum { LARGE_LISTED_MAX = 1000 /* changes listed in one response */ };
 /* Takes over a call whose changes may not fit in one transaction. */
-void large_change_begin(struct call *call);
+void multi_txn_change_begin(struct call *call);

@@ -33,7 +33,7 @@ static void plan(struct call_request *request)
         n->subsystems.hooks->plan_service_changes(call);
     rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (rest->change->large) {
-        large_change_begin(call);
+        multi_txn_change_begin(call);
         return;
     }
     if (!writes) {
@@ -52,7 +52,7 @@ static void plan(struct call_request *request)
     /* For a dry run as a draft, call_validate_write requires the permission to propose instead. */
     if (e == ERR_PERMISSION_DENIED && rest->consent.as_draft && !call_validate_write(call))
         return;
-    audit_log_rejected_request(call, &r, e);
+    audit_log_request_outcome(call, &r, e);
     call_refuse(request, e);
 }
 

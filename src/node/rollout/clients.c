@@ -147,8 +147,8 @@ static void evaluate_health(struct client_scan *x)
     struct rollout_client *c = &x->client;
     const struct catalog *catalog = registry_catalog(n);
     struct rollout_registrants trusted = { c->user, may_report_health, x };
-    const struct kv_version *v = rollout_find_registration(config_get_rollout_index(n), x->kv,
-                                                           c->client, c->instance, &trusted);
+    const struct kv_version *v = rollout_find_client_in_registry(config_get_rollout_index(n), x->kv,
+                                                                 c->client, c->instance, &trusted);
     struct catalog_key_parts place;
     if (!v || !catalog_parse_key(kv_key(v), CATALOG_SERVICES, &place))
         return;
@@ -285,7 +285,8 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
         return row->error;
     struct span root = keys_prefix(s->kind == DELIVERY_FLAGS ? KEYS_FLAG : KEYS_CONFIG);
     struct span key = ARENA_JOIN(&x->arena, root, s->environment, SPAN("/"), s->text);
-    return client_error_tag_with_key(row->error, key, s->kind != DELIVERY_KEY, &x->arena);
+    return client_error_restrict_to_key_readers(row->error, key, s->kind != DELIVERY_KEY,
+                                                &x->arena);
 }
 
 /* True if this member's list of clients for a rollout includes those of `user`. A running rollout

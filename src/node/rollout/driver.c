@@ -180,7 +180,8 @@ static void on_census_done(void *context)
         r = rollout_drop_unauthorized_approvals(
             r, config_make_user_callbacks(n, r->author, &n->turn), n->machine.kv, &n->turn);
         f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);
-        f.ahead = rollout_find_blocker_id(rollout_active_set(config_get_rollout_index(n)), r);
+        f.ahead =
+            rollout_find_blocking_rollout_id(rollout_active_set(config_get_rollout_index(n)), r);
         if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next) &&
             clock_allows(n, r, &next))
             propose(d, r, &next);

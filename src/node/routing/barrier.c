@@ -11,7 +11,7 @@ struct barrier {
     void (*resume)(struct call *call);
 };
 
-void read_barrier_update_caught_up(struct node *n)
+void routing_update_caught_up_flag(struct node *n)
 {
     struct federation *f = n->state.federation;
     f->caught_up = f->caught_up || (!transfer_is_loading_snapshot(n) && replica_is_caught_up(n));
@@ -54,7 +54,7 @@ static bool barrier_needed(const struct regional *probe)
      * know. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
-    read_barrier_update_caught_up(n);
+    routing_update_caught_up_flag(n);
     bool starting = !n->state.federation->caught_up;
     /* A key that is known to be replicated between regions rarely needs the barrier. Even if our
      * region table is outdated now, a global quorum is confirmed after the request has run, with
@@ -78,7 +78,7 @@ static void on_read_index(struct call *call, enum err e)
     struct barrier *b = (struct barrier *)call->work;
     leave_barrier(call);
     work_pop(call, &b->work);
-    if (e == ERR_TIMEOUT && quorum_is_requested(call) && call->node->machine.regions)
+    if (e == ERR_TIMEOUT && call_requests_region_quorum(call) && call->node->machine.regions)
         /* Report that the global quorum is unreachable. The request has not run yet, and
          * ERR_TIMEOUT would leave the client unsure whether its write took effect. */
         e = ERR_QUORUM_UNREACHABLE;

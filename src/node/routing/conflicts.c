@@ -208,7 +208,7 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     const struct conflict *c = request->context;
     struct json_answer a;
     call_detach_request(request);
-    region_note_resolved_conflict(request->call->node, c->name, &c->of);
+    region_replicate_conflict_resolution(request->call->node, c->name, &c->of);
     struct jsonw *w = json_response_begin(request->call, &a);
     jsonw_put_text(w, "key", c->of.key);
     jsonw_put_number(w, "revision", reply->revision);

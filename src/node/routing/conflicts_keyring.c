@@ -43,7 +43,7 @@ static struct keyring_loss loss_of(struct call *call, const struct region_confli
 bool conflict_is_on_active_keyring(struct call *call, const struct region_conflict *c)
 {
     const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
-    if (c->space != REGION_KEY || !keyring_is_stored_at_key(c->key) || !now)
+    if (c->space != REGION_KEY || !store_key_holds_keyring(c->key) || !now)
         return false;
     return !call->rest->regions->force || c->lost.deleted ||
            !regions_are_all_upgraded(call->node->machine.regions) ||

@@ -125,7 +125,7 @@ static bool open(struct node *n)
 
 static void tick(struct node *n)
 {
-    read_barrier_update_caught_up(n);
+    routing_update_caught_up_flag(n);
     flag_overrides_tick(n);
 }
 

@@ -61,8 +61,8 @@ static const struct kv_version *served_override(struct node *n, struct span key)
 static bool stays_off(struct span definition, const struct kv_version *override,
                       struct arena *arena)
 {
-    return flagset_is_off_and_false(kv_value(override), arena)
-               ? flagset_is_off_and_false(definition, arena)
+    return flagset_flag_is_off_and_serves_false(kv_value(override), arena)
+               ? flagset_flag_is_off_and_serves_false(definition, arena)
                : flagset_is_flag_switched_off(definition, arena);
 }
 
@@ -73,9 +73,9 @@ bool flag_override_try_local_kill_switch(struct regional *x)
     struct call *call = x->call;
     struct node *n = call->node;
     struct rest_call *rest = call->rest;
-    if (!rest || !x->go_on || x->reads || call->from->relayed || quorum_is_requested(call) ||
-        rest->consistency == CONSISTENCY_HOME || call->consistency == CONSISTENCY_HOME ||
-        n->machine.level < MACHINE_LEVEL_REGIONS ||
+    if (!rest || !x->go_on || x->reads || call->from->relayed ||
+        call_requests_region_quorum(call) || rest->consistency == CONSISTENCY_HOME ||
+        call->consistency == CONSISTENCY_HOME || n->machine.level < MACHINE_LEVEL_REGIONS ||
         !rest_request_only_disables_flags(rest, &n->turn))
         return false;
     rest->override_region = arena_copy(&call->arena, regions_local_name(n->machine.regions));
@@ -139,8 +139,8 @@ static enum err require_unchanged_overrides(struct call *call, struct kv_txn *tx
 {
     bool serves = false;
     for (const struct kv_op *op = txn->success; op < txn->success + txn->n_success; op++)
-        serves = serves || (is_put_below(op, KEYS_FLAG) &&
-                            !flagset_is_off_and_false(op->put.value, &call->node->turn));
+        serves = serves || (is_put_below(op, KEYS_FLAG) && !flagset_flag_is_off_and_serves_false(
+                                                               op->put.value, &call->node->turn));
     if (!serves)
         return ERR_OK;
     if (txn->n_compares >= KV_OPS_MAX)
@@ -362,7 +362,7 @@ void flag_overrides_tick(struct node *n)
         !n->machine.regions || n->machine.level < MACHINE_LEVEL_REGIONS)
         return;
     struct region_place place = region_get_key_placement(n->machine.regions, HOME_KEY);
-    struct kv_range_result all = rollout_list_overrides(n->machine.kv, 0, &n->turn);
+    struct kv_range_result all = rollout_list_local_flag_overrides(n->machine.kv, 0, &n->turn);
     for (size_t i = 0; i < all.n && home_is_back(n, place); i++) {
         const struct kv_version *v = all.items[i];
         struct span key = arena_copy(&n->turn, rollout_flag_key_for_override(kv_key(v), &buffer));

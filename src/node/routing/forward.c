@@ -110,7 +110,7 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
     put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(x->call));
     /* Forward the idempotency key of a GLOBAL_QUORUM request. If the outcome is unknown, the
      * receiving region puts the key in its error message for the client. */
-    if (x->id_key.len && quorum_is_requested(x->call))
+    if (x->id_key.len && call_requests_region_quorum(x->call))
         put_header(&headers, SPAN(ID_HEADER), x->id_key);
     for (size_t i = 0; i < r->header_count; i++)
         if (!is_stripped_header(r->headers[i].name))
@@ -149,9 +149,9 @@ static struct span proven_user(const struct call *call, const struct request *wh
 void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
                   void (*answered)(struct regional *x))
 {
-    const char *level = !region.len                    ? "local"
-                        : quorum_is_requested(x->call) ? "global_quorum"
-                                                       : "home";
+    const char *level = !region.len                            ? "local"
+                        : call_requests_region_quorum(x->call) ? "global_quorum"
+                                                               : "home";
     const struct http_header at_home = { SPAN("consistency"), span_text(level) };
     struct call *call = x->call;
     struct node *n = call->node;
@@ -253,7 +253,7 @@ void forward_send_response(struct regional *x)
     struct call *call = x->call;
     const struct http_answer *a = x->answer;
     int code = a ? a->status - RELAY_GRPC_OK : 0;
-    if (!a && x->err == ERR_HOME_SILENT && quorum_is_requested(call)) {
+    if (!a && x->err == ERR_HOME_SILENT && call_requests_region_quorum(call)) {
         routing_reject_call(call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
     } else if (!a) {
         if (x->err != ERR_REGION_UNREACHABLE || !routing_reject_on_standby(call, x->err))

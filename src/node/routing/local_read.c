@@ -23,7 +23,7 @@ struct local_read {
 
 static bool demands_consistency(const struct call *call)
 {
-    return session_is_present(call) || call->bounded ||
+    return call_has_session_token(call) || call->bounded ||
            session_consistency_level(call) >= CONSISTENCY_HOME;
 }
 

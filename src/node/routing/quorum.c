@@ -12,7 +12,7 @@ struct quorum_call {
     uint64_t cut;
 };
 
-bool quorum_is_requested(const struct call *call)
+bool call_requests_region_quorum(const struct call *call)
 {
     return (call->consistency == CONSISTENCY_GLOBAL ||
             (call->rest && call->rest->consistency == CONSISTENCY_GLOBAL)) &&
@@ -51,15 +51,15 @@ static struct region_need need_of(const struct regional *x, const struct request
         op = (struct kv_op){ .type = KV_OP_DELETE, .del = r->del };
     else if (r->type == REQUEST_TXN)
         op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
-    struct region_need need = region_quorum_classify_op(m->region, &op);
+    struct region_need need = region_quorum_requirement_for_op(m->region, &op);
     need.key = arena_copy(&x->call->arena, need.key);
     return need;
 }
 
-void quorum_classify_request(struct regional *x, const struct request *r)
+void quorum_set_requirement_for_request(struct regional *x, const struct request *r)
 {
     const struct rest_call *c = x->call->rest;
-    if (quorum_is_requested(x->call) && x->groups)
+    if (call_requests_region_quorum(x->call) && x->groups)
         x->need = need_of(x, r ? r : rest_needs_home_region(c) ? NULL : &c->request);
 }
 

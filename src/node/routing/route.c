@@ -64,9 +64,9 @@ static int64_t earlier_attempt(const struct regional *x)
 static void run_here(struct regional *x)
 {
     int64_t revision = earlier_attempt(x);
-    if (quorum_is_requested(x->call) && x->call->waiter.dry_run)
+    if (call_requests_region_quorum(x->call) && x->call->waiter.dry_run)
         call_answer_dry_run(x->call, "permissions and state, for a GLOBAL_QUORUM write", NULL);
-    else if (quorum_is_requested(x->call))
+    else if (call_requests_region_quorum(x->call))
         quorum_begin_request(x);
     else if (revision)
         routing_reject_call(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
@@ -217,7 +217,7 @@ static void derive_request_id(struct regional *x, const struct http_request *r, 
 static void assign_request_id(struct regional *x, const struct http_request *r)
 {
     char key[2 * REGION_REQUEST_BYTES + 1];
-    if (!x->has_id && !x->id_key.len && !x->reads && quorum_is_requested(x->call)) {
+    if (!x->has_id && !x->id_key.len && !x->reads && call_requests_region_quorum(x->call)) {
         snprintf(key, sizeof(key), "%016llx%016llx", (unsigned long long)loop_random(),
                  (unsigned long long)loop_random());
         x->id_key = arena_copy(&x->call->arena, span_text(key));
@@ -271,7 +271,7 @@ static bool wants_home(const struct call *call)
 static bool refuse_arriving(const struct regional *probe)
 {
     struct call *call = probe->call;
-    bool strict = wants_home(call) || quorum_is_requested(call) || call->bounded ||
+    bool strict = wants_home(call) || call_requests_region_quorum(call) || call->bounded ||
                   (call->regional && call->regional->session.n);
     if (!probe->arriving || !strict || !routing_is_authenticated(call))
         return false;
@@ -296,7 +296,8 @@ static void classify_rest(struct regional *x)
 static bool route_rest(struct call *call, void (*go_on)(struct call *call))
 {
     const struct rest_call *c = call->rest;
-    if (session_is_present(call) && (rest_needs_home_region(c) || rest_accesses_plain_keys(c)) &&
+    if (call_has_session_token(call) &&
+        (rest_needs_home_region(c) || rest_accesses_plain_keys(c)) &&
         session_reject_if_not_federated(call))
         return true;
     if (!call->node->machine.regions)
@@ -311,12 +312,12 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
     if (refuse_arriving(x))
         return true;
     assign_request_id(x, &call->http);
-    if ((!x->groups && !x->absent && !x->key.len && !quorum_is_requested(call)) ||
+    if ((!x->groups && !x->absent && !x->key.len && !call_requests_region_quorum(call)) ||
         !routing_is_authenticated(call))
         return false;
     if (shed(call))
         return true;
-    quorum_classify_request(x, NULL);
+    quorum_set_requirement_for_request(x, NULL);
     x->go_on = go_on;
     routing_wait_until(x, home_settled, MOVE_WAIT_MS, route);
     return true;
@@ -342,7 +343,7 @@ static bool on_rest_request(struct call *call, void (*go_on)(struct call *call))
         return true;
     if (read_barrier_may_be_needed(call) &&
         (rest_needs_home_region(call->rest) || rest_accesses_plain_keys(call->rest) ||
-         quorum_is_requested(call))) {
+         call_requests_region_quorum(call))) {
         struct regional probe = { .call = call };
         classify_rest(&probe);
         if (read_barrier_wait_if_needed(&probe, resume_rest)) {
@@ -365,7 +366,7 @@ static void classify_message(struct regional *x, const struct request *r)
     struct region_verdict v;
     x->reads = !request_writes(r);
     session_track_request_keys(x, r);
-    x->forwardable = wants_home(call) || (quorum_is_requested(call) && !x->reads);
+    x->forwardable = wants_home(call) || (call_requests_region_quorum(call) && !x->reads);
     if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
         return;
     /* The written keys determine the home region, and must all have the same one. */
@@ -381,7 +382,7 @@ static bool wants_global_lock(const struct call *call, const struct request *r)
 {
     return (r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN || r->type == REQUEST_PROCLAIM ||
             r->type == REQUEST_LEADER) &&
-           quorum_is_requested(call);
+           call_requests_region_quorum(call);
 }
 
 static bool needs_routing(const struct call *call, const struct request *r)
@@ -389,7 +390,7 @@ static bool needs_routing(const struct call *call, const struct request *r)
     if (call->regional && call->regional->go_on) /* already routed */
         return false;
     return (quorum_applies_to_request(r) || wants_global_lock(call, r)) &&
-           (call->node->machine.regions || session_is_present(call) ||
+           (call->node->machine.regions || call_has_session_token(call) ||
             read_barrier_may_be_needed(call));
 }
 
@@ -410,7 +411,7 @@ static bool route_message(struct call *call, struct request *r, struct span byte
     }
     if (session_reject_if_not_federated(call) || refuse_arriving(&probe))
         return true;
-    bool global = quorum_is_requested(call) && call->node->machine.regions;
+    bool global = call_requests_region_quorum(call) && call->node->machine.regions;
     if ((!(probe.groups | probe.absent) && !probe.key.len && !global) ||
         !routing_is_authenticated(call))
         return false;
@@ -427,7 +428,7 @@ static bool route_message(struct call *call, struct request *r, struct span byte
     assign_request_id(x, &(struct http_request){ .path = span_text(call->method->path) });
     if (!global && runs_without_checks(x))
         return false;
-    quorum_classify_request(x, r);
+    quorum_set_requirement_for_request(x, r);
     x->message = arena_copy(&call->arena, bytes);
     x->go_on = decode_again;
     routing_wait_until(x, home_settled, MOVE_WAIT_MS, route);
@@ -473,7 +474,7 @@ static bool on_propose_override(struct call *call, struct request *r)
     enum err e = flag_override_rewrite_as_local(call, r);
     if (e == ERR_OK)
         return false;
-    audit_log_rejected_request(call, r, e);
+    audit_log_request_outcome(call, r, e);
     call_end(call, e);
     return true;
 }

@@ -156,13 +156,13 @@ bool read_barrier_may_be_needed(
  * `resume` will route it again once this member has applied the read index. */
 bool read_barrier_wait_if_needed(const struct regional *routing, void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
-void read_barrier_update_caught_up(struct node *n);
+void routing_update_caught_up_flag(struct node *n);
 void read_barrier_on_state_dropped(struct node *n);
 
 /* ---- session.c ---- */
 
 enum consistency session_consistency_level(const struct call *call);
-bool session_is_present(const struct call *call); /* true if the call has a session token */
+bool call_has_session_token(const struct call *call); /* true if the call has a session token */
 /* True if the call's session token refers to a newer region table than this member has applied. */
 bool session_has_newer_region_table(const struct call *call);
 /* If the call has a session token but this cluster has no region table, rejects the call and
@@ -203,11 +203,11 @@ void forward_abort_all_incoming(struct node *n);
 
 /* ---- quorum.c ---- */
 
-bool quorum_is_requested(const struct call *call);
+bool call_requests_region_quorum(const struct call *call);
 /* true for requests on keys, users or roles */
 bool quorum_applies_to_request(const struct request *r);
-void quorum_classify_request(struct regional *x,
-                             const struct request *r); /* r is NULL for a REST call */
+void quorum_set_requirement_for_request(struct regional *x,
+                                        const struct request *r); /* r is NULL for a REST call */
 void quorum_begin_request(struct regional *x);
 
 /* ---- delegate.c ---- */

@@ -16,7 +16,7 @@ enum consistency session_consistency_level(const struct call *call)
                                                                      : call->consistency;
 }
 
-bool session_is_present(const struct call *call)
+bool call_has_session_token(const struct call *call)
 {
     return call->regional && call->regional->session.n;
 }
@@ -32,7 +32,7 @@ bool session_has_newer_region_table(const struct call *call)
 
 bool session_reject_if_not_federated(struct call *call)
 {
-    if (!session_is_present(call) || regions_current_table(call->node->machine.regions) ||
+    if (!call_has_session_token(call) || regions_current_table(call->node->machine.regions) ||
         !routing_is_authenticated(call))
         return false;
     call->node->metrics.region_sessions_refused++;
@@ -97,9 +97,9 @@ static bool track_one_key(struct regional *x, struct span key)
         return false;
     }
     *(place.may == REGION_ABSENT ? &x->absent : &x->groups) |= bit_of(x, place.group);
-    if (x->reads && place.may != REGION_ABSENT && session_is_present(x->call))
+    if (x->reads && place.may != REGION_ABSENT && call_has_session_token(x->call))
         x->arriving |= may_have_changed_group(x, place);
-    x->unopened |= session_is_present(x->call) && awaits_existing_keys(x, place);
+    x->unopened |= call_has_session_token(x->call) && awaits_existing_keys(x, place);
     x->incomplete |= region_key_awaits_initial_sync(m->region, key);
     x->homed_elsewhere |= place.may == REGION_ELSEWHERE;
     if (place.kind == REGION_HOME) {

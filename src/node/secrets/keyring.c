@@ -9,14 +9,14 @@
 
 enum { PUBLISH_MS = 100, PUBLISH_MAX = 8 };
 
-bool key_archive_is_multi_region(const struct node *n)
+bool secrets_cluster_is_federated(const struct node *n)
 {
     return regions_current_table(n->machine.regions) != NULL;
 }
 
 bool key_archive_is_enabled(const struct node *n)
 {
-    return key_archive_is_multi_region(n) && regions_are_all_upgraded(n->machine.regions);
+    return secrets_cluster_is_federated(n) && regions_are_all_upgraded(n->machine.regions);
 }
 
 /* True if the cluster has saved copies of encryption keys from a time when it was a region. An
@@ -188,7 +188,7 @@ static bool is_reachable(const struct kept_rings *kept, const struct seal_keys *
     return found;
 }
 
-bool key_archive_needs_other_seal_key(struct node *n, const uint8_t *id)
+bool key_archive_needs_losing_seal_key(struct node *n, const uint8_t *id)
 {
     struct secret_keys roots;
     bool missing = false, helps = !id;
@@ -258,13 +258,13 @@ void key_archive_add_old_seal_key(struct node *n, struct txn *t, const uint8_t *
         keep_seal_key(n, t, old, by);
 }
 
-enum err key_archive_add_other_seal_key(struct node *n, const uint8_t key[CIPHER_KEY])
+enum err key_archive_add_losing_seal_key(struct node *n, const uint8_t key[CIPHER_KEY])
 {
     struct txn t = { .arena = &n->turn };
     struct secret_keys roots;
     uint8_t id[CIPHER_ID];
     cipher_id(key, id);
-    if (!key_archive_is_enabled(n) || !key_archive_needs_other_seal_key(n, id) ||
+    if (!key_archive_is_enabled(n) || !key_archive_needs_losing_seal_key(n, id) ||
         seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK)
         return ERR_NOT_FOUND;
     if (region_get_key_placement(n->machine.regions, SPAN(KEYRING_KEPT)).may != REGION_WRITABLE)

@@ -211,7 +211,7 @@ static void drop_older_keys(struct node *n, struct span at, const struct secret_
     struct secret_keys last = { &keys->items[keys->n - 1], 1, keys->deletable, keys->settings };
     struct txn t = { .arena = &n->turn };
     struct buf b;
-    if (key_archive_is_multi_region(n) && !key_archive_is_enabled(n))
+    if (secrets_cluster_is_federated(n) && !key_archive_is_enabled(n))
         return; /* an older region would not find the kept keys */
     key_archive_add_keys(n, &t, at,
                          &(struct secret_keys){ .items = keys->items, .n = keys->n - 1 });

@@ -112,7 +112,7 @@ enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHE
     }
     if (by && key_archive_find_root_key(n, by, root) == ERR_OK)
         return ERR_OK;
-    if (key_archive_needs_other_seal_key(n, NULL))
+    if (key_archive_needs_losing_seal_key(n, NULL))
         return ERR_SEALED;
     return keys.n ? ERR_CORRUPT : ERR_NOT_FOUND;
 }
@@ -169,7 +169,7 @@ enum err ring_decrypt(struct node *n, const struct ring *r, int64_t number, stru
     cipher_wipe(key, sizeof(key));
     if (opened)
         return ERR_OK;
-    if (key_archive_needs_other_seal_key(n, NULL))
+    if (key_archive_needs_losing_seal_key(n, NULL))
         return ERR_SEALED;
     return e == ERR_OK || e == ERR_NOT_FOUND ? ERR_CORRUPT : e;
 }
@@ -291,7 +291,7 @@ void seal_commit_change(struct call *call, const struct txn *t)
 static bool may_follow_key_file(const struct call *call)
 {
     const struct secret_ask *a = call->rest ? call->rest->secret : NULL;
-    return !key_archive_is_multi_region(call->node) ||
+    return !secrets_cluster_is_federated(call->node) ||
            (replica_in_home_region(call->node) && a && a->verb == SECRET_ROTATE);
 }
 

@@ -102,7 +102,7 @@ bool seal_is_replicated_to_all_regions(struct node *n, enum secret_verb verb)
     struct span prefix = keyring_entry_key_prefix(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);
     struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
     struct kv_range_result changes;
-    if (!key_archive_is_multi_region(n))
+    if (!secrets_cluster_is_federated(n))
         return true;
     if (verb != SECRET_ROTATE_ROOT)
         return all_regions_have(n, SPAN(SECRET_SEAL));
@@ -119,7 +119,7 @@ bool seal_check_regions_allow_change(struct call *call, unsigned *polls)
     struct node *n = call->node;
     const struct secret_ask *a = call->rest->secret;
     bool rotates = a->verb == SECRET_ROTATE_ROOT;
-    if (!key_archive_is_multi_region(n) || a->verb == SECRET_REWRAP)
+    if (!secrets_cluster_is_federated(n) || a->verb == SECRET_REWRAP)
         return true;
     struct region_place place = region_get_key_placement(n->machine.regions, SPAN(SECRET_SEAL));
     if (!rotates && place.may == REGION_ELSEWHERE)
@@ -190,7 +190,7 @@ enum err seal_import(struct call *call, struct span text, const char **detail)
     }
     const uint8_t *id = current_seal_id(n);
     bool same = id && memcmp(id, config.id, CIPHER_ID) == 0;
-    if (!same && (key_archive_is_multi_region(n) || !delete_unused_roots(n, &t))) {
+    if (!same && (secrets_cluster_is_federated(n) || !delete_unused_roots(n, &t))) {
         *detail = "this cluster has encryption keys under another seal, or is a region already: "
                   "import the seal into an empty cluster, before confman region add";
         return ERR_SEAL_THERE;

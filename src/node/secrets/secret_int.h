@@ -89,7 +89,7 @@ enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_k
 
 /* ---- keyring.c ---- */
 
-bool key_archive_is_multi_region(const struct node *n);
+bool secrets_cluster_is_federated(const struct node *n);
 /* true if there are regions, and all are upgraded */
 bool key_archive_is_enabled(const struct node *n);
 /* Decrypts the kept root key with this id. Returns ERR_CORRUPT if there is none. */
@@ -101,10 +101,10 @@ void key_archive_add_old_seal_key(struct node *n, struct txn *t, const uint8_t *
                                   const uint8_t by[CIPHER_KEY]);
 /* True if the current seal cannot decrypt a kept root key, because a seal that lost a conflict
  * encrypts it. With an id, the seal key with that id must also be such a one. */
-bool key_archive_needs_other_seal_key(struct node *n, const uint8_t *id);
+bool key_archive_needs_losing_seal_key(struct node *n, const uint8_t *id);
 /* Proposes to keep the key of such a seal, encrypted with the current one. Returns ERR_NOT_FOUND if
  * the key is not needed. */
-enum err key_archive_add_other_seal_key(struct node *n, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
+enum err key_archive_add_losing_seal_key(struct node *n, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
 int64_t key_archive_count(struct node *n);
 void key_archive_replicate_new_keys(struct node *n);
 

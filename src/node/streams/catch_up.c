@@ -72,7 +72,7 @@ static bool read_ranges(struct node *n, struct catch_up *c)
 bool catch_up_lagging_watchers(struct node *n, struct catch_up *c)
 {
     bool more;
-    if (watch_is_idle(c->hub))
+    if (watch_has_no_catch_up_work(c->hub))
         return false;
     loop_spend(n->loop, CATCH_UP_US);
     do {

@@ -652,7 +652,7 @@ void resolved_views_on_flags_sent(struct push_stream *s)
     }
 }
 
-bool resolved_views_is_update_due(const struct subscription *u)
+bool subscription_needs_resolved_view(const struct subscription *u)
 {
     return u->resolved && !ring_is_alone(&u->resolved->queue);
 }

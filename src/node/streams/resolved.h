@@ -37,6 +37,6 @@ void resolved_views_on_flags_sent(struct push_stream *s);
 
 /* True if the subscription uses the `resolve` option and its client may not have the current
  * configs. */
-bool resolved_views_is_update_due(const struct subscription *u);
+bool subscription_needs_resolved_view(const struct subscription *u);
 bool resolved_views_has_waiting_clients(const struct node *n);
 void resolved_views_collect_gauges(const struct node *n, struct gauges *g);

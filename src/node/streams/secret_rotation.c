@@ -313,7 +313,7 @@ void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t 
     close_after_resume(&r);
 }
 
-void secret_rotation_on_watch(const struct secret_watch *w)
+void secret_rotation_on_watch_resumed(const struct secret_watch *w)
 {
     struct rotation r;
     if (!open_for_resume(&r, w->call->node, w->revision))

@@ -24,7 +24,7 @@ struct secret_watch {
 };
 void secret_rotation_add_watch(struct rotation *r, const struct secret_watch *w);
 /* The same as secret_rotation_on_subscribe, for a watch that resumes after w->revision. */
-void secret_rotation_on_watch(const struct secret_watch *w);
+void secret_rotation_on_watch_resumed(const struct secret_watch *w);
 
 /* watch_stream.c: calls secret_rotation_add_watch for each watch with secrets=true. */
 void watch_stream_list_secret_watches(struct node *n, struct rotation *r);

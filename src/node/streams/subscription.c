@@ -577,7 +577,7 @@ static void send_due_progress(void *context)
     struct push_stream *s = context;
     int64_t revision = kv_revision(s->call->node->machine.kv);
     for (const struct subscription *u = s->first; u; u = u->sibling)
-        if (u->behind || u->seen > revision || resolved_views_is_update_due(u))
+        if (u->behind || u->seen > revision || subscription_needs_resolved_view(u))
             return;
     s->progress_due = false;
     push_send_notice(s, PUSH_PROGRESS, NULL, revision);

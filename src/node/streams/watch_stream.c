@@ -500,7 +500,7 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     s->first = w;
     map_set(&s->watchers, (uint64_t)id, w);
     if (watches_secrets(s))
-        secret_rotation_on_watch(&(struct secret_watch){
+        secret_rotation_on_watch_resumed(&(struct secret_watch){
             s->call, s->user, r->start_revision ? r->start_revision - 1 : 0 });
     if (!w->synced)
         node_request_loop_iteration(n);

@@ -94,8 +94,8 @@ static bool load_named(struct vault_work *w, struct role *out)
 
 static bool save_role(struct vault_work *w, const struct role *r)
 {
-    return vault_cluster_version_is_enough(w) ? vault_save_record(w, r->key, r->record)
-                                              : save_binary(w, r);
+    return vault_is_supported_by_cluster(w) ? vault_save_record(w, r->key, r->record)
+                                            : save_binary(w, r);
 }
 
 static struct role load_if_has_id(struct vault_work *w, const char *name, const char *id)
@@ -215,7 +215,7 @@ static json_t *id_get(struct vault_work *w, const struct role *r, const char *ha
 /* Stores a secret ID, or removes it if id is NULL. */
 static bool id_put(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
 {
-    if (vault_cluster_version_is_enough(w) &&
+    if (vault_is_supported_by_cluster(w) &&
         !vault_has_field(json_object_get(r->record, "secret_ids"), hash)) {
         vault_txn_require_unchanged(w, r->key);
         if (!id)
@@ -349,8 +349,8 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
                             json_boolean(built_in && vault_is_root(w, &w->caller.token)));
     }
     json_object_update(r.record, fields);
-    if (vault_cluster_version_is_enough(w))
-        vault_record_deprecated_names(w->route->fields, w->given, r.record);
+    if (vault_is_supported_by_cluster(w))
+        vault_mark_legacy_field_names_used(w->route->fields, w->given, r.record);
     /* "as_user" makes an AppRole log in as the confman user of the same name. Clear it if the
      * AppRole has its own policies or is being imported. An import is a request on the native API
      * that sets "role_id". */
@@ -556,7 +556,7 @@ static bool consume_use(struct vault_work *w, const struct role *r, const char *
     s->id = vault_encode_json(w, id);
     id = vault_copy_json(w, id);
     vault_set_number(id, "secret_id_num_uses", left);
-    if (vault_cluster_version_is_enough(w))
+    if (vault_is_supported_by_cluster(w))
         vault_set_number(id, "used_ms", vault_now_ms(w));
     return id_put(w, r, hash, left ? id : NULL) && vault_write_and_rerun(w, &s->written);
 }

@@ -129,7 +129,7 @@ bool vault_record_user_roles(struct node *n, struct bearer_token *t, struct aren
     return changed;
 }
 
-bool vault_make_orphan(struct vault_work *w, struct bearer_token *t)
+bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
 {
     bool can_store = w->node->machine.level >= MACHINE_LEVEL_TOKEN_BOUNDS;
     size_t count = 0;

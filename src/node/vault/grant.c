@@ -77,7 +77,7 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
         return false;
     /* A child of a root token that requests no TTL lasts as long as its parent. */
     if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) ||
-        !vault_cluster_version_is_enough(w)) {
+        !vault_is_supported_by_cluster(w)) {
         t->ttl_ms = t->ttl_ms ? t->ttl_ms
                               : bearer_sooner(vault_mount_ttl_s(&w->mount, false) * 1000, max_ms);
         vault_token_extend(w, t, 0);
@@ -401,7 +401,7 @@ bool vault_on_token_create(struct vault_work *w)
         return false;
     if (wants_orphan(w, role)) {
         h.token.parent = w->caller.key;
-        if (!vault_make_orphan(w, &h.token))
+        if (!vault_make_token_orphan(w, &h.token))
             return false;
     }
     set_origin(w, role, &h.token);

@@ -46,7 +46,7 @@ static void do_nothing(void *arguments, struct buf *out)
     (void)arguments, (void)out;
 }
 
-bool vault_yield(struct vault_work *w)
+bool vault_yield_to_event_loop(struct vault_work *w)
 {
     return vault_run_on_worker(w, VAULT_LANE_CRYPTO, do_nothing, NULL);
 }

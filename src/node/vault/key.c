@@ -221,7 +221,7 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
 {
     const char *why;
     struct buf b;
-    if (vault_cluster_version_is_enough(w))
+    if (vault_is_supported_by_cluster(w))
         k->versions.settings = vault_encode_json(w, k->settings);
     else if (!vault_autorelease(
                  w, vault_normalize_params(w->node->machine.level < MACHINE_LEVEL_KEYS
@@ -347,12 +347,12 @@ static int64_t reserved_count(struct vault_work *w, const char *key)
     return v && number_read(kv_value(v), &count) ? count : 0;
 }
 
-bool vault_key_reserve_encryptions(struct vault_work *w, const struct vault_key *k, int64_t version,
-                                   int64_t count, bool takes)
+bool vault_key_reserve_encryption_quota(struct vault_work *w, const struct vault_key *k,
+                                        int64_t version, int64_t count, bool takes)
 {
     json_t *allowances = vault_state(w->node)->allowances;
     struct vault_reservation *r = &w->reservation;
-    if (k->type->family != CRYPTO_AEAD || !vault_cluster_version_is_enough(w))
+    if (k->type->family != CRYPTO_AEAD || !vault_is_supported_by_cluster(w))
         return true;
     if (r->written && json_object_size(allowances) >= ALLOWANCES_MAX)
         json_object_clear(allowances);
@@ -488,7 +488,7 @@ static bool delete_key(struct vault_work *w, const struct vault_key *k)
                                                          : "could not delete key; not found");
 }
 
-bool vault_on_key(struct vault_work *w)
+bool vault_on_transit_key(struct vault_work *w)
 {
     struct vault_key k;
     const char *name;

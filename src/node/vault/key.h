@@ -77,5 +77,5 @@ bool vault_key_rotate_if_due(struct vault_work *w, struct vault_key *k);
 /* Ensures that this member may perform `count` more encryptions with the key version. A version
  * allows 2^32 encryptions, which members reserve in blocks through a counter in the store. If
  * `consume` is set, `count` is deducted from this member's block. */
-bool vault_key_reserve_encryptions(struct vault_work *w, const struct vault_key *k, int64_t version,
-                                   int64_t count, bool consume);
+bool vault_key_reserve_encryption_quota(struct vault_work *w, const struct vault_key *k,
+                                        int64_t version, int64_t count, bool consume);

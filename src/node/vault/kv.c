@@ -7,7 +7,7 @@ bool vault_on_kv(struct vault_work *w)
 {
     if (w->request.method == VAULT_LIST) {
         w->key = VAULT_TEXT(w, "%s%s", w->key, w->names.name[0] ? "/" : "");
-        return seal_is_unsealed(w->node) ? vault_on_list(w) : vault_check_err(w, ERR_SEALED);
+        return seal_is_unsealed(w->node) ? vault_on_list_names(w) : vault_check_err(w, ERR_SEALED);
     }
     struct secret_ask *a = ARENA_NEW(w->arena, struct secret_ask);
     const char *why = vault_kv_parse_request(w->route->op, w->request.method, w->in, w->arena, a);
@@ -20,7 +20,7 @@ bool vault_on_kv(struct vault_work *w)
         return VAULT_FAIL(w, 413, "the data of one version are 65536 bytes at most");
     if (w->route->op != VAULT_CONFIG && !secret_path_good(a->path))
         return VAULT_BAD(w, "a path has 1 to 1024 bytes, no control characters, no empty part");
-    return vault_forward_to_secrets(w, a);
+    return vault_dispatch_to_secret_store(w, a);
 }
 
 /* KV version 1 tells clients when to read again: after the secret's own "ttl" field, or else the
@@ -84,7 +84,7 @@ static void on_error(struct call *call, enum err e, const char *detail)
         call_refuse_http(call, e, detail);
 }
 
-bool vault_forward_to_secrets(struct vault_work *w, struct secret_ask *ask)
+bool vault_dispatch_to_secret_store(struct vault_work *w, struct secret_ask *ask)
 {
     static const struct secrets_responder responder = { on_result, on_error };
     w->call->secret_responder = &responder;

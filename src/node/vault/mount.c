@@ -85,7 +85,7 @@ static const struct mount_table *all_mounts(struct vault_work *w)
 
 static bool built_in_is_hidden(struct vault_work *w, const char *path, const char *store)
 {
-    return vault_cluster_version_is_enough(w) &&
+    return vault_is_supported_by_cluster(w) &&
            mount_built_in_is_shadowed(recorded_mounts(w), w->node->machine.kv, path, store,
                                       w->arena);
 }
@@ -419,7 +419,7 @@ static bool save_mount(struct vault_work *w, const char *path, json_t *record)
     /* During an upgrade, write no record for a new KV version 2 mount with default settings.
      * Members of an older release do not know mount records, but they serve every secret namespace
      * as such a mount, so creating the namespace is enough. */
-    if (!vault_cluster_version_is_enough(w) && w->route->op == VAULT_MOUNT &&
+    if (!vault_is_supported_by_cluster(w) && w->route->op == VAULT_MOUNT &&
         m.engine == VAULT_ENGINE_KV2 && !strcmp(m.store, path) && !description_of(&m)[0] &&
         vault_is_empty_value(json_object_get(w->in, "config")))
         return true;
@@ -587,7 +587,7 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
 {
     const struct mount *x = NULL;
     while ((x = mount_next_with_storage_id(all_mounts(w), m->store, x)))
-        if (mount_shares_role_storage(x, m->type, m->store) &&
+        if (mount_role_storage_collides(x, m->type, m->store) &&
             (!placed || x->recorded || x->state == MOUNT_LIVE))
             break;
     return x;
@@ -669,7 +669,7 @@ bool vault_on_mount(struct vault_work *w)
                              w->names.name);
 }
 
-bool vault_on_tune(struct vault_work *w)
+bool vault_on_mount_tune(struct vault_work *w)
 {
     const char *path =
         VAULT_TEXT(w, "%s%s", w->route->op == VAULT_AUTH_TUNE ? "auth/" : "", w->names.name);

@@ -26,7 +26,7 @@ static struct span text_of(struct vault_work *w, const char *name)
     const struct kv_version *v = find_stored(w, POLICIES, name);
     if (strcasecmp(name, "root") == 0)
         return SPAN("");
-    if (v && vault_cluster_version_is_enough(w))
+    if (v && vault_is_supported_by_cluster(w))
         return kv_value(v);
     return strcasecmp(name, "default") == 0 ? span_text(policy_default) : SPAN_NONE;
 }
@@ -224,7 +224,7 @@ bool vault_on_password_policy(struct vault_work *w)
     w->key = VAULT_TEXT(w, PASSWORD_POLICIES "%s", w->names.name);
     const struct kv_version *v = vault_store_get(w, w->key);
     if (w->request.method == VAULT_LIST)
-        return vault_on_list(w);
+        return vault_on_list_names(w);
     if (w->request.method == VAULT_POST)
         return write_policy(w, w->key, "invalid password policy", policy_parse_password_policy);
     if (w->request.method == VAULT_DEL) {

@@ -99,7 +99,7 @@ bool vault_on_seal(struct vault_work *w)
     if (op == VAULT_INIT && (a->shares > SECRET_SHARES_MAX || !secret_shares_good(a)))
         return VAULT_BAD(w, "secret_threshold is from 2 to secret_shares, and those 64 at most; or "
                             "both are 1");
-    return (op != VAULT_ROTATE || vault_ensure_root_key(w)) && vault_forward_to_secrets(w, a);
+    return (op != VAULT_ROTATE || vault_ensure_root_key(w)) && vault_dispatch_to_secret_store(w, a);
 }
 
 /* Responds to a seal operation. Initialization returns no root token, because root is a user who
@@ -166,7 +166,7 @@ bool vault_on_ha_status(struct vault_work *w)
 
 /* Handles Vault features that confman does not have. Lists are empty, and a write returns an error
  * that names the alternative. */
-bool vault_on_absent(struct vault_work *w)
+bool vault_on_unsupported_feature(struct vault_work *w)
 {
     enum vault_op op = w->route->op;
     if (op == VAULT_REPLICATION) {

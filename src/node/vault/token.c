@@ -74,7 +74,7 @@ static bool scan_is_complete(struct vault_work *w, const struct scan *s)
     if (s->page.over)
         return true;
     w->scan_from = arena_copy(w->arena, s->page.next);
-    return vault_yield(w);
+    return vault_yield_to_event_loop(w);
 }
 
 bool vault_accessor_find(struct vault_work *w, const char *accessor, struct vault_token_ref *out)
@@ -140,7 +140,7 @@ static bool has_room_for(struct vault_work *w, const struct bearer_token *t)
 {
     int64_t places = BEARER_TOKENS_MAX - vault_count_keys(w, BEARER_TOKENS);
     if (places > 0 && (vault_is_root(w, &w->caller.token) ||
-                       token_counts_owner_has_quota(&w->node->state.vault->tokens, t, places)))
+                       token_owner_is_under_quota(&w->node->state.vault->tokens, t, places)))
         return true;
     w->node->metrics.vault_tokens_full++;
     return VAULT_FAIL(w, 503, "%s: revoke some",
@@ -157,7 +157,7 @@ bool vault_token_store(struct vault_work *w, struct vault_token_ref *h)
     if ((t->chosen || t->batch || t->networks.len || t->uses || t->period_ms || custom) &&
         !vault_require_cluster_version(w))
         return false;
-    t->extended = vault_cluster_version_is_enough(w);
+    t->extended = vault_is_supported_by_cluster(w);
     if (!t->extended && t->parent.len)
         t->path = bearer_path_below(t->parent, w->arena);
     if (!custom) {
@@ -391,7 +391,7 @@ static bool orphan_children(struct vault_work *w, const struct vault_token_ref *
     while (w->txn->n_ops < TXN_MAX && scan_next(&s)) {
         if (!span_equal(bearer_parent(&s.token, &w->node->turn), h->key))
             continue;
-        if (!vault_make_orphan(w, &s.token))
+        if (!vault_make_token_orphan(w, &s.token))
             return false;
         s.token.path = bearer_path(&s.token);
         if (!s.token.expires_ms) /* the child relied on its parent's expiry */

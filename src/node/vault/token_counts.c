@@ -89,8 +89,8 @@ void token_counts_apply_changes(struct token_counts *c, const struct kv_change *
     }
 }
 
-bool token_counts_owner_has_quota(const struct token_counts *c, const struct bearer_token *t,
-                                  int64_t places)
+bool token_owner_is_under_quota(const struct token_counts *c, const struct bearer_token *t,
+                                int64_t places)
 {
     return count_of(c, owner_of(c, t)) < places;
 }

@@ -30,5 +30,5 @@ void token_counts_apply_changes(struct token_counts *c, const struct kv_change *
 
 /* True if the token's owner has fewer tokens than the table has free slots. One owner can thus use
  * at most half of the table, and the next at most half of the rest. */
-bool token_counts_owner_has_quota(const struct token_counts *c, const struct bearer_token *t,
-                                  int64_t free_slots);
+bool token_owner_is_under_quota(const struct token_counts *c, const struct bearer_token *t,
+                                int64_t free_slots);

@@ -59,7 +59,7 @@ static int fill(struct table *t, struct bearer_token token)
 {
     int before = t->stored;
     token.extended = true;
-    while (token_counts_owner_has_quota(&t->counts, &token, CAPACITY - t->stored)) {
+    while (token_owner_is_under_quota(&t->counts, &token, CAPACITY - t->stored)) {
         change(t, t->stored++ * 37 % CAPACITY, &token);
         token_counts_tick(&t->counts, t->kv, CAPACITY, &t->arena);
         token_counts_scan_page(&t->counts, t->kv, PAGE, &t->arena);
@@ -87,15 +87,15 @@ TEST(token_counts_follow_renewals_revocations_and_a_new_store)
     table_open(&t);
     int held = fill(&t, ann);
     change(&t, 0, &ann);
-    EXPECT(!token_counts_owner_has_quota(&t.counts, &ann, held));
-    EXPECT(token_counts_owner_has_quota(&t.counts, &ann, held + 1));
+    EXPECT(!token_owner_is_under_quota(&t.counts, &ann, held));
+    EXPECT(token_owner_is_under_quota(&t.counts, &ann, held + 1));
     change(&t, 0, NULL);
-    EXPECT(token_counts_owner_has_quota(&t.counts, &ann, held));
+    EXPECT(token_owner_is_under_quota(&t.counts, &ann, held));
     token_counts_reset(&t.counts);
     token_counts_tick(&t.counts, t.kv, CAPACITY, &t.arena);
     while (token_counts_scan_page(&t.counts, t.kv, PAGE, &t.arena))
         continue;
-    EXPECT(!token_counts_owner_has_quota(&t.counts, &ann, held - 1));
-    EXPECT(token_counts_owner_has_quota(&t.counts, &ann, held));
+    EXPECT(!token_owner_is_under_quota(&t.counts, &ann, held - 1));
+    EXPECT(token_owner_is_under_quota(&t.counts, &ann, held));
     table_close(&t);
 }

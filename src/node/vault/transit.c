@@ -172,7 +172,7 @@ static void bind_old_version(struct vault_work *w, const struct vault_key *k, st
                       "Rotate this key after the upgrade.");
     u->unbound = seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, SPAN_NONE, u->version);
     u->associated =
-        vault_cluster_version_is_enough(w)
+        vault_is_supported_by_cluster(w)
             ? seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, u->associated, u->version)
             : u->unbound;
 }
@@ -437,8 +437,8 @@ static bool count_encryptions(struct vault_work *w, const struct vault_key *k,
     for (int takes = 0; takes < 2 && is_cipher(b->op); takes++)
         for (const struct item *it = b->items; it < b->items + b->n; it++)
             if (!it->error && it->writes.version &&
-                !vault_key_reserve_encryptions(w, k, it->writes.version, takes ? 1 : (int64_t)b->n,
-                                               takes))
+                !vault_key_reserve_encryption_quota(w, k, it->writes.version,
+                                                    takes ? 1 : (int64_t)b->n, takes))
                 return false;
     return true;
 }

@@ -36,7 +36,7 @@ static bool names_confman_user(struct vault_work *w)
     return false;
 }
 
-bool vault_on_user(struct vault_work *w)
+bool vault_on_userpass_user(struct vault_work *w)
 {
     if (w->request.method == VAULT_DEL && names_confman_user(w))
         return VAULT_BAD(w, "this is a confman user, not a user of this auth method: delete it "

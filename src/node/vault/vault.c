@@ -33,7 +33,7 @@ bool vault_fail_not_found(struct vault_work *w)
 
 bool vault_require_cluster_version(struct vault_work *w)
 {
-    return vault_cluster_version_is_enough(w) || vault_check_err(w, ERR_LEVEL);
+    return vault_is_supported_by_cluster(w) || vault_check_err(w, ERR_LEVEL);
 }
 
 json_t *vault_autorelease(struct vault_work *w, json_t *value)
@@ -175,7 +175,7 @@ static bool dispatch_request(struct vault_work *w)
         return respond_no_route(w, e);
     json_t *given = w->given = vault_autorelease(
         w, vault_parse_params(&w->call->http, w->request.method, w->route, w->arena, &why));
-    vault_drop_params_repeating_path(given, w->route, w->mount.path, w->names.name);
+    vault_drop_params_duplicated_in_url(given, w->route, w->mount.path, w->names.name);
     w->in =
         given
             ? vault_autorelease(w, vault_normalize_params(w->route->fields, given, w->arena, &why))

@@ -180,7 +180,8 @@ void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *
  * then runs again, with the job's output in w->job_result. */
 bool vault_run_on_worker(struct vault_work *w, enum vault_lane lane,
                          void (*run)(void *arguments, struct buf *out), void *arguments);
-bool vault_yield(struct vault_work *w);      /* lets other requests run, then reruns the handler */
+/* lets other requests run, then reruns the handler */
+bool vault_yield_to_event_loop(struct vault_work *w);
 void vault_stop_jobs(struct vault_state *s); /* waits for the running jobs */
 
 /* ---- subsystem.c ---- */
@@ -191,7 +192,7 @@ struct vault_state *vault_state(struct node *n);
 
 int64_t vault_now_ms(const struct vault_work *w);
 /* True if the cluster version is at least VAULT_LEVEL. */
-bool vault_cluster_version_is_enough(const struct vault_work *w);
+bool vault_is_supported_by_cluster(const struct vault_work *w);
 const struct kv_version *vault_store_get(struct vault_work *w, const char *key);
 int64_t vault_count_keys(struct vault_work *w, const char *prefix);
 /* Returns the JSON record at `key`, or NULL if it is absent or unreadable (which fails the
@@ -294,7 +295,7 @@ struct vault_creator {
 const struct vault_creator *vault_list_token_creators(struct vault_work *w,
                                                       const struct bearer_token *t);
 /* Detaches t from its parent. The "deny" rules of its creators keep binding it. */
-bool vault_make_orphan(struct vault_work *w, struct bearer_token *t);
+bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t);
 
 /* ---- policy.c ---- */
 
@@ -350,5 +351,5 @@ bool vault_validate_role(struct vault_work *w, json_t *role); /* validates the V
 bool vault_wrap_response(struct vault_work *w); /* replaces w->answer with a wrapping token */
 void vault_expire_secret_ids(struct node *n);
 /* Passes the request to node/secrets, which executes it. */
-bool vault_forward_to_secrets(struct vault_work *w, struct secret_ask *ask);
+bool vault_dispatch_to_secret_store(struct vault_work *w, struct secret_ask *ask);
 bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a);

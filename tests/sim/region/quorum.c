@@ -31,7 +31,8 @@ static bool vote(int i, int asker, struct message m)
     struct buf heads;
     buf_open(&heads, &world.heap);
     m.poll.heads = m.bytes;
-    bool votes = region_quorum_try_vote(world.sites[i].sync, site_name(asker), &m.poll, &heads);
+    bool votes =
+        region_try_answer_quorum_poll(world.sites[i].sync, site_name(asker), &m.poll, &heads);
     if (votes)
         send_message(i, asker,
                      (struct message){ .kind = VOTE, .bytes = buf_all(&heads), .poll = m.poll });
@@ -162,7 +163,7 @@ struct client *quorum_request(int i, const char *text, struct client how)
     struct kv_op op = c->reads         ? (struct kv_op){ .type = KV_OP_RANGE, .range.key = key }
                       : text[0] == '-' ? (struct kv_op){ .type = KV_OP_DELETE, .del.key = key }
                                        : (struct kv_op){ .type = KV_OP_PUT, .put.key = key };
-    struct region_need need = region_quorum_classify_op(site_state(i), &op);
+    struct region_need need = region_quorum_requirement_for_op(site_state(i), &op);
     c->quorum = region_quorum_open(world.sites[i].sync, &voters, 1,
                                    c->whole ? (struct region_need){ 0 } : need,
                                    c->reads ? NULL : c->id, world.now_ms);

@@ -169,7 +169,7 @@ static void deliver(int from, int to, struct message m)
         if (news)
             site_queue(to, (struct region_command){
                                .kind = REGION_DO_GOSSIP,
-                               .number = region_sync_maybe_diverged_groups(s->sync, m.bytes),
+                               .number = region_sync_find_groups_that_may_fork(s->sync, m.bytes),
                                .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_heartbeat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
@@ -204,7 +204,7 @@ static enum region_admission admit(int to, const struct region_written *w,
     enum region_admission idle = region_check_record_admission(s, &a);
     bool due =
         region_predict_record_outcome(s, w->group, w->origin, w->chain, r) == REGION_APPLIED &&
-        !region_skew_wait_ms(s, r->hlc, a.wall_ms);
+        !region_clock_skew_wait_ms(s, r->hlc, a.wall_ms);
     a.proposed = last_applied;
     MUST(due == (idle == REGION_PROPOSE) &&
              (!due || region_check_record_admission(s, &a) == REGION_PROPOSE),
@@ -238,7 +238,7 @@ static void stream(int from, int to, uint32_t group, struct region_dot has)
         if (via)
             region_relay_on_records(&via->relay);
         if (admit(to, &s->record, &r) != REGION_PROPOSE &&
-            region_skew_wait_ms(site_state(to), r.hlc, site_wall_ms(to)))
+            region_clock_skew_wait_ms(site_state(to), r.hlc, site_wall_ms(to)))
             return;
         world.links[from][to].records++;
         site_queue(to, (struct region_command){ .kind = REGION_DO_RECORD,

@@ -125,7 +125,7 @@ bool rest_accesses_plain_keys(const struct rest_call *c);
 /* True for a write with a version precondition on a key that several regions can write. That
  * version includes a hash of the key's value, so the member must catch up before it checks the
  * precondition. */
-bool rest_key_condition_needs_value(const struct rest_call *c);
+bool rest_version_check_must_read_value(const struct rest_call *c);
 /* True if the request writes nothing but flags whose new definitions are switched off. */
 bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *arena);
 /* True if a degraded region rejects this request to shed load. Config lists are not rejected,

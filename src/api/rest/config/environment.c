@@ -123,7 +123,8 @@ static bool others_write(struct jsonw *w, const struct rest_call *call, const st
         if (i == LOOKED_AT_MAX)
             return false;
         struct span key = environment_record_key(arena, name);
-        if (!environment_name_is_valid(name) || kv_get(kv, key, 0) || !filter_allows_key(call, key))
+        if (!environment_name_is_valid(name) || kv_get(kv, key, 0) ||
+            !rest_list_caller_may_read_key(call, key))
             continue;
         write_without_record(w, name);
     }
@@ -146,7 +147,7 @@ void rest_answer_environments(const struct rest_call *call, const struct kv *kv,
     jsonw_array_end(&w);
     if (!all)
         jsonw_put_bool(&w, "more", true);
-    rest_write_filtered_field(&w, call);
+    rest_mark_list_if_acl_filtered(&w, call);
     jsonw_object_end(&w);
     http_answer_set_body(out, 200, "application/json", &b, arena);
 }

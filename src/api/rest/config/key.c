@@ -46,7 +46,7 @@ static bool version_may_repeat(const struct rest_call *c, const struct kv *kv,
            kv_versions(kv, kv_key(v), kv_create_revision(v) - 1, &earlier, 1) > 0;
 }
 
-bool rest_key_condition_needs_value(const struct rest_call *c)
+bool rest_version_check_must_read_value(const struct rest_call *c)
 {
     return c->route == ROUTE_KEY && (c->writes || c->deletes) && c->has_version && c->version > 0 &&
            has_many_writers(c, c->key);
@@ -61,7 +61,7 @@ enum err rest_plan_key(struct rest_call *c, const struct kv *kv, struct arena *a
 {
     struct kv_txn *t = &c->request.txn;
     (void)detail;
-    if (!rest_key_condition_needs_value(c))
+    if (!rest_version_check_must_read_value(c))
         return ERR_OK;
     const struct kv_version *v = kv_get(kv, c->key, 0);
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, t->n_compares);
@@ -292,7 +292,7 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
     jsonw_put_number(&w, "revision", revision);
     if (more && last)
         jsonw_put_text(&w, "next_page_token", page_token(revision, kv_key(last), arena));
-    rest_write_filtered_field(&w, call);
+    rest_mark_list_if_acl_filtered(&w, call);
     jsonw_object_end(&w);
     rest_respond_page_if_fits(call, &b, arena, out);
 }

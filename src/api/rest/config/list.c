@@ -120,7 +120,8 @@ static void drop_unreadable(const struct rest_call *call, const struct rollout_v
 {
     size_t n = 0;
     for (size_t i = 0; i < r->n; i++)
-        if (filter_allows_key(call, rollout_get_served_version_info(view, r->items[i]).key))
+        if (rest_list_caller_may_read_key(call,
+                                          rollout_get_served_version_info(view, r->items[i]).key))
             r->items[n++] = r->items[i];
     r->n = n;
 }
@@ -209,7 +210,7 @@ static void drop_overridden(const struct rest_call *call, const struct kv *kv,
     for (size_t i = 0; i < page->n; i++) {
         struct span environment, name;
         config_split_key(page->items[i].mark.key, &environment, &name);
-        if (filter_allows_name(call, kv, view, KEYS_CONFIG, name, alloc))
+        if (rest_list_caller_may_read_name(call, kv, view, KEYS_CONFIG, name, alloc))
             page->items[n++] = page->items[i];
     }
     page->n = n;

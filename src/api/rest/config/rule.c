@@ -119,7 +119,7 @@ void rest_answer_rules(const struct rest_call *call, const struct kv *kv, const 
     }
     jsonw_array_end(w);
     jsonw_put_number(w, "revision", reply->revision);
-    rest_write_filtered_field(w, call);
+    rest_mark_list_if_acl_filtered(w, call);
     http_json_end(w, 200, arena, out);
 }
 

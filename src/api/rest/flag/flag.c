@@ -636,7 +636,7 @@ void rest_respond_bulk_flags(const struct rest_call *call, struct span body, str
 static bool is_listed(const struct answering *a, struct span name)
 {
     return !a->call->filter ||
-           filter_allows_name(a->call, a->kv, NULL, KEYS_FLAG, name, a->arena->alloc);
+           rest_list_caller_may_read_name(a->call, a->kv, NULL, KEYS_FLAG, name, a->arena->alloc);
 }
 
 /* A filtered response names no event stream, which needs permission on all flags. */
@@ -699,8 +699,8 @@ static const struct kv_version *served_version(const struct answering *a,
     for (size_t i = 0;
          a->view && from.len && i < a->flag->n_levels && !span_equal(a->flag->levels[i], from);
          i++) {
-        const struct kv_version *override =
-            rollout_find_override(a->view, flagset_key(a->arena, a->flag->levels[i], name_of(v)));
+        const struct kv_version *override = rollout_find_local_flag_override(
+            a->view, flagset_key(a->arena, a->flag->levels[i], name_of(v)));
         if (override)
             return override;
     }
@@ -827,7 +827,7 @@ static bool may_read_shared_rules(const struct answering *a)
 {
     for (size_t i = 0; a->call->filter && i < a->flag->n_levels; i++) {
         struct span key = flagset_shared_key(a->arena, a->flag->levels[i]);
-        if (kv_get(a->kv, key, 0) && !filter_allows_key(a->call, key))
+        if (kv_get(a->kv, key, 0) && !rest_list_caller_may_read_key(a->call, key))
             return false;
     }
     return true;
@@ -872,7 +872,7 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
     jsonw_put_number(w, "revision", reply->revision);
     if (v)
         jsonw_put_text(w, "next", name_of(last));
-    rest_write_filtered_field(w, a->call);
+    rest_mark_list_if_acl_filtered(w, a->call);
     bool merged =
         !a->flag->own && !a->flag->after.len && !a->flag->prefix.len && !a->flag->revision;
     if (a->flag->rules && !a->call->filter) {

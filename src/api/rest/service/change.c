@@ -39,7 +39,7 @@ static void save_errors(struct change_set *c, size_t at, const struct config_fau
 static enum err plan(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     const struct service_changes *s = c->services;
-    enum err e = change_set_plan_from_list(c, kv, arena);
+    enum err e = change_set_plan_listed_changes(c, kv, arena);
     for (size_t i = 0; i < s->n_faults; i++)
         change_set_add_error(c, s->faults[i].err, s->faults[i].pointer, s->faults[i].detail);
     for (size_t i = 0; i < s->n; i++)
