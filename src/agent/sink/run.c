@@ -467,7 +467,7 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
 }
 
 /* Compares the target's content with the cluster at the cursor's revision; 0 is replaced by the
- * newest revision. Marks the entries that are exact copies. With any_version, marks every entry
+ * newest revision. Marks the entries with the same version. With any_version, marks every entry
  * whose name the cluster has. Sets *gaps if the target lacks a config or flag. */
 static int compare(struct runner *r, bool any_version, bool *gaps)
 {

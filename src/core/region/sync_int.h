@@ -113,10 +113,10 @@ struct region_sync {
     struct region_state *const *state;
     struct region_io io;
     struct region_settings set;
+    /* Describes the backup that this region was restored from, until that is stored in
+     * REGION_BACKUP_KEY. Otherwise zero. */
     struct backup_note {
         uint64_t revision, epoch, origin;
-        /* Describes the backup that this region was restored from, until that is stored in
-     * REGION_BACKUP_KEY. Otherwise zero. */
     } backup;
     struct prng random;
     VEC(struct peer *) peers;
