@@ -25,8 +25,8 @@ static const struct cli_option options[] = {
     { "listen-dns", OPTION_TEXT, "ADDRESS",
       .text = "the loopback address for DNS (default: 127.0.0.1:8600)" },
     { "token-file", OPTION_TEXT, "FILE",
-      .text = "the token with which the agent registers this node, and any service or check whose "
-              "definition has no token" },
+      .text = "the agent's own token. The agent uses it to register this node. It is also used "
+              "for service and check definitions that have no token" },
     { "default-token-file", OPTION_TEXT, "FILE",
       .text = "the token for clients' requests that have no token" },
     { "cacert", OPTION_TEXT, "FILE",

@@ -304,7 +304,8 @@ static const struct cli_verb token_verbs[] = {
       .text =
           "list the tokens, and the machines that have joined but have not started a server yet" },
     { "revoke ID", VERB_WRITES, token_revoke,
-      .text = "revoke a token, and cancel the joins of machines that used it but have not started",
+      .text = "revoke a token. If a machine has used the token but has not started its server "
+              "yet, its join is cancelled",
       .would = "revoke join token $1" },
     { 0 },
 };

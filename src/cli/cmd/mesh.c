@@ -356,8 +356,8 @@ static const struct cli_verb mesh_verbs[] = {
     { "explain FROM TO [METHOD [PATH]]", VERB_READS, run_mesh,
       .text = "show whether a call is allowed, and by which rule", .options = { &opt_ns } },
     { "callers SERVICE", VERB_READS, run_mesh,
-      .text =
-          "list a service's callers, and the calls that the service's rules refuse or would refuse",
+      .text = "list a service's callers and refused calls. Also lists the calls that the rules in "
+              "the field \"try\" would refuse",
       .options = { &opt_ns } },
     { "revoke SERIAL", VERB_DESTROYS, run_mesh, .text = "revoke one certificate",
       .options = { &opt_local }, .would = "revoke certificate $1" },

@@ -400,14 +400,17 @@ static const struct cli_option opt_preview = { "preview", OPTION_TEXT,
                                                    "show which value this policy would have kept" };
 static const struct cli_option opt_restore_force = {
     "force", OPTION_FLAG,
-    .text = "restore even if the key has changed since, or if revoked access could come back"
+    .text = "restore the value even if the key has changed since the conflict, or if restoring "
+            "could undo a revocation of access"
 };
 static const struct cli_option opt_from = {
     "from", OPTION_TEXT, "NAME",
     .text = "the region to compare with, as an alternative to the NAME argument"
 };
 static const struct cli_option opt_rejoin_from = {
-    "from", OPTION_TEXT, "NAME", .text = "after a split, a region on the side whose data you keep"
+    "from", OPTION_TEXT, "NAME",
+    .text = "after a split, selects which side's data to keep. Give "
+            "the name of any region on that side"
 };
 static const struct cli_option opt_rejoin_force = {
     "force", OPTION_FLAG,
@@ -497,12 +500,12 @@ static const struct cli_verb region_verbs[] = {
       .text = "cancel a change of the region table that other regions have not confirmed yet",
       .would = "withdraw the pending change of the region table" },
     { "accept-clock", VERB_WRITES, run_region,
-      .text = "resume replication after a clock ran ahead, by making all regions accept the future "
-              "timestamps",
+      .text = "make all regions accept timestamps that are in the future. Use this to resume "
+              "replication after a clock ran ahead",
       .would = "accept writes with timestamps in the future" },
     { "restamp", VERB_WRITES, run_region,
-      .text = "resume replication after this region's clock ran ahead, by giving its blocked "
-              "writes the right time; correct the clock first",
+      .text = "correct the timestamps of writes made while this region's clock ran ahead, so "
+              "that replication resumes. Set the clock first",
       .would = "give the held writes of this region new timestamps" },
     { "rejoin", VERB_WRITES, run_rejoin, .confirms = true,
       .text = "bring this region back after a drain, removal or standby",

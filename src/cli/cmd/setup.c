@@ -54,8 +54,10 @@ const struct cli_option opt_metrics_port = { "metrics-port", OPTION_NUMBER, "POR
                                              .text = "the port for probes and metrics (default: "
                                                      "--port + 2)" };
 const struct cli_option opt_set = { "set", OPTION_LIST, "NAME=VALUE",
-                                    .text = "a server parameter for the settings file. If the "
-                                            "parameter configures a seal, no seal key is stored" };
+                                    .text =
+                                        "a server parameter to write to the settings file. If "
+                                        "the parameter configures a seal, this command does not "
+                                        "store a seal key file" };
 const struct cli_option opt_setup_json = { "json", OPTION_FLAG,
                                            .text = "print the result as JSON" };
 const struct cli_option opt_root_password_file = {

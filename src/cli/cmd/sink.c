@@ -122,7 +122,8 @@ static const struct cli_option opt_to = {
 };
 static const struct cli_option opt_file = {
     "file", OPTION_TEXT, "FILE",
-    .text = "the sink's settings in YAML (without --to: /etc/confman/sinks/NAME.yaml)"
+    .text = "the sink's settings in YAML. If you give neither this option nor --to, the command "
+            "reads /etc/confman/sinks/NAME.yaml"
 };
 static const struct cli_option opt_set = { "set", OPTION_LIST, "NAME=VALUE",
                                            .text = "one setting, such as prefix=app/" };

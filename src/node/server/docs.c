@@ -56,8 +56,8 @@ static const char *const error_meanings[ERR_COUNT] = {
     [ERR_REGION_BOUND] = ("The amount exceeds the region's share of the bounded counter. Each "
                           "region can spend only its own share."),
     [ERR_REGION_RECLAIM] =
-        ("A share of a bounded counter can be reclaimed only from a removed region. Reclaim it in "
-         "the first region that `confman region status` lists for the prefix."),
+        ("A share of a bounded counter can be reclaimed only from a removed region. The request "
+         "must also go to the prefix's first region, as listed by `confman region status`."),
     [ERR_REGION_SIBLING] = ("A key can have only one sibling value per region. Read the key, and "
                             "put the ID of this region's sibling in `replaces`."),
     [ERR_REGION_TAKEN] =
@@ -75,7 +75,8 @@ static const char *const error_meanings[ERR_COUNT] = {
                        "Enable authentication in that region."),
     [ERR_REGION_DISTRUST] =
         ("This region accepts only root, because its users and roles may be out of date. Either "
-         "they are older than `--region-trust`, or the region was removed."),
+         "they have not been synchronized for longer than `--region-trust`, or the region was "
+         "removed."),
     [ERR_REGION_SELF] = ("This region cannot leave yet. Drain it, and wait until the other regions "
                          "have received all its writes."),
     [ERR_REGION_KEYS] = ("The region has local keys below a prefix that would become shared. "
