@@ -1,5 +1,6 @@
 """contrib/rolling-upgrade restarts three members that ask for a login."""
 import os
+import re
 import subprocess
 import unittest
 
@@ -24,6 +25,27 @@ class ScriptTest(unittest.TestCase):
                 capture_output=True, text=True, check=False)
             self.assertIn('cannot run "%s"' % program, done.stderr)
             self.assertEqual((done.returncode, os.path.exists(restarted)), (2, False))
+
+    def test_waits_until_the_restarted_member_is_unsealed(self):
+        cluster = self.enterContext(Cluster(1, "confman"))
+        member = cluster.members[1]
+
+        def seal(*words, share=None):
+            return subprocess.check_output(
+                [confman_bin(), "seal", *words, "--endpoint", member.endpoint, "--timeout", "60s"],
+                input=share, text=True)
+
+        shares = re.findall(r"share \d +(\w+)", seal("init", "--shares", "2", "--threshold", "2"))
+        with subprocess.Popen([SCRIPT, "--endpoints", member.endpoint, "--restart", "echo restart"],
+                              text=True, stdout=subprocess.PIPE) as script:
+            for line in script.stdout:
+                if line == "restart\n":
+                    member.stop()
+                    member.start()
+                elif line.startswith("waiting until n1 is unsealed"):
+                    for share in shares:
+                        seal("unseal", "--share-file", "-", share=share)
+        self.assertEqual((script.returncode, member.metrics()["confman_sealed"]), (0, 0))
 
     def test_with_authentication(self):
         cluster = self.enterContext(Cluster(3, "confman"))
