@@ -39,6 +39,12 @@ class Readme(unittest.TestCase):
         self.assertTrue(figures)
         self.assertEqual([f for f in figures if f not in measured], [])
 
+    def test_the_demo_refuses_arguments(self):
+        done = subprocess.run([os.path.join(ROOT, "contrib/demo"), "--help"], check=False,
+                              env=dict(os.environ, CONFMAN_BIN="false", PORT=str(free_port())),
+                              capture_output=True, timeout=SECONDS)
+        self.assertEqual((done.returncode, done.stderr[:6]), (2, b"usage:"))
+
     @pytest.mark.check
     def test_the_demo_stops_the_bad_config(self):
         command, shown = re.search(r"```console\n\$ \./confman (.*?)\n(.*?)```", README,
