@@ -22,6 +22,12 @@ const PAGE = 100,
 const textOf = (x) => (typeof x === "string" ? x : `base64 ${x.base64}`);
 const short = (key) => textOf(key).replace(/^confman\//, "");
 
+// Only a secret has a namespace. Other paths belong to HTTP requests or external references.
+const pathOf = (line) =>
+  line.namespace === undefined
+    ? [line.method, line.provider, line.path].filter(Boolean).map(textOf).join(" ")
+    : `secret/${textOf(line.namespace)}/${textOf(line.path)}`;
+
 // What it was about: the keys that it wrote, or what it names.
 function about(line) {
   const put = (line.put || []).filter((k) => !textOf(k).startsWith("confman/log/"));
@@ -30,9 +36,7 @@ function about(line) {
     put.map((k) => h("span", { class: "chip" }, short(k))),
     (line.deleted || []).map((k) => h("span", { class: "chip bad" }, `deleted ${short(k)}`)),
     more ? h("span", { class: "hint" }, `and ${count(more)} more`) : null,
-    line.path !== undefined
-      ? h("span", { class: "chip" }, `secret/${textOf(line.namespace)}/${textOf(line.path)}`)
-      : null,
+    line.path === undefined ? null : h("span", { class: "chip" }, pathOf(line)),
     ["about_user", "about_role", "key", "prefix"].map((n) =>
       line[n] === undefined || put.some((k) => textOf(k) === textOf(line[n]))
         ? null

@@ -216,7 +216,7 @@ export async function timeline(view) {
         width: "9.5rem",
         minor: phone.matches,
         cell: (id) =>
-          cut([proposer(all.get(id)), all.get(id).by || "anonymous"].filter(Boolean).join(", ")),
+          cut([proposer(all.get(id)), all.get(id).by || "unknown"].filter(Boolean).join(", ")),
       },
       { title: "Reason", minor: true, cell: (id) => cut(all.get(id).change_log || "", "hint") },
       {
@@ -325,7 +325,7 @@ export async function timeline(view) {
       title: subjectOf(e),
       close,
       summary:
-        `${e.by || "anonymous"}, ${clock(e.time, true)}` +
+        `${e.by || "unknown"}, ${clock(e.time, true)}` +
         `${e.revision ? `, revision ${e.revision}` : ""}`,
       body: [
         proposer(e) && hint(`Proposed by ${proposer(e)}`),

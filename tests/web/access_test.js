@@ -1,15 +1,17 @@
 // The audit log, signing in, users and roles.
 const assert = require("node:assert");
 const fs = require("node:fs");
-const { accessible, close, open, openShop, put, row, becomes } = require("./browser.js");
+const { accessible, api, close, open, openShop, put, row, becomes } = require("./browser.js");
 
 module.exports = {
   async audit_is_searched_and_kept() {
+    await assert.rejects(api("POST", "txn", { changes: [{ kind: "unknown" }] }));
     await put("audited/one", 1);
     await put("audited/two", 2);
     const page = await open("#/audit"),
       lines = page.locator("tbody tr");
     await page.see("audited/two");
+    await lines.filter({ hasText: "POST /v1/txn" }).first().waitFor();
     await page.getByRole("searchbox").fill("confman/config/default/audited/o");
     await lines.filter({ hasText: "audited/two" }).waitFor({ state: "detached" });
     await becomes(() => lines.count(), 1);
