@@ -63,6 +63,21 @@ class AuditTest(DiscoveryTest):
         self.assertEqual([(line["method"], line["path"]) for line in self.refusals()],
                          [("PUT", "/v1/config/port")])
 
+    def test_early_refusals_and_failed_conditions_have_a_line(self):
+        self.enable_auth()
+        ann = self.add_reader("ann")
+        for expected, *request in [
+                (413, "PUT", "kv/a", b"x" * 600000), (200, "PUT", "kv/a?cas=7", b"1"),
+                (400, "POST", "/eureka/apps/PAY", {}),
+                (400, "POST", "/v3/kv/put", {"key": b64("a"), "value": b64("x" * 1600000)}),
+                (403, "GET", "/v1/snapshot", None, ann),
+                (403, "POST", "/v3/maintenance/defragment", {}, ann),
+                (409, "PUT", "txn", [{"KV": {"Verb": "get", "Key": "only-a-read"}}])]:
+            self.assertEqual(self.call(*request)[0], expected, request[1])
+        self.assertEqual(["%(door)s %(user)s %(request)s" % line for line in self.refusals()],
+                         ["consul root write", "consul root write", "eureka root write",
+                          "gateway root oversized", "rest ann snapshot", "gateway ann defragment"])
+
 
 class RateTest(DiscoveryTest):
     def assert_limited(self, method, path, body=None, token=None):
@@ -92,6 +107,45 @@ class RateTest(DiscoveryTest):
         for _ in range(5):
             self.must("PUT", "kv/fast/a", b"1")
             self.must("GET", "health/service/fast")
+
+    def test_requests_that_reach_a_prefix_indirectly(self):
+        self.must("PUT", "agent/service/register", {"Name": "Slow", "ID": "S:1"})
+        self.must("POST", "query", {"Name": "q", "Service": {"Service": "slow"}})
+        for prefix in ("slow/", "confman/service/default/slow/"):
+            self.must("PUT", "/v1/quotas/prefix/" + prefix, {"rate": 1, "burst": 1})
+        for path in ("agent/service/S:1", "agent/health/service/id/S:1", "query/q/execute",
+                     "agent/health/service/name/Slow"):
+            self.assert_limited("GET", path)
+        self.assert_limited("POST", "/v3/kv/txn", {"compare": [{"key": b64("slow/a")}]})
+        fast, slow = ({"request_range": {"key": b64(key)}} for key in ("fast/a", "slow/a"))
+        self.assert_limited("POST", "/v3/kv/txn",
+                            {"success": [{"request_txn": {"success": [fast] * 60}}] * 9 + [slow]})
+        self.must("PUT", "/v1/quotas/prefix/", {"rate": 1, "burst": 1})
+        self.assert_limited("GET", "/v1/drafts")
+
+    def test_only_permitted_callers_use_up_a_prefix(self):
+        self.enable_auth()
+        outsider = self.add_reader("outsider", "other/")
+        narrow = self.add_reader("narrow", "confman/config/default/a", "confman/kv/a",
+                                 "confman/service/default/pay/")
+        self.must("PUT", "/v1/quotas/prefix/confman/", {"rate": 1, "burst": 1})
+        requests = [write[1:] for write in WRITES] + [
+            ("GET", path, None) for path in READS + ["/v1/config", "/v1/config/a"]] + [
+            ("POST", "/v3/kv/range", {"key": b64("confman/a")}),
+            ("POST", "/v3/lock/lock", {"name": b64("confman/a")})]
+        for request in requests * 2:
+            self.assertNotEqual(self.call(*request, outsider)[0], 429, request)
+        self.must("GET", "/v1/config")
+        for path in ("/v1/config", "kv/?keys", "catalog/services"):
+            self.assert_limited("GET", path, token=narrow)
+
+    def test_a_lock_is_released_over_the_rate(self):
+        session = self.must("PUT", "session/create")["ID"]
+        for key in "abc":
+            self.must("PUT", "kv/%s?acquire=%s" % (key, session), b"")
+        self.must("PUT", "/v1/quotas/prefix/confman/kv/", {"rate": 1, "burst": 1})
+        for key in "abc":
+            self.assertIs(self.must("PUT", "kv/%s?release=%s" % (key, session), b""), True)
 
 
 class CommitTest(DiscoveryTest):

@@ -2,48 +2,121 @@
  * responses. */
 #include "node/call/admit.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "node/call/long_range.h"
 #include "node/call/call_int.h"
 #include "node/call/txn_size.h"
 
 /* ---- rate limits ---- */
 
-/* Collects the start key of each op, including those in both branches of nested transactions. */
-static void collect_op_keys(const struct kv_op *ops, size_t n, struct span *keys, size_t *n_keys)
+/* The keys that select a request's prefix rate limits. */
+struct rated_keys {
+    struct span *items; /* NULL while the keys are only counted */
+    size_t n;
+};
+
+static void add_key(struct rated_keys *keys, struct span key)
 {
-    for (size_t i = 0; i < n; i++) {
-        if (ops[i].type == KV_OP_TXN) {
-            collect_op_keys(ops[i].txn->success, ops[i].txn->n_success, keys, n_keys);
-            collect_op_keys(ops[i].txn->failure, ops[i].txn->n_failure, keys, n_keys);
-        } else if (*n_keys < 2 * KV_OPS_MAX) {
-            keys[(*n_keys)++] = ops[i].type == KV_OP_PUT      ? ops[i].put.key
-                                : ops[i].type == KV_OP_DELETE ? ops[i].del.key
-                                                              : ops[i].range.key;
-        }
+    if (keys->items)
+        keys->items[keys->n] = key;
+    keys->n++;
+}
+
+/* Adds the start key of each op in both branches. Compares count only if the client chose them. */
+static void add_txn_keys(struct rated_keys *keys, const struct kv_txn *t, bool with_compares)
+{
+    for (size_t i = 0; with_compares && i < t->n_compares; i++)
+        add_key(keys, t->compares[i].key);
+    for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
+        const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
+        if (op->type == KV_OP_TXN)
+            add_txn_keys(keys, op->txn, with_compares);
+        else
+            add_key(keys, op->type == KV_OP_PUT      ? op->put.key
+                          : op->type == KV_OP_DELETE ? op->del.key
+                                                     : op->range.key);
     }
 }
 
-static size_t keys_of(const struct request *r, struct span *keys)
+static bool names_election(const struct request *r)
 {
-    size_t n = 0;
+    return r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN || r->type == REQUEST_LEADER ||
+           r->type == REQUEST_OBSERVE;
+}
+
+static void add_request_keys(struct rated_keys *keys, const struct request *r)
+{
     if (r->type == REQUEST_TXN) {
-        collect_op_keys(r->txn.success, r->txn.n_success, keys, &n);
-        collect_op_keys(r->txn.failure, r->txn.n_failure, keys, &n);
+        add_txn_keys(keys, &r->txn, r->plain);
+        if (!keys->n) /* A read of drafts starts with an empty transaction. */
+            add_key(keys, SPAN(""));
     } else if (r->type == REQUEST_RANGE) {
-        keys[n++] = r->range.key;
+        add_key(keys, r->range.key);
     } else if (r->type == REQUEST_PUT) {
-        keys[n++] = r->put.key;
+        add_key(keys, r->put.key);
     } else if (r->type == REQUEST_DELETE) {
-        keys[n++] = r->del.key;
-    } else if (r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN ||
-               r->type == REQUEST_LEADER || r->type == REQUEST_OBSERVE) {
-        keys[n++] = r->election.name;
+        add_key(keys, r->del.key);
+    } else if (names_election(r)) {
+        add_key(keys, r->election.name);
     } else if (r->type == REQUEST_PROCLAIM) {
-        keys[n++] = r->election.key;
+        add_key(keys, r->election.key);
     } else if (r->type == REQUEST_WATCH_ADD) {
-        keys[n++] = r->watch.key;
+        add_key(keys, r->watch.key);
     }
-    return n;
+}
+
+static struct rated_keys keys_of(struct node *n, const struct request *r)
+{
+    struct rated_keys keys = { 0 };
+    if (!r || !limit_rates(n->machine.limit))
+        return keys;
+    add_request_keys(&keys, r);
+    keys = (struct rated_keys){ .items = ARENA_ARRAY(&n->turn, struct span, keys.n + 1) };
+    add_request_keys(&keys, r);
+    return keys;
+}
+
+static bool may_read_part(struct node *n, struct span user, const struct kv_range *range)
+{
+    struct auth_permission part;
+    if (!range->range_end.len)
+        return authorize_user_for_resource(n, user, call_key_resource(CALL_READ, range->key)) ==
+               ERR_OK;
+    return auth_first_readable(n->machine.auth, user, range->key, range->range_end, &n->turn,
+                               &part);
+}
+
+/* Predicts whether a request that is authorized after admission will be denied. */
+static bool will_be_denied(const struct call *call, const struct request *r)
+{
+    struct node *n = call->node;
+    if (names_election(r)) {
+        struct span prefix = ARENA_JOIN(&n->turn, r->election.name, SPAN("/"));
+        return authorize_user_for_resource(
+                   n, r->author, call_prefix_resource(CALL_READ, prefix, &n->turn)) != ERR_OK;
+    }
+    if (r->type == REQUEST_PROCLAIM)
+        return authorize_user_for_resource(n, r->author,
+                                           call_key_resource(CALL_PUT, r->election.key)) != ERR_OK;
+    if (r->type == REQUEST_WATCH_ADD || machine_permits(&n->machine, r) == ERR_OK)
+        return false;
+    if (!call->rest && !call_flagd(call))
+        return true;
+    /* Outside etcd's API, a read can be answered with the part that the caller may read. */
+    for (size_t i = 0; r->type == REQUEST_TXN && i < r->txn.n_success; i++)
+        if (r->txn.success[i].type == KV_OP_RANGE &&
+            may_read_part(n, r->author, &r->txn.success[i].range))
+            return request_writes(r);
+    return r->type != REQUEST_RANGE || !may_read_part(n, r->author, &r->range);
+}
+
+/* A denied request counts against no prefix, or anyone could use up another team's rate. */
+static struct rated_keys keys_to_charge(const struct call *call, const struct request *r)
+{
+    struct rated_keys keys = keys_of(call->node, r);
+    if (keys.n && will_be_denied(call, r))
+        keys.n = 0;
+    return keys;
 }
 
 static bool is_rate_limited(const struct request *r)
@@ -172,10 +245,10 @@ enum err admit_key_access(struct call *call, struct span user, const struct span
 
 enum err call_admit_stream(struct call *call, const struct request *r)
 {
-    struct span keys[2 * KV_OPS_MAX];
     if (!call->node->params.rate_limit_streams)
         return ERR_OK;
-    return admit_check_rate_limit(call, r->author, keys, keys_of(r, keys));
+    struct rated_keys keys = keys_to_charge(call, r);
+    return admit_check_rate_limit(call, r->author, keys.items, keys.n);
 }
 
 bool call_admit_user(struct node *n, struct span user)
@@ -187,7 +260,6 @@ bool call_admit_user(struct node *n, struct span user)
 
 enum err admit_request(struct call *call, const struct request *r)
 {
-    struct span keys[2 * KV_OPS_MAX];
     if (r->type == REQUEST_OBSERVE)
         return call_admit_stream(call, r);
     if (!is_rate_limited(r))
@@ -197,19 +269,20 @@ enum err admit_request(struct call *call, const struct request *r)
         admit_count_refusal(call);
     if (e != ERR_OK)
         return e;
-    size_t n_keys = limit_rates(call->node->machine.limit) ? keys_of(r, keys) : 0;
-    return admit_key_access(call, r->author, keys, n_keys);
+    struct rated_keys keys = keys_to_charge(call, r);
+    return admit_key_access(call, r->author, keys.items, keys.n);
 }
 
 enum err admit_more_keys(struct call *call, const struct request *counted, const struct request *r)
 {
     struct node *n = call->node;
-    struct span before[2 * KV_OPS_MAX], keys[2 * KV_OPS_MAX];
     if (!limit_rates(n->machine.limit))
         return ERR_OK;
-    size_t n_before = counted ? keys_of(counted, before) : 0, n_keys = keys_of(r, keys);
-    return refuse_if_waiting(call, limit_take_more(n->machine.limit, before, n_before, keys, n_keys,
-                                                   loop_now_ms(n->loop)));
+    struct rated_keys before = keys_of(n, counted);
+    /* A write that the server has planned for an authorized call may have no author yet. */
+    struct rated_keys keys = r->auth_revision ? keys_to_charge(call, r) : keys_of(n, r);
+    return refuse_if_waiting(call, limit_take_more(n->machine.limit, before.items, before.n,
+                                                   keys.items, keys.n, loop_now_ms(n->loop)));
 }
 
 /* ---- response memory ---- */

@@ -136,14 +136,16 @@ static void dispatch_json(struct call *call, struct span json)
     enum err e = login_check_body_size(call, json.len);
     if (e == ERR_OK)
         e = gateway_read(call->method, json, &message, why);
-    if (e == ERR_BODY_NOT_JSON)
+    if (e == ERR_BODY_NOT_JSON) {
         call_finish(call, err_grpc(e), why);
-    else if (e != ERR_OK)
+    } else if (e != ERR_OK) {
         call_end(call, e);
-    else if (message.len > (size_t)n->params.request_bytes_max + SLACK_BYTES)
+    } else if (message.len > (size_t)n->params.request_bytes_max + SLACK_BYTES) {
+        call_audit_refusal(call, ERR_MESSAGE_TOO_LARGE);
         call_finish(call, err_grpc(ERR_MESSAGE_TOO_LARGE), ETCD_MESSAGE_TOO_LARGE);
-    else
+    } else {
         call_handle_grpc_message(call, buf_all(&message), NULL);
+    }
     buf_close(&message);
 }
 

@@ -59,10 +59,12 @@ void call_on_grpc_message(struct net_stream *s, struct span message, struct requ
 void call_on_h2_stream_error(struct net_stream *s, enum err e)
 {
     struct call *call = call_of(s);
-    if (e == ERR_MESSAGE_TOO_LARGE && !call->ended)
+    if (e == ERR_MESSAGE_TOO_LARGE && !call->ended) {
+        call_audit_refusal(call, e);
         call_finish(call, err_grpc(e), ETCD_MESSAGE_TOO_LARGE);
-    else
+    } else {
         call_end(call, e);
+    }
 }
 
 static void end_of_messages(struct call *call)

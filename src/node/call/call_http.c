@@ -274,6 +274,8 @@ bool call_authorize_rest(struct call *call)
         e = call_admit_stream(call, r);
     if (e == ERR_OK && rest_is_event_stream(call->rest))
         e = replica_is_stalled(n) ? ERR_UNHEALTHY : n->subsystems.hooks->stream_admit(call);
+    if (e != ERR_OK && r->type == REQUEST_SNAPSHOT)
+        audit_log_request_outcome(call, r, e);
     if (e != ERR_OK)
         refuse_rest(call, e, NULL);
     return e == ERR_OK;

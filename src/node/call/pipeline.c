@@ -168,15 +168,36 @@ static enum err authorize(struct call_request *request)
     return e;
 }
 
+/* True if the resource counts against its prefix's rate. One that is authorized later, item by
+ * item, counts only if the caller has a permission within it. Otherwise anyone could use up another
+ * team's rate. A protocol with its own credentials has authorized the request already. */
+static bool counts_against_prefix(const struct call_request *request, struct call_resource item)
+{
+    struct node *n = request->call->node;
+    struct auth_permission part;
+    if ((item.verb != CALL_ANYONE && item.verb != CALL_USER) || !item.key.len ||
+        request->credential_optional)
+        return true;
+    if (call_is_item_allowed(request,
+                             call_key_resource(request->writes ? CALL_PUT : CALL_READ, item.key)))
+        return true;
+    if (request->writes)
+        return auth_may_write_below(n->machine.auth, request->user, item.key);
+    return auth_first_readable(n->machine.auth, request->user, item.key,
+                               kv_prefix_end(item.key, &n->turn), &n->turn, &part);
+}
+
 enum err call_apply_rate_limits(struct call_request *request)
 {
     struct call *call = request->call;
     if (call->admitted)
         return ERR_OK;
     struct span *keys = ARENA_ARRAY(&call->node->turn, struct span, request->n_resources + 1);
-    for (size_t i = 0; i < request->n_resources; i++)
-        keys[i] = request->resources[i].key;
-    enum err e = admit_key_access(call, request->user, keys, request->n_resources);
+    size_t n_keys = 0;
+    for (size_t i = 0; limit_rates(call->node->machine.limit) && i < request->n_resources; i++)
+        if (counts_against_prefix(request, request->resources[i]))
+            keys[n_keys++] = request->resources[i].key;
+    enum err e = admit_key_access(call, request->user, keys, n_keys);
     call->admitted = e == ERR_OK;
     return e;
 }
@@ -457,8 +478,16 @@ static bool is_etcd_write(const struct call *call, const struct request *r)
 
 void call_audit_refusal(struct call *call, enum err e)
 {
-    if (call->writes || is_rest_write(call))
+    static const char *const names[] = { "path" };
+    if (call->writes || is_rest_write(call)) {
         audit_log_rejected_write(call, NULL, 0, e);
+    } else if (!call->audited && (e == ERR_BODY_TOO_LARGE || e == ERR_MESSAGE_TOO_LARGE ||
+                                  e == ERR_REQUEST_TOO_LARGE)) {
+        /* The request may be a write that was never decoded. An HTTP path is left out, because some
+         * of Vault's paths end with a token. */
+        struct span path = call->method ? span_text(call->method->path) : SPAN_NONE;
+        audit_log_sensitive_read(call, "oversized", names, &path, path.len > 0, e);
+    }
 }
 
 /* ---- waiting ---- */

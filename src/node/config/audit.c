@@ -34,11 +34,15 @@ static bool is_member_request(const struct request *r)
     return r->type >= REQUEST_MEMBER_ADD && r->type <= REQUEST_MOVE_LEADER;
 }
 
-/* Returns the request's name in the audit log, or NULL if the request changes nothing. */
+/* Returns the request's name in the audit log, or NULL if the request is not logged. */
 static const char *name_of(const struct request *r)
 {
     if (is_member_request(r))
         return member_request_names[r->type - REQUEST_MEMBER_ADD];
+    if (r->type == REQUEST_SNAPSHOT)
+        return "snapshot";
+    if (r->type == REQUEST_DEFRAGMENT)
+        return "defragment";
     return request_writes(r) ? request_name(r->type) : NULL;
 }
 

@@ -395,7 +395,8 @@ static void refused(struct call_request *request, enum err e)
 {
     struct consul_query *q = request->context;
     struct http_answer a;
-    if (q->call.op == CONSUL_CATALOG_DEREGISTER && e == ERR_LEASE_NOT_FOUND) {
+    bool condition_failed = e == ERR_PRECONDITION && q->plan.n_faults && !q->plan.n_ops;
+    if (condition_failed || (q->call.op == CONSUL_CATALOG_DEREGISTER && e == ERR_LEASE_NOT_FOUND)) {
         q->step(q, NULL);
         return;
     }
@@ -435,6 +436,43 @@ static struct call_resource service_key(struct consul_query *q, struct span name
                                          catalog_escape_name(name, arena), arena);
 }
 
+/* Returns the service behind a prepared query or an instance ID, or an empty name. */
+static struct span find_indirect_service(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    struct prepared_query found;
+    if (q->call.op == CONSUL_QUERY_EXECUTE)
+        return prepared_query_resolve(n->machine.kv, q->call.name, &n->turn, &found) ? found.service
+                                                                                     : SPAN_NONE;
+    const struct catalog *c = registry_catalog(n);
+    const struct catalog_agent *a =
+        c ? catalog_find_agent(c, catalog_escape_name(q->call.name_space, &n->turn), q->agent)
+          : NULL;
+    const struct catalog_instance *i = a ? catalog_find_instance(a, q->call.name) : NULL;
+    return i && i->service ? catalog_service_name(i->service, &n->turn) : SPAN_NONE;
+}
+
+/* Makes a lookup that does not name its service count against that service's rate limit too. */
+static enum err describe_indirect_lookup(struct call_request *request)
+{
+    struct consul_query *q = request->context;
+    if (q->owner->admitted || !limit_rates(q->owner->node->machine.limit))
+        return ERR_OK;
+    struct span service = find_indirect_service(q);
+    if (service.len) {
+        struct call_resource *both = ARENA_ARRAY(&q->owner->arena, struct call_resource, 2);
+        both[0] = q->resource;
+        both[1] = service_key(q, service);
+        request->resources = both;
+        request->n_resources = 2;
+    }
+    return ERR_OK;
+}
+
+static const struct call_ops indirect_lookup_ops = {
+    .describe = describe_indirect_lookup, .run = run, .refused = refused, .gone = gone
+};
+
 /* A lookup needs no permission, because its result is filtered to the services that the caller may
  * read. */
 static void describe_lookup(struct consul_query *q)
@@ -442,7 +480,7 @@ static void describe_lookup(struct consul_query *q)
     enum consul_op op = q->call.op;
     bool servers =
         op == CONSUL_AGENT_SELF || op == CONSUL_AGENT_MEMBERS || op == CONSUL_AGENT_VERSION;
-    if (names_service(op))
+    if (names_service(op) || op == CONSUL_AGENT_HEALTH_NAME)
         q->resource = service_key(q, q->call.name);
     else
         q->resource = call_key_resource(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
@@ -466,6 +504,7 @@ static void describe_registration(struct consul_query *q)
 
 static void submit(struct consul_query *q)
 {
+    q->owner->writes = false; /* From here on, the request says whether it writes. */
     if (consul_try_handle_config_read(q))
         return;
     q->request = (struct call_request){ .ops = &query_ops,
@@ -481,6 +520,9 @@ static void submit(struct consul_query *q)
         consul_queries_set_acl_resources(q);
     else
         describe_lookup(q);
+    if (q->call.op == CONSUL_QUERY_EXECUTE || q->call.op == CONSUL_AGENT_SERVICE ||
+        q->call.op == CONSUL_AGENT_HEALTH_ID)
+        q->request.ops = &indirect_lookup_ops;
     call_submit(q->owner, &q->request);
 }
 
@@ -667,6 +709,8 @@ static void consul_open(struct call *call, const struct http_request *r)
     call->protocol = q;
     q->owner = call;
     q->zips = http_header_lists(r, "accept-encoding", "gzip");
+    /* A write that is refused before it is decoded needs an audit record too. */
+    call->writes = http_method_in_list("PUT, POST, DELETE", r->method);
     adopt_consul_token(call, &http);
     call_accept_http(call, &http, &protocol);
 }

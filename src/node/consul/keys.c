@@ -267,6 +267,12 @@ static void drop_deletes_before_puts(struct coordinate_plan *p)
     p->n_ops = kept;
 }
 
+static void ops_failed(struct consul_query *q, const struct reply *reply)
+{
+    (void)reply;
+    respond_with_outcome(q, kv_revision(q->owner->node->machine.kv));
+}
+
 static void plan_ops(struct consul_query *q)
 {
     struct call *call = q->owner;
@@ -283,6 +289,9 @@ static void plan_ops(struct consul_query *q)
     } else if (p->n_ops) {
         struct request r = { .type = REQUEST_TXN, .txn = consul_kv_plan_to_txn(p, &call->arena) };
         consul_propose(q, &r, ops_written);
+    } else if (p->n_faults) {
+        q->step = ops_failed;
+        call_refuse(&q->request, ERR_PRECONDITION);
     } else {
         respond_with_outcome(q, kv_revision(n->machine.kv));
     }
@@ -547,6 +556,8 @@ static void describe_ops(struct consul_query *q)
 {
     struct arena *arena = &q->owner->arena;
     struct call_resource *all = ARENA_ARRAY(arena, struct call_resource, q->call.n_ops + 1);
+    /* Releasing locks is exempt from rate limits, because a refusal would block other clients. */
+    q->request.unmetered = q->call.n_ops > 0;
     for (size_t i = 0; i < q->call.n_ops; i++) {
         const struct coordinate_op *op = &q->call.ops[i];
         struct span key = consul_kv_build_store_key(op->key, arena);
@@ -554,6 +565,7 @@ static void describe_ops(struct consul_query *q)
         bool tree = op->verb == COORDINATE_DELETE_TREE || op->verb == COORDINATE_GET_TREE;
         all[i] = tree ? call_prefix_resource(verb, key, arena) : call_key_resource(verb, key);
         q->request.writes |= verb != CALL_READ;
+        q->request.unmetered &= op->verb == COORDINATE_UNLOCK;
     }
     q->request.resources = all;
     q->request.n_resources = q->call.n_ops;

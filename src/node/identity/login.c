@@ -822,8 +822,12 @@ static bool signed_token_has_expired(struct call *call)
 {
     if (call->method && call->method->api == GRPC_ETCD)
         return false;
-    int64_t end_ms = login_token_expiry_ms(call->node, call->caller.said);
-    return end_ms && end_ms <= loop_wall_ms(call->node->loop);
+    /* The token is parsed only once, because every subscription of a stream is rechecked. This
+     * caller has no service account key, so the field for a key's expiry is free. */
+    int64_t *end_ms = &call->caller.verified.expires_ms;
+    if (!*end_ms)
+        *end_ms = login_token_expiry_ms(call->node, call->caller.said);
+    return *end_ms && *end_ms <= loop_wall_ms(call->node->loop);
 }
 
 bool login_credential_is_revoked(struct call *call, struct span user)
