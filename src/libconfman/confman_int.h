@@ -272,6 +272,7 @@ struct confman {
     bool secure, stay;
     struct buf user, password, token;
     bool auth_off, logging_in, login_failed;
+    bool token_may_have_expired; /* log in again when the stream ends */
     int64_t login_not_before_ms;
     struct confman_error login_error;
     int64_t timeout_ms;
@@ -536,6 +537,9 @@ bool kept_write(const char *path, struct span text, char *why);
 bool kept_read(const char *path, struct arena *arena, struct span *text, char *why);
 /* copy_follow.c */
 void follow_end(struct confman *c); /* of the stream, which is then begun anew */
+/* Converts a `denied` message to the error that the application sees. */
+void follow_on_denied(struct confman *c, const struct told *t, bool was_subscribed,
+                      struct confman_error *out);
 void follow_begin(struct confman *c);
 void follow_move(struct confman *c); /* the client talks to another region now */
 void follow_create(struct confman_copy *copy);

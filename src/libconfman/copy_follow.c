@@ -319,11 +319,24 @@ static bool take_changes(struct confman_copy *copy, int kind, const struct told 
     return true;
 }
 
-static void denied(struct confman_copy *copy, const struct told *t)
+void follow_on_denied(struct confman *c, const struct told *t, bool was_subscribed,
+                      struct confman_error *out)
+{
+    size_t n = t->detail.len < 200 ? t->detail.len : 200;
+    /* The server also denies a running subscription when its token expires. A client with a
+     * password can log in again, so only its next attempt shows whether access was lost. */
+    if (was_subscribed && c->user.len) {
+        c->token_may_have_expired = true;
+        error_set(out, CONFMAN_UNAVAILABLE, "the server ended the subscription");
+    } else {
+        error_set(out, CONFMAN_DENIED, "%.*s", (int)n, (const char *)t->detail.data);
+    }
+}
+
+static void denied(struct confman_copy *copy, int kind, const struct told *t)
 {
     struct confman_error error;
-    size_t n = t->detail.len < 200 ? t->detail.len : 200;
-    error_set(&error, CONFMAN_DENIED, "%.*s", (int)n, (const char *)t->detail.data);
+    follow_on_denied(copy->client, t, copy->subscribed[kind], &error);
     copy_failed(copy, &error);
 }
 
@@ -371,7 +384,7 @@ static bool take_of_copy(struct confman_copy *copy, int kind, const struct told 
             follow_rotation(copy);
         return true;
     case TOLD_DENIED:
-        denied(copy, t);
+        denied(copy, kind, t);
         return true;
     case TOLD_WELCOME:
     case TOLD_GOODBYE:
@@ -474,7 +487,8 @@ static void ended(struct confman *c, struct rpc *call)
 {
     int64_t wait_ms = c->reconnect_ms > 2 * BACKOFF_MS ? c->reconnect_ms : 2 * BACKOFF_MS;
     enum confman_code code = call->error.code;
-    if (code == CONFMAN_LOGIN && c->user.len) {
+    if ((code == CONFMAN_LOGIN && c->user.len) || c->token_may_have_expired) {
+        c->token_may_have_expired = false;
         buf_reset(&c->token);
         c->auth_off = false;
     }

@@ -78,8 +78,7 @@ bool service_on_stream_message(struct confman *c, const struct told *t, struct a
     if (!s || t->kind == TOLD_SUBSCRIBED)
         return true;
     if (t->kind == TOLD_DENIED) {
-        error_set(&error, CONFMAN_DENIED, "%.*s", (int)(t->detail.len < 200 ? t->detail.len : 200),
-                  (const char *)t->detail.data);
+        follow_on_denied(c, t, s->live, &error);
         back_off(s, &error);
         return true;
     }

@@ -496,7 +496,7 @@ class Signed(unittest.TestCase):
         self.addCleanup(door.channel.close)
         door.enable()
         root = door.login("root", "root")
-        claims = dict(json.loads(unb64(root.split(".")[1])), exp=int(time.time()) + 5)
+        claims = dict(json.loads(unb64(root.split(".")[1])), exp=int(time.time()) + 7)
         bearer = "Bearer " + hs256(secret, {"alg": "HS256"}, claims)
 
         def stream(target, body=None):
@@ -506,7 +506,12 @@ class Signed(unittest.TestCase):
         native = [stream("/v1/watch?prefix=a"), stream("/v1/subscribe?prefix=a&resolve=true")]
         etcd = stream("/v3/watch", b'{"create_request": {"key": "YQ=="}}')
         self.assertIn(b"created", etcd.readline())
+        renewed = stream("/v1/subscribe?prefix=a")
+        welcome = json.loads(next(line for line in renewed if line.startswith(b"data: "))[6:])
         wait_until(lambda: time.time() > claims["exp"] + 0.5, SECONDS, "the token has expired")
+        bearer = "Bearer " + root
+        with self.assertRaisesRegex(OSError, "404"):    # Clients reconnect after 404, not 403.
+            stream("/v1/subscribe/" + welcome["stream"], b'{"type": "leave"}')
         door.user("other", "x", root)   # The server rechecks all streams at once.
         for events in native:
             self.assertIn(b"event: denied\n", itertools.islice(events, 30))

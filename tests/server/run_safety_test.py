@@ -230,3 +230,9 @@ class RunAccessTest(SecretsCase):
         self.confman("user", "grant-role", "app", "root")
         self.assertIn("allows access again", process.stderr.readline())
         self.assertEqual(read_lines(self.log), ["start app db -"])
+        # This ends the token as its expiry would. Logging in again is not a refusal.
+        self.confman("user", "passwd", "app:password")
+        self.confman("config", "set", self.id_ + "/host", "new")
+        self.await_line("start app new -")
+        process.terminate()
+        self.assertNotIn("refuses access", process.stderr.read())

@@ -65,6 +65,12 @@ static enum err find_stream(struct node *n, uint64_t number, struct span user,
     if (!auth_enabled(n->machine.auth))
         return ERR_OK;
     struct span owner = stream_get_user((*out)->call, &(*out)->user);
+    /* The stream's token has expired and its user has logged in again, so it must reconnect. */
+    if (!owner.len && user.len && span_equal((*out)->user, user)) {
+        call_end((*out)->call, ERR_AUTH_TOKEN);
+        *out = NULL;
+        return ERR_STREAM_NOT_FOUND;
+    }
     return user.len && span_equal(owner, user) ? ERR_OK : ERR_PERMISSION_DENIED;
 }
 
