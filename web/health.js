@@ -63,7 +63,12 @@ async function check(views) {
     if (waiting) health.waiting[view] = await waiting();
     const found = problems
       ? await problems().catch((e) => [
-          { tone: "warn", title: `${views[view].title} could not be checked`, more: e.message },
+          {
+            tone: "warn",
+            title: `${views[view].title} could not be checked`,
+            more: e.message,
+            about: "unchecked",
+          },
         ])
       : [];
     return found.map((p) => ({ ...p, view }));
@@ -86,7 +91,9 @@ async function check(views) {
     for (const f of listeners) f();
   };
   if (!cluster || !cluster.leader) announce([]); // the other reads may block without a leader
-  announce((await Promise.all(ofViews)).flat());
+  // An outage is reported once, not again for each view that it affects.
+  const found = (await Promise.all(ofViews)).flat();
+  announce(found.filter((p) => report?.writable || p.about !== "unchecked"));
 }
 
 let wake = () => {},

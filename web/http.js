@@ -108,13 +108,21 @@ export const find = (path) => get(path).catch((e) => (e.status === 404 ? null : 
 const PEEK_MS = 10000;
 // For reads in the background: null on any failure, and nobody is asked to sign in. A path that
 // was forbidden is not tried again, so the audit log does not fill with refusals.
-export async function peek(path) {
+export const peek = (path) => probe(path).catch(() => null);
+
+/**
+ * Like peek, but throws if the server fails or is overloaded. Health checks use it, so that a
+ * failed read does not look like the absence of problems.
+ * @param {string} path
+ */
+export async function probe(path) {
   if (forbidden.has(path) || asking) return null;
   try {
     return await once("GET", path, undefined, {}, AbortSignal.timeout(PEEK_MS));
   } catch (e) {
     if (e.status === 403) forbidden.add(path);
-    return null;
+    if ((e.status < 500 && e.status !== 429) || e.code === "level") return null;
+    throw e;
   }
 }
 

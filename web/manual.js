@@ -103,8 +103,11 @@ class Renderer {
         return this.render(token.tokens, this.link(token.href));
       case "image":
         return h("img", { src: new URL(token.href, this.base), alt: textOf(token) });
-      case "code":
-        return h("pre", { tabindex: "0" }, token.text);
+      case "code": {
+        const block = h("pre", { tabindex: "0" }, token.text);
+        if (token.lang !== "sh not-run") return block;
+        return h("figure", {}, block, h("figcaption", {}, "CI does not run this block."));
+      }
       case "codespan":
         return h("code", {}, textOf(token));
       default:

@@ -1,6 +1,6 @@
 // The mesh view: dependencies, traffic splits, observed callers, and configs that clients rejected.
 import { h, dialog, plural } from "./dom.js";
-import { get, peek } from "./http.js";
+import { get, peek, probe } from "./http.js";
 import { graph, short } from "./mesh_graph.js";
 import {
   banner,
@@ -85,7 +85,7 @@ const faultBanner = (x, ...actions) =>
 
 /** @returns {Promise<import("./health.js").Problem[]>} */
 export async function meshProblems() {
-  const m = await peek("/v1/mesh");
+  const m = await probe("/v1/mesh");
   return (m ? faultsOf(m) : []).map(({ title, more, service }) => ({
     tone: "bad",
     title,

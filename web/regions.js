@@ -1,7 +1,7 @@
 // The regions view: lag in both directions, the writes that a failure would lose, home regions, and
 // conflicts.
 import { h, svg, button, dialog, field, note, sentence, clock, count, plural } from "./dom.js";
-import { get, call, peek, queryOf } from "./http.js";
+import { get, call, peek, probe, queryOf } from "./http.js";
 import {
   head,
   card,
@@ -601,7 +601,7 @@ export function regions(view) {
 
 /** Returns the problems to show in the overview and in the side bar's badge. */
 export async function regionProblems() {
-  const status = await peek("/v1/regions");
+  const status = await probe("/v1/regions");
   if (!status?.conflicts) return [];
   return [
     {

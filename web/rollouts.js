@@ -14,7 +14,7 @@ import {
   sentence,
   since,
 } from "./dom.js";
-import { call, get, peek, queryOf } from "./http.js";
+import { call, get, peek, probe, queryOf } from "./http.js";
 import {
   banner,
   card,
@@ -121,7 +121,7 @@ function replaces(later, earlier) {
 
 export async function rolloutProblems() {
   const lists = await Promise.all(
-    ["state=held", "state=paused", "state=undone&limit=5"].map((x) => peek(`/v1/rollouts?${x}`)),
+    ["state=held", "state=paused", "state=undone&limit=5"].map((x) => probe(`/v1/rollouts?${x}`)),
   );
   /** @param {Rollout} r */
   const byGate = (r) => r.gate && Date.now() - Date.parse(r.since) < NEWS_MS;

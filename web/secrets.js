@@ -290,13 +290,16 @@ function drawSecret(view, namespace, path, secret, usersOf, changed) {
 }
 
 /**
- * A phone has no room for the Author column, so it shows the author below the age.
- * @param {{updated_at?: string, updated_by?: string}} secret
+ * A phone has no room for the Author column, so it shows the author below the path.
+ * @param {{name: string, updated_by?: string}} secret @param {string} find
  */
-function ageCell({ updated_at, updated_by }) {
-  const author = phone.matches && updated_by && h("div", { class: "cut" }, updated_by);
-  return updated_at && h("div", { class: "hint cut" }, since(updated_at, ""), author);
+function pathCell({ name, updated_by }, find) {
+  const author = phone.matches && updated_by && cut(updated_by, "hint");
+  return h("span", { class: "subtitled" }, wrapped(name, find), author);
 }
+
+/** @param {{updated_at?: string}} secret */
+const ageCell = ({ updated_at }) => updated_at && hint(since(updated_at, ""));
 
 /** @param {import("./view.js").View} view */
 export function secrets(view) {
@@ -318,7 +321,7 @@ export function secrets(view) {
     view,
     "Secrets",
     () => [
-      { title: "Path", width: "3fr", cell: (x) => wrapped(x, find()) },
+      { title: "Path", width: "3fr", cell: (x) => pathCell(byPath.get(x), find()) },
       { title: "Version", width: phone.matches ? "4.25rem" : "6rem", right: true, cell: version },
       {
         title: "Age",

@@ -16,7 +16,7 @@ import {
   since,
 } from "./dom.js";
 import { health, onHealth, recheck } from "./health.js";
-import { call, get, peek, queryOf } from "./http.js";
+import { call, get, peek, probe, queryOf } from "./http.js";
 import { List, wrapped } from "./list.js";
 import {
   addButton,
@@ -143,7 +143,7 @@ function endpointOf({ host, port }) {
 /** @returns {Promise<import("./health.js").Problem[]>} */
 export async function serviceProblems() {
   // Like every read in the background, this does not ask the user to sign in.
-  const read = async (/** @type {string} */ path) => (await peek(path)) || { items: [] };
+  const read = async (/** @type {string} */ path) => (await probe(path)) || { items: [] };
   const all = worstServicesFirst((await searchServer({ unhealthy: true }, Infinity, read)).items);
   const named = await Promise.all(
     all.slice(0, PROBLEMS_MAX).map(async (s) => {
@@ -438,7 +438,7 @@ export function services(view) {
         state(toneOf(s), WORDS[toneOf(s)]),
         h(
           "span",
-          { class: "service" },
+          { class: "subtitled" },
           wrapped(s.name, find().toLowerCase()),
           list.isNarrow() && cut(more.filter(Boolean).join(": "), "hint"),
         ),

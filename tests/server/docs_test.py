@@ -79,7 +79,8 @@ def command_marks(text):
     """The mark of each block of shell commands; "" if it is indented or its fence has none."""
     blocks = FENCE.findall(text)
     blocks += [("", b) for b in re.findall(r"(?<=\n\n)(?:    .*\n)+", FENCE.sub("", text))]
-    command = re.compile(r"^\s*(\$ |sudo |\./)?(confman|curl|etcdctl|make|systemctl) ", re.M)
+    command = re.compile(r"^\s*(\$ |sudo |while |\./)*(confman|consul\S*|contrib/\S+|curl|dig|echo|"
+                         r"etcd|etcdctl|make|podman|printf|source|systemctl|vault) ", re.M)
     return [mark for mark, body in blocks
             if mark.split()[:1] == ["sh"] or (not mark and command.search(body))]
 

@@ -94,6 +94,19 @@ module.exports = {
     await close(page);
   },
 
+  async a_failed_check_is_a_problem() {
+    const page = await open("");
+    await page.route(/\/v1\/(search|rollouts|mesh|regions)\b/, (route) =>
+      route.fulfill({ status: 503, json: { detail: "overloaded" } }),
+    );
+    for (const view of ["Services", "Rollouts", "Mesh", "Regions"])
+      await page.see(`${view} could not be checked`);
+    await page.unrouteAll({ behavior: "ignoreErrors" });
+    await page.getByText("could not be checked").first().waitFor({ state: "hidden" });
+    page.wrong = page.wrong.filter((x) => !x.includes("status of 503"));
+    await close(page);
+  },
+
   async a_test_copy_says_so_in_every_view() {
     const page = await open("");
     await page.route("**/v1/doctor", async (route) => {

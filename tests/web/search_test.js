@@ -129,6 +129,8 @@ module.exports = {
       links.filter(([, to]) => !anchors.has(to)),
       [],
     );
+    await page.goto(`${BASE}/ui/manual.html?page=start/start.md`);
+    await page.see("CI does not run this block.");
     await page.goto(`${BASE}/ui/manual.html?page=../../v1/config`);
     await page.see("The manual has no page");
     await page.route("**/docs/README.md", (route) =>
