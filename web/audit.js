@@ -51,7 +51,7 @@ const row = (line) => [
   h("b", { title: line.from }, textOf(line.user) || "anonymous"),
   h("span", {}, line.request.replace(/_/g, " "), hint(` ${line.door}`)),
   h("span", { class: "chips" }, about(line)),
-  line.result === "ok" ? hint("ok") : chip(line.result, "bad"),
+  line.result === "ok" ? hint("ok") : chip(line.result, "bad unbroken"),
   line.revision,
 ];
 
