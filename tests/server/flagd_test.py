@@ -104,11 +104,17 @@ class FlagdTest(ServerTest):
             self.assertEqual((gold.value, gold.reason), (3, "TARGETING_MATCH"))
             self.assertEqual(plain(self.evaluate("Object", "tree", version).value),
                              FLAGS["tree"]["variants"]["a"])
-            none = self.evaluate("Boolean", "none", version)
-            self.assertEqual((none.value, none.variant, none.reason), (False, "", "DEFAULT"))
         zero = self.evaluate("Boolean", "zero")
         self.assertTrue(zero.HasField("value") and zero.HasField("variant"))
-        self.assertFalse(none.HasField("value") or none.HasField("variant"))
+
+    def test_no_default_variant_is_not_a_zero_value(self):
+        for fields in ({}, {"targeting": {"if": [{"var": "staff"}, "on"]}},
+                       {"schedule": {"until": "2020-01-01T00:00:00Z"}}):
+            self.put("none", {**FLAGS["none"], **fields})
+            self.assertEqual(self.refused("Boolean", "none", 1), "NOT_FOUND", fields)
+            none = self.evaluate("Boolean", "none", 2)
+            self.assertEqual(none.reason, "DEFAULT", fields)
+            self.assertFalse(none.HasField("value") or none.HasField("variant"))
 
     def test_refused(self):
         self.assertEqual(self.refused("Boolean", "nothing"), "NOT_FOUND")

@@ -175,6 +175,7 @@ enum err flagd_decode(const struct grpc_method *method, struct span message, str
 {
     enum err e;
     c->ask = ask_of(method);
+    c->evaluation_v1 = strcmp(method->service, "flagd.evaluation.v1.Service") == 0;
     c->context = (struct fval){ .type = FVAL_OBJECT };
     if (message.len > FLAGD_MESSAGE_MAX)
         return ERR_MESSAGE_TOO_LARGE;
@@ -389,6 +390,8 @@ int flagd_answer(const struct flagd_call *call, struct flagset *set, int64_t now
         return respond_metadata(&a, call->environment);
     if (!is_name(call->name, NAME_MAX_BYTES) || !flagset_evaluate_named(set, call->name, &c, &r))
         return refuse(text, NOT_THERE, err_text(ERR_FLAG_NOT_FOUND));
+    if (call->evaluation_v1 && r.reason == FLAG_DEFAULT && !r.value.len)
+        return refuse(text, NOT_THERE, "the flag has no default variant");
     return r.reason == FLAG_FAILED ? failed(&r, text) : respond(&a, call->ask, &r);
 }
 

@@ -5,8 +5,8 @@
  * "NAME" or "flagSetId=NAME", else the selector of a sync request, else "x-confman-environment",
  * else "default".
  *
- * Version 1 has no presence: a value that version 2 leaves out is 0 to its clients, who look at
- * variant and reason first. So both get the same bytes.
+ * Both versions use one encoding, but clients of version 1 read an omitted value as 0. As in flagd,
+ * version 1 therefore returns NOT_FOUND if a flag needs its default variant and has none.
  *
  * gRPC codes are flagd's: NOT_FOUND for a flag that is not there, INVALID_ARGUMENT for one of
  * another type, DATA_LOSS for a definition that is none, UNKNOWN for a rule that failed. */
@@ -44,6 +44,7 @@ enum flagd_ask {
 /* One call; lives in the call's arena. */
 struct flagd_call {
     enum flagd_ask ask;
+    bool evaluation_v1;
     struct span selector; /* of the head */
     struct span environment, name;
     enum flagset_hash hash; /* by which the client deals out users, as its selector says */
