@@ -74,7 +74,7 @@ class Reader:
         """The distinct outcomes, each with the reads that had it."""
         reads = {path: lambda path=path: self.rest(path) for path in (
             "/v1/subscribe?prefix=", "/v1/subscribe?flags=", "/v1/watch?prefix=", "/v1/timeline",
-            "/ofrep/v1/events", "/v1/changes", "/v1/me", "/v1/config/k")}
+            "/ofrep/v1/events", "/v1/changes", "/v1/me", "/v1/config/k", "/v1/search?q=k")}
         reads.update({
             "websocket": lambda: self.rest("/v1/subscribe", **WEBSOCKET),
             "etcd range": lambda: self.range(b"\0", b"\0"),

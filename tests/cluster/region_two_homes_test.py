@@ -132,6 +132,20 @@ class TwoHomes(unittest.TestCase):
         self.all.settle()
         self.assertEqual(status("soft"), 200)
 
+    def test_a_rotation_keeps_a_global_quorum_write(self):
+        us, path = self.us, "secrets/db?namespace=quorum"
+        quorum = path + "&consistency=GLOBAL_QUORUM"
+        self.eu.do("PUT", path, dict(data=dict(p="old")))
+        self.all.settle()
+        with self.all.without(us):
+            eventually(lambda: self.eu.ask("PUT", quorum, dict(data=dict(p="new"))).status == 200)
+            us.cli("region", "home", "confman/", "us", "--force")
+            us.cli("secret", "rotate", "--namespace", "quorum")
+            eventually(lambda: us.door.metrics()["confman_secrets_rewrap_waiting"],
+                       "the background job has seen the rotation")
+        eventually(lambda: not us.get("seal")["rewrap_waiting"])
+        self.assertEqual(us.get(path)["data"], dict(p="new"))
+
     def test_deleted_user_stays_deleted(self):
         self.eu.cli("user", "add", "bob:pw")
         self.eu.cli("role", "add", "ops")

@@ -221,16 +221,42 @@ static struct tally tally(struct region_quorum *q, int64_t now_ms)
 
 /* ---- before the request runs ---- */
 
-/* True if this region became the home of a prefix and not all regions know yet. Until they do, the
- * old home region may have accepted writes. */
-static bool has_new_home(const struct region_state *s, uint32_t group)
+/* True if this region became the home of a prefix by a record that `v` does not include. Until a
+ * region has that record, it may accept or confirm writes of the old home region. */
+static bool lacks_takeover(const struct region_state *s, uint32_t group,
+                           const struct region_vector *v)
 {
     const struct regions *r = s->table;
     for (const struct home *h = r->homes.items; h < r->homes.items + r->homes.n; h++)
         if (h->turn && h->mark.origin == r->origin && region_home_entry_is_in_group(r, h, group) &&
-            h->mark.number > region_vector_get(region_stable_version_vector(s, group), r->origin))
+            h->mark.number > region_vector_get(v, r->origin))
             return true;
     return false;
+}
+
+static bool has_new_home(const struct region_state *s, uint32_t group)
+{
+    return lacks_takeover(s, group, region_stable_version_vector(s, group));
+}
+
+bool region_quorum_takeover_is_confirmed(struct region_sync *y, uint32_t group)
+{
+    const struct region_state *s = *y->state;
+    if (!has_new_home(s, group))
+        return true;
+    const struct region_table *t = state_table(s);
+    size_t all = 1, confirmed = 1;
+    for (size_t i = 0; i < t->n_regions; i++) {
+        struct span name = t->regions[i].name;
+        if (!region_in_group(t, name, group) || span_equal(name, regions_local_name(s->table)))
+            continue;
+        const struct peer *p = sync_peer_find(y, name);
+        all++;
+        confirmed += p && sync_peer_has_same_region_table(y, p, group) &&
+                     !lacks_takeover(s, group, &p->groups[group].heads.applied) &&
+                     region_has_applied_vector(s, group, &p->groups[group].heads.applied);
+    }
+    return 2 * confirmed >= all; /* every majority includes one of these regions */
 }
 
 static bool may_run_early(const struct region_quorum *q, int64_t now_ms)

@@ -58,6 +58,8 @@ struct regional_hooks {
     /* True if this region's copy of the users and roles is too stale, so that only root is
      * admitted. */
     bool (*distrusts)(const struct node *n);
+    /* True if this region, the home of `key`, may lack GLOBAL_QUORUM writes of an earlier home. */
+    bool (*may_lack_writes)(const struct node *n, struct span key);
     /* Writes the extra response headers or trailers, including the age, and returns their
      * number. */
     size_t (*headers)(struct call *call, struct http_header *out);

@@ -66,6 +66,14 @@ void region_quorum_request_close(struct node *n, struct region_rounds *q)
     region_schedule_work(n->state.region, 0);
 }
 
+bool region_may_lack_quorum_writes(const struct node *n, struct span key)
+{
+    if (!n->machine.region || !regions_current_table(n->machine.regions))
+        return false;
+    uint32_t group = region_get_key_placement(n->machine.regions, key).group;
+    return !region_quorum_takeover_is_confirmed(n->state.region->sync, group);
+}
+
 void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_vote *v)
 {
     for (size_t i = 0; !transfer_is_loading_snapshot(r->n) && i < r->quorums.n; i++)

@@ -84,6 +84,8 @@ struct region_rounds *region_quorum_request_open(struct node *n, uint32_t group,
                                                  region_quorum_callback *next, void *context);
 void region_quorum_request_on_executed(struct node *n, struct region_rounds *q);
 void region_quorum_request_close(struct node *n, struct region_rounds *q);
+/* True if this region, the home of `key`, may lack GLOBAL_QUORUM writes of an earlier home. */
+bool region_may_lack_quorum_writes(const struct node *n, struct span key);
 
 /* ---- forwarded requests, on any member ---- */
 

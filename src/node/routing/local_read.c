@@ -167,8 +167,9 @@ static bool reads_own_keys(const struct call *call)
     int route = call->rest->route;
     if (route == ROUTE_SUBSCRIBE || route == ROUTE_SAY)
         return subscribes_to_shared_keys(call);
-    return route == ROUTE_TIMELINE || route == ROUTE_CAN_I || route == ROUTE_ME ||
-           route == ROUTE_SINK_FEED || route == ROUTE_MESH || route == ROUTE_MESH_TRUST;
+    return route == ROUTE_TIMELINE || route == ROUTE_SEARCH || route == ROUTE_CAN_I ||
+           route == ROUTE_ME || route == ROUTE_SINK_FEED || route == ROUTE_MESH ||
+           route == ROUTE_MESH_TRUST;
 }
 
 /* True if the request's query string subscribes to keys that regions share. A WebSocket without

@@ -586,4 +586,5 @@ const struct regional_hooks federation_hooks = { .head = on_head,
                                                  .overrides = flag_override_validate_write,
                                                  .consul = forward_consul_call,
                                                  .distrusts = region_auth_is_stale,
+                                                 .may_lack_writes = region_may_lack_quorum_writes,
                                                  .headers = session_build_headers };

@@ -275,7 +275,8 @@ void rewrap_tick(struct node *n)
     begin_pass(&p, n);
     each_ring(&p, count_ring);
     n->state.secrets->rewrap.waiting = p.waiting;
-    if (!p.open)
+    /* A rewrapped old value would win against a newer one that is still on its way here. */
+    if (!p.open || n->subsystems.hooks->regions->may_lack_writes(n, SPAN(SECRET_SEAL)))
         return;
     if (p.stale)
         each_ring(&p, rewrap_ring);
