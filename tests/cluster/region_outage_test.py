@@ -423,3 +423,15 @@ class WithUsers(ThreeRegions):
             self.assertEqual(waiting.result().body, b"two")
         self.assertIs(kv("DELETE", "kv/app/?recurse&dc=us").json, True)
         self.assertEqual(kv("GET", "kv/app/?keys&dc=us").status, 404)
+
+    def test_a_query_in_another_datacenter_ends_with_its_token(self):
+        ap, path = self.ap, "/v1/kv/app/idle?dc=us&wait=60s"
+        headers = dict(authorization="Bearer " + self.login(ap, "dev"))
+        index = request(ap.consul, "GET", path, None, headers).headers["x-consul-index"]
+        sent = ap.door.metrics()["confman_region_requests_sent_total"]
+        with ThreadPoolExecutor() as pool:
+            waiting = pool.submit(request, ap.consul, "GET", path + "&index=" + index, None,
+                                  headers)
+            eventually(lambda: ap.door.metrics()["confman_region_requests_sent_total"] > sent)
+            ap.do("POST", "logout", {}, **headers)
+            self.assertEqual(waiting.result().status, 403)

@@ -1,5 +1,6 @@
 """Users, roles and logins over REST: what the page and confman use, with curl."""
 import base64
+import http.client
 import json
 import os
 import re
@@ -198,6 +199,25 @@ class AccessTest(unittest.TestCase):
         ended(streams[:2])
         denied(streams[2:])
         self.assertEqual([next(s) for s in others], ["put", "changes"])
+
+    def test_a_stream_ends_when_its_user_is_deleted(self):
+        """An open stream could subscribe again as a later user with the same name."""
+        self.ask("PUT", "users/gone", {"roles": ["dev"]})
+        self.ask("POST", "users/gone?action=password", {"password": "gone"})
+        token = self.ask_of("POST", "login", {"user": "gone", "password": "gone"}).json["token"]
+        streams = []
+        for authorization in ("Basic Z29uZTpnb25l", "Bearer " + token):
+            connection = http.client.HTTPConnection(self.node.endpoint, timeout=30)
+            self.addCleanup(connection.close)
+            connection.request("GET", "/v1/subscribe?prefix=app/gone&environment=test",
+                               headers={"authorization": authorization})
+            streams.append(connection.getresponse())
+            self.assertIn(b"event: subscribed\n", streams[-1])
+        self.ask("DELETE", "users/gone")
+        for stream in streams:
+            self.assertIn(b"event: denied\n", stream)
+            rest = [stream.readline() for _ in range(5)]
+            self.assertEqual(rest[-1], b"", rest)
 
     def test_a_stream_ends_when_its_key_expires(self):
         """The key's account does not change. A new role makes the server recheck the streams."""

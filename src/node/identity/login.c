@@ -805,6 +805,12 @@ void login_on_auth_applied(struct node *n, const struct reply *reply)
     else if (reply->type == REQUEST_AUTH_DISABLE)
         login_clear_caches(n);
     subsystems_recheck_permissions(n);
+    /* A deleted user's watches have now ended with "permission denied". Revoke the credentials of
+     * its streams too, or they would get the permissions of a later user with the same name. */
+    if (reply->type == REQUEST_USER_DELETE) {
+        l->changed = reply->login.user;
+        subsystems_recheck_permissions(n);
+    }
     l->changed = SPAN_NONE;
 }
 

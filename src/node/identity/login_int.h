@@ -40,7 +40,7 @@ struct logins {
     int64_t looked_ms;   /* When the credentials of all open streams were last rechecked. */
     int64_t look_us; /* Earliest time at which the credentials of open streams may be rechecked. */
     bool look;       /* the credentials of open streams must be rechecked */
-    /* While open streams are being rechecked, the user whose password has just changed. */
+    /* While open streams are being rechecked, the user who was deleted or got a new password. */
     struct span changed;
     VEC(struct call *) waiting;
     struct login *first, **last; /* queue of password checks and hashes */

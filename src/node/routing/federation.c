@@ -142,6 +142,7 @@ static void close(struct node *n)
     mass_delete_guard_close(n);
     buf_close(&f->push_token);
     VEC_CLOSE(&f->waiting, &n->alloc);
+    VEC_CLOSE(&f->blocking, &n->alloc);
     mem_free(&n->alloc, f, sizeof(*f));
 }
 
@@ -150,4 +151,5 @@ const struct subsystem federation_subsystem = { .name = "federation",
                                                 .end = end,
                                                 .close = close,
                                                 .dropped = read_barrier_on_state_dropped,
+                                                .reauthorize = forward_reauthorize,
                                                 .tick = tick };

@@ -59,11 +59,23 @@ static void copy_response(struct regional *x, const struct feed_answer *a)
     }
 }
 
+static void untrack(struct regional *x)
+{
+    struct federation *f = x->call->node->state.federation;
+    f->n_forwarded--;
+    if (!x->blocks)
+        return;
+    struct regional *last = f->blocking.items[--f->blocking.n];
+    f->blocking.items[x->place] = last;
+    last->place = x->place;
+    x->blocks = false;
+}
+
 static void on_answer(void *context, enum err e, const struct feed_answer *a)
 {
     struct regional *x = context;
     struct node *n = x->call->node;
-    n->state.federation->n_forwarded--;
+    untrack(x);
     work_pop(x->call, &x->work);
     x->err = e != ERR_TIMEOUT ? e : x->reads ? ERR_REGION_UNREACHABLE : ERR_HOME_SILENT;
     x->answer = NULL;
@@ -75,7 +87,7 @@ static void on_answer(void *context, enum err e, const struct feed_answer *a)
 
 static void cancel(struct call *call)
 {
-    call->node->state.federation->n_forwarded--;
+    untrack(call->regional);
     region_forward_cancel(call->node, call->regional->forwarding);
 }
 
@@ -125,6 +137,10 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
     x->forwarding =
         region_forward_request(n, x->target, x->groups, &request, timeout_ms, on_answer, x);
     n->state.federation->n_forwarded++;
+    if (x->blocks) {
+        x->place = n->state.federation->blocking.n;
+        VEC_PUSH(&n->state.federation->blocking, &n->alloc, x);
+    }
     work_push(x->call, &x->work, &forwarded);
     buf_close(&headers);
 }
@@ -190,13 +206,33 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
     forward_request(x, &r, proven_user(call, &who), timeout_ms);
 }
 
-static void on_consul_response(struct regional *x)
+/* The other region knows only the caller's name, so it cannot notice that the credential has
+ * expired or was revoked during a blocking query. */
+static enum err recheck_caller(struct call *call)
 {
     struct request who = { .type = REQUEST_TXN };
+    enum err e = login_set_request_author(call, &who);
+    return e == ERR_OK && login_credential_is_revoked(call, who.author) ? ERR_AUTH_TOKEN : e;
+}
+
+void forward_reauthorize(struct node *n)
+{
+    const struct federation *f = n->state.federation;
+    for (size_t i = f->blocking.n; i-- > 0;) {
+        /* Ending a call can close its connection, which removes other calls from the list. */
+        if (i >= f->blocking.n)
+            continue;
+        struct call *call = f->blocking.items[i]->call;
+        enum err e = call->ended ? ERR_OK : recheck_caller(call);
+        if (e != ERR_OK)
+            call_end(call, e);
+    }
+}
+
+static void on_consul_response(struct regional *x)
+{
     bool valid = x->answer && x->answer->status >= 200 && x->answer->status <= 599;
-    /* Check the caller's credential again, because the other region cannot notice that the token
-     * was revoked during a blocking query. */
-    enum err e = x->reads ? login_set_request_author(x->call, &who) : ERR_OK;
+    enum err e = x->reads ? recheck_caller(x->call) : ERR_OK;
     if (e != ERR_OK)
         call_end(x->call, e);
     else
@@ -242,6 +278,7 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
     x->target = arena_copy(&call->arena, region);
     x->answered = on_consul_response;
     x->consul_done = done;
+    x->blocks = x->reads && wait_ms;
     if (wait_ms)
         call_expect_wait(call);
     forward_request(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);

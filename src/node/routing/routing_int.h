@@ -39,6 +39,7 @@ enum {
 
 struct federation {
     VEC(struct regional *) waiting;
+    VEC(struct regional *) blocking; /* Consul queries that wait in another region */
     struct incoming *incoming;
     size_t n_incoming, n_forwarded, n_at_barrier;
     struct buf push_token; /* see session_token_for_push */
@@ -99,6 +100,7 @@ struct regional {
     void (*then)(struct regional *x);
     /* Used while the call is forwarded. */
     struct region_forwarding *forwarding;
+    bool blocks; /* the call is in federation->blocking, at index `place` */
     void (*answered)(struct regional *x);
     struct span target;   /* the region to which the call is forwarded */
     struct span answerer; /* the region that responded */
@@ -194,6 +196,8 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
                   void (*answered)(struct regional *x));
 void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
                          void (*done)(struct call *call, enum err e, const struct http_answer *a));
+/* Ends the forwarded blocking queries whose credential is no longer valid. */
+void forward_reauthorize(struct node *n);
 /* The encoded headers for a request that this member sends without a call. */
 struct span forward_build_internal_headers(struct node *n, struct arena *arena);
 void forward_send_response(struct regional *x); /* sends the response or the error to the client */
