@@ -147,7 +147,7 @@ bool cache_read(struct span text, struct arena *arena, struct cached *out, char 
     *out = (struct cached){ 0 };
     if (!cache_body(text, &body, why))
         return false;
-    if (jdoc_read(body, arena, &v, &fault) != ERR_OK || !jdoc_is(v, JDOC_OBJECT))
+    if (jdoc_read_large(body, arena, &v, &fault) != ERR_OK || !jdoc_is(v, JDOC_OBJECT))
         return refuse(why, "it is no JSON");
     const struct jdoc *environment = jdoc_member(v, SPAN("environment"));
     const struct jdoc *prefix = jdoc_member(v, SPAN("prefix"));

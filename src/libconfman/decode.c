@@ -25,7 +25,7 @@ static bool count_of(const struct jdoc *object, const char *name, int64_t *out)
 static bool read_tree(struct span body, struct arena *arena, struct jdoc **out)
 {
     struct jdoc_fault fault;
-    return jdoc_read(body, arena, out, &fault) == ERR_OK && jdoc_is(*out, JDOC_OBJECT);
+    return jdoc_read_large(body, arena, out, &fault) == ERR_OK && jdoc_is(*out, JDOC_OBJECT);
 }
 
 static bool base64_of(struct span s, struct arena *arena, struct span *out)

@@ -180,3 +180,27 @@ class FilteredLists(unittest.TestCase):
         limit("r.")
         self.assertEqual(self.root("POST", "/v1/rollback", dict(
             environment="rates", prefix="r.", revision=revision))["changed"], 1)
+
+
+@confman_only
+class LargeLists(unittest.TestCase):
+    def test_a_page_has_more_json_values_than_one_config_may_have(self):
+        node = self.enterContext(Node())
+        channel = self.enterContext(grpc.insecure_channel(node.endpoint))
+        list_configs = channel.unary_unary("/confman.v1.Configs/List")
+
+        def put_nine(value):
+            for i in range(9):
+                answer = Exchange(node.port, "PUT", f"/v1/config/big{i}", dict(value=value), {}, 60)
+                self.assertLess(answer.read().status, 300)
+
+        put_nine([0] * 30000)
+        self.assertIn(b"big8", list_configs(b"", timeout=60))
+        for words in (("config", "list"), ("run", "--", "env")):
+            output = subprocess.check_output([confman_bin(), *words], timeout=60,
+                                             env=dict(os.environ, CONFMAN_ENDPOINT=node.endpoint))
+            self.assertIn(b"big8", output.lower())
+        put_nine("x" * 1000000)
+        with self.assertRaises(grpc.RpcError) as refused:
+            list_configs(b"", timeout=60)
+        self.assertIn("in pages", refused.exception.details())

@@ -349,24 +349,28 @@ static void copy(struct jsonw *w, const struct jdoc *v)
     }
 }
 
-bool native_grpc_response_from_rest(const struct grpc_method *method, struct span json,
-                                    struct arena *arena, struct buf *out)
+enum err native_grpc_response_from_rest(const struct grpc_method *method, struct span json,
+                                        struct arena *arena, struct buf *out)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
     struct jsonw w;
     struct buf b;
     char why[JSONR_WHY_MAX];
-    if (jdoc_read(json, arena, &doc, &fault) != ERR_OK)
-        return false;
+    if (json.len > JDOC_BYTES_MAX)
+        return ERR_ANSWER_TOO_LARGE;
+    /* A page of configs can have more JSON values than one config may have. */
+    enum err e = jdoc_read_large(json, arena, &doc, &fault);
+    if (e != ERR_OK)
+        return e == ERR_BODY_TOO_LARGE ? ERR_ANSWER_TOO_LARGE : e;
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     copy(&w, doc);
-    enum err e = protojson_read(method_of(method)->response, buf_all(&b), out, why);
+    e = protojson_read(method_of(method)->response, buf_all(&b), out, why);
     if (b.len)
         mem_wipe(b.data, b.len);
     buf_close(&b);
-    return e == ERR_OK;
+    return e;
 }
 
 /* Returns the gRPC code for the error named by "code" or, without that field, for the HTTP

@@ -49,9 +49,12 @@ void call_native_grpc_send_json(struct call *call, struct span json)
 {
     struct buf b;
     buf_open(&b, &call->node->alloc);
-    if (native_grpc_response_from_rest(call->method, json, &call->node->turn, &b)) {
+    enum err e = native_grpc_response_from_rest(call->method, json, &call->node->turn, &b);
+    if (e == ERR_OK) {
         buf_span(call_message_begin(call), buf_all(&b));
         call_message_end(call);
+    } else if (e == ERR_ANSWER_TOO_LARGE) {
+        call_finish(call, err_grpc(e), err_native_text(e));
     } else {
         call_finish(call, 13, "the answer could not be made");
     }
