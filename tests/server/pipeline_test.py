@@ -78,6 +78,11 @@ class AuditTest(DiscoveryTest):
                          ["consul root write", "consul root write", "eureka root write",
                           "gateway root oversized", "rest ann snapshot", "gateway ann defragment"])
 
+    def test_a_failed_tool_call_has_its_own_error(self):
+        self.must("POST", "/mcp", dict(jsonrpc="2.0", id=1, method="tools/call",
+                                       params=dict(name="read_config", arguments=dict(key="no"))))
+        self.assertEqual([line["result"] for line in self.refusals()], ["config_not_found"])
+
 
 class RateTest(DiscoveryTest):
     def assert_limited(self, method, path, body=None, token=None):

@@ -632,3 +632,11 @@ class AuditTest(unittest.TestCase):
         self.assertEqual(told()["transit_decrypt"]["key"], "t")
         with open(log, encoding="utf-8") as f:
             self.assertNotIn("eA==", f.read())
+
+        client.auth.userpass.login("ann", "pw")
+        client.token = client.auth.token.create(policies=["default"])["auth"]["client_token"]
+        for path in ("transit/export/encryption-key/t", "transit/backup/t"):
+            self.assertRaises(hvac.exceptions.Forbidden, client.read, path)
+        wait_until(lambda: "transit_backup" in told(), 10, "the denial is in the log")
+        for line in (told()["transit_export"], told()["transit_backup"]):
+            self.assertEqual((line["key"], line["result"]), ("t", "permission_denied"))

@@ -28,7 +28,8 @@ const struct http_answer *call_wrap_as_mcp_result(struct call *call, const struc
     static const char *const names[] = { "tool" };
     struct span tool = span_text(call_mcp(call)->tool);
     struct http_answer *out = ARENA_NEW(&call->arena, struct http_answer);
-    audit_log_sensitive_read(call, "tool", names, &tool, 1, status_to_err(said->status));
+    audit_log_sensitive_read(call, "tool", names, &tool, 1,
+                             said->problem != ERR_OK ? said->problem : status_to_err(said->status));
     mcp_encode_tool_result(call_mcp(call), said, &call->arena, out);
     call->api = CALL_API_OTHER;
     return out;

@@ -123,7 +123,7 @@ void vault_set_caller(struct vault_work *w, const struct bearer_token *t)
     call_adopt_login_identity(&w->pipeline);
 }
 
-/* Rejects the request. A denied read of a secret is recorded in the audit log. */
+/* Rejects the request. A denied read of a secret or transit key is recorded in the audit log. */
 static bool deny(struct vault_work *w, enum err e)
 {
     if (w->route && w->request.method == VAULT_GET &&
@@ -133,6 +133,14 @@ static bool deny(struct vault_work *w, enum err e)
         a->name_space = span_text(w->mount.store);
         a->path = span_text(w->names.name);
         a->reason = w->request.reason;
+    }
+    if (w->route &&
+        (w->route->op == VAULT_TRANSIT_EXPORT || w->route->op == VAULT_TRANSIT_BACKUP)) {
+        static const char *const names[] = { "key" };
+        struct span key = span_text(w->names.name);
+        bool backup = w->route->op == VAULT_TRANSIT_BACKUP;
+        audit_log_sensitive_read(w->call, backup ? "transit_backup" : "transit_export", names, &key,
+                                 1, e);
     }
     w->node->metrics.vault_denied += e == ERR_PERMISSION_DENIED;
     w->node->metrics.tokens_refused += e == ERR_AUTH_TOKEN;
