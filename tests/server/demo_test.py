@@ -10,7 +10,7 @@ import unittest
 
 import pytest
 
-from lib.node import ROOT, confman_bin, confman_only, free_port
+from lib.node import ROOT, confman_bin, confman_only, free_port, wait_until
 
 PORTS = 15
 SECONDS = 120
@@ -44,6 +44,21 @@ class Readme(unittest.TestCase):
                               env=dict(os.environ, CONFMAN_BIN="false", PORT=str(free_port())),
                               capture_output=True, timeout=SECONDS)
         self.assertEqual((done.returncode, done.stderr[:6]), (2, b"usage:"))
+
+    def test_the_demo_cleans_up_when_its_terminal_closes(self):
+        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        env = dict(os.environ, CONFMAN_BIN=confman_bin(), PORT=str(consecutive_free_ports()),
+                   TMPDIR=str(folder))
+        with subprocess.Popen([os.path.join(ROOT, "contrib/demo")], env=env, start_new_session=True,
+                              preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL)
+                              ) as demo:
+            try:
+                wait_until(lambda: any(log.stat().st_size for log in folder.glob("*/n3.log")),
+                           SECONDS, "the members start")
+            finally:
+                os.killpg(demo.pid, signal.SIGHUP)
+                demo.wait(SECONDS)
+        self.assertEqual((demo.returncode, os.listdir(folder)), (0, []))
 
     @pytest.mark.check
     def test_the_demo_stops_the_bad_config(self):
