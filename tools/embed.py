@@ -44,15 +44,34 @@ def read_library(part: str) -> bytes:
         return f.read()
 
 
-def read_manual(folder):
-    """Returns the user and details pages, their images, and contents.json with their titles."""
-    root = pathlib.Path(folder).resolve()
-    files, contents = {}, []
+def list_pages(root):
+    """Maps the file of each user page, details page and SDK guide to its path in the manual."""
+    pages = {}
     for page in sorted(root.rglob("*.md")):
         name = page.relative_to(root).as_posix()
-        if name.startswith("internals/") and not name.startswith("internals/details/"):
-            continue
-        text = page.read_text(encoding="utf-8")
+        if not name.startswith("internals/") or name.startswith("internals/details/"):
+            pages[page] = name
+    for page in sorted(root.parent.glob("sdk/*/README.md")):
+        pages[page] = "start/sdk-%s.md" % page.parent.name
+    return pages
+
+
+def read_page(page, pages):
+    """Returns a page's text, with its links to other pages changed to their paths in the manual."""
+    def relink(match):
+        target = pages.get((page.parent / match[0]).resolve())
+        return os.path.relpath(target, os.path.dirname(pages[page]) or ".") if target else match[0]
+
+    return re.sub(r"(?<=\]\()[\w./-]+\.md(?=[#)])", relink, page.read_text(encoding="utf-8"))
+
+
+def read_manual(folder):
+    """Returns the manual's pages, their images, and contents.json with their titles."""
+    root = pathlib.Path(folder).resolve()
+    files, contents = {}, []
+    pages = list_pages(root)
+    for page, name in pages.items():
+        text = read_page(page, pages)
         title = re.search(r"^# (.+)", text, re.M)
         contents.append({"path": name, "title": title[1].replace("`", "") if title else name})
         files[name] = text.encode()

@@ -70,6 +70,15 @@ class Files(ServerTest):
         self.assertTrue(linked)
         self.assertEqual([x for x in linked if x not in paths], [])
 
+    def test_the_manual_has_the_sdk_guides(self):
+        contents = json.loads(self.ask("/ui/docs/contents.json")[2])
+        overview = self.ask("/ui/docs/start/sdks.md")[2].decode()
+        for language in ("Go", "Java", "Node", "Python"):
+            name = "sdk-%s.md" % language.lower()
+            self.assertIn(dict(path="start/" + name, title="confman for " + language), contents)
+            self.assertIn("](%s)" % name, overview)
+            self.assertIn(b"](sdks.md)", self.ask("/ui/docs/start/" + name)[2])
+
     def test_what_is_kept(self):
         """The index is asked for anew; what it names never changes."""
         _, headers, body = self.ask("/ui/")
