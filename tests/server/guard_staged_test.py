@@ -253,6 +253,17 @@ class GuardStagedTest(unittest.TestCase):
         self.put(self.base, "url", "${host}", "guard_approvals")
         self.put(self.staging, "url", "a")
 
+    def test_an_unchanged_text_is_guarded_only_in_a_direct_write(self):
+        self.put(self.base, "inherited", "a")
+        self.put(self.other, "target", "a")
+        self.put(self.prod, "url", "${%s:target}" % self.other)
+        self.put(self.prod, "own", "a")
+        self.guard()
+        for environment, key in ((self.base, "inherited"), (self.other, "target")):
+            self.put(environment, key, "a")
+            self.put(environment, key, "b", "guard_approvals")
+        self.put(self.prod, "own", "a", "guard_approvals")
+
     def schema(self, key):
         self.addCleanup(self.call, "DELETE", "schemas/" + key)
         return self.call("PUT", "schemas/" + key, {"maxLength": 3})
