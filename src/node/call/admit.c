@@ -273,16 +273,23 @@ enum err admit_request(struct call *call, const struct request *r)
     return admit_key_access(call, r->author, keys.items, keys.n);
 }
 
+enum err call_rate_limit_keys(struct call *call, const struct request *counted,
+                              const struct span *keys, size_t n_keys)
+{
+    struct node *n = call->node;
+    struct rated_keys before = keys_of(n, counted);
+    return refuse_if_waiting(call, limit_take_more(n->machine.limit, before.items, before.n, keys,
+                                                   n_keys, loop_now_ms(n->loop)));
+}
+
 enum err admit_more_keys(struct call *call, const struct request *counted, const struct request *r)
 {
     struct node *n = call->node;
     if (!limit_rates(n->machine.limit))
         return ERR_OK;
-    struct rated_keys before = keys_of(n, counted);
     /* A write that the server has planned for an authorized call may have no author yet. */
     struct rated_keys keys = r->auth_revision ? keys_to_charge(call, r) : keys_of(n, r);
-    return refuse_if_waiting(call, limit_take_more(n->machine.limit, before.items, before.n,
-                                                   keys.items, keys.n, loop_now_ms(n->loop)));
+    return call_rate_limit_keys(call, counted, keys.items, keys.n);
 }
 
 /* ---- response memory ---- */

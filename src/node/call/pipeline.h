@@ -199,6 +199,9 @@ enum err call_apply_rate_limits(struct call_request *request) MUST_CHECK;
  * charged again. Fails with ERR_RATE_LIMITED. */
 enum err call_rate_limit_write(struct call_request *request, const struct request *counted,
                                const struct request *r) MUST_CHECK;
+/* Like call_rate_limit_write, for the authorized keys of a write that takes many transactions. */
+enum err call_rate_limit_keys(struct call *call, const struct request *counted,
+                              const struct span *keys, size_t n_keys) MUST_CHECK;
 /* Makes the request adopt the identity that login_set_identity has set. Used by protocols that
  * check their own credentials and therefore set credential_optional. */
 void call_adopt_login_identity(struct call_request *request);

@@ -245,6 +245,19 @@ static bool deletes_too_much(struct large *x)
     return refused;
 }
 
+/* Returns true, and frees x, if a prefix's rate limit has refused the call. */
+static bool exceeds_rate(struct large *x)
+{
+    struct call_request *request = (struct call_request *)x->work.below;
+    enum err e = transaction_rate_limit_batch(request);
+    if (e == ERR_OK)
+        return false;
+    work_pop(x->call, &x->work);
+    call_refuse(request, e);
+    close_large(x);
+    return true;
+}
+
 static void validate_some(struct large *x)
 {
     const struct change_set *c = x->call->rest->change;
@@ -259,7 +272,7 @@ static void validate_some(struct large *x)
         refuse(x, e, NULL);
     } else if (!more && c->dry_run) {
         respond_with_outcome(x, &(struct outcome){ .kind = OUTCOME_PLANNED });
-    } else if (!more && !deletes_too_much(x)) {
+    } else if (!more && !exceeds_rate(x) && !deletes_too_much(x)) {
         begin_store(x);
     }
 }

@@ -14,6 +14,9 @@
  * now respond from call->rest->access, and false if the call continues or has been refused. */
 bool accounts_on_reply(struct call *call, const struct reply *reply);
 
+/* Applies the per-prefix rate limits to the planned changes of a batch, as one request. */
+enum err transaction_rate_limit_batch(struct call_request *request) MUST_CHECK;
+
 enum { LARGE_LISTED_MAX = 1000 /* changes listed in one response */ };
 /* Takes over a call whose changes may not fit in one transaction. */
 void multi_txn_change_begin(struct call *call);

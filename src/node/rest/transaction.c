@@ -21,6 +21,19 @@ static enum err authorize_write(struct call_request *request, struct request *r)
     return e == ERR_OK ? call_rate_limit_write(request, &t->read, r) : e;
 }
 
+enum err transaction_rate_limit_batch(struct call_request *request)
+{
+    struct node *n = request->call->node;
+    const struct transaction *t = request->context;
+    const struct change_set *c = request->call->rest->change;
+    if (request->conflicts || !limit_rates(n->machine.limit))
+        return ERR_OK;
+    struct span *keys = ARENA_ARRAY(&n->turn, struct span, c->n + 1);
+    for (size_t i = 0; i < c->n; i++)
+        keys[i] = c->items[i].key;
+    return call_rate_limit_keys(request->call, &t->read, keys, c->n);
+}
+
 static void plan(struct call_request *request)
 {
     struct call *call = request->call;
