@@ -322,6 +322,8 @@ export async function deliveries(view) {
             `${unanswered(page)} did not answer; its clients are not counted.`,
             button("Try again", read, { class: "small" }),
           ),
+        page.filtered &&
+          h("p", { class: "hint" }, "This list has only the clients of keys that you can read."),
         card(
           "",
           rows.length

@@ -576,7 +576,7 @@ class RightsTest(Pushing):
                 await blocking(self.etcdctl, "put", "confman/config/default/app/k", "1")
                 await a.hear(self, "changes", id=1)
                 for query, status in (("prefix=app/", "200"), ("prefix=other/", "403"),
-                                      ("client=x", "403")):
+                                      ("client=x", "200")):
                     answer = await blocking(lambda q=query: curl(
                         "%s/v1/deliveries?%s" % (self.node.url, q), "-u", "ann:ann"))
                     self.assertEqual(str(answer.status), status, query)

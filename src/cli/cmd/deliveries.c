@@ -60,6 +60,8 @@ static int print_page(struct table *t, struct span answer, struct arena *arena, 
             add_subscription(t, client, s);
         }
     }
+    if (jsonr_get_bool(json, "filtered"))
+        note_filtered_list();
     const char *token = json_string_value(json_object_get(json, "next_page_token"));
     *next = token ? arena_text(arena, span_text(token)) : NULL;
     json_array_foreach(json_object_get(json, "members"), i, member)

@@ -194,6 +194,13 @@ struct delivery_query {
     bool with_secrets;
     uint64_t after_user; /* with_users: delivery_user_rank of the previous page's last client */
     uint32_t limit;      /* clients: 1 to DELIVERY_PAGE_MAX */
+    /* If not empty, only subscriptions to keys that this user may read are listed and counted.
+     * Members below cluster version 21 reject such a query. */
+    struct span reader;
+    /* True if the reader may read any of the keys that `part` selects. Neither field is encoded:
+     * the member that writes the page sets them. Without the callback, a reader sees nothing. */
+    bool (*may_read_any)(const struct delivery_query *part);
+    void *context;
 };
 
 struct delivery_item { /* one subscription */
@@ -217,6 +224,7 @@ struct delivery_page {
     struct delivery_entry *entries;
     size_t n;
     bool more;
+    bool filtered; /* True if the query had a reader. It is not encoded. */
     /* Connected clients that match, on all pages, each by the worst of its subscriptions. */
     int64_t counts[DELIVERY_STATES];
     /* Of a summary: another one when anything that a page would tell has changed; else 0. */

@@ -61,6 +61,8 @@ void delivery_query_write(const struct delivery_query *q, struct buf *out)
     buf_sized(out, q->after_instance);
     if (q->with_users)
         buf_varint(out, q->after_user);
+    if (q->reader.len)
+        buf_sized(out, q->reader);
 }
 
 enum err delivery_query_read(struct span bytes, struct delivery_query *out)
@@ -84,13 +86,17 @@ enum err delivery_query_read(struct span bytes, struct delivery_query *out)
     out->after_instance = take_text(&r, DELIVERY_NAME_MAX);
     if (out->with_users)
         out->after_user = take_number(&r, UINT64_MAX);
+    if (r.rest.len) {
+        out->reader = take_text(&r, DELIVERY_USER_MAX);
+        r.bad = r.bad || !out->reader.len;
+    }
     return r.bad || r.rest.len || format != QUERY_FORMAT || !out->limit ? ERR_CORRUPT : ERR_OK;
 }
 
 /* ---- what matches ---- */
 
 /* Whether a change of what is asked about would be heard. */
-static bool hears(const struct delivery_sub *sub, const struct delivery_query *q)
+static bool overlaps(const struct delivery_sub *sub, const struct delivery_query *q)
 {
     const struct delivery_scope *s = sub->scope;
     bool reads = !q->has_environment;
@@ -105,6 +111,30 @@ static bool hears(const struct delivery_sub *sub, const struct delivery_query *q
         return span_equal(s->text, q->text);
     bool below = span_starts(s->text, q->text), above = span_starts(q->text, s->text);
     return (below && q->kind != DELIVERY_KEY) || (above && s->kind != DELIVERY_KEY);
+}
+
+/* True if the reader may read a key that both the subscription and the query select. */
+static bool is_visible(const struct delivery_sub *sub, const struct delivery_query *q)
+{
+    const struct delivery_scope *keys = sub->reads ? sub->reads : sub->scope;
+    struct delivery_query part = *q;
+    if (!q->has_text || (q->kind != DELIVERY_KEY && span_starts(keys->text, q->text))) {
+        part.kind = (uint8_t)keys->kind;
+        part.text = keys->text;
+    }
+    part.has_text = true;
+    for (size_t i = 0; q->may_read_any && i < sub->scope->n_levels; i++) {
+        part.environment = sub->scope->levels[i];
+        if ((!q->has_environment || span_equal(part.environment, q->environment)) &&
+            q->may_read_any(&part))
+            return true;
+    }
+    return false;
+}
+
+static bool hears(const struct delivery_sub *sub, const struct delivery_query *q)
+{
+    return overlaps(sub, q) && (!q->reader.len || is_visible(sub, q));
 }
 
 static enum delivery_state state_of(const struct delivery_client *c, const struct delivery_sub *s)

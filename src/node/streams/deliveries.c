@@ -10,6 +10,8 @@ _Static_assert((int)DELIVERY_PAGE_BYTES * 2 <= (int)PEER_ANSWER_MAX, "a page fit
 _Static_assert((int)AUTH_NAME_MAX <= (int)DELIVERY_USER_MAX, "a user's name fits");
 _Static_assert((int)RAFT_MEMBERS_MAX <= (int)DELIVERY_PAGES_MAX, "a page of each member");
 
+enum { FILTER_CLUSTER_VERSION = 21 }; /* From this version on, a query can name its reader. */
+
 /* The state of one request. Allocated in the call's arena. */
 struct gathering {
     struct call_request request;
@@ -21,6 +23,43 @@ struct gathering {
     struct delivery_page pages[RAFT_MEMBERS_MAX];
     struct loop_timer timer;
 };
+
+/* The state of the permission checks for one page. */
+struct page_filter {
+    struct node *node;
+    struct arena scratch;
+};
+
+static bool may_read_within(struct node *n, struct span user, struct push_range keys,
+                            struct arena *arena)
+{
+    struct auth_permission part;
+    struct call_resource whole = { CALL_READ, keys.key, keys.end };
+    return !auth_enabled(n->machine.auth) ||
+           authorize_user_for_resource(n, user, whole) == ERR_OK ||
+           (keys.end.len &&
+            auth_first_readable(n->machine.auth, user, keys.key, keys.end, arena, &part));
+}
+
+static bool may_read_any(const struct delivery_query *part)
+{
+    struct page_filter *f = part->context;
+    arena_reset(&f->scratch);
+    return may_read_within(f->node, part->reader, deliveries_get_key_range(part, &f->scratch),
+                           &f->scratch);
+}
+
+/* Each member filters its own page, so that counts and page tokens reveal no hidden client. */
+static void write_own_page(struct node *n, struct delivery_query q, struct buf *out)
+{
+    struct page_filter filter = { .node = n };
+    arena_open(&filter.scratch, &n->alloc);
+    q.with_secrets = n->machine.level >= MACHINE_LEVEL_OLD_SECRET;
+    q.may_read_any = may_read_any;
+    q.context = &filter;
+    delivery_page_write(subscription_get_delivery_table(n), &q, out);
+    arena_close(&filter.scratch);
+}
 
 /* A client is also listed if it inherits the requested keys or reads more than them. Its error may
  * then quote values that the caller may not read. */
@@ -50,6 +89,7 @@ static void respond(struct gathering *g)
     for (size_t i = 0; i < page.n; i++)
         for (size_t k = 0; k < page.entries[i].n; k++)
             hide_unreadable_error(g, &page.entries[i].items[k]);
+    page.filtered = call->rest->deliveries->reader.len > 0;
     rest_respond_deliveries(&page, g->members, g->n, kv_revision(n->machine.kv), &call->arena, &a);
     call_detach_request(&g->request);
     call_answer_http(call, &a);
@@ -93,6 +133,25 @@ static void query_member(struct gathering *g, uint64_t id, struct span name, str
     buf_close(&b);
 }
 
+/* A caller that may read only some of the keys gets a filtered list. The choice is final once the
+ * members have been queried. */
+static enum err describe(struct call_request *request)
+{
+    struct gathering *g = request->context;
+    struct node *n = g->call->node;
+    struct delivery_query *q = g->call->rest->deliveries;
+    struct push_range keys = { g->resource.key, g->resource.range_end };
+    g->resource.verb = CALL_READ;
+    if (!g->id) {
+        bool filters = n->machine.level >= FILTER_CLUSTER_VERSION &&
+                       call_authorize_item(request, g->resource) == ERR_PERMISSION_DENIED;
+        q->reader = filters ? arena_copy(&g->call->arena, request->user) : SPAN_NONE;
+    }
+    if (q->reader.len && may_read_within(n, q->reader, keys, &n->turn))
+        g->resource.verb = CALL_USER;
+    return ERR_OK;
+}
+
 /* Runs twice: first to query the members, then to respond once they have answered or the time is
  * up. */
 static void run(struct call_request *request)
@@ -113,9 +172,8 @@ static void run(struct call_request *request)
     g->timer = (struct loop_timer){ .callback = on_timeout, .context = g };
     VEC_PUSH(&n->state.streams->gatherings, &n->alloc, g);
     call->rest->deliveries->with_users = n->machine.level >= MACHINE_LEVEL_OWNERS;
-    call->rest->deliveries->with_secrets = n->machine.level >= MACHINE_LEVEL_OLD_SECRET;
     buf_open(&own, &n->alloc);
-    delivery_page_write(subscription_get_delivery_table(n), call->rest->deliveries, &own);
+    write_own_page(n, *call->rest->deliveries, &own);
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         const struct member *m = &replica_cluster(n)->members[i];
         query_member(g, m->id, arena_copy(&call->arena, m->info.name), buf_all(&own));
@@ -149,9 +207,9 @@ static void refused(struct call_request *request, enum err e)
 
 void deliveries_handle_rest(struct call *call)
 {
-    static const struct call_ops ops = { .run = run, .refused = refused, .gone = end_gathering };
-    if (!call_authorize_rest(call))
-        return;
+    static const struct call_ops ops = {
+        .describe = describe, .run = run, .refused = refused, .gone = end_gathering
+    };
     const struct kv_range *range = &call->rest->request.range;
     struct gathering *g = ARENA_NEW(&call->arena, struct gathering);
     g->call = call;
@@ -171,9 +229,10 @@ static void on_peer_query(struct node *n, uint64_t from, const struct peer_deliv
     struct peer_frame f = { .type = PEER_DELIVERED };
     if (delivery_query_read(d->query, &q) != ERR_OK)
         return;
-    q.with_secrets = n->machine.level >= MACHINE_LEVEL_OLD_SECRET;
+    if (q.reader.len && !(cluster_can_serve_reads(n) && auth_enabled(n->machine.auth)))
+        return; /* This member does not know the reader's permissions yet. */
     buf_open(&page, &n->alloc);
-    delivery_page_write(subscription_get_delivery_table(n), &q, &page);
+    write_own_page(n, q, &page);
     f.delivered.id = d->id;
     f.delivered.page = buf_all(&page);
     peers_send(n, from, &f);

@@ -403,6 +403,8 @@ void rest_respond_deliveries(const struct delivery_page *page,
     counts_write(w, page);
     members_write(w, members, n);
     jsonw_put_number(w, "revision", revision);
+    if (page->filtered)
+        jsonw_put_bool(w, "filtered", true);
     if (page->more && page->n)
         jsonw_put_text(w, "next_page_token", make_token(&page->entries[page->n - 1], arena));
     http_json_end(w, 200, arena, out);
