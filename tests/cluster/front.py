@@ -17,6 +17,7 @@ import grpc
 from lib.cluster import Cluster, free_port
 from lib.etcd_api import pb
 from lib.events import Events
+from lib.machines import Site
 from lib.node import ROOT, wait_until
 
 HAPROXY = "/usr/sbin/haproxy"
@@ -33,21 +34,24 @@ def ask(url, method="GET", body=None):
         return e.code, e.headers, e.read()
 
 
-def settings(members, http, tcp, interval):
-    """The manual's, with our addresses."""
+def settings(members, http, tcp, interval, ca_file):
+    """The manual's, with our addresses. With a CA file, its variant for TLS."""
     with open(os.path.join(ROOT, "docs", "operate/clusters.md"), encoding="utf-8") as f:
-        text = f.read().split("```haproxy\n")[1].split("```")[0]
-    for m in members:
-        text = text.replace("10.0.0.%d:2379" % m.number, m.endpoint)
+        text, tls = (block.split("```")[0] for block in f.read().split("```haproxy\n")[1:])
+    if ca_file:
+        tls = tls.replace("/etc/haproxy/ca.pem", ca_file).replace("bind :", "bind 127.0.0.1:")
+        text = text.split("listen ")[0] + tls
+    for number, m in enumerate(members, 1):
+        text = text.replace("10.0.0.%d:2379" % number, m.endpoint.removeprefix("https://"))
     text = text.replace("inter 1s", "inter " + interval)
     return text.replace(":8080", ":%d" % http).replace(":8081", ":%d" % tcp)
 
 
 class Front:
-    def __init__(self, members, interval="1s"):
+    def __init__(self, members, interval="1s", ca_file=None):
         self.http, self.tcp = free_port(), free_port()
         self.file = tempfile.NamedTemporaryFile("w", suffix=".cfg")
-        self.file.write(settings(members, self.http, self.tcp, interval))
+        self.file.write(settings(members, self.http, self.tcp, interval, ca_file))
         self.file.flush()
         self.process = subprocess.Popen([HAPROXY, "-db", "-q", "-f", self.file.name],
                                         stdin=subprocess.DEVNULL)
@@ -153,7 +157,20 @@ def check_ages(cluster, second):
     assert age(last)[1] > 300, age(last)
 
 
+def check_tls():
+    """A TLS client reaches a member that `confman init` has set up."""
+    with Site() as site:
+        member = site.machine("n1")
+        member.init()
+        member.start()
+        ca_file = member.path("tls/ca.pem")
+        with Front([member] * 3, ca_file=ca_file) as front:
+            put = "put", "a", "1", "--endpoint", front.grpc, "--cacert", ca_file, "--user", "root"
+            wait_until(lambda: member.root(*put, status=None).returncode == 0, 60, "a TLS write")
+
+
 def main():
+    check_tls()
     with Cluster(3) as cluster:
         second = check_front(cluster)
         check_ages(cluster, second)
