@@ -232,7 +232,8 @@ export async function flags(view) {
     const d = store.at(name, environment)?.value;
     if (!isFlag(d) || !isOn(d) || blockerIn(d, store, environment)) return false;
     const { steps, rest } = planOf(d);
-    return steps.length > 0 || Boolean(splitOf(rest));
+    const parts = splitOf(rest)?.parts ?? [];
+    return steps.length > 0 || parts.filter(([, weight]) => weight).length > 1;
   }
   function standing(name, environment) {
     const item = store.at(name, environment),

@@ -6,6 +6,7 @@ module.exports = {
   async summaries_of_flags_and_their_changes() {
     const flags = {
       "summary-blocked": { percentage: 50, prerequisites: [{ flag: "missing", variant: "on" }] },
+      "summary-all": { percentage: 100 },
       "summary-half": { percentage: 50 },
     };
     for (const [key, value] of Object.entries(flags)) await api("PUT", `flags/${key}`, value);
@@ -16,7 +17,7 @@ module.exports = {
       changes: Object.keys(flags).map((key) => ({ op: "delete", kind: "flag", key })),
     });
     await page.visit("#/timeline?kind=flag");
-    await row(page, "and 1 more in default: deleted").first().waitFor();
+    await row(page, "and 2 more in default: deleted").first().waitFor();
     assert.strictEqual(await page.field("Kind").inputValue(), "flag");
     await close(page);
   },
