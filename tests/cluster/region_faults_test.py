@@ -939,6 +939,15 @@ class Clocks(Regions):
         self.assertEqual(shared(us.door), {})
         return eu, us
 
+    def test_a_rotated_key_stays_revoked_when_the_clock_is_corrected(self):
+        eu, _ = self.regions(eu=1, us=1)
+        eu.cli("service-account", "set", "ci")
+        eu.cli("service-account", "key", "add", "ci")
+        self.set_clock(eu.door, 3600)
+        eu.do("POST", "service-accounts/ci?action=rotate", {})
+        self.set_clock(eu.door, 0)
+        self.assertEqual(len(eu.get("service-accounts/ci")["keys"]), 1)
+
     def test_waiting(self):
         self.write_ahead(10)
         self.assertEqual(set(self.equal()), {"ahead"})

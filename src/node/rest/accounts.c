@@ -76,6 +76,9 @@ static enum err add_key(struct node *n, struct access_request *ask, struct accou
     int64_t now = loop_wall_ms(n->loop);
     struct buf b;
     size_t kept = 0;
+    /* An expiry time would make the old keys valid again if the clock is set back. */
+    if (ask->rotates && !ask->grace_s)
+        a->n = 0;
     for (size_t i = 0; i < a->n; i++) {
         int64_t *until = &a->keys[i].expires_ms;
         if (ask->rotates && (!*until || *until > now + ask->grace_s * 1000))
