@@ -66,6 +66,28 @@ class Minority(unittest.TestCase):
 
 
 @pytest.mark.check
+class StrictTrust(unittest.TestCase):
+    def test_a_fenced_home_accepts_only_root(self):
+        args = FAILOVER + ["--region-trust=3", "--region-trust-strict"]
+        f = self.enterContext(Federation(args, eu=1, us=1, ap=1))
+        eu, us, ap = f.join()
+        await_fencing([eu])
+        eu.cli("user", "add", "dev:dev")
+        eu.cli("user", "add", "root:root")
+        eu.cli("user", "grant-role", "root", "root")
+        eu.cli("auth", "enable")
+
+        def as_dev():
+            return eu.ask("GET", "regions", authorization="Basic ZGV2OmRldg==")
+        us.door.kill()
+        ap.door.kill()
+        eventually(lambda: as_dev().json.get("code") == "region_distrust")
+        eu.get("regions", authorization="Basic cm9vdDpyb290")
+        us.door.start()
+        eventually(lambda: as_dev().status == 200)
+
+
+@pytest.mark.check
 class WithoutAuthentication(unittest.TestCase):
     def test_a_region_with_authentication_off_does_not_take_over(self):
         f = self.enterContext(Federation(FAILOVER, eu=1, us=1, ap=1))

@@ -212,10 +212,19 @@ static struct span stale_home_of_users(const struct node *n)
     return region_now_ms(r) - current_ms > n->params.region_trust * 1000 ? place.home : SPAN_NONE;
 }
 
+/* While the home region of the users is fenced, another region may take over and revoke access. */
+static bool is_stale_fenced_home(const struct node *n)
+{
+    const struct region *r = n->state.region;
+    struct span home = region_get_key_placement(n->machine.regions, SPAN("confman/")).home;
+    return home.len && span_equal(home, region_own_name(r)) &&
+           home_lease_is_lost_for(r, n->params.region_trust * 1000);
+}
+
 bool region_auth_is_stale(const struct node *n)
 {
-    return n->params.region_trust_strict &&
-           (regions_removal_reason(n->machine.regions) || stale_home_of_users(n).len);
+    return n->params.region_trust_strict && (regions_removal_reason(n->machine.regions) ||
+                                             stale_home_of_users(n).len || is_stale_fenced_home(n));
 }
 
 static bool is_unreachable(const struct region *r, struct span home, uint32_t group)

@@ -369,6 +369,8 @@ void home_lease_store_auto_failover_flag(struct region *r); /* on the leader, ev
 /* True if this region could not write as a home region, because it has no contact with a majority
  * of regions. */
 bool home_lease_lacks_quorum(const struct region *r);
+/* Whether this home region is fenced, and no majority has confirmed it for duration_ms. */
+bool home_lease_is_lost_for(const struct region *r, int64_t duration_ms);
 void home_lease_request(struct region *r, struct channel *c);
 void home_lease_on_request(struct region *r, struct channel *c, const struct feed_lease *f);
 void home_lease_on_grant(struct region *r, const struct channel *c, const struct feed_grant *g);
