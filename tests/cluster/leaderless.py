@@ -71,6 +71,11 @@ def faults_of(left, others):
     wait_until(lambda: refused(lambda: api.Put(put, timeout=2)) is None, 30, "writes again")
     if not next(untold).events:
         faults.append("a watch that needs no leader did not go on")
+    # Two members are a quorum, so the third may still be starting and not yet handle SIGTERM.
+    for m in others:
+        other = m.api()
+        wait_until(lambda: refused(lambda: other.Put(put, timeout=2)) is None, 30, "all serve")
+        other.close()
     asks.put(None)
     api.close()
     return faults
