@@ -73,9 +73,7 @@ def faults_of(left, others):
         faults.append("a watch that needs no leader did not go on")
     # Two members are a quorum, so the third may still be starting and not yet handle SIGTERM.
     for m in others:
-        other = m.api()
-        wait_until(lambda: refused(lambda: other.Put(put, timeout=2)) is None, 30, "all serve")
-        other.close()
+        m.wait_ready()
     asks.put(None)
     api.close()
     return faults
