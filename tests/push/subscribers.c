@@ -170,6 +170,9 @@ __attribute__((format(printf, 2, 3))) static void say(struct client *c, const ch
 
 static void broke(struct client *c, int64_t after_us)
 {
+    /* A fleet spreads over the members, as the shuffled endpoints in the welcome message ask. After
+     * a failed attempt, a client tries the next member. */
+    bool spreads = all.fleet_token && c->state == HEARING;
     all.hearing -= c->state == HEARING;
     all.opening -= c->state == OPENING || c->state == SUBSCRIBING;
     if (c->fd >= 0)
@@ -179,8 +182,7 @@ static void broke(struct client *c, int64_t after_us)
     c->fd = -1;
     c->state = WAITING;
     c->again_us = clock_us() + after_us;
-    /* A fleet spreads over the members, as the shuffled endpoints in the welcome message ask. */
-    c->port = (all.fleet_token ? (size_t)rand() : c->port + 1) % all.n_ports;
+    c->port = (spreads ? (size_t)rand() : c->port + 1) % all.n_ports;
     buf_reset(&c->in);
 }
 
