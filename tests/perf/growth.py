@@ -5,7 +5,7 @@
 For each kind of object, a new server creates N of them, reads each, changes each and deletes each.
 Another server does the same with 10 N. The table shows the ratios of the server's CPU time for each
 step, and of the memory that the objects added; 10 is linear. Ratios above 12 are marked. Each
-figure is the least of R runs. CONFMAN_BIN chooses the build.
+figure is the median of R runs. CONFMAN_BIN chooses the build.
 """
 import argparse
 import base64
@@ -13,6 +13,7 @@ import glob
 import json
 import resource
 import socket
+import statistics
 from typing import Any, Callable, Iterable, Iterator, Optional
 
 from lib.eureka import info
@@ -319,6 +320,10 @@ def measure(run: Kind, size: int) -> list[float]:
     return [b[0] - a[0] for a, b in zip(marks, marks[1:])] + [marks[1][1] - marks[0][1]]
 
 
+def medians(rows: list[list[float]]) -> list[float]:
+    return [statistics.median(column) for column in zip(*rows)]
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n", maxsplit=1)[0])
     parser.add_argument("--size", type=int, default=1000)
@@ -331,9 +336,10 @@ def main() -> None:
         "", "N", "".join("%7s " % name for name in (*STEPS, "memory"))))
     for name in options.only.split(","):
         size = min(options.size, SIZE_MAX.get(name, options.size))
-        small, large = ([min(column) for column in zip(*(
-            measure(KINDS[name], n) for _ in range(options.runs)))] for n in (size, 10 * size))
-        ratios = [b / max(a, 1) for a, b in zip(small, large)]
+        # The two sizes alternate, so that a change in the machine's speed affects both.
+        pairs = [[measure(KINDS[name], n) for n in (size, 10 * size)] for _ in range(options.runs)]
+        ratios = medians([[b / max(a, 1) for a, b in zip(*pair)] for pair in pairs])
+        large = medians([pair[1] for pair in pairs])
         print("%-18s %6d %s  %s" % (
             name, size, "".join("%7.1f%s" % (r, "!" if r > RATIO_MAX else " ") for r in ratios),
             " ".join("%.0f" % (ms * 100 / size) for ms in large[:len(STEPS)])), flush=True)
