@@ -65,6 +65,11 @@ static bool read_head(struct span *in, uint8_t format, struct secret *out, int64
            span_whole(in, n) && *n <= SECRET_VERSIONS_MAX;
 }
 
+static bool was_deleted_at(const struct secret_version *v, int64_t time_ms)
+{
+    return v->deleted_ms && v->deleted_ms <= time_ms;
+}
+
 enum err secret_read(struct span bytes, struct secret *out)
 {
     uint8_t format;
@@ -80,6 +85,7 @@ enum err secret_read(struct span bytes, struct secret *out)
         if (!read_version(&bytes, before, &out->versions[out->n]))
             return ERR_CORRUPT;
         before = out->versions[out->n].number;
+        out->versions[out->n].deleted = was_deleted_at(&out->versions[out->n], out->updated_ms);
     }
     return bytes.len || before > out->current ? ERR_CORRUPT : ERR_OK;
 }
@@ -96,7 +102,7 @@ struct secret_version *secret_find(struct secret *s, int64_t number)
 
 bool secret_deleted(const struct secret_version *v, int64_t now_ms)
 {
-    return v->deleted_ms && v->deleted_ms <= now_ms;
+    return v->deleted || was_deleted_at(v, now_ms);
 }
 
 /* ---- settings ---- */
@@ -271,6 +277,15 @@ int64_t secret_deleted_then(const struct secret *s, const struct secret_settings
     return after ? now_ms + after : 0;
 }
 
+/* If the clock was set back, deletions move back with it, so that they do not look scheduled. */
+static void set_update_time(struct secret *s, int64_t now_ms)
+{
+    for (struct secret_version *v = s->versions; v < s->versions + s->n; v++)
+        if (was_deleted_at(v, s->updated_ms) && v->deleted_ms > now_ms)
+            v->deleted_ms = now_ms;
+    s->updated_ms = now_ms;
+}
+
 static void drop_oldest(struct secret *s, size_t keep)
 {
     size_t gone = s->n > keep ? s->n - keep : 0;
@@ -307,9 +322,9 @@ enum err secret_add(struct secret *s, const struct secret_settings *all,
         drop_oldest(s, s->n - 1);
     if (sealed_bytes(s) + v->sealed.len > SECRET_RECORD_MAX)
         return ERR_SECRET_FULL;
+    set_update_time(s, v->created_ms);
     s->versions[s->n++] = *v;
     s->current = v->number;
-    s->updated_ms = v->created_ms;
     if (!s->created_ms)
         s->created_ms = v->created_ms;
     return ERR_OK;
@@ -327,6 +342,7 @@ static void change_one(struct secret_version *v, enum secret_verb verb, int64_t 
         v->deleted_ms = now_ms;
     if (verb == SECRET_UNDELETE && !v->destroyed)
         v->deleted_ms = 0;
+    v->deleted = was_deleted_at(v, now_ms);
     if (verb == SECRET_DESTROY) {
         v->destroyed = true;
         v->wrapped = v->sealed = SPAN_NONE;
@@ -353,7 +369,7 @@ void secret_change(struct secret *s, const struct secret_ask *a, int64_t now_ms)
     bool alone = a->verb == SECRET_DELETE && !a->n_numbers;
     const int64_t *numbers = alone ? newest : a->numbers;
     size_t n = alone ? 1 : a->n_numbers;
-    s->updated_ms = now_ms;
+    set_update_time(s, now_ms);
     if (!s->created_ms)
         s->created_ms = now_ms;
     if (a->verb == SECRET_CONFIGURE) {

@@ -61,6 +61,9 @@ struct secret_version {
     bool destroyed;      /* the boxes are gone */
     struct span wrapped; /* box of the data key: SECRET_WRAPPED_BYTES; empty when destroyed */
     struct span sealed;  /* box of the data */
+    /* Not stored. True if deleted_ms had passed at the secret's last update. The version then stays
+     * deleted for a reader whose clock is behind the writer's. */
+    bool deleted;
 };
 
 struct secret {
