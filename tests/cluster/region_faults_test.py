@@ -948,6 +948,37 @@ class Clocks(Regions):
         self.set_clock(eu.door, 0)
         self.assertEqual(len(eu.get("service-accounts/ci")["keys"]), 1)
 
+    def test_a_deleted_secret_stays_deleted_when_the_clock_is_corrected(self):
+        eu, us = self.regions(eu=1, us=1)
+        eu.do("PUT", "secrets/db", dict(data=dict(password="one")))
+        self.set_clock(eu.door, 3600)
+        eu.do("DELETE", "secrets/db")
+        self.set_clock(eu.door, 0)
+        self.assertEqual(eu.ask("GET", "secrets/db").status, 404)
+        eu.do("PUT", "secrets/db", dict(data=dict(password="two")))
+        eu.cli("region", "restamp")
+        self.all.settle()
+        self.assertEqual(us.ask("GET", "secrets/db?version=1").status, 404)
+        eu.do("POST", "secrets/db?action=undelete&versions=1")
+        self.assertEqual(eu.get("secrets/db?version=1")["data"], dict(password="one"))
+
+    def test_the_old_homes_deletion_holds_although_its_clock_was_ahead(self):
+        eu, us = self.regions(eu=1, us=1)
+        eu.do("PUT", "secrets/db", dict(data=dict(password="one")))
+        self.all.settle()
+        with self.all.without(eu):
+            self.set_clock(eu.door, 3600)
+            eu.do("DELETE", "secrets/db")
+            self.set_clock(eu.door, 0)
+            us.cli("region", "home", "confman/", "us", "--force")
+            us.do("PUT", "secrets/db", dict(data=dict(password="two")))
+            self.all.proxy.tell("heal")
+            alarm(us, "clock_ahead")
+            eu.cli("region", "restamp")
+        for r in eu, us:
+            self.assertEqual(r.ask("GET", "secrets/db?version=1").status, 404)
+            self.assertEqual(r.get("secrets/db")["data"], dict(password="two"))
+
     def test_waiting(self):
         self.write_ahead(10)
         self.assertEqual(set(self.equal()), {"ahead"})
@@ -976,9 +1007,12 @@ class Clocks(Regions):
         self.set_clock(eu.door, 3600)
         self.assertIn("still ahead of the clock in us", eu.cli("region", "restamp", status=1))
         self.set_clock(eu.door, 0)
+        put(eu, "both", "earlier")
+        put(us, "both", "later")
         eu.cli("region", "restamp")
-        self.assertEqual(set(self.equal()), {"ahead"})
-        eventually(lambda: not us.get("regions")["alarms"])
+        self.assertEqual(self.equal(), {"ahead": "v", "both": "later"})
+        self.assertEqual([c["lost"]["region"] for c in eu.get("conflicts")["items"]], ["eu"])
+        eventually(lambda: {a["kind"] for a in us.get("regions")["alarms"]} <= {"health"})
 
     def test_quorum_writes_stay_in_order_whichever_way_a_clock_is_wrong(self):
         eu, us, ap = self.regions(eu=1, us=1, ap=1)

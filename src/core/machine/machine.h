@@ -90,6 +90,7 @@ enum {
     MACHINE_LEVEL_ERAS =
         20, /* transit key versions jump; see region_enable_durable_failover_epochs */
     MACHINE_LEVEL_CONFLICTS = 21, /* see region_enable_conflict_filtering */
+    MACHINE_LEVEL_CLOCKS = 22,    /* see region_enable_clock_correction */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

@@ -280,7 +280,7 @@ bool region_sync_may_send(const struct region_sync *y, struct span region, uint3
 bool region_sync_may_receive(const struct region_sync *y, struct span region, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    if (!region_sync_may_send(y, region, group) || region_is_replication_paused(s, group))
+    if (!region_sync_may_send(y, region, group) || !region_can_apply_records(s, group))
         return false;
     const struct heads *h = &sync_peer_find(y, region)->groups[group].heads;
     uint64_t own = s->table->origin;

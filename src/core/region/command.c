@@ -225,7 +225,7 @@ static enum err do_reissue(struct execution *x)
 {
     if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
         return ERR_BAD_REQUEST;
-    region_rereplicate_entry(x->s, (uint8_t)x->c->number, x->c->bytes, x->now_ms);
+    region_rereplicate_entry(x->s, (uint8_t)x->c->number, x->c->bytes, x->c->chain, x->now_ms);
     return ERR_OK;
 }
 

@@ -32,7 +32,8 @@ enum region_command_kind {
     /* Advances the vector of records that all regions have. group: the replication group; number:
      * regions_change_counter; bytes: the vector. */
     REGION_DO_STABLE,
-    /* Rewrites a key in a new record. number: enum region_space; bytes: the key. */
+    /* Rewrites a key in a new record. number: enum region_space; bytes: the key; chain: after
+     * REGION_DO_RESTAMP, the new timestamp. */
     REGION_DO_REISSUE,
     /*
      * Begins an anti-entropy comparison of `group`. chain: the comparison's id, or 0 to abort it;

@@ -2,6 +2,7 @@
  * JSON followed by the losing value. */
 #include <inttypes.h>
 #include <stdio.h>
+#include "base/format.h"
 #include "base/siphash.h"
 #include "core/mount/mount.h"
 #include "core/region/reshare.h"
@@ -94,6 +95,15 @@ static bool takes_effect(const struct region_state *s, uint32_t group, const str
            span_equal(lost->value, won->value);
 }
 
+static struct span conflict_key(const struct entry *stored, const struct entry *lost,
+                                struct arena *arena)
+{
+    uint64_t hash = siphash((struct siphash_key){ stored->space, 0 }, stored->key, SPAN_NONE);
+    return arena_format_span(arena, "%.*s%016" PRIx64 "-%016" PRIx64 "-%" PRIx64 "-%016" PRIx64,
+                             SPAN_ARG(keys_prefix(KEYS_CONFLICT)), lost->hlc, lost->origin,
+                             lost->number, hash);
+}
+
 /* Builds the entry that records a conflict between `lost` and `won`. The region with the writer id
  * `winner` is shown as the winner. `stored` is the losing write in its stored form, and determines
  * the conflict's id. It equals `lost`, except that for a CRDT `lost` has been converted to a client
@@ -105,7 +115,6 @@ static struct entry make_conflict(const struct region_state *s, uint32_t group,
 {
     struct buf name, body;
     struct jsonw w;
-    uint64_t hash = siphash((struct siphash_key){ stored->space, 0 }, stored->key, SPAN_NONE);
     if (!why)
         why = lost->fate ? "expelled"
               : region_entry_home_move_count(s, lost) < region_entry_home_move_count(s, won)
@@ -131,11 +140,8 @@ static struct entry make_conflict(const struct region_state *s, uint32_t group,
     buf_u8(&body, '\n');
     if (lost->space == REGION_KEY) /* a user's value would expose the password hash */
         buf_span(&body, lost->value);
-    buf_reset(&name);
-    buf_span(&name, keys_prefix(KEYS_CONFLICT));
-    buf_format(&name, "%016" PRIx64 "-%016" PRIx64 "-%" PRIx64 "-%016" PRIx64, lost->hlc,
-               lost->origin, lost->number, hash);
-    return (struct entry){ .key = arena_take(arena, &name),
+    buf_close(&name);
+    return (struct entry){ .key = conflict_key(stored, lost, arena),
                            .there = THERE_VALUE,
                            .count = 1,
                            .version = 1,
@@ -197,6 +203,15 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
                   const struct entry *won, const char *why)
 {
     add(s, group, lost, won, won->origin, why);
+}
+
+void conflict_remove(struct region_state *s, const struct entry *lost)
+{
+    struct kv_delete_result gone;
+    region_begin_txn(s, lost->time_ms, lost->author);
+    struct kv_delete request = { .key = conflict_key(lost, lost, &s->out) };
+    enum err err = kv_delete(s->kv, &request, &s->out, &gone);
+    CHECK(err == ERR_OK);
 }
 
 void conflict_add_for_revocation(struct region_state *s, const struct entry *lost,

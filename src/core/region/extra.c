@@ -222,6 +222,8 @@ static void collect_tombstones(struct region_state *s, const struct group *list,
         if (x->until || (x->value_len && !hidden))
             continue;
         struct entry e = region_entry_from_non_kv_item(s, x);
+        if (hidden && region_entry_may_be_restamped(s, c->group, &e))
+            continue;
         if (!hidden) {
             if (e.fate || !entry_is_in_vector(&e, &s->groups[c->group].stable))
                 continue;

@@ -181,19 +181,10 @@ static uint64_t version_id(enum grant_kind kind, const struct secret_version *v)
                    SPAN_NONE);
 }
 
-/* True if the secret's version `v` is deleted as of `time_ms`. If the secret's last update is
- * later, that time is used instead, because the deletion may have been timed by a clock that runs
- * ahead. */
-static bool is_deleted(const struct secret *s, const struct secret_version *v, int64_t time_ms)
-{
-    return secret_deleted(v, time_ms > s->updated_ms ? time_ms : s->updated_ms);
-}
-
-static void walk_deletion(struct walk *w, const struct secret *s, struct secret_version *v,
-                          int64_t time_ms)
+static void walk_deletion(struct walk *w, struct secret_version *v, int64_t time_ms)
 {
     uint64_t id = version_id(NOT_DELETED, v);
-    bool deleted = is_deleted(s, v, time_ms);
+    bool deleted = secret_deleted(v, time_ms);
     if (deleted && w->found)
         VEC_PUSH(&w->found->destroyed, w->arena->alloc, id);
     if (!deleted && !keeps(w, id))
@@ -213,10 +204,22 @@ static void walk_secret(struct walk *w, const struct entry *e)
             v->wrapped = v->sealed = SPAN_NONE;
         }
         if (!v->destroyed && w->deletions)
-            walk_deletion(w, &s, v, e->time_ms);
+            walk_deletion(w, v, e->time_ms);
     }
     if (w->changed)
         secret_write(&s, &w->out);
+}
+
+void secret_entry_mark_updated(struct entry *e, struct arena *arena)
+{
+    struct secret *s = ARENA_NEW(arena, struct secret);
+    struct buf b;
+    if (secret_read(e->value, s) != ERR_OK || s->updated_ms >= e->time_ms)
+        return;
+    s->updated_ms = e->time_ms;
+    buf_open(&b, arena->alloc);
+    secret_write(s, &b);
+    e->value = arena_take(arena, &b);
 }
 
 uint64_t grant_id_for_secret_settings(const struct entry *e, struct arena *arena)
@@ -232,15 +235,14 @@ uint64_t grant_id_for_secret_settings(const struct entry *e, struct arena *arena
     return grant_id(SECRET_METADATA, arena_take(arena, &b), s->custom);
 }
 
-static bool has_version(struct secret *s, const struct secret *from, const struct secret_version *v,
-                        int64_t time_ms)
+static bool has_version(struct secret *s, const struct secret_version *v, int64_t time_ms)
 {
     const struct secret_version *same = secret_find(s, v->number);
     if (!same || same->created_ms != v->created_ms || same->destroyed)
         return v->destroyed;
     return !v->destroyed && span_equal(same->sealed, v->sealed) &&
            (same->deleted_ms == v->deleted_ms ||
-            (is_deleted(s, same, time_ms) && is_deleted(from, v, time_ms)));
+            (secret_deleted(same, time_ms) && secret_deleted(v, time_ms)));
 }
 
 bool secret_entry_is_superset_of(const struct entry *kept, const struct entry *lost,
@@ -250,7 +252,7 @@ bool secret_entry_is_superset_of(const struct entry *kept, const struct entry *l
     if (secret_read(kept->value, a) != ERR_OK || secret_read(lost->value, b) != ERR_OK)
         return false;
     for (size_t i = 0; i < b->n; i++)
-        if (!has_version(a, b, &b->versions[i], kept->time_ms))
+        if (!has_version(a, &b->versions[i], kept->time_ms))
             return false;
     return secret_has_same_settings(a, b);
 }

@@ -1,7 +1,7 @@
 /* Saves the entries that an unfinished anti-entropy run has overwritten. If the source region is
  * lost before the run ends, the copied entries are discarded and the saved ones are restored. The
  * store's history cannot provide them: it may be compacted, and users, roles and CRDT parts have no
- * history.
+ * history. Writes that lost to an unconfirmed write of this region are saved too, for restamp.c.
  *
  * A saved ("hidden") entry is stored in an item that has the stamp of the overwriting entry. So the
  * item is ignored once the key is written again, and can be dropped at any later time. */
@@ -50,14 +50,35 @@ void region_save_overwritten_entry(struct region_state *s, uint32_t group, const
     store(s, group, theirs, certain ? encode(s, here) : hidden_by(s, here));
 }
 
+static void store_if_newer(struct region_state *s, uint32_t group, const struct entry *here,
+                           const struct entry *loser)
+{
+    struct entry kept;
+    if (!region_find_overwritten_entry(s, here, &kept) || region_entry_compare(s, loser, &kept) > 0)
+        store(s, group, here, encode(s, loser));
+}
+
 void region_save_losing_entry(struct region_state *s, uint32_t group, const struct entry *here,
                               const struct entry *loser)
 {
-    struct entry kept;
-    if (s->recovery_rules && !entry_is_in_vector(here, &s->groups[group].applied) &&
-        (!region_find_overwritten_entry(s, here, &kept) ||
-         region_entry_compare(s, loser, &kept) > 0))
-        store(s, group, here, encode(s, loser));
+    if (s->recovery_rules && !entry_is_in_vector(here, &s->groups[group].applied))
+        store_if_newer(s, group, here, loser);
+    region_save_entry_for_restamp(s, group, here, loser);
+}
+
+bool region_entry_may_be_restamped(const struct region_state *s, uint32_t group,
+                                   const struct entry *e)
+{
+    return s->clock_rules && e->origin == s->table->origin &&
+           !entry_is_in_vector(e, &s->groups[group].stable);
+}
+
+void region_save_entry_for_restamp(struct region_state *s, uint32_t group, const struct entry *here,
+                                   const struct entry *loser)
+{
+    if (region_entry_may_be_restamped(s, group, here) &&
+        region_entry_home_move_count(s, loser) == region_entry_home_move_count(s, here))
+        store_if_newer(s, group, here, loser);
 }
 
 bool region_find_overwritten_entry(const struct region_state *s, const struct entry *here,

@@ -247,10 +247,12 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
             region_entry_store(s, group, theirs);
     } else {
         int order = region_entry_compare(s, theirs, &here);
-        if (order > 0)
+        if (order > 0) {
             replace(s, group, &here, theirs, !known_there);
-        else if (order < 0 && !known_here && !theirs->past)
+        } else if (order < 0 && !known_here && !theirs->past) {
+            region_save_entry_for_restamp(s, group, &here, theirs);
             conflict_add(s, group, theirs, &here, NULL);
+        }
     }
 }
 

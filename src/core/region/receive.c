@@ -18,7 +18,7 @@ enum region_outcome region_predict_record_outcome(const struct region_state *s, 
     if (!region_self_is_in_group(s, group) ||
         !regions_accepts_record(s->table, group, origin, r->number))
         return REGION_ENDED;
-    if (region_is_replication_paused(s, group))
+    if (!region_can_apply_records(s, group))
         return REGION_BUSY;
     if (r->number > applied + 1)
         return REGION_GAP;

@@ -9,13 +9,17 @@ void region_rereplication_stop(struct region_sync *y)
     region_snapshot_close(y->reissuing);
     y->reissuing = NULL;
     y->reissue_group = 1;
+    restamp_clear_queue(y);
 }
 
-static void reissue(struct region_sync *y, uint8_t space, struct span key)
+static void reissue(struct region_sync *y, const struct entry *e)
 {
     y->reissued++;
-    sync_propose(
-        y, (struct region_command){ .kind = REGION_DO_REISSUE, .number = space, .bytes = key });
+    if ((*y->state)->table->renewing == REGION_END_RESTAMPED)
+        restamp_enqueue(y, e);
+    else
+        sync_propose(y, (struct region_command){
+                            .kind = REGION_DO_REISSUE, .number = e->space, .bytes = e->key });
 }
 
 /* True if the discarded write `e` should become a conflict instead of being replicated again,
@@ -40,7 +44,7 @@ static bool visit_entry(void *context, const struct entry *e)
             ? e->fate == FATE_REISSUE && !may_undo_revocation(t, e)
             : e->fate == FATE_UNSTAMPED && !entry_is_conflict(e) &&
                   region_must_send_initial_sync(t, region_entry_find_prefix_rule(*y->state, e)))
-        reissue(y, e->space, e->key);
+        reissue(y, e);
     return y->pending < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
 }
 
@@ -68,17 +72,13 @@ static void reissue_users_and_roles(struct region_sync *y)
         (space == REGION_ROLE ? auth_roles : auth_users)(s->auth, &arena, &names);
         for (size_t i = 0; i < names.n && y->pending < REGION_SYNC_WINDOW / 2; i++)
             if (!non_kv_item_find(s, space, names.items[i]))
-                reissue(y, space, names.items[i]);
+                reissue(y, &(struct entry){ .space = space, .key = names.items[i] });
     }
     arena_close(&arena);
 }
 
 /* Replicates again the revocation markers whose records were discarded, oldest first. Returns true
- * if there were any.
- *
- * Call it before replicating other entries again, because REGION_DO_RESTAMP assigns new timestamps
- * in that order. If a user was deleted and recreated, for example, a marker with a later timestamp
- * would delete the recreated user. */
+ * if there were any. */
 static bool reissue_markers(struct region_sync *y, const struct region_state *s)
 {
     bool found = false;
@@ -87,7 +87,7 @@ static bool reissue_markers(struct region_sync *y, const struct region_state *s)
         struct entry e = region_entry_from_non_kv_item(s, x);
         if (x->until || e.fate != FATE_REISSUE || !entry_is_marker(&e))
             continue;
-        reissue(y, e.space, e.key);
+        reissue(y, &e);
         found = true;
     }
     return found;
@@ -95,7 +95,9 @@ static bool reissue_markers(struct region_sync *y, const struct region_state *s)
 
 static bool reissue_abandoned_branch(struct region_sync *y, const struct region_state *s)
 {
-    if (y->reissue_group == AUTH_GROUP && !y->reissuing && reissue_markers(y, s))
+    bool restamps = s->table->renewing == REGION_END_RESTAMPED;
+    if (!y->reissuing && (restamps ? restamp_propose_queued(y)
+                                   : y->reissue_group == AUTH_GROUP && reissue_markers(y, s)))
         return true;
     for (; y->reissue_group <= REGION_GROUPS_MAX; y->reissue_group++)
         if (region_self_is_in_group(s, y->reissue_group) && !scan_group(y, y->reissue_group))

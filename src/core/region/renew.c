@@ -107,71 +107,13 @@ bool region_sync_would_lose_deletions(const struct region_sync *y, struct span g
     return loses;
 }
 
-/* ---- restamping ---- */
-
-/* True if some other region's last heartbeat shows that it has applied the record `dot`. The
- * highest timestamp reported in that heartbeat is then at least the record's timestamp. */
-static bool is_reported(const struct region_sync *y, uint32_t group, struct region_dot dot)
-{
-    for (size_t i = 0; i < y->peers.n; i++) {
-        const struct peer_group *g = &y->peers.items[i]->groups[group];
-        if (g->told && region_vector_get(&g->heads.applied, dot.origin) >= dot.number)
-            return true;
-    }
-    return false;
-}
-
-uint64_t region_sync_max_replicated_hlc(const struct region_sync *y)
-{
-    const struct region_state *s = *y->state;
-    uint64_t floor = 0;
-    for (size_t i = 0; i < y->peers.n; i++)
-        for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
-            const struct peer *p = y->peers.items[i];
-            if (p->groups[group].told && p->groups[group].heads.last_hlc > floor &&
-                region_in_group(state_table(s), name_of(&p->name), group))
-                floor = p->groups[group].heads.last_hlc;
-        }
-    return floor;
-}
-
-/* True if every record that survives the switch to a new writer id appears in some peer's
- * heartbeat. Only then is region_sync_max_replicated_hlc known to cover all surviving timestamps.
- * `endings` gives our own last surviving record in each group. */
-static bool floor_is_complete(const struct region_sync *y, const struct ending *endings)
-{
-    const struct region_state *s = *y->state;
-    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
-        const struct region_vector *applied = &s->groups[group].applied;
-        for (size_t i = 0; region_self_is_in_group(s, group) && i < applied->n; i++) {
-            struct region_dot dot = applied->items[i];
-            if (dot.origin == s->table->origin)
-                dot.number = endings[group].last.number;
-            if (dot.number && !is_reported(y, group, dot))
-                return false;
-        }
-    }
-    return true;
-}
-
-/* Proposes the switch to a new writer id.
- *
- * If the switch corrects a clock that ran ahead, it also sets the clock for write timestamps back,
- * but not below any timestamp that other regions have applied. Their heartbeats report those
- * timestamps. If reports are still missing after FLOOR_ATTEMPTS tries, the clock is not set
- * back. */
+/* Proposes the switch to a new writer id. */
 static void propose_origin(struct region_sync *y, const struct bisection *b)
 {
-    enum { FLOOR_ATTEMPTS = 3 };
     const struct region_state *s = *y->state;
     struct region_command c = { .kind = REGION_DO_ORIGIN, .number = b->version };
-    if (s->table->renewing == REGION_END_RESTAMPED) {
-        bool complete = floor_is_complete(y, b->endings);
-        if (!complete && ++y->floor_attempts <= FLOOR_ATTEMPTS)
-            return;
-        c.chain = complete ? region_sync_max_replicated_hlc(y) : s->last_hlc;
-    }
-    y->floor_attempts = 0;
+    if (s->table->renewing == REGION_END_RESTAMPED && !restamp_is_ready(y, b->endings, &c.chain))
+        return;
     writer_id_encode_final_positions(s, b->endings, sync_get_scratch_buffer(y));
     c.bytes = buf_all(&y->bytes);
     sync_propose(y, c);

@@ -551,6 +551,8 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
         return;
     arena_open_small(&arena, s->alloc);
     bool changed = remove_revoked(s, &next, before, false, &arena, &cause);
+    if (changed && s->clock_rules && is_secret(&next))
+        secret_entry_mark_updated(&next, &arena);
     /* For a secret, store the conflict without the destroyed versions. */
     struct entry lost = e;
     if (is_secret(&e))

@@ -104,6 +104,11 @@ void region_enable_conflict_filtering(struct region_state *s, bool enabled)
     s->conflict_rules = enabled;
 }
 
+void region_enable_clock_correction(struct region_state *s, bool enabled)
+{
+    s->clock_rules = enabled;
+}
+
 void region_enable_revocation_features(struct region_state *s, bool enabled)
 {
     s->revocation_rules = enabled;
@@ -207,6 +212,13 @@ bool region_has_applied_vector(const struct region_state *s, uint32_t group,
 bool region_is_replication_paused(const struct region_state *s, uint32_t group)
 {
     return s->groups[group].comparison || s->table->renewing || regions_is_joining(s->table, group);
+}
+
+bool region_can_apply_records(const struct region_state *s, uint32_t group)
+{
+    if (s->clock_rules && s->table->renewing == REGION_END_RESTAMPED && !s->table->reissuing)
+        return !s->groups[group].comparison && !regions_is_joining(s->table, group);
+    return !region_is_replication_paused(s, group);
 }
 
 void region_advance_stable_vector(struct region_state *s, uint32_t group,

@@ -63,6 +63,11 @@ void region_enable_durable_failover_epochs(struct region_state *s, bool enabled)
  * Call before each command that may write shared keys. */
 void region_enable_conflict_filtering(struct region_state *s, bool enabled);
 
+/* Enables the rules of cluster version 22 for wrong clocks. A restamp reverts no later write
+ * (restamp.c), and a revocation that deletes a secret's version holds whatever the clock says.
+ * Call before each region command. */
+void region_enable_clock_correction(struct region_state *s, bool enabled);
+
 /* Returns the user whose deletion the last command received through anti-entropy, or an empty span.
  * If the user has been recreated, this is the only sign of the deletion. */
 struct span region_get_just_deleted_user(const struct region_state *s);

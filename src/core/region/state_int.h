@@ -143,6 +143,7 @@ struct region_state {
     bool failover_rules;   /* see region_enable_failover_features */
     bool era_rules;        /* see region_enable_durable_failover_epochs */
     bool conflict_rules;   /* see region_enable_conflict_filtering */
+    bool clock_rules;      /* see region_enable_clock_correction */
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
     struct arena out;
     struct buf scratch;
@@ -176,9 +177,10 @@ bool region_self_is_in_group(const struct region_state *s, uint32_t group);
  * permanently lost. */
 bool region_has_applied_vector(const struct region_state *s, uint32_t group,
                                const struct region_vector *v);
-/* True if records from other regions have to wait, because this region is catching up or switching
- * to a new origin (writer id). */
+/* True if this region is catching up or switching to a new origin (writer id). */
 bool region_is_replication_paused(const struct region_state *s, uint32_t group);
+/* False while replication is paused, except at the start of a restamp (restamp.c). */
+bool region_can_apply_records(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied entries from records that the applied version vector does not
  * include yet. */
 bool region_data_is_ahead_of_version_vector(const struct region_state *s, uint32_t group);
@@ -292,7 +294,14 @@ void region_save_overwritten_entry(struct region_state *s, uint32_t group, const
  * unless a newer value is already saved. */
 void region_save_losing_entry(struct region_state *s, uint32_t group, const struct entry *here,
                               const struct entry *loser);
-/* Finds the saved entry that anti-entropy overwrote with `here`. */
+/* Call when a replicated write `loser` loses to the local entry `here`. Saves `loser` if a restamp
+ * could still reverse that result. */
+void region_save_entry_for_restamp(struct region_state *s, uint32_t group, const struct entry *here,
+                                   const struct entry *loser);
+/* True if `e` is a write of this region that some region has not confirmed. */
+bool region_entry_may_be_restamped(const struct region_state *s, uint32_t group,
+                                   const struct entry *e);
+/* Finds the saved entry that `here` overwrote or defeated. */
 bool region_find_overwritten_entry(const struct region_state *s, const struct entry *here,
                                    struct entry *out);
 
@@ -339,6 +348,8 @@ bool conflict_encode_entry(const struct region_state *s, uint32_t group, const s
 /* Stores `lost` as a conflict, after the home region has overwritten it to enforce a revocation. */
 void conflict_add_for_revocation(struct region_state *s, const struct entry *lost,
                                  const struct entry *won, uint64_t revoker);
+/* Deletes the conflict in which the write `lost` is the loser, if there is one. */
+void conflict_remove(struct region_state *s, const struct entry *lost);
 /* Stores a conflict that was received from another region. */
 void conflict_store_from_remote(struct region_state *s, const struct entry *e);
 
@@ -373,9 +384,16 @@ struct region_mark region_write_record(struct region_state *s, uint32_t group, u
 void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t origin,
                                      const struct region_record *r, struct span bytes);
 /* Replicates a key, user or role in a new record, if it was written before its prefix was shared or
- * its record was discarded after a fork. */
-void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span key,
+ * its record was discarded after a fork. `hlc` is the new timestamp in a restamp. */
+void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span key, uint64_t hlc,
                               int64_t now_ms);
+
+/* ---- restamp.c ---- */
+
+/* Sets the timestamp with which `e` is replicated again. Returns false if another region's write
+ * has replaced `e` instead. */
+bool restamp_entry(struct region_state *s, uint32_t group, struct entry *e, uint64_t hlc,
+                   int64_t now_ms);
 
 /* ---- era.c ---- */
 

@@ -30,6 +30,7 @@ void region_sync_set_leader(struct region_sync *y, bool leads)
     region_rereplication_stop(y);
     prefix_rule_change_cleanup_stop(y);
     y->bisection.version = 0;
+    y->restamp = (struct restamp){ 0 };
     y->pending = 0;
     y->status.no_source = false;
     for (size_t i = 0; i < y->peers.n; i++)

@@ -108,6 +108,14 @@ struct sweep {
     bool found;       /* the current pass has found a leftover entry */
 };
 
+struct restamp {
+    uint64_t version;      /* the table version for which the floor was determined */
+    int64_t since_ms;      /* when the current wait for heartbeats began */
+    uint64_t hlc;          /* the floor, and then the last new timestamp; 0 if unknown */
+    uint64_t replaced_hlc; /* the old timestamp that `hlc` has replaced */
+    struct tree queue;
+};
+
 struct region_sync {
     struct alloc *alloc;
     struct region_state *const *state;
@@ -129,7 +137,7 @@ struct region_sync {
     struct buf bytes; /* payload of the command being built */
     struct exchange exchange;
     struct bisection bisection;
-    int floor_attempts; /* how many times REGION_DO_RESTAMP has waited for heartbeats */
+    struct restamp restamp;
     struct comparison *comparison;
     struct region_pin *reissuing;
     size_t reissued;        /* entries rewritten in this pass */
@@ -185,6 +193,15 @@ uint64_t sync_find_diverged_writer(const struct region_sync *y, uint32_t group,
 /* True if this region can serve the group to a region that is catching up. */
 bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group);
 void sync_advance_stable_vector(struct region_sync *y, uint32_t group);
+
+/* ---- restamp.c ---- */
+
+/* True once the region may switch to its new writer id. Sets *valid_hlc to the highest timestamp
+ * that remains valid. If heartbeats are missing for too long, all timestamps remain valid. */
+bool restamp_is_ready(struct region_sync *y, const struct ending *endings, uint64_t *valid_hlc);
+void restamp_enqueue(struct region_sync *y, const struct entry *e);
+bool restamp_propose_queued(struct region_sync *y); /* false if the queue was empty */
+void restamp_clear_queue(struct region_sync *y);
 
 /* ---- the leader's work; a step returns true if it has more to do at once ---- */
 

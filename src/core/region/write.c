@@ -210,7 +210,7 @@ static uint64_t first_timestamp(const struct region_rule *rule, int64_t time_ms,
     return rule->since && hlc <= rule->since ? rule->since + 1 : hlc;
 }
 
-void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span key,
+void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span key, uint64_t hlc,
                               int64_t now_ms)
 {
     const struct regions *r = s->table;
@@ -231,10 +231,9 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
     }
     if (founds && e.fate == FATE_UNSTAMPED)
         e.hlc = first_timestamp(rule, e.time_ms, now_ms);
-    else if (!r->reissuing || e.fate != FATE_REISSUE)
+    else if (!r->reissuing || e.fate != FATE_REISSUE ||
+             (r->renewing == REGION_END_RESTAMPED && !restamp_entry(s, group, &e, hlc, now_ms)))
         return;
-    else if (r->renewing == REGION_END_RESTAMPED)
-        e.hlc = region_next_hlc(s);
     else if (r->renewing == REGION_END_FORKED && s->rewind_rules)
         failover_epoch_renumber_forked_write(s, &e, now_ms);
     region_stamp_new_entry(s, group, e.hlc, &e);

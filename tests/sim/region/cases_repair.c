@@ -525,6 +525,77 @@ static void restamp_after_all_clocks_were_ahead(void)
     put(A, "h/k");
 }
 
+static void begin_restamp(void)
+{
+    world.branched = world.restamped = true;
+    HOLDS(!site_command(A, (struct region_command){ .kind = REGION_DO_RESTAMP }));
+}
+
+static void restamp_keeps_later_writes(void)
+{
+    federate(3);
+    put(B, "r/seen");
+    put(B, "r/deleted");
+    settle();
+    world.sites[A].skew_ms = 3600000;
+    int seen = put(A, "r/seen"), early = put(A, "r/k");
+    put(A, "r/deleted");
+    world.sites[A].skew_ms = 0;
+    run(500);
+    int later = put(B, "r/k");
+    put(B, "-r/deleted");
+    run(5000);
+    site_restart(A);
+    begin_restamp();
+    settle();
+    HOLDS(shown(A, "r/k") == later && shown(A, "r/seen") == seen && shown(A, "r/deleted") < 0);
+    HOLDS(has_conflict(A, early, "concurrent") && !has_conflict(A, later, NULL));
+}
+
+/* C's writes reach A only after the restamp has begun. */
+static void restamp_keeps_writes_in_transit(void)
+{
+    federate(3);
+    isolate(C);
+    world.sites[A].skew_ms = 3600000;
+    put(A, "r/before");
+    put(A, "r/during");
+    world.sites[A].skew_ms = 0;
+    int before = put(C, "r/before");
+    put(C, "r/corrected");
+    run(500);
+    int corrected = put(A, "r/corrected");
+    put(B, "r/other");
+    uint64_t origin = regions_local_writer_id(site_table(A));
+    begin_restamp();
+    run(2000);
+    heal();
+    UNTIL(regions_local_writer_id(site_table(A)) != origin);
+    int during = put(C, "r/during");
+    settle();
+    HOLDS(shown(A, "r/before") == before && shown(A, "r/during") == during);
+    HOLDS(shown(C, "r/corrected") == corrected);
+}
+
+static uint64_t timestamp_at_b(const char *key)
+{
+    return region_get_key_entry(site_state(B), span_text(key)).hlc;
+}
+
+/* Drafts compare the timestamps of different keys. */
+static void restamp_keeps_the_order_of_writes(void)
+{
+    federate(2);
+    world.sites[A].skew_ms = 3600000;
+    put(A, "h/z");
+    transact(A, (const char *const[]){ "h/a", "h/b" }, 2);
+    world.sites[A].skew_ms = 0;
+    begin_restamp();
+    settle();
+    HOLDS(timestamp_at_b("h/z") < timestamp_at_b("h/a"));
+    HOLDS(timestamp_at_b("h/a") == timestamp_at_b("h/b"));
+}
+
 /* ---- repairs ---- */
 
 static bool differs(int i, int j)
@@ -622,6 +693,9 @@ const struct directed directed_repair[] = {
     CASE(source_lost_without_history),
     CASE(source_lost_after_an_older_record),
     CASE(restamp_after_all_clocks_were_ahead),
+    CASE(restamp_keeps_later_writes),
+    CASE(restamp_keeps_writes_in_transit),
+    CASE(restamp_keeps_the_order_of_writes),
     CASE(repair_reaches_a_wrong_value),
     CASE(deletion_meets_a_lagging_source),
     CASE(repair_reaches_a_missing_key),
