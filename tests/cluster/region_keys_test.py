@@ -4,8 +4,8 @@ import tempfile
 
 import pytest
 
-from lib.region_secrets import (TEXT, Readable, decrypts, encrypt, new_shares, put, rotate_all,
-                                take_home, transit, unseal, vault)
+from lib.region_secrets import (TEXT, Readable, decrypts, encrypt, new_shares, put, reads,
+                                rotate_all, take_home, transit, unseal, vault)
 from lib.regions import Federation, eventually
 from lib.seal import make_key
 
@@ -166,6 +166,27 @@ class TwoHomes(Readable):
         self.assertIn("left: 0", eu.cli("region", "restore-all", "eu", "--force"))
         self.expect_readable((eu, us), secrets, texts)
 
+    def test_a_restored_secret_is_readable_at_once(self):
+        eu, us = self.eu, self.us
+        with self.all.without(eu):
+            # The keys of these namespaces are replicated first, a few at a time.
+            for i in range(80):
+                put(eu, "db?namespace=a%d" % i)
+            secret, text = put(eu, "db?namespace=z"), encrypt(eu, "k")
+            eu.cli("seal", "rotate")
+            us.cli("region", "remove", "eu", "--force")
+            self.all.proxy.tell("heal")
+            eventually(lambda: any(a["kind"] == "removed" for a in eu.get("regions")["alarms"]))
+            eu.cli("region", "rejoin")
+            [c] = eventually(lambda: eu.get("conflicts?prefix=confman/secret/z/")["items"])
+            eventually(lambda: eu.ask("POST", "conflicts/%s:restore" % c["id"]).status == 200)
+            self.assertTrue(reads(us, secret))
+        # A key ring without the root key would make all later writes of secrets fail.
+        self.assertIn("confman/seal first",
+                      eu.cli("region", "restore-all", "eu", "confman/transit/", status=1))
+        self.assertIn("left: 0", eu.cli("region", "restore-all", "eu"))
+        self.assertTrue(decrypts(us, *text))
+
 
 @pytest.mark.check
 class Seal(Readable):
@@ -253,3 +274,10 @@ class Seal(Readable):
             eu.cli("seal", "rotate")
             self.assertIn("has not reached all regions",
                           eu.cli("seal", "init", "--renew", status=1))
+            old = os.path.join(both.folder, "seal.key")
+            eu.door.stop()
+            eu.door.args[eu.door.args.index(old)] = make_key(both.folder, "new")
+            eu.door.args += ["--seal-key-file-previous", old]
+            eu.door.start()
+            both.ready()
+            self.assertIn("has not reached all regions", eu.cli("secret", "rotate", status=1))

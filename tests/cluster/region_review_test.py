@@ -131,6 +131,31 @@ class TwoHomes(Readable):
         self.expect_readable((eu, us), [], [late])
         self.assertEqual([decrypts(r, *text) for r in (eu, us)], [False, False])
 
+    def test_a_discard_gives_no_destroyed_versions_to_a_new_transit_key(self):
+        eu, us = self.eu, self.us
+        vault(eu, "sys/mounts/again", type="transit")
+        text = vault(eu, "again/encrypt/k", plaintext="").json["data"]["ciphertext"]
+        with self.two_homes():
+            vault(eu, "again/keys/k/config", exportable=True)
+            vault(us, "again/keys/k/rotate")
+        [conflict] = conflicts(us, "confman/transit/")
+        vault(us, "sys/mounts/again", "DELETE")
+        vault(us, "sys/mounts/again", type="transit")
+        self.assertEqual(vault(us, "again/keys/k", type="aes256-gcm96").status, 200)
+        us.cli("region", "restore", conflict["id"], status=1)
+        us.cli("region", "discard", conflict["id"])
+        self.assertEqual(vault(us, "again/decrypt/k", ciphertext=text).status, 400)
+
+    def test_doctor_finds_a_cycle_of_environments(self):
+        for name in "ab":
+            self.eu.cli("environment", "set", name)
+        with self.two_homes():
+            self.eu.cli("environment", "set", "a", "--parent", "b")
+            self.us.cli("environment", "set", "b", "--parent", "a")
+        self.assertIn("environment a form a cycle", str(self.us.get("doctor")))
+        self.us.cli("environment", "set", "a")
+        self.assertNotIn("cycle", str(self.us.get("doctor")))
+
     def test_a_destroyed_version_leaves_the_conflicts(self):
         eu, us = self.eu, self.us
         first = eu.do("PUT", "secrets/db", dict(data=dict(p="leaked"))).json["version"]
@@ -231,11 +256,13 @@ class Recovery(Readable):
         self.all.settle()
         unseal(eu, shares[us])
         self.all.settle()
-        eu.cli("region", "restore-all", "eu", "confman/se", status=1)
+        restore = "region", "restore-all", "eu", "confman/secret/eu/", "--force"
+        self.assertIn("have not arrived", eu.cli(*restore, status=1))
         eventually(lambda: "a seal that lost" in us.cli("seal", "status"))
-        eventually(lambda: us.ask("GET", "secrets/" + secrets[1]).status == 503)
+        self.assertEqual(us.ask("GET", "secrets/" + secrets[1]).status, 404)
         eventually(lambda: vault(us, "transit/decrypt/k", ciphertext=self.text[1]).status == 503)
         unseal(us, shares[us][:1] + shares[eu])    # a wrong share does no harm
+        eu.cli(*restore)
         self.expect_readable((eu, us), secrets, [self.text])
         self.assertNotIn("that lost", eu.cli("seal", "status"))
         self.assertRegex(request(us.door.port, "GET", "/metrics").body.decode(),

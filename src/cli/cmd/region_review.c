@@ -8,6 +8,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "core/secret/secret.h"
 
 static bool was_written_in(const json_t *c, const char *region)
 {
@@ -191,6 +192,20 @@ static void order_deletions_last(json_t *conflicts)
     json_decref(deletions);
 }
 
+/* Moves the conflicts of the keys that start with `prefix` to the front, in the same order. If
+ * `exact` is set, the key must equal `prefix`. */
+static void move_to_front(json_t *conflicts, const char *prefix, bool exact)
+{
+    for (size_t i = 0, moved = 0; i < json_array_size(conflicts); i++) {
+        json_t *c = json_array_get(conflicts, i);
+        struct span key = jsonr_get_text(c, "key");
+        if (exact ? span_is(key, prefix) : span_starts(key, span_text(prefix))) {
+            json_array_insert(conflicts, moved++, c);
+            json_array_remove(conflicts, i + 1);
+        }
+    }
+}
+
 static int review(const struct options *o, bool restore)
 {
     if (!is_known_reason(option_text_or(o, "reason", "moved")))
@@ -202,6 +217,10 @@ static int review(const struct options *o, bool restore)
     json_t *found = select_by_reason(o, written);
     json_decref(written);
     order_deletions_last(found);
+    /* Encryption keys go before what they encrypt, although a rotation writes them last. */
+    move_to_front(found, SECRET_MESH, false);
+    move_to_front(found, SECRET_SEAL "/", false);
+    move_to_front(found, SECRET_SEAL, true);
     size_t left = 0, all = json_array_size(found);
     if (!status && !all && !incomplete)
         cli_error(

@@ -272,6 +272,25 @@ static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena 
         c->open_guards = guard_list_allowing_raw(n->machine.kv, arena, &c->n_open_guards);
 }
 
+/* Returns an environment whose ancestors form a cycle or are too many, or an empty span. Writes
+ * are checked for this, but two home regions can each set a parent that is valid by itself. */
+static struct span find_broken_ancestry(const struct kv *kv, struct arena *arena)
+{
+    struct kv_range all = environment_records_range(arena);
+    struct kv_range_result records;
+    enum err e = kv_range(kv, &all, arena, &records);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < records.n; i++) {
+        struct span name = span_from(kv_key(records.items[i]), all.key.len);
+        struct span chain[ENVIRONMENT_LEVELS_MAX];
+        size_t n = environment_load_current_ancestry(kv, name, arena, chain);
+        const struct kv_version *top = kv_get(kv, environment_record_key(arena, chain[n - 1]), 0);
+        if (top && environment_parse_parent(kv_value(top), arena).len)
+            return name;
+    }
+    return SPAN_NONE;
+}
+
 static void add_regions(struct survey *s, struct node *n, struct arena *arena)
 {
     struct region_status regions;
@@ -286,6 +305,8 @@ static void add_regions(struct survey *s, struct node *n, struct arena *arena)
                                           regions.regions[i].overdue };
     s->cluster.region_alarms = s->alarms;
     s->cluster.standby = region_is_on_standby(n);
+    if (regions.n_regions && may_read(s, KEYS_ENV))
+        s->cluster.broken_ancestry = find_broken_ancestry(n->machine.kv, arena);
     s->cluster.regions = list;
     s->cluster.n_regions = regions.n_regions;
 }

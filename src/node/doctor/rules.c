@@ -632,6 +632,12 @@ static void check_regions(struct doctor_report *r)
              * cause. */
             r->unwritable = f->action;
     }
+    if (c->broken_ancestry.len)
+        add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL,
+            "The ancestors of environment %.*s form a cycle or are too many",
+            SPAN_ARG(c->broken_ancestry))
+            ->action = "Two home regions may have set parents at the same time. See confman "
+                       "environment list, and correct one with confman environment set";
     for (size_t i = 0; i < c->n_regions; i++) {
         const struct doctor_region *o = &c->regions[i];
         if (o->lag_ms > REGION_LAG_MS_MAX && !region_is_away(c, o->name))

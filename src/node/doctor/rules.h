@@ -110,6 +110,7 @@ struct doctor_cluster {
     const struct doctor_sink *sinks;
     const struct span *open_guards; /* names of the guards without "refuse_raw" */
     const struct doctor_region *regions;
+    struct span broken_ancestry; /* an environment whose ancestors form a cycle or are too many */
     /* The region alarms that any member has reported. */
     const struct peer_region_alarm *region_alarms;
     size_t n_sinks, n_open_guards, n_regions, n_region_alarms;

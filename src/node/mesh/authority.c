@@ -400,6 +400,8 @@ static bool verify_key(struct node *n, struct span certificate, struct span seal
     struct span key;
     if (sealed.len && mesh_decrypt_key(n, certificate, sealed, &n->turn, &key) != ERR_OK)
         return false;
+    if (sealed.len)
+        cipher_wipe((void *)(uintptr_t)key.data, key.len);
     *opened += sealed.len > 0;
     return true;
 }
@@ -414,6 +416,12 @@ static bool verify_shared_ca(struct node *n, struct span name, struct span value
         good = verify_key(n, a.signers[i].root, a.signers[i].root_key, opened) &&
                verify_key(n, a.signers[i].issuer, a.signers[i].issuer_key, opened);
     return good;
+}
+
+bool mesh_can_decrypt_ca(struct node *n, struct span record)
+{
+    size_t opened = 0;
+    return verify_shared_ca(n, SPAN_NONE, record, &opened);
 }
 
 static bool verify_regional_ca(struct node *n, struct span name, struct span value, size_t *opened)

@@ -264,6 +264,10 @@ static void print_result(const struct machine *m, const struct params *p,
     if (words->copy)
         printf("This is a test copy: " COPY_OMITS " stay off.\n");
     print_token_warning(m);
+    if (m->regions)
+        printf("This is a backup of a region. Later writes that reached no other region are lost, "
+               "and may raise no alarm.\n"
+               "Clients must read again before they use If-Match or cas.\n");
     print_next_step(p, count);
 }
 

@@ -6,10 +6,16 @@
 #include "core/mount/mount.h"
 #include "core/secret/secret.h"
 #include "core/txn/txn.h"
+#include "node/mesh/mesh.h"
 #include "node/routing/routing_int.h"
+#include "node/secrets/check.h"
+#include "node/secrets/secrets.h"
 #include "wire/jdoc/jdoc.h"
 
-enum { SCAN_MAX = 2000 }; /* conflicts examined for one page */
+enum {
+    SCAN_MAX = 2000,     /* conflicts examined for one page */
+    KEYS_WAIT_MS = 3000, /* how long a restore waits for encryption keys */
+};
 
 struct conflict {
     struct work work;
@@ -192,11 +198,21 @@ static enum err authorize_discard(struct call_request *request)
     return authorize(request->call, &c->of, true);
 }
 
+/* True if the conflict is on a transit key that has since been deleted and created again. The new
+ * key must not inherit the versions in the conflict. */
+static bool is_of_replaced_transit_key(const struct kv *kv, const struct conflict *c)
+{
+    const struct kv_version *now = kv_get(kv, c->of.key, 0), *stored = kv_get(kv, c->name, 0);
+    return keyring_is_transit_key(c->of.key) && c->of.won.number && now && stored &&
+           kv_create_revision(now) > kv_create_revision(stored);
+}
+
 static void run_discard(struct call_request *request)
 {
     const struct conflict *c = request->context;
     struct txn t = { .arena = &request->call->arena };
-    if (!conflict_archive_encryption_keys(request->call, &c->of, &t))
+    if (!is_of_replaced_transit_key(request->call->node->machine.kv, c) &&
+        !conflict_archive_encryption_keys(request->call, &c->of, &t))
         return;
     txn_delete(&t, c->name, SPAN_NONE);
     struct request r = txn_to_request(&t, true);
@@ -388,13 +404,19 @@ static bool is_restored_with_mount(const struct kv *kv, const struct region_conf
            (mount_key_is_accessor(c->key) && !c->lost.deleted && kv_get(kv, c->key, 0));
 }
 
+static struct span value_to_restore(const struct machine *m, const struct conflict *c,
+                                    struct arena *arena)
+{
+    const struct kv_version *stored = kv_get(m->kv, c->name, 0);
+    return region_conflict_value_to_restore(m->region, &c->of,
+                                            stored ? kv_create_revision(stored) : INT64_MAX, arena);
+}
+
 static void write_loser(struct call *call, const struct region_conflict *c)
 {
     const struct kv *kv = call->node->machine.kv;
-    const struct kv_version *stored = kv_get(kv, ((struct conflict *)call->work)->name, 0);
-    struct span value = region_conflict_value_to_restore(
-        call->node->machine.region, c, stored ? kv_create_revision(stored) : INT64_MAX,
-        &call->arena);
+    struct span value =
+        value_to_restore(&call->node->machine, call->regional->restoring, &call->arena);
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
     t->arena = &call->arena;
     txn_require_unchanged(t, kv, c->key);
@@ -434,6 +456,49 @@ static bool would_replace_cluster_ca(const struct machine *m, const struct regio
     return span_equal(c->key, keys_prefix(KEYS_CLUSTER_CA)) && kv_get(m->kv, c->key, 0);
 }
 
+/* True if every region that receives the restored value will be able to decrypt it. Its keys must
+ * be here, and must not still be waiting to be replicated (core/secret/keyring.h). Records are
+ * applied in causal order, so the keys then reach each region before the value. */
+static bool has_encryption_keys(struct regional *x)
+{
+    struct node *n = x->call->node;
+    const struct region_conflict *c = &x->restoring->of;
+    bool is_ca = span_equal(c->key, keys_prefix(KEYS_MESH_ROOT));
+    if (c->lost.deleted ||
+        !(is_ca || store_key_holds_keyring(c->key) || span_starts(c->key, SPAN(SECRET_ROOT)) ||
+          span_starts(c->key, SPAN(SECRET_TRANSIT))))
+        return true;
+    if (!cluster_can_serve_reads(n) ||
+        (regions_current_table(n->machine.regions) &&
+         kv_count(n->machine.kv, SPAN(KEYRING_NEW), keys_prefix_end(KEYS_KEYRING_NEW))))
+        return false;
+    struct span value = value_to_restore(&n->machine, x->restoring, &n->turn);
+    return is_ca ? mesh_can_decrypt_ca(n, value) : secrets_can_decrypt_record(n, c->key, value);
+}
+
+static void restore(struct call *call, const struct region_conflict *c);
+
+static void on_keys_awaited(struct regional *x)
+{
+    if (has_encryption_keys(x))
+        restore(x->call, &x->restoring->of);
+    else
+        call_refuse_http(x->call, ERR_REGION_JOINING,
+                         "the encryption keys for this value have not arrived; try again. If this "
+                         "lasts, check confman seal status, and restore the conflicts of "
+                         "confman/seal first. Without any root key, run confman secret rotate");
+}
+
+static void write_loser_when_decryptable(struct regional *x)
+{
+    if (has_encryption_keys(x))
+        write_loser(x->call, &x->restoring->of);
+    else if (!seal_is_unsealed(x->call->node))
+        call_end(x->call, ERR_SEALED);
+    else
+        routing_wait_until(x, has_encryption_keys, KEYS_WAIT_MS, on_keys_awaited);
+}
+
 static void restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;
@@ -454,6 +519,11 @@ static void restore(struct call *call, const struct region_conflict *c)
         call_refuse_http(call, ERR_PRECONDITION,
                          "restoring this write may bring back a credential, permission or key that "
                          "was revoked or destroyed; review it, and use force to restore it");
+    } else if (is_of_replaced_transit_key(m->kv, call->regional->restoring) &&
+               conflict_is_on_active_keyring(call, c)) {
+        call_refuse_http(call, ERR_PRECONDITION,
+                         "this transit key has been deleted and created again since the conflict; "
+                         "discard the conflict");
     } else if (writer.len) {
         session_track_key(routing_get_call_state(call), c->key, SPAN_NONE);
         forward_call(routing_get_call_state(call), writer, FORWARD_MS, on_restored_at_home);
@@ -467,7 +537,7 @@ static void restore(struct call *call, const struct region_conflict *c)
     } else if (objection) {
         call_refuse_http(call, ERR_PRECONDITION, objection);
     } else {
-        write_loser(call, c);
+        write_loser_when_decryptable(call->regional);
     }
 }
 
@@ -509,6 +579,7 @@ void conflicts_handle_request(struct call *call)
         while (query_remove_param(&call->http.query, "region", &call->arena, &unused))
             continue;
         routing_get_call_state(call)->conflict = bytes;
+        call->regional->restoring = c;
         restore(call, &c->of);
     } else if (ask->verb == REGIONS_DISCARD) {
         discard(call, c);

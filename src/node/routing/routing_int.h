@@ -82,9 +82,10 @@ struct regional {
     uint64_t counted_key;
     bool has_id, proposed;
     uint8_t id[REGION_REQUEST_BYTES];
-    struct span id_key;    /* the idempotency key that id was derived from */
-    bool from_here;        /* forwarded by a member of this region */
-    struct span conflict;  /* the conflict to restore in the home region */
+    struct span id_key;               /* the idempotency key that id was derived from */
+    bool from_here;                   /* forwarded by a member of this region */
+    struct span conflict;             /* the conflict to restore in the home region */
+    const struct conflict *restoring; /* the same conflict, decoded */
     struct span crdt_type; /* the type that a REST call expects its key to have; empty if any */
     struct quorum_call *quorum;
     struct region_need need; /* how current this member must be for a GLOBAL_QUORUM request */

@@ -295,24 +295,25 @@ static bool may_follow_key_file(const struct call *call)
            (replica_in_home_region(call->node) && a && a->verb == SECRET_ROTATE);
 }
 
+bool seal_has_new_key_file(struct node *n)
+{
+    struct secret_keys keys;
+    return seal_read_ring(n, roots.at, &keys) == ERR_OK && keys.n && !seal_find_config(n) &&
+           memcmp(keys.items[keys.n - 1].by, seal_of(n)->ids[0], CIPHER_ID) != 0;
+}
+
 /* A seal that is configured in the store changes only on request (seal_init). A file seal follows
  * the key file, so the root keys are re-encrypted here when the file has a new key. */
 bool seal_ensure_root_key(struct call *call, enum err *e)
 {
     struct node *n = call->node;
     const struct seal *s = seal_of(n);
-    struct secret_keys keys;
     struct txn t = { .arena = &n->turn };
     uint8_t root[CIPHER_KEY];
     *e = seal_get_root_key(n, NULL, root);
     cipher_wipe(root, sizeof(root));
     bool missing = *e == ERR_NOT_FOUND;
-    if (missing || *e == ERR_OK)
-        *e = seal_read_ring(n, roots.at, &keys);
-    if (!missing && !may_follow_key_file(call))
-        return false;
-    if (*e != ERR_OK || (!missing && seal_find_config(n)) ||
-        (!missing && memcmp(keys.items[keys.n - 1].by, s->ids[0], CIPHER_ID) == 0))
+    if (!missing && (*e != ERR_OK || !may_follow_key_file(call) || !seal_has_new_key_file(n)))
         return false;
     *e = seal_put_root_keys(n, &t, s->keys[0]);
     if (*e != ERR_OK)

@@ -504,6 +504,10 @@ static void rotate(struct call *call, struct secret_work *w)
 {
     struct ring ring = ring_of_namespace(call->node, call->rest->secret->name_space);
     enum err e;
+    /* With regions, this request is also what switches the seal to a new key file. */
+    if (key_archive_is_enabled(call->node) && seal_has_new_key_file(call->node) &&
+        !seal_check_regions_allow_change(call, &w->polls))
+        return;
     w->step = STEP_KEYS;
     if (seal_ensure_root_key(call, &e))
         return;

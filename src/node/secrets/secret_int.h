@@ -118,6 +118,8 @@ void seal_put_config(struct node *n, struct txn *t, const struct secret_seal *co
 void seal_replicate_config(struct node *n, struct txn *t, const uint8_t *id, struct span config);
 /* Shares the configuration of a seal that is older than the regions or their upgrade. */
 void seal_replicate_existing_config(struct node *n);
+/* True if the seal is a key file, and the root keys are still encrypted with the previous one. */
+bool seal_has_new_key_file(struct node *n);
 /* True if all regions have the earlier changes that this change of the seal relies on. */
 bool seal_is_replicated_to_all_regions(struct node *n, enum secret_verb verb);
 /* Returns true if the regions allow the call's change of the seal now. Otherwise the call has been

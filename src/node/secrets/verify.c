@@ -1,6 +1,8 @@
 /* Unseals a state that was loaded from a backup, and decrypts all its encrypted data. The node is
- * not running: it has only its parameters, its state machine and this subsystem. */
+ * not running: it has only its parameters, its state machine and this subsystem. A running node
+ * checks single records in the same way before it restores them from a conflict. */
 #include <stdio.h>
+#include "node/secrets/check.h"
 #include "node/secrets/secret_int.h"
 
 enum { PAGE_KEYS = 100 };
@@ -144,7 +146,9 @@ static bool verify_lockbox(struct node *n, struct span name, struct span value, 
     return verify_ring(n, SECRET_MESH, SECRET_OF_MESH, name, value, opened);
 }
 
-static bool verify_secret(struct node *n, struct span name, struct span value, size_t *opened)
+/* Decrypts a secret's versions, except those that `known` has too. `known` may be NULL. */
+static bool verify_new_versions(struct node *n, struct span name, struct span value,
+                                struct secret *known, size_t *opened)
 {
     struct secret s;
     const uint8_t *slash = name.len ? memchr(name.data, '/', name.len) : NULL;
@@ -155,13 +159,20 @@ static bool verify_secret(struct node *n, struct span name, struct span value, s
                             .path = span_from(name, len + 1) };
     for (size_t i = 0; i < s.n; i++) {
         struct span data;
-        if (s.versions[i].destroyed)
+        const struct secret_version *same = known ? secret_find(known, s.versions[i].number) : NULL;
+        if (s.versions[i].destroyed || (same && span_equal(same->wrapped, s.versions[i].wrapped)))
             continue;
         if (secrets_decrypt_version(n, &a, &s.versions[i], &data) != ERR_OK)
             return false;
+        cipher_wipe((void *)(uintptr_t)data.data, data.len);
         ++*opened;
     }
     return true;
+}
+
+static bool verify_secret(struct node *n, struct span name, struct span value, size_t *opened)
+{
+    return verify_new_versions(n, name, value, NULL, opened);
 }
 
 void secrets_verify_key_rings(struct node *n, struct secrets_tally *tally)
@@ -178,4 +189,38 @@ void secrets_verify_versions(struct node *n, struct secrets_tally *tally)
 void secrets_verify_transit_keys(struct node *n, struct secrets_tally *tally)
 {
     secrets_verify_prefix(n, SPAN(SECRET_TRANSIT), verify_transit, tally);
+}
+
+/* ---- a record that is about to be written ---- */
+
+static bool can_decrypt_ring(struct node *n, enum secret_purpose purpose, struct span name,
+                             struct span value)
+{
+    struct secret_keys keys;
+    /* An archived root key is not enough: no first root key can be created once a ring exists. */
+    bool good = secrets_store_get(n, SPAN(SECRET_SEAL)) &&
+                secret_keys_read(value, &n->turn, &keys) == ERR_OK;
+    for (size_t i = 0; good && i < keys.n; i++)
+        good = verify_key(n, purpose, name, &keys.items[i]);
+    return good;
+}
+
+bool secrets_can_decrypt_record(struct node *n, struct span key, struct span value)
+{
+    if (span_starts(key, SPAN(SECRET_SEAL "/")))
+        return can_decrypt_ring(n, SECRET_OF_NAMESPACE, span_from(key, strlen(SECRET_SEAL "/")),
+                                value);
+    if (span_starts(key, SPAN(SECRET_TRANSIT)))
+        return can_decrypt_ring(n, SECRET_OF_TRANSIT, span_from(key, strlen(SECRET_TRANSIT)),
+                                value);
+    if (span_starts(key, SPAN(SECRET_MESH)))
+        return can_decrypt_ring(n, SECRET_OF_MESH, span_from(key, strlen(SECRET_MESH)), value);
+    if (!span_starts(key, SPAN(SECRET_ROOT)))
+        return true;
+    const struct kv_version *v = secrets_store_get(n, key);
+    struct secret current;
+    size_t opened = 0;
+    bool exists = v && secret_read(kv_value(v), &current) == ERR_OK;
+    return verify_new_versions(n, span_from(key, strlen(SECRET_ROOT)), value,
+                               exists ? &current : NULL, &opened);
 }
