@@ -1,5 +1,6 @@
 #include "core/secret/secret.h"
 #include "base/check.h"
+#include "core/secret/keyring.h"
 
 /* Format 1 had neither delete_after_ms nor custom. */
 enum { KEYS_PLAIN = 1, KEYS_DELETABLE, KEYS_SETTINGS }; /* formats of a record of keys */
@@ -305,8 +306,12 @@ static size_t sealed_bytes(const struct secret *s)
  * then avoids those that this era has used. */
 int64_t secret_next_number(const struct secret *s, int64_t era, int64_t writes)
 {
-    int64_t first = era * SECRET_ERA_VERSIONS + 1;
-    return era && s->current < first ? first + writes : s->current + 1;
+    int64_t next = keyring_next_version(s->current, era);
+    if (next == s->current + 1)
+        return next;
+    /* Skipping may use up a narrow range. The same count is then skipped in the full-size one. */
+    int64_t skipped = keyring_next_version(next + writes - 1, era);
+    return skipped == next + writes ? skipped : skipped + writes;
 }
 
 enum err secret_add(struct secret *s, const struct secret_settings *all,

@@ -192,4 +192,8 @@ TEST(secret_numbers_of_an_era)
     EXPECT(secret_next_number(&s, 3, 2) == first + 2); /* after a conflict was restored */
     s.current = first;
     EXPECT(secret_next_number(&s, 3, 5) == first + 1);
+    EXPECT(secret_next_number(&s, INT64_C(36000) * 32, 999) <= INT32_MAX);
+    EXPECT(secret_next_number(&s, 30000, 999) < secret_next_number(&s, 30001, 0));
+    EXPECT(secret_next_number(&s, 30000, 1000) > INT32_MAX);
+    EXPECT(secret_next_number(&s, 30000, 1001) > secret_next_number(&s, 30000, 1000));
 }
