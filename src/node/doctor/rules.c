@@ -632,12 +632,6 @@ static void check_regions(struct doctor_report *r)
              * cause. */
             r->unwritable = f->action;
     }
-    if (c->broken_ancestry.len)
-        add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL,
-            "The ancestors of environment %.*s form a cycle or are too many",
-            SPAN_ARG(c->broken_ancestry))
-            ->action = "Two home regions may have set parents at the same time. See confman "
-                       "environment list, and correct one with confman environment set";
     for (size_t i = 0; i < c->n_regions; i++) {
         const struct doctor_region *o = &c->regions[i];
         if (o->lag_ms > REGION_LAG_MS_MAX && !region_is_away(c, o->name))
@@ -653,6 +647,17 @@ static void check_regions(struct doctor_report *r)
     if (c->n_regions && !(leader && leader->reported))
         add_gap(r, 1u << DOCTOR_REGIONS, NULL,
                 "only the leader knows all alarms, and it has not reported");
+}
+
+static void check_environments(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    if (c->broken_ancestry.len)
+        add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL,
+            "The ancestors of environment %.*s form a cycle or are too many",
+            SPAN_ARG(c->broken_ancestry))
+            ->action = "Two home regions may have set parents at the same time. See confman "
+                       "environment list, and correct one with confman environment set";
 }
 
 static void check_guards(struct doctor_report *r)
@@ -718,6 +723,7 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
         check_backups(out);
         check_sinks(out);
         check_regions(out);
+        check_environments(out);
     }
     check_guards(out);
 }
