@@ -24,6 +24,8 @@ struct http_answer {
     /* A body that a network thread encodes later, used instead of `body`. Set only if the caller
      * allows it. */
     const struct deferred *deferred;
+    /* If set, the body is still to be written (encoder.h). Only rest_encode_response sets it. */
+    struct encoder *encoder;
 };
 
 void http_answer_add_header(struct http_answer *a, const char *name, struct span value);

@@ -2,6 +2,8 @@
  * Whatever was asked, the answer is well formed: a known status, headers that a head may have, JSON
  * where it says so, events that a reader of streams can cut. */
 #pragma once
+#include "api/http/encoder.h"
+#include "api/rest/config/export.h"
 #include "api/rest/push/watch.h"
 #include "api/rest/change/transaction.h"
 #include "api/rest/rest_int.h"
@@ -27,6 +29,33 @@ struct drive {
     size_t watchers;
     int64_t now_ms;
 };
+
+static inline void drive_export(struct drive *d, const struct reply *reply)
+{
+    struct rest_export *x = rest_export_open(&d->call, reply->revision, &d->arena);
+    struct buf file;
+    enum err e = ERR_OK;
+    buf_open(&file, &d->heap);
+    for (bool over = false; e == ERR_OK && !over;)
+        e = rest_export_append_page(x, d->m.kv, &d->arena, &file, &over);
+    http_answer_set_body(&d->answer, 200, (const char *)rest_export_content_type(&d->call).data, &file, &d->arena);
+    if (e != ERR_OK)
+        http_build_error(e, rest_export_error_message(x), &d->arena, &d->answer);
+    rest_export_close(x);
+}
+
+static inline void drive_encode(struct drive *d, const struct reply *reply)
+{
+    rest_encode_response(&d->call, d->m.kv, reply, &d->arena, &d->answer);
+    struct encoder *encoder = d->answer.encoder;
+    if (!encoder)
+        return;
+    struct encoded result = encoder->encode(encoder, SIZE_MAX, &d->arena);
+    encoder_close(encoder);
+    d->answer.body = result.body;
+    if (result.err != ERR_OK)
+        http_build_error(result.err, result.detail, &d->arena, &d->answer);
+}
 
 static inline void drive_open(struct drive *d)
 {
@@ -236,8 +265,10 @@ static inline int drive_request(struct drive *d, const struct http_request *http
             machine_read(&d->m, r, 0, &d->arena, &reply);
         if (d->call.change && reply.err == ERR_OK)
             drive_change(d);
+        else if (d->call.route == ROUTE_EXPORT && reply.err == ERR_OK)
+            drive_export(d, &reply);
         else
-            rest_encode_response(&d->call, d->m.kv, &reply, &d->arena, &d->answer);
+            drive_encode(d, &reply);
         d->answer = *rest_convert_to_paged_response(&d->call, &d->answer, &d->arena);
     }
     drive_check_answer(&d->answer);

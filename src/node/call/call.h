@@ -32,6 +32,13 @@ struct txn;
 struct vault_work;
 struct watch_batch;
 
+/* Describes the state from which a response was read, if encoding that response takes a while. */
+struct read_point {
+    int64_t revision;
+    struct http_header headers[REGIONAL_HEADERS_MAX];
+    size_t n_headers;
+};
+
 extern const struct subsystem connections_subsystem, calls_subsystem;
 extern const struct subsystem backups_subsystem; /* must be listed after connections_subsystem */
 
@@ -106,6 +113,7 @@ struct call {
     uint8_t consistency; /* enum consistency, from gRPC metadata */
     bool bounded;        /* the caller accepts state up to staleness_ms old */
     int64_t staleness_ms;
+    const struct read_point *read_point; /* NULL unless the response is sent after the read */
     uint32_t place;             /* index in the node's list of all calls */
     uint32_t standing_place;    /* 1-based index in the list of long-lived calls; 0 if absent */
     size_t answer_bytes;        /* bytes reserved for a large response until it is sent */

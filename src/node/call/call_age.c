@@ -17,12 +17,26 @@ struct span call_format_staleness_ms(struct node *n)
 
 size_t call_build_consistency_headers(struct call *call, struct http_header *out)
 {
+    if (call->read_point) {
+        memcpy(out, call->read_point->headers, call->read_point->n_headers * sizeof(*out));
+        return call->read_point->n_headers;
+    }
     if (call->regional)
         return call->node->subsystems.hooks->regions->headers(call, out);
     if (call->tells_age)
         *out =
             (struct http_header){ SPAN("x-confman-age-ms"), call_format_staleness_ms(call->node) };
     return call->tells_age;
+}
+
+void call_record_read_point(struct call *call)
+{
+    struct read_point *p = ARENA_NEW(&call->arena, struct read_point);
+    p->revision = kv_revision(call->node->machine.kv);
+    p->n_headers = call_build_consistency_headers(call, p->headers);
+    for (size_t i = 0; i < p->n_headers; i++)
+        p->headers[i].value = arena_copy(&call->arena, p->headers[i].value);
+    call->read_point = p;
 }
 
 enum err call_parse_consistency(struct call *call, const struct http_request *head)

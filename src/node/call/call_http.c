@@ -298,11 +298,30 @@ static void read_again(struct call *call)
     call_on_read_index(call, ERR_OK);
 }
 
+static void send_rest_response(struct call *call, const struct http_answer *a)
+{
+    if (call->rest->route >= 0 && handler_of(call)->answering)
+        handler_of(call)->answering(call, a);
+    call_answer_http(call, a);
+}
+
+static void on_encoded(struct call *call, void *context, const struct encoded *result)
+{
+    struct http_answer *a = context;
+    a->body = result->body;
+    if (result->err != ERR_OK) {
+        http_build_error(result->err, result->detail, &call->arena, a);
+        /* The message may quote a name from a secret. */
+        http_answer_add_header(a, "cache-control", SPAN("no-store"));
+    }
+    send_rest_response(call, a);
+}
+
 /* Encodes the REST response from the reply to a read or write. */
 void call_answer_rest(struct call *call, const struct reply *reply)
 {
     struct node *n = call->node;
-    struct http_answer a;
+    struct http_answer a = { .encoder = NULL };
     /* A sink would delete what is missing here from its target. This is checked last, because the
      * region may have been removed during the wait for the read index. */
     enum err no_copy = call->rest->route == ROUTE_SINK_FEED && reply->err == ERR_OK
@@ -327,6 +346,8 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     rest_encode_response(call->rest, n->machine.kv, reply, &call->arena, &a);
     n->state.serve->answering = NULL;
     call->rest->outbound = NULL;
+    if (n->state.serve->secret_withheld || call->work != before)
+        encoder_close(a.encoder);
     if (n->state.serve->secret_withheld) {
         call_await_read_index(call, CALL_STRICT, read_again);
         return;
@@ -336,9 +357,17 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     if (call->work != before)
         return;
     audit_log_if_export(call, reply->err);
-    if (reply->err == ERR_OK && call->rest->route >= 0 && handler_of(call)->answering)
-        handler_of(call)->answering(call, &a);
-    call_answer_http(call, &a);
+    if (a.encoder) {
+        struct http_answer *head = ARENA_NEW(&call->arena, struct http_answer);
+        struct request *r = &call->rest->request;
+        *head = a;
+        r->author = arena_copy(&call->arena, r->author); /* the user may be deleted meanwhile */
+        call_encode(call, a.encoder, on_encoded, head);
+    } else if (reply->err == ERR_OK) {
+        send_rest_response(call, &a);
+    } else {
+        call_answer_http(call, &a);
+    }
 }
 
 static void on_reply(struct call *call, const struct reply *reply)

@@ -16,6 +16,7 @@
 #include "node/replica/replica.h"
 #include "node/params/slog.h"
 #include "node/call/download.h"
+#include "node/call/encode.h"
 #include "node/call/evaluation.h"
 #include "node/call/export_stream.h"
 #include "node/call/hashing.h"
@@ -53,6 +54,7 @@ struct serve {
     VEC(struct long_range *) readings;
     size_t readings_open; /* number of large range reads that have started */
     size_t reading_at;    /* round-robin position among the large range reads */
+    struct encode_queue *encode_queue; /* NULL until the first costly response */
     VEC(struct export_stream *) exports;
     size_t export_at; /* round-robin position in `exports` */
     VEC(struct range_stream *) range_streams;
@@ -296,6 +298,8 @@ void relay_send_grpc_status(struct call *call, int code, const char *text);
 /* Writes the age, region and session headers (at most REGIONAL_HEADERS_MAX) and returns their
  * number. */
 size_t call_build_consistency_headers(struct call *call, struct http_header *out);
+/* Keeps the revision and those headers of this moment, for a response that is sent later. */
+void call_record_read_point(struct call *call);
 /* If this cluster is a region, the ID of a server-sent event starts with the region's name. Sends
  * that prefix and returns the rest of the event. */
 struct span call_send_sse_region_prefix(struct call *call, struct span event);

@@ -1,4 +1,4 @@
-/* Streams a large REST export page by page, as fast as the client reads. */
+/* Encodes a REST export page by page. A streamed one advances as fast as the client reads. */
 #include "node/call/export_stream.h"
 #include "api/rest/config/export.h"
 #include "base/check.h"
@@ -8,25 +8,84 @@ struct export_stream {
     struct work work;
     struct call *call;
     struct rest_export *text;
+    bool whole; /* the pages are collected in `file` instead of being streamed */
+    struct buf file;
 };
 
-static void on_call_ended(struct call *call)
+static void close_export(struct export_stream *x)
 {
-    struct export_stream *x = (struct export_stream *)call->work;
-    struct serve *s = call->node->state.serve;
+    struct serve *s = x->call->node->state.serve;
     for (size_t i = 0; i < s->exports.n; i++)
         if (s->exports.items[i] == x)
             s->exports.items[i] = s->exports.items[--s->exports.n];
     rest_export_close(x->text);
+    buf_close(&x->file);
+}
+
+static void on_call_ended(struct call *call)
+{
+    close_export((struct export_stream *)call->work);
 }
 
 static const struct work_ops export_work = { .gone = on_call_ended };
 
+static struct export_stream *open_export(struct call *call, const struct reply *reply)
+{
+    struct node *n = call->node;
+    struct export_stream *x = ARENA_NEW(&call->arena, struct export_stream);
+    x->call = call;
+    x->text = rest_export_open(call->rest, reply->revision, &call->arena);
+    buf_open(&x->file, &n->alloc);
+    audit_log_if_export(call, ERR_OK);
+    call_record_read_point(call);
+    work_push(call, &x->work, &export_work);
+    VEC_PUSH(&n->state.serve->exports, &n->alloc, x);
+    node_request_loop_iteration(n);
+    return x;
+}
+
+/* Adds a page to an export that is sent whole. Returns false if it has answered the call. */
+static bool collect_next_page(struct export_stream *x)
+{
+    struct call *call = x->call;
+    struct node *n = call->node;
+    bool over;
+    enum err e = rest_export_append_page(x->text, n->machine.kv, &n->apply, &x->file, &over);
+    if (e == ERR_OK)
+        e = call_reserve_response_memory(call, x->file.len);
+    if (e == ERR_OK && !over)
+        return true;
+    struct http_answer a = { .status = 200, .body = buf_all(&x->file) };
+    http_answer_add_header(&a, "content-type", rest_export_content_type(call->rest));
+    work_pop(call, &x->work);
+    if (e == ERR_OK)
+        call_answer_http(call, &a);
+    else
+        call_refuse_http(call, e, rest_export_error_message(x->text));
+    close_export(x);
+    return false;
+}
+
+static size_t count_streams(const struct serve *s)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < s->exports.n; i++)
+        count += !s->exports.items[i]->whole;
+    return count;
+}
+
 bool export_stream_begin(struct call *call, const struct reply *reply)
 {
     struct node *n = call->node;
-    if (!call->rest || !rest_export_needs_streaming(call->rest, reply, &call->arena))
+    if (!call->rest || call->rest->route != ROUTE_EXPORT)
         return false;
+    if (!rest_export_needs_streaming(call->rest, reply, &call->arena)) {
+        struct export_stream *x = open_export(call, reply);
+        x->whole = true;
+        for (bool more = true; more && rest_export_is_small(x->text);)
+            more = collect_next_page(x);
+        return true;
+    }
     if (call->conn->relay) {
         call_refuse_http(call, ERR_ANSWER_TOO_LARGE, "ask the home itself for so large an export");
         return true;
@@ -38,16 +97,10 @@ bool export_stream_begin(struct call *call, const struct reply *reply)
         a.headers[0] =
             (struct http_header){ SPAN("content-type"), rest_export_content_type(call->rest) };
         call_answer_http(call, &a);
-    } else if (n->state.serve->exports.n == EXPORT_STREAMS_MAX) {
+    } else if (count_streams(n->state.serve) == EXPORT_STREAMS_MAX) {
         call_refuse_http(call, ERR_TOO_MANY_REQUESTS, NULL);
     } else {
-        struct export_stream *x = ARENA_NEW(&call->arena, struct export_stream);
-        x->call = call;
-        x->text = rest_export_open(call->rest, reply->revision, &call->arena);
-        audit_log_if_export(call, ERR_OK);
-        work_push(call, &x->work, &export_work);
-        VEC_PUSH(&n->state.serve->exports, &n->alloc, x);
-        node_request_loop_iteration(n);
+        open_export(call, reply);
     }
     return true;
 }
@@ -96,11 +149,14 @@ bool export_stream_send_pending(struct node *n)
     loop_spend(n->loop, EXPORT_US);
     while (idle < s->exports.n && (!any || loop_left(n->loop))) {
         struct export_stream *x = s->exports.items[s->export_at++ % s->exports.n];
-        if (x->call->ended || call_queued_bytes(x->call) >= EXPORT_QUEUE_BYTES) {
+        if (x->call->ended || (!x->whole && call_queued_bytes(x->call) >= EXPORT_QUEUE_BYTES)) {
             idle++;
             continue;
         }
-        send_next_page(x);
+        if (x->whole)
+            collect_next_page(x);
+        else
+            send_next_page(x);
         arena_reset(&n->apply);
         idle = 0;
         any = true;

@@ -1,5 +1,5 @@
-/* export_stream: an export of more than one page. The file may have any size, reflects one
- * revision, and is encoded and sent page by page.
+/* export_stream: encodes an export page by page, between other requests. The file reflects one
+ * revision. An export of few configs is sent whole; any other is streamed, and may have any size.
  *
  * Like a range stream, it keeps only the key to continue from. */
 #pragma once
@@ -15,8 +15,7 @@ enum {
     EXPORT_US = 500,                /* time budget per loop iteration for all exports */
 };
 
-/* Starts streaming an export whose first page is in `reply`. Returns false if the call is not an
- * export or fits in that page. */
+/* Starts an export whose first page is in `reply`. Returns false if the call is not an export. */
 bool export_stream_begin(struct call *call, const struct reply *reply);
 /* Encodes pages for the streams with free queue space. Returns true if more work is ready. */
 bool export_stream_send_pending(struct node *n);

@@ -170,6 +170,7 @@ static void connections_end(struct node *n)
 {
     listen_close(n);
     conn_close_all(n);
+    call_encode_shut_down(n);
 }
 
 static bool connections_run(struct node *n)

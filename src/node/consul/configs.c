@@ -2,6 +2,7 @@
  * PREFIX/ENVIRONMENT/KEY is one config, and PREFIX/ENVIRONMENT:FORMAT/FOLDER is the document of the
  * configs below FOLDER/. */
 #include "base/format.h"
+#include "node/call/encode.h"
 #include "node/consul/consul_int.h"
 #include "node/streams/config_poll.h"
 
@@ -68,23 +69,60 @@ static void respond_with_error(struct call *call, enum err e, const char *detail
     consul_respond(call, &a);
 }
 
-/* Sets the keys and values of the entries. A document is written to `text`. */
-static enum err build_entries(const struct config_query *c, const struct config_poll_result *r,
-                              struct arena *arena, struct buf *text,
-                              struct coordinate_entry *entries, const char **detail)
+/* Encodes a document as the value of one key. */
+struct entry_encoder {
+    struct encoder encoder; /* must be first */
+    const struct encoder *document;
+    struct consul_call asked;
+    int64_t index;
+    struct http_answer head; /* the response without its body */
+};
+
+static void build_entry(const struct entry_encoder *x, struct span value, struct arena *arena,
+                        struct http_answer *out)
 {
+    struct coordinate_entry entry = { .key = x->asked.name, .value = value, .created = 1, .modified = x->index };
+    consul_build_kv_response(&x->asked, &entry, 1, arena, out);
+}
+
+static struct encoded encode_entry(const struct encoder *e, size_t budget, struct arena *arena)
+{
+    const struct entry_encoder *x = (const struct entry_encoder *)e;
+    struct encoded result = x->document->encode(x->document, budget, arena);
+    struct http_answer a;
+    if (result.err != ERR_OK)
+        return result;
+    build_entry(x, result.body, arena, &a);
+    return (struct encoded){ .body = a.body };
+}
+
+static void on_encoded(struct call *call, void *context, const struct encoded *result)
+{
+    struct http_answer *a = context;
+    if (result->err != ERR_OK) {
+        respond_with_error(call, result->err, result->detail);
+        return;
+    }
+    call->node->metrics.consul_config_reads++;
+    a->body = result->body;
+    consul_respond(call, a);
+}
+
+static void respond_with_document(const struct config_query *c, const struct config_poll_result *r,
+                                  int64_t index)
+{
+    struct call *call = c->poll.request.call;
+    struct consul_query *q = consul_of(call);
     struct document d = { c->format, c->poll.text, r->configs, r->n };
-    if (c->is_document) {
-        enum err e = document_write(&d, arena, text, detail);
-        entries[0].key = consul_of(c->poll.request.call)->call.name;
-        entries[0].value = buf_all(text);
-        return e;
-    }
-    for (size_t i = 0; i < r->n; i++) {
-        entries[i].key = ARENA_JOIN(arena, c->folder, r->configs[i].key);
-        entries[i].value = r->configs[i].value;
-    }
-    return ERR_OK;
+    struct entry_encoder *x = ARENA_NEW(&call->arena, struct entry_encoder);
+    x->document = document_create_encoder(&d, &call->arena);
+    x->encoder = (struct encoder){ .encode = encode_entry, .input_bytes = x->document->input_bytes };
+    x->asked = (struct consul_call){ .name = arena_copy(&call->arena, q->call.name),
+        .raw = q->call.raw, .recurse = q->call.recurse, .keys = q->call.keys };
+    x->index = index;
+    build_entry(x, SPAN_NONE, &call->arena, &x->head);
+    consul_add_meta_headers(q, (uint64_t)index, &x->head);
+    call_encode(call, &x->encoder, on_encoded, &x->head);
 }
 
 static void respond_with_entries(const struct config_query *c, const struct config_poll_result *r,
@@ -94,28 +132,23 @@ static void respond_with_entries(const struct config_query *c, const struct conf
     struct consul_query *q = consul_of(call);
     struct http_answer a;
     struct arena scratch;
-    struct buf text;
-    const char *detail = NULL;
-    size_t n = c->is_document ? 1 : r->n, bytes = 0;
+    size_t bytes = 0;
     arena_open(&scratch, &call->node->alloc);
-    buf_open(&text, &call->node->alloc);
     struct coordinate_entry *entries = ARENA_ARRAY(&scratch, struct coordinate_entry, r->n + 1);
-    for (size_t i = 0; i < n; i++)
-        entries[i] = (struct coordinate_entry){ .created = 1, .modified = index };
-    enum err e = build_entries(c, r, &scratch, &text, entries, &detail);
-    for (size_t i = 0; i < n; i++)
+    for (size_t i = 0; i < r->n; i++) {
+        entries[i] = (struct coordinate_entry){ .key = ARENA_JOIN(&scratch, c->folder, r->configs[i].key),
+            .value = r->configs[i].value, .created = 1, .modified = index };
         bytes += consul_kv_estimate_entry_bytes(entries[i].key, entries[i].value.len);
-    if (e == ERR_OK)
-        e = call_reserve_response_memory(call, bytes);
+    }
+    enum err e = call_reserve_response_memory(call, bytes);
     if (e == ERR_OK) {
         call->node->metrics.consul_config_reads++;
-        consul_build_kv_response(&q->call, entries, n, &call->arena, &a);
+        consul_build_kv_response(&q->call, entries, r->n, &call->arena, &a);
         consul_add_meta_headers(q, (uint64_t)index, &a);
         consul_respond(call, &a);
     } else {
-        respond_with_error(call, e, detail);
+        respond_with_error(call, e, NULL);
     }
-    buf_close(&text);
     arena_close(&scratch);
 }
 
@@ -146,7 +179,7 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
         index = loaded;
     bool changed = c->has_waited ? r->tag != c->tag : index > known;
     if (changed || r->expired) {
-        respond_with_entries(c, r, index > known ? index : known);
+        (c->is_document ? respond_with_document : respond_with_entries)(c, r, index > known ? index : known);
         return true;
     }
     c->has_waited = true;

@@ -1,6 +1,7 @@
 /* GET /v1/document: resolved configs as one file, with an ETag and a long poll. */
 #include "api/rest/admin/region.h"
 #include "base/format.h"
+#include "node/call/encode.h"
 #include "node/streams/config_poll.h"
 #include "node/streams/streams_int.h"
 
@@ -12,32 +13,46 @@ static bool client_has_tag(const struct rest_call *rest, struct span tag)
            (span_is(rest->tag, "*") || memmem(rest->tag.data, rest->tag.len, tag.data, tag.len));
 }
 
-static void build_response(struct call *call, const struct config_poll_result *r, struct buf *body,
-                           struct http_answer *out)
+struct document_poll {
+    struct config_poll poll; /* must be first */
+    struct span tag;
+    bool has_secrets;
+};
+
+static void send_response(struct call *call, const struct document_poll *d, struct http_answer *a)
 {
-    struct document d = { call->rest->document->format, call->rest->prefix, r->configs, r->n };
-    const char *detail = r->detail;
-    enum err e = r->err == ERR_OK ? document_write(&d, &call->arena, body, &detail) : r->err;
-    if (e == ERR_OK)
-        e = call_reserve_response_memory(call, body->len);
-    if (e != ERR_OK) {
+    if (a->status < 400)
+        http_answer_add_header(a, "etag", d->tag);
+    http_answer_add_header(a, "cache-control",
+                           d->has_secrets ? SPAN("no-store") : SPAN("no-cache"));
+    polling_clients_on_rest_response(call, a);
+    call_answer_http(call, a);
+}
+
+static void on_encoded(struct call *call, void *context, const struct encoded *file)
+{
+    const struct document_poll *d = context;
+    struct http_answer a = { .status = 200, .body = file->body };
+    enum err e = file->err == ERR_OK ? call_reserve_response_memory(call, file->body.len) : file->err;
+    if (e == ERR_OK) {
+        call->node->metrics.config_documents++;
+        http_answer_add_header(&a, "content-type",
+                               span_text(document_content_type(call->rest->document->format)));
+    } else {
         call->node->metrics.requests_refused++;
-        http_build_error(e, detail, &call->arena, out);
-        return;
+        http_build_error(e, file->detail, &call->arena, &a);
     }
-    call->node->metrics.config_documents++;
-    *out = (struct http_answer){ .status = 200, .body = buf_all(body) };
-    http_answer_add_header(out, "content-type", span_text(document_content_type(d.format)));
+    send_response(call, d, &a);
 }
 
 static bool respond(struct config_poll *p, const struct config_poll_result *r)
 {
+    struct document_poll *d = (struct document_poll *)p;
     struct call *call = p->request.call;
+    struct document file = { call->rest->document->format, call->rest->prefix, r->configs, r->n };
     struct http_answer a = { .status = 304 };
-    struct buf body;
-    struct span tag =
-        span_text(arena_format(&call->node->turn, "\"%016llx-%d\"", (unsigned long long)r->tag,
-                               (int)call->rest->document->format));
+    struct span tag = span_text(arena_format(&call->node->turn, "\"%016llx-%d\"", (unsigned long long)r->tag,
+                               (int)file.format));
     bool unchanged = r->err == ERR_OK && client_has_tag(call->rest, tag);
     call->rest->request.author = p->request.user;
     if (unchanged && !r->expired) {
@@ -45,20 +60,17 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
         polling_clients_on_rest_response(call, &a);
         return false;
     }
-    buf_open(&body, &call->node->alloc);
-    if (!unchanged) {
-        config_poll_audit_secret_reads(p, r);
-        build_response(call, r, &body, &a);
+    d->tag = arena_copy(&call->arena, tag);
+    d->has_secrets = r->has_secrets;
+    if (unchanged) {
+        send_response(call, d, &a);
+        return true;
     }
-    if (a.status < 400)
-        http_answer_add_header(&a, "etag", tag);
-    http_answer_add_header(&a, "cache-control",
-                           r->has_secrets ? SPAN("no-store") : SPAN("no-cache"));
-    polling_clients_on_rest_response(call, &a);
-    call_answer_http(call, &a);
-    if (r->has_secrets && body.len)
-        mem_wipe(body.data, body.len);
-    buf_close(&body);
+    config_poll_audit_secret_reads(p, r);
+    if (r->err == ERR_OK)
+        call_encode(call, document_create_encoder(&file, &call->arena), on_encoded, d);
+    else
+        on_encoded(call, d, &(struct encoded){ .err = r->err, .detail = r->detail });
     return true;
 }
 
@@ -75,7 +87,7 @@ static enum call_consistency consistency_of(const struct call *call)
 void document_handle_rest(struct call *call)
 {
     const struct rest_call *rest = call->rest;
-    struct config_poll *p = ARENA_NEW(&call->arena, struct config_poll);
+    struct config_poll *p = &ARENA_NEW(&call->arena, struct document_poll)->poll;
     *p = (struct config_poll){ .request = { .consistency = consistency_of(call) },
                                .environment = rest->environment,
                                .text = rest->prefix,

@@ -3,28 +3,34 @@
 #include "base/time.h"
 
 static struct alloc *memory;
+static _Thread_local struct alloc *thread_memory;
 const struct json_read_limits json_read_limits = { JSONR_BYTES_MAX, JSONR_VALUES_MAX };
 
 struct alloc *json_allocator(void)
 {
     CHECK(memory != NULL);
-    return memory;
+    return thread_memory ? thread_memory : memory;
 }
 
 static void *give(size_t size)
 {
-    return mem_sized_alloc(memory, size);
+    return mem_sized_alloc(json_allocator(), size);
 }
 
 static void take_back(void *ptr)
 {
-    mem_sized_free(memory, ptr);
+    mem_sized_free(json_allocator(), ptr);
 }
 
 void jsonr_use(struct alloc *alloc)
 {
     memory = alloc;
     json_set_alloc_funcs(give, take_back);
+}
+
+void jsonr_use_on_thread(struct alloc *alloc)
+{
+    thread_memory = alloc;
 }
 
 /* No text has more values than this: one, and one behind each of [ { , : outside of strings. */
@@ -47,7 +53,7 @@ static size_t values_at_most(struct span text)
 static void tell(char *why, int line, int column, const char *text)
 {
     struct buf b;
-    buf_open(&b, memory);
+    buf_open(&b, json_allocator());
     buf_format(&b, "line %d, column %d: %.120s", line, column, text);
     size_t n = b.len < JSONR_WHY_MAX - 1 ? b.len : JSONR_WHY_MAX - 1;
     memcpy(why, b.data, n);
@@ -164,17 +170,15 @@ void jsonw_array_end(struct jsonw *w)
 /* One character that cannot be copied without a look; tells how many bytes it had. */
 static size_t quote_one(struct buf *out, struct span s)
 {
-    static const char short_escapes[] = "\bb\ff\nn\rr\tt\"\"\\\\";
+    static const char hex[] = "0123456789abcdef";
+    static const char short_escapes[256] = { ['\b'] = 'b', ['\f'] = 'f', ['\n'] = 'n', ['\r'] = 'r',
+        ['\t'] = 't', ['"'] = '"', ['\\'] = '\\' };
     uint8_t c = s.data[0];
-    size_t n = utf8_decode(s, NULL);
-    for (size_t i = 0; i + 1 < sizeof(short_escapes); i += 2)
-        if ((uint8_t)short_escapes[i] == c) {
-            buf_u8(out, '\\');
-            buf_u8(out, (uint8_t)short_escapes[i + 1]);
-            return 1;
-        }
-    if (c < 0x20 || c == 0x7f)
-        buf_format(out, "\\u%04x", c);
+    size_t n = c < 0x80 ? 1 : utf8_decode(s, NULL);
+    if (short_escapes[c])
+        buf_put(out, (char[]){ '\\', short_escapes[c] }, 2);
+    else if (c < 0x20 || c == 0x7f)
+        buf_put(out, (char[]){ '\\', 'u', '0', '0', hex[c >> 4], hex[c & 15] }, 6);
     else if (n)
         buf_put(out, s.data, n);
     else

@@ -2,7 +2,8 @@
  * into a buffer.
  *
  * jansson has one allocator for the whole process, and an allocator belongs to one thread: only
- * the thread that called jsonr_use may read JSON or touch a json_t. Any thread may write. */
+ * the thread that called jsonr_use or jsonr_use_on_thread may read JSON or change a json_t. Any
+ * thread may write. */
 #pragma once
 #include <jansson.h>
 #include "base/buf.h"
@@ -23,6 +24,9 @@ enum {
 /* Before anything else: where jansson gets its memory, for the whole process. What was read before
  * must have been given back. */
 void jsonr_use(struct alloc *alloc);
+/* Gives the calling thread its own allocator, until it passes NULL. In between, it must free all
+ * values that it creates, and must not change others. */
+void jsonr_use_on_thread(struct alloc *alloc);
 
 /* One JSON value of any type (RFC 8259), and nothing behind it. *out is the caller's, to be given
  * to json_decref. ERR_BODY_NOT_JSON: why (JSONR_WHY_MAX bytes) tells the place and the reason; also

@@ -99,6 +99,7 @@ struct writer {
     const struct document *document;
     struct arena *arena;
     struct buf *out;
+    size_t budget;
     /* The configs, sorted so that nested keys follow their parent. Each node of the output JSON
      * tree records its origin in `mark`: i + 1 if it is the whole value of sorted[i], or 0 if it is
      * nested inside a config's value. */
@@ -309,6 +310,8 @@ static void write_properties(struct writer *w, const struct jdoc *parent, uint32
         }
         if (w->out->len > PROPERTIES_BYTES_MAX)
             w->err = ERR_VIEW_TOO_LARGE;
+        else if (w->out->len > w->budget)
+            w->err = ERR_ANSWER_TOO_LARGE;
         w->name.len = len;
     }
 }
@@ -348,11 +351,18 @@ static void write_nested(struct writer *w)
     }
 }
 
-enum err document_write(const struct document *d, struct arena *arena, struct buf *out,
-                        const char **detail)
+struct document_encoder {
+    struct encoder encoder; /* must be first */
+    struct document document;
+};
+
+static struct encoded encode(const struct encoder *e, size_t budget, struct arena *arena)
 {
+    const struct document *d = &((const struct document_encoder *)e)->document;
     struct arena scratch;
-    struct writer w = { .document = d, .arena = &scratch, .out = out };
+    struct buf out;
+    struct writer w = { .document = d, .arena = &scratch, .out = &out, .budget = budget };
+    buf_open(&out, arena->alloc);
     arena_open(&scratch, arena->alloc);
     map_open(&w.names, arena->alloc);
     buf_open(&w.name, arena->alloc);
@@ -364,9 +374,23 @@ enum err document_write(const struct document *d, struct arena *arena, struct bu
     }
     if (w.err == ERR_OK)
         (d->format == DOCUMENT_ENV ? write_env : write_nested)(&w);
-    *detail = w.detail ? arena_text(arena, span_text(w.detail)) : NULL;
+    const char *detail = w.detail ? arena_text(arena, span_text(w.detail)) : NULL;
     buf_close(&w.name);
     map_close(&w.names);
     arena_close(&scratch);
-    return w.err;
+    return (struct encoded){ w.err, detail, arena_take(arena, &out) };
+}
+
+struct encoder *document_create_encoder(const struct document *d, struct arena *arena)
+{
+    struct document_encoder *e = ARENA_NEW(arena, struct document_encoder);
+    struct document_config *configs = ARENA_ARRAY(arena, struct document_config, d->n + 1);
+    for (size_t i = 0; i < d->n; i++) {
+        const struct document_config *c = &d->configs[i];
+        configs[i] = (struct document_config){ arena_copy(arena, c->key), arena_copy(arena, c->value), c->type };
+        e->encoder.input_bytes += c->key.len + c->value.len;
+    }
+    e->encoder.encode = encode;
+    e->document = (struct document){ d->format, arena_copy(arena, d->prefix), configs, d->n };
+    return &e->encoder;
 }

@@ -1,5 +1,6 @@
 /* document: the resolved configs of a prefix as one file, for GET /v1/document and Consul's KV. */
 #pragma once
+#include "api/http/encoder.h"
 #include "api/rest/rest.h"
 
 enum { DOCUMENT_WAIT_MAX_MS = 600000 };
@@ -28,7 +29,6 @@ bool document_parse_format(struct span name, enum document_format *out);
 /* Adds a final slash to a prefix that is not empty and has none. */
 struct span document_add_trailing_slash(struct span prefix, struct arena *arena);
 const char *document_content_type(enum document_format format);
-/* Appends the file to `out`. Fails with ERR_CONFLICT if the format cannot represent a config, or
- * with ERR_VIEW_TOO_LARGE. *detail is then in the arena, or NULL. */
-enum err document_write(const struct document *d, struct arena *arena, struct buf *out,
-                        const char **detail) MUST_CHECK;
+/* Copies the document into the arena, and returns an encoder of its file. That fails with
+ * ERR_CONFLICT if the format cannot represent a config, or with ERR_VIEW_TOO_LARGE. */
+struct encoder *document_create_encoder(const struct document *d, struct arena *arena);

@@ -234,8 +234,8 @@ static void yaml_value(struct buf *out, const struct jdoc *v, int depth);
 static void indent(struct buf *out, int depth)
 {
     buf_u8(out, '\n');
-    for (int i = 0; i < depth; i++)
-        buf_text(out, "  ");
+    memset(buf_room(out, 2 * (size_t)depth), ' ', 2 * (size_t)depth);
+    out->len += 2 * (size_t)depth;
 }
 
 static void yaml_children(struct buf *out, const struct jdoc *v, int depth)
@@ -375,8 +375,11 @@ bool rest_is_export_request(const struct rest_call *call, struct span *environme
  * lines at, stands in double quotes here, where its number does as well. */
 static void escape_yaml(struct span text, struct buf *out)
 {
+    size_t copied = 0;
     for (size_t i = 0; i < text.len; i++) {
         const uint8_t *p = text.data + i;
+        if (p[0] < 0x7f)
+            continue;
         size_t left = text.len - i;
         uint32_t c = 0;
         if (p[0] == 0x7f)
@@ -386,13 +389,14 @@ static void escape_yaml(struct span text, struct buf *out)
         else if (left > 2 && p[0] >= 0xe0 && p[0] < 0xf0)
             c = (uint32_t)(p[0] & 15) << 12 | (uint32_t)(p[1] & 63) << 6 | (p[2] & 63);
         bool odd = c && (c < 0xa0 || c == 0x2028 || c == 0x2029 || c == 0xfeff || c >= 0xfffe);
-        if (odd)
-            buf_format(out, "\\u%04x", c);
-        else
-            buf_u8(out, p[0]);
-        if (odd)
-            i += c < 0x80 ? 0 : c < 0x800 ? 1 : 2;
+        if (!odd)
+            continue;
+        static const char hex[] = "0123456789abcdef";
+        buf_put(out, text.data + copied, i - copied);
+        buf_put(out, (char[]){ '\\', 'u', hex[c >> 12], hex[c >> 8 & 15], hex[c >> 4 & 15], hex[c & 15] }, 6);
+        copied = i + 1 + (c >= 0x80) + (c >= 0x800);
     }
+    buf_span(out, span_from(text, copied));
 }
 
 void export_write_yaml_object(const struct jdoc *object, struct buf *out)
@@ -535,8 +539,6 @@ struct span rest_export_content_type(const struct rest_call *call)
 bool rest_export_needs_streaming(const struct rest_call *call, const struct reply *reply,
                                  struct arena *arena)
 {
-    if (call->route != ROUTE_EXPORT)
-        return false;
     const struct kv_range_result *page = configs_from_list_reply(call, reply, arena);
     size_t bytes = 0;
     for (size_t i = 0; i < page->n; i++)
@@ -544,30 +546,18 @@ bool rest_export_needs_streaming(const struct rest_call *call, const struct repl
     return page->more || bytes > WHOLE_VALUES_BYTES;
 }
 
-/* One page is all. */
-void rest_answer_export(const struct rest_call *call, const struct kv *kv,
-                        const struct reply *reply, struct arena *arena, struct http_answer *out)
+enum err rest_export_append_page(struct rest_export *x, const struct kv *kv, struct arena *arena,
+                                 struct buf *file, bool *over)
 {
-    struct rest_call own = *call;
-    struct rest_export *x = rest_export_open(&own, reply->revision, arena);
-    struct buf b;
-    bool over = false;
-    enum err e = ERR_OK;
-    buf_open(&b, arena->alloc);
-    while (e == ERR_OK && !over) {
-        e = rest_export_write_page(x, kv, arena, &b, &over);
-        if (e == ERR_OK && (x->work > WHOLE_BYTES_MAX || b.len > call->answer_bytes_max)) {
-            e = ERR_ANSWER_TOO_LARGE;
-            x->detail = "these configs expand beyond 64 MiB or --answer-bytes-max: export a longer "
-                        "prefix, or use format=json";
-        }
-    }
-    if (e == ERR_OK)
-        http_answer_set_body(out, 200, (const char *)rest_export_content_type(call).data, &b,
-                             arena);
-    else
-        http_build_error(e, x->detail, arena, out);
-    if (e != ERR_OK)
-        buf_close(&b);
-    rest_export_close(x);
+    enum err e = rest_export_write_page(x, kv, arena, file, over);
+    if (e != ERR_OK || (x->work <= WHOLE_BYTES_MAX && file->len <= x->call->answer_bytes_max))
+        return e;
+    x->detail = "these configs expand beyond 64 MiB or --answer-bytes-max: export a longer "
+                "prefix, or use format=json";
+    return ERR_ANSWER_TOO_LARGE;
+}
+
+bool rest_export_is_small(const struct rest_export *x)
+{
+    return x->work < STEP_BYTES;
 }

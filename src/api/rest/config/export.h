@@ -3,13 +3,13 @@
 #include "api/rest/rest.h"
 
 struct rest_export;
-/* True if the call is an export that is too large for one page, so it must be streamed. */
+/* True if the export is too large for one page, so it must be streamed. */
 bool rest_export_needs_streaming(const struct rest_call *call, const struct reply *reply,
                                  struct arena *arena);
 /* Returns the Content-Type of the export's file format. */
 struct span rest_export_content_type(const struct rest_call *call);
 /*
- * Starts a streamed export of the configs at `revision`, unless the call names its own revision.
+ * Starts an export of the configs at `revision`, unless the call names its own revision.
  * The export is allocated in the arena, and updates the call's revision and page cursor.
  */
 struct rest_export *rest_export_open(struct rest_call *call, int64_t revision, struct arena *arena);
@@ -21,6 +21,12 @@ void rest_export_close(struct rest_export *x);
  */
 enum err rest_export_write_page(struct rest_export *x, const struct kv *kv, struct arena *arena,
                                 struct buf *out, bool *over) MUST_CHECK;
+/* Like rest_export_write_page, for a file that is built whole. May also return
+ * ERR_ANSWER_TOO_LARGE. */
+enum err rest_export_append_page(struct rest_export *x, const struct kv *kv, struct arena *arena,
+                                 struct buf *file, bool *over) MUST_CHECK;
+/* True if all pages so far have cost less than one full page. */
+bool rest_export_is_small(const struct rest_export *x);
 /* Returns the message for the export's last error, or NULL. */
 const char *rest_export_error_message(const struct rest_export *x);
 

@@ -12,7 +12,6 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "base/vec.h"
-#include "wire/jdoc/jdoc.h"
 
 #define SHARED "application"
 #define BASE "default"
@@ -27,14 +26,8 @@ enum {
     APPLICATIONS_MAX = 16,
     PROFILES_MAX = 32,
     KEYS_MAX = 10000, /* configs in one property source */
-    /* Limits the response size plus the work of resolving references. Flattening repeats a name for
-     * every value nested under it, so a small config can produce an arbitrarily large response. */
-    ANSWER_BYTES_MAX = 64 << 20,
     /* Maximum number of documents from multi-document Spring files in one response. */
     DOCUMENTS_MAX = 1000,
-    /* Each lookup of a property in an "@on-profile" config counts against ANSWER_BYTES_MAX. It is
-     * charged this many bytes plus the length of the property's name. */
-    LOOKUP_COST = 32,
 };
 
 struct spring_ask {
@@ -320,25 +313,25 @@ struct part {
     json_int_t document;
 };
 
-struct property_writer {
+struct source_reader {
     const struct rest_call *call;
     struct arena *arena;
     struct resolving resolving;
     struct kv_txn_result found; /* the configs of each source */
     VEC(struct part) parts;     /* highest precedence first */
     size_t n_documents;         /* number of parts that come from "@on-profile" configs */
-    const struct part *part;    /* the property source being written */
+    const struct part *part;    /* the property source being read */
     /* Each source's parsed "@on-profile" config, or NULL if none applies. */
     json_t *numbers[KV_OPS_MAX];
     /* The set of property names that appear in any Spring document with an on-profile condition. A
      * list item such as "x[0]" is recorded as "x". */
     json_t *contested;
-    struct jsonw w;
-    json_t *source;  /* collects the properties for a merged file; NULL if they go to w */
+    struct spring_response *response;
     struct buf name; /* name of the current property */
-    /* Bytes processed to resolve references and collect properties. They count against
-     * ANSWER_BYTES_MAX, together with the output. */
+    /* Bytes processed to select configs and resolve references. They count against
+     * SPRING_BYTES_MAX, together with the output. */
     size_t work;
+    size_t output; /* a low estimate of the output, to stop copying configs that cannot fit */
     enum err err; /* any error fails the whole response */
     const char *detail;
 };
@@ -347,23 +340,15 @@ struct property_writer {
  * ERR_PROVIDER does not stop it, because that error may only mean that a fetch from an external
  * Vault is still pending. Continuing starts the fetches for the remaining references, so that they
  * run in parallel. */
-static bool may_continue(struct property_writer *x)
+static bool may_continue(struct source_reader *x)
 {
-    size_t len = x->w.out->len;
     if (x->err != ERR_OK && x->err != ERR_PROVIDER)
         return false;
-    if (len <= x->call->answer_bytes_max && len + x->work <= ANSWER_BYTES_MAX)
+    if (x->output + x->work <= SPRING_BYTES_MAX)
         return true;
     x->err = ERR_ANSWER_TOO_LARGE;
     x->detail = SPRING_TOO_LARGE;
     return false;
-}
-
-/* Returns the length of a property name before its first '['. Overrides compare only that part,
- * because a list replaces another list as a whole. */
-static size_t root_len(struct span name)
-{
-    return cut(&name, '[').len;
 }
 
 static bool is_base(const struct spring_ask *a, size_t source)
@@ -371,119 +356,30 @@ static bool is_base(const struct spring_ask *a, size_t source)
     return span_is(a->environments[level_of(a, source)], BASE);
 }
 
-/* True if the property `name` belongs in `p`. The configs of one application and environment can be
- * split over several property sources, according to the Spring document that set each property. */
-static bool part_holds(struct property_writer *x, const struct part *p, struct span name)
+static struct spring_filter filter_of(const struct source_reader *x, const struct part *p)
 {
-    if (p->kind == PART_MAIN && (!x->numbers[p->source] || is_base(x->call->spring, p->source)))
-        return true;
-    const char *text = name.len ? (const char *)name.data : "";
-    json_int_t number = json_integer_value(json_object_getn(x->numbers[p->source], text, name.len));
-    x->work += name.len + LOOKUP_COST;
-    if (p->kind == PART_MAIN)
-        return number <= 0;
-    return number == p->document && json_object_getn(x->contested, text, root_len(name));
+    if (p->kind != PART_MAIN)
+        return (struct spring_filter){ x->numbers[p->source], x->contested, p->document };
+    bool all = !x->numbers[p->source] || is_base(x->call->spring, p->source);
+    return (struct spring_filter){ .numbers = all ? NULL : x->numbers[p->source] };
 }
 
-static void emit(struct property_writer *x, enum spring_kind kind, struct span value)
+static bool part_holds(struct source_reader *x, const struct part *p, struct span name)
 {
-    if (x->source) {
-        x->work += SPRING_NAME_COPIES * (SPRING_NODE_COST + x->name.len) + value.len;
-        spring_set_property(x->source, buf_all(&x->name), kind, value, x->arena->alloc);
-        return;
-    }
-    jsonw_key(&x->w, buf_all(&x->name));
-    if (kind == SPRING_TEXT)
-        jsonw_text(&x->w, value);
-    else
-        jsonw_raw(&x->w, value);
-}
-
-/* Writes one property for each value: {"a": [1, {"b": 2}]} becomes a[0] and a[1].b. As in Spring's
- * server, null and empty containers become empty strings. */
-static void write_flattened(struct property_writer *x, const struct jdoc *v)
-{
-    size_t len = x->name.len;
-    if (v->type == JDOC_STRING)
-        emit(x, SPRING_TEXT, v->text);
-    else if (v->type == JDOC_NUMBER)
-        emit(x, SPRING_LITERAL, v->text);
-    else if (v->type == JDOC_BOOL)
-        emit(x, SPRING_LITERAL, v->truth ? SPAN("true") : SPAN("false"));
-    else if (v->type == JDOC_NULL || !v->n)
-        emit(x, SPRING_TEXT, SPAN_NONE);
-    for (uint32_t i = 0; v->type >= JDOC_ARRAY && i < v->n && may_continue(x); i++) {
-        if (v->type == JDOC_ARRAY) {
-            buf_format(&x->name, "[%u]", i);
-        } else if (!len && !part_holds(x, x->part, v->items[i].name)) {
-            continue;
-        } else {
-            buf_text(&x->name, len && !span_starts(v->items[i].name, SPAN("[")) ? "." : "");
-            buf_span(&x->name, v->items[i].name);
-        }
-        write_flattened(x, &v->items[i]);
-        x->name.len = len;
-    }
-}
-
-/* Returns false if the value is too large or too deep to parse, which references can make it. */
-static bool flatten(struct property_writer *x, struct span json)
-{
-    struct jdoc_fault fault;
-    struct jdoc *tree;
-    struct arena scratch;
-    arena_open(&scratch, x->arena->alloc);
-    bool parsed = jdoc_read(json, &scratch, &tree, &fault) == ERR_OK;
-    if (parsed)
-        write_flattened(x, tree);
-    arena_close(&scratch);
-    return parsed;
-}
-
-/* Converts a config key to a Spring property name, stores it in x->name and returns it. */
-static struct span set_name(struct property_writer *x, struct span key)
-{
-    buf_reset(&x->name);
-    for (size_t i = 0; i < key.len; i++)
-        buf_u8(&x->name, key.data[i] == '/' ? '.' : key.data[i]);
-    return buf_all(&x->name);
-}
-
-static void write_property(struct property_writer *x, struct span key, struct span value,
-                           uint8_t type)
-{
-    set_name(x, key);
-    if (type == KV_JSON) {
-        if (!flatten(x, value)) {
-            x->err = ERR_REFERENCE_LIMIT;
-            x->detail = arena_format(
-                x->arena, "property %s is too large or too deep with its references resolved",
-                arena_text(x->arena, key));
-        }
-    } else if (type == KV_NUMBER || type == KV_BOOLEAN) {
-        emit(x, SPRING_LITERAL, value);
-    } else if (utf8_valid(value)) {
-        emit(x, SPRING_TEXT, value);
-    } else {
-        struct buf b;
-        buf_open(&b, x->arena->alloc);
-        base64_encode(value, false, &b);
-        emit(x, SPRING_TEXT, buf_all(&b));
-        buf_close(&b);
-    }
+    return spring_filter_accepts(filter_of(x, p), name, &x->work);
 }
 
 /* ---- sources ---- */
 
 /* Returns a config's key below its application. */
-static struct span relative_key(const struct property_writer *x, size_t source,
+static struct span relative_key(const struct source_reader *x, size_t source,
                                 const struct kv_version *v)
 {
     return span_from(rollout_get_served_version_info(x->resolving.view, v).key,
                      x->call->request.txn.success[source].range.key.len);
 }
 
-static const struct kv_version *source_find(const struct property_writer *x, size_t source,
+static const struct kv_version *source_find(const struct source_reader *x, size_t source,
                                             struct span key)
 {
     const struct kv_range_result *r = &x->found.ops[source].range;
@@ -519,7 +415,7 @@ static bool is_object(const struct kv_version *v)
  * because it holds unrelated properties.
  *
  * A PART_COPY source never causes an omission, because the client may discard that source. */
-static bool is_left_out(struct property_writer *x, size_t source, const struct kv_version *v)
+static bool is_left_out(struct source_reader *x, size_t source, const struct kv_version *v)
 {
     const struct spring_ask *a = x->call->spring;
     struct span key = relative_key(x, source, v);
@@ -528,7 +424,7 @@ static bool is_left_out(struct property_writer *x, size_t source, const struct k
     bool inherited = !span_equal(a->environments[level], a->owners[level]);
     if (object ? !key.len || !inherited : !resolve_has_references(kv_value(v)))
         return false;
-    struct span name = set_name(x, key);
+    struct span name = spring_set_name(&x->name, key);
     for (const struct part *p = x->parts.items; p < x->part; p++) {
         x->work++;
         if (object && p->application != x->part->application)
@@ -540,19 +436,35 @@ static bool is_left_out(struct property_writer *x, size_t source, const struct k
     return false;
 }
 
-/* True if the config belongs to the property source being written. The JSON object at the key
+/* True if the config belongs to the property source being read. The JSON object at the key
  * "APPLICATION/" always does; its fields are filtered one by one as it is flattened. */
-static bool is_in_part(struct property_writer *x, const struct kv_version *v)
+static bool is_in_part(struct source_reader *x, const struct kv_version *v)
 {
     struct span key = relative_key(x, x->part->source, v);
     if (!key.len && is_object(v)) {
         x->work += x->part->kind == PART_MAIN ? 0 : kv_value(v).len;
         return true;
     }
-    return !span_is(key, NUMBERS) && part_holds(x, x->part, set_name(x, key));
+    return !span_is(key, NUMBERS) && part_holds(x, x->part, spring_set_name(&x->name, key));
 }
 
-static void write_properties(struct property_writer *x, const struct part *part)
+static struct spring_config *copy_config(struct source_reader *x, const struct kv_version *v, struct span value)
+{
+    struct spring_config *c = ARENA_NEW(x->arena, struct spring_config);
+    c->key = arena_copy(x->arena, relative_key(x, x->part->source, v));
+    /* A value that references have changed is in the arena already. */
+    c->value = value.data == kv_value(v).data ? arena_copy(x->arena, value) : value;
+    c->type = v->type;
+    x->response->encoder.input_bytes += c->key.len + value.len;
+    /* is_in_part has charged for the repeated copies of the object at "APPLICATION/". */
+    if (c->key.len || x->part->kind == PART_MAIN || !is_object(v))
+        x->output += c->key.len + value.len;
+    if (x->response->format != SPRING_SOURCES)
+        x->output += (size_t)SPRING_NAME_COPIES * SPRING_NODE_COST;
+    return c;
+}
+
+static void read_configs(struct source_reader *x, const struct part *part, struct spring_config **tail)
 {
     size_t source = part->source;
     const struct kv_range_result *found = &x->found.ops[source].range;
@@ -570,7 +482,8 @@ static void write_properties(struct property_writer *x, const struct part *part)
         enum err e = resolve(r, full, r->chain[0], kv_value(v), v->type, &value);
         x->work += resolve_reset_limits(r);
         if (e == ERR_OK) {
-            write_property(x, relative_key(x, source, v), value, v->type);
+            *tail = copy_config(x, v, value);
+            tail = &(*tail)->next;
             continue;
         }
         /* Fail the whole request if a reference cannot be resolved. If the text "${secret:PATH}"
@@ -628,7 +541,7 @@ static struct span part_name(const struct spring_ask *a, const struct part *p, s
         span_text(arena_format(arena, " (document %lld for %s)", (long long)p->document, profile)));
 }
 
-static struct part part_of(const struct property_writer *x, enum part_kind kind, size_t source,
+static struct part part_of(const struct source_reader *x, enum part_kind kind, size_t source,
                            json_int_t document)
 {
     return (struct part){ .kind = kind,
@@ -647,7 +560,7 @@ static bool outranks(const struct part *p, const struct part *q)
 /* Inserts `p`, the property source for one document of a multi-document Spring file, into x->parts.
  * Such sources are at the end of that list, sorted by precedence. Returns false if `p` is already
  * there. */
-static bool insert_document(struct property_writer *x, struct part p)
+static bool insert_document(struct source_reader *x, struct part p)
 {
     size_t n = x->parts.n, at = n;
     while (at && x->parts.items[at - 1].kind != PART_MAIN && outranks(&p, &x->parts.items[at - 1]))
@@ -663,7 +576,7 @@ static bool insert_document(struct property_writer *x, struct part p)
 
 /* Parses a source's "@on-profile" config, and adds a property source for each document in it.
  * Returns false if the config is malformed. */
-static bool read_numbers(struct property_writer *x, size_t source, struct span json)
+static bool read_numbers(struct source_reader *x, size_t source, struct span json)
 {
     bool base = is_base(x->call->spring, source);
     const char *name;
@@ -686,7 +599,7 @@ static bool read_numbers(struct property_writer *x, size_t source, struct span j
                         "1,000 documents: merge documents, or move them to files of their profiles";
         }
         if (!base)
-            json_object_setn_new_nocheck(x->contested, name, root_len(span_text(name)),
+            json_object_setn_new_nocheck(x->contested, name, spring_root_len(span_text(name)),
                                          json_true());
     }
     return json_is_object(x->numbers[source]);
@@ -696,7 +609,7 @@ static bool read_numbers(struct property_writer *x, size_t source, struct span j
  * index of the first source of the environment "default". Environments that rank below "default"
  * are skipped. A profile that inherits from an environment other than "default" is skipped too,
  * because that parent's values would override the profile's documents. */
-static void add_documents(struct property_writer *x, size_t base)
+static void add_documents(struct source_reader *x, size_t base)
 {
     const struct spring_ask *a = x->call->spring;
     size_t end = base + a->n_applications;
@@ -720,7 +633,7 @@ static void add_documents(struct property_writer *x, size_t base)
         insert_document(x, part_of(x, PART_COPY, i, 0));
 }
 
-static void open_parts(struct property_writer *x)
+static void open_parts(struct source_reader *x)
 {
     size_t i = 0;
     CHECK(x->found.n_ops <= KV_OPS_MAX);
@@ -732,7 +645,7 @@ static void open_parts(struct property_writer *x)
         VEC_PUSH(&x->parts, x->arena->alloc, part_of(x, PART_MAIN, i, 0));
 }
 
-static void close_parts(struct property_writer *x)
+static void close_parts(struct source_reader *x)
 {
     for (size_t i = 0; i < x->found.n_ops; i++)
         json_decref(x->numbers[i]);
@@ -742,53 +655,39 @@ static void close_parts(struct property_writer *x)
 
 /* ---- responses ---- */
 
-static void write_sources(struct property_writer *x, int64_t revision)
+static struct span write_head(const struct spring_ask *a, int64_t revision, struct arena *arena)
 {
-    const struct spring_ask *a = x->call->spring;
-    struct jsonw *w = &x->w;
-    jsonw_object(w);
+    struct jsonw *w = http_json_begin(arena);
     jsonw_put_text(w, "name", a->name);
     jsonw_put_texts(w, "profiles", a->profiles, a->n_profiles);
     jsonw_name(w, "label");
     a->label.len ? jsonw_text(w, a->label) : jsonw_raw(w, SPAN("null"));
-    jsonw_put_string(w, "version", arena_format(x->arena, "%lld", (long long)revision));
+    jsonw_put_string(w, "version", arena_format(arena, "%lld", (long long)revision));
     jsonw_put_raw(w, "state", SPAN("null"));
-    jsonw_put_array(w, "propertySources");
-    /* Send empty sources too. On a refresh, the client keeps the old values of a source that is
-     * missing from the response. */
-    for (size_t i = 0; i < x->parts.n && may_continue(x); i++) {
-        jsonw_object(w);
-        jsonw_put_text(w, "name", part_name(a, &x->parts.items[i], x->arena));
-        jsonw_put_object(w, "source");
-        write_properties(x, &x->parts.items[i]);
-        jsonw_object_end(w);
-        jsonw_object_end(w);
-    }
-    jsonw_array_end(w);
-    jsonw_object_end(w);
+    return arena_take(arena, w->out);
 }
 
-static void write_file(struct property_writer *x)
+static void read_sources(struct source_reader *x, int64_t revision)
 {
     const struct spring_ask *a = x->call->spring;
-    struct spring_file file = { .format = a->format,
-                                .placeholders = a->placeholders,
-                                .sources = json_array(),
-                                .arena = x->arena,
-                                .out = x->w.out };
-    for (size_t i = x->parts.n; i-- > 0 && may_continue(x);) {
-        x->source = json_object();
-        json_array_append_new(file.sources, x->source);
-        write_properties(x, &x->parts.items[i]);
+    struct spring_response *r = x->response = ARENA_NEW(x->arena, struct spring_response);
+    *r = (struct spring_response){ .encoder = { .encode = spring_response_encode, .close = spring_response_close },
+        .format = a->format, .placeholders = a->placeholders, .head = write_head(a, revision, x->arena),
+        .sources = ARENA_ARRAY(x->arena, struct spring_source, x->parts.n + 1),
+        .bytes_max = x->call->answer_bytes_max };
+    for (; r->n < x->parts.n && may_continue(x); r->n++) {
+        const struct part *p = &x->parts.items[r->n];
+        struct spring_source *s = &r->sources[r->n];
+        s->name = part_name(a, p, x->arena);
+        s->filter = filter_of(x, p);
+        json_incref(s->filter.numbers);
+        json_incref(s->filter.contested);
+        read_configs(x, p, &s->configs);
     }
-    if (may_continue(x) && x->err == ERR_OK) {
-        file.budget = ANSWER_BYTES_MAX - x->work;
-        x->err = spring_file_write(&file, &x->detail);
-    }
-    json_decref(file.sources);
+    r->work = x->work;
 }
 
-static struct kv_range_result keys_below(const struct property_writer *x, struct span prefix,
+static struct kv_range_result keys_below(const struct source_reader *x, struct span prefix,
                                          int64_t limit)
 {
     struct kv_range_result found;
@@ -806,7 +705,7 @@ static struct kv_range_result keys_below(const struct property_writer *x, struct
  * "default", the requested environments and all declared ones. Spring's client starts by requesting
  * only the profile "default", and that request must succeed even if the branch has configs only for
  * other profiles. */
-static bool branch_exists(const struct property_writer *x)
+static bool branch_exists(const struct source_reader *x)
 {
     const struct spring_ask *a = x->call->spring;
     struct span records = keys_prefix(KEYS_ENV);
@@ -829,7 +728,7 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
 {
     const struct spring_ask *a = c->spring;
     const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
-    struct property_writer x = { .call = c,
+    struct source_reader x = { .call = c,
                                  .arena = arena,
                                  .found = configs_apply_rollout_view(c, view, &reply->txn, arena),
                                  .resolving = { .world = c->world,
@@ -840,7 +739,6 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
                                                 .secrets = true,
                                                 .chain = a->environments,
                                                 .levels = a->n_environments } };
-    struct buf b;
     if (a->branch.len && !branch_exists(&x)) {
         http_build_error(ERR_NOT_FOUND,
                          "no such label: use main, a revision, or a branch with configs below "
@@ -848,22 +746,17 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
                          arena, out);
         return;
     }
-    buf_open(&b, arena->alloc);
     buf_open(&x.name, arena->alloc);
-    jsonw_open(&x.w, &b);
     open_parts(&x);
-    if (a->format == SPRING_SOURCES)
-        write_sources(&x, c->revision ? c->revision : reply->revision);
-    else
-        write_file(&x);
+    read_sources(&x, c->revision ? c->revision : reply->revision);
     close_parts(&x);
     buf_close(&x.name);
     if (may_continue(&x) && x.err == ERR_OK) {
         bool json = a->format == SPRING_SOURCES || a->format == SPRING_JSON;
-        http_answer_set_body(out, 200, json ? "application/json" : "text/plain;charset=UTF-8", &b,
-                             arena);
+        *out = (struct http_answer){ .status = 200, .encoder = &x.response->encoder };
+        http_answer_add_header(out, "content-type", json ? SPAN("application/json") : SPAN("text/plain;charset=UTF-8"));
     } else {
-        buf_close(&b);
+        encoder_close(&x.response->encoder);
         http_build_error(x.err, x.detail, arena, out);
     }
     if (x.resolving.revealed)

@@ -1,0 +1,141 @@
+/* Runs encoders on the core thread or on worker threads. */
+#include "node/call/encode.h"
+#include "base/check.h"
+#include "node/call/call_int.h"
+
+enum {
+    ENCODE_THREADS = 2,
+    INLINE_INPUT_BYTES = 256 << 10,
+    INLINE_BUDGET_BYTES = 2 << 20,
+};
+
+struct encode_job {
+    struct job job; /* must be first */
+    struct work work;
+    struct call *call;
+    struct encoder *encoder;
+    call_encoded_fn *done;
+    void *context;
+    bool started;
+    struct alloc heap;
+    struct arena arena;
+    struct encoded result;
+};
+
+/* Jobs wait here and not in the worker's queue, so that a client that gives up leaves neither work
+ * nor memory behind. */
+struct encode_queue {
+    struct worker *worker;
+    VEC(struct encode_job *) waiting;
+};
+
+static void dequeue(struct encode_queue *q, const struct encode_job *j)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < q->waiting.n; i++)
+        if (q->waiting.items[i] != j)
+            q->waiting.items[kept++] = q->waiting.items[i];
+    q->waiting.n = kept;
+}
+
+static void start_next(struct encode_queue *q)
+{
+    if (!q->waiting.n || thread_count_jobs(q->worker) >= ENCODE_THREADS)
+        return;
+    struct encode_job *j = q->waiting.items[0];
+    dequeue(q, j);
+    j->started = true;
+    call_hold(j->call);
+    thread_submit(q->worker, &j->job);
+}
+
+static void run_job(struct job *job)
+{
+    struct encode_job *j = (struct encode_job *)job;
+    jsonr_use_on_thread(&j->heap);
+    j->result = j->encoder->encode(j->encoder, SIZE_MAX, &j->arena);
+    jsonr_use_on_thread(NULL);
+}
+
+static void finish_job(struct job *job)
+{
+    struct encode_job *j = (struct encode_job *)job;
+    struct node *n = j->call->node;
+    if (call_release_hold(j->call)) {
+        work_pop(j->call, &j->work);
+        j->done(j->call, j->context, &j->result);
+    }
+    encoder_close(j->encoder);
+    arena_close(&j->arena);
+    CHECK(j->heap.used == 0);
+    start_next(n->state.serve->encode_queue);
+    node_request_loop_iteration(n);
+}
+
+static void on_call_ended(struct call *call)
+{
+    struct encode_job *j =
+        (struct encode_job *)((char *)call->work - offsetof(struct encode_job, work));
+    if (j->started)
+        return;
+    dequeue(call->node->state.serve->encode_queue, j);
+    encoder_close(j->encoder);
+}
+
+static void enqueue(struct call *call, struct encoder *encoder, call_encoded_fn *done,
+                    void *context)
+{
+    static const struct work_ops ops = { .gone = on_call_ended };
+    struct node *n = call->node;
+    struct encode_queue *q = n->state.serve->encode_queue;
+    if (!q) {
+        q = n->state.serve->encode_queue = mem_zero(&n->alloc, sizeof(*q));
+        q->worker = thread_pool_open(&n->alloc, n->loop, "confman-encode", THREAD_BACKGROUND,
+                                     ENCODE_THREADS);
+    }
+    struct encode_job *j = ARENA_NEW(&call->arena, struct encode_job);
+    *j = (struct encode_job){ .job = { .run = run_job, .done = finish_job },
+                              .call = call,
+                              .encoder = encoder,
+                              .done = done,
+                              .context = context };
+    alloc_heap(&j->heap);
+    j->heap.wipes = n->alloc.wipes;
+    arena_open(&j->arena, &j->heap);
+    call_record_read_point(call);
+    work_push(call, &j->work, &ops);
+    VEC_PUSH(&q->waiting, &n->alloc, j);
+    start_next(q);
+}
+
+void call_encode(struct call *call, struct encoder *encoder, call_encoded_fn *done, void *context)
+{
+    struct arena scratch;
+    struct encoded result = { .err = call_reserve_response_memory(call, encoder->input_bytes) };
+    bool costly = result.err == ERR_OK;
+    arena_open(&scratch, call->arena.alloc);
+    if (result.err == ERR_OK && encoder->input_bytes <= INLINE_INPUT_BYTES) {
+        result = encoder->encode(encoder, INLINE_BUDGET_BYTES, &scratch);
+        costly = result.err == ERR_ANSWER_TOO_LARGE;
+    }
+    if (costly) {
+        enqueue(call, encoder, done, context);
+    } else {
+        done(call, context, &result);
+        encoder_close(encoder);
+    }
+    arena_close(&scratch);
+}
+
+void call_encode_shut_down(struct node *n)
+{
+    struct encode_queue *q = n->state.serve->encode_queue;
+    if (!q)
+        return;
+    while (thread_count_jobs(q->worker))
+        thread_drain(q->worker);
+    thread_close(q->worker);
+    VEC_CLOSE(&q->waiting, &n->alloc);
+    mem_free(&n->alloc, q, sizeof(*q));
+    n->state.serve->encode_queue = NULL;
+}

@@ -1,0 +1,18 @@
+/* encode: writes costly response bodies on worker threads, so that other clients do not wait.
+ *
+ * The cost of a body is not known in advance. An encoder with a small input is therefore tried on
+ * the core thread first, with a small budget, so that an ordinary response never waits for a
+ * worker. */
+#pragma once
+#include "api/http/encoder.h"
+
+struct call;
+struct node;
+
+/* Must answer the call. The result is valid only during the callback. */
+typedef void call_encoded_fn(struct call *call, void *context, const struct encoded *result);
+
+/* Runs and closes the encoder. Calls `done` at once or later, unless the call ends first. */
+void call_encode(struct call *call, struct encoder *encoder, call_encoded_fn *done, void *context);
+/* Ends the worker threads. All calls must have ended. */
+void call_encode_shut_down(struct node *n);
