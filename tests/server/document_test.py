@@ -328,8 +328,13 @@ class OwnServerTest(Case):
                       f"role grant-permission app read {secret}", "auth enable"):
             cli(self.node, *words.split())
         self.user, app, tree = "root", ("-u", "app:pw"), f"default/{self.app}/?recurse"
-        for answer in self.kv(tree), self.kv("default/?recurse", *app), self.kv("default/x", *app):
+        for answer in self.kv(tree), self.kv("default:json", *app), self.kv("default/x?keys", *app):
             self.assert_refused(answer, 403)
+        self.assert_refused(self.kv("default/x", *app), 403)
+        self.put("-hidden", "h")
+        self.put("-hidden-reference", "${%s-hidden}" % self.app)
+        self.assertEqual([entry["Key"] for entry in self.kv("default/?recurse", *app).json],
+                         [f"configs/default/{self.app}{key}" for key in ("-host", "/url")])
         self.assert_refused(self.document(), 401)
         document = self.poll(self.document("", *app), "", *app)
         keys = self.block(self.kv(tree, *app), tree, *app)
@@ -338,6 +343,8 @@ class OwnServerTest(Case):
         cli(self.node, "--user", "root:pw", "role", "revoke-permission", "app", own + "-host")
         self.assert_refused(keys.result(), 403, "/url ")
         waiting = self.poll(self.document("", "-u", "root:pw"), "", "-u", "root:pw")
+        self.poll(self.document("", "-u", "root:pw"), "", "-u", "root:pw",
+                  "--http2-prior-knowledge")
         self.node.stop()
         self.assert_refused(waiting.result(), 503)
         with open(self.node.audit, encoding="utf-8") as f:

@@ -1,10 +1,11 @@
 """The items of a request share one budget, so its work is not the product of their limits."""
 import json
+import select
 
 import pytest
 
 from lib.eureka import info
-from lib.node import ServerTest, confman_only
+from lib.node import ServerTest, confman_only, wait_until
 from lib.protocols import Exchange, b64
 
 
@@ -34,6 +35,40 @@ class RequestBudget(ServerTest):
         self.must("POST", "/v1/txn?dry_run=true", dict(changes=changes[:1]))
         refused = self.ask("POST", "/v1/txn?dry_run=true", dict(changes=changes))
         self.assertIn(b"change fewer keys at once", refused.body)
+
+    def test_other_clients_are_served_while_a_large_file_is_encoded(self):
+        name = "é" * 20
+        self.must("PUT", "/v1/config/wide/k", dict(value={name: [7] * 40000}))
+        for i in range(30):
+            self.must("PUT", "/v1/config/deep/k%d" % i,
+                      dict(value=json.loads("[" * 30 + "7," * 19999 + "7" + "]" * 30)))
+
+        def overtaken(path, ending, count):
+            large, served = Exchange(self.node.port, "GET", path, None, {}, 120), 0
+            while served < 5 and not select.select([large.connection.sock], [], [], 0)[0]:
+                self.must("GET", "/spring/small-default.yml")
+                served += 1
+            self.assertEqual(large.read().body.count(ending), count)
+            return served == 5
+
+        for case in (("/spring/wide/default", b'":7', 40000),
+                     ("/spring/wide-default.yml", b" 7\n", 40000),
+                     ("/v1/document?prefix=wide&format=properties", b"=7\n", 40000),
+                     ("/v1/export?prefix=deep/&format=yaml", b" 7\n", 600000)):
+            wait_until(lambda case=case: overtaken(*case), 60, case[0])
+            # Clients give up while their files are being encoded or are waiting for that.
+            abandoned = [Exchange(self.node.port, "GET", case[0], None, {}, 120) for _ in range(4)]
+            self.must("GET", "/version")
+            for exchange in abandoned:
+                exchange.close()
+
+    def test_a_page_of_large_values_ends_early(self):
+        for route in "/v1/config", "/v1/keys":
+            for i in range(18):
+                self.must("PUT", "%s/page/%d" % (route, i), dict(value="x" * (1 << 20)))
+            first = self.must("GET", route + "?prefix=page/").json
+            last = self.must("GET", route + "?prefix=page/&page_token=" + first["next_page_token"])
+            self.assertEqual((len(first["items"]), len(last.json["items"])), (16, 2))
 
     def test_diffs_become_coarse(self):
         for environment, period in (("one", 97), ("two", 101)):

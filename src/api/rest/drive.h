@@ -38,7 +38,8 @@ static inline void drive_export(struct drive *d, const struct reply *reply)
     buf_open(&file, &d->heap);
     for (bool over = false; e == ERR_OK && !over;)
         e = rest_export_append_page(x, d->m.kv, &d->arena, &file, &over);
-    http_answer_set_body(&d->answer, 200, (const char *)rest_export_content_type(&d->call).data, &file, &d->arena);
+    http_answer_set_body(&d->answer, 200, (const char *)rest_export_content_type(&d->call).data,
+                         &file, &d->arena);
     if (e != ERR_OK)
         http_build_error(e, rest_export_error_message(x), &d->arena, &d->answer);
     rest_export_close(x);

@@ -381,9 +381,6 @@ static bool expand_text(struct resolving *r, const struct frame *at, struct span
 
 /* ---- JSON ---- */
 
-static bool expand_json(struct resolving *r, const struct frame *at, const struct jdoc *v,
-                        struct jsonw *w);
-
 static bool is_single_reference(struct span text)
 {
     const uint8_t *end = span_starts(text, SPAN("${")) ? memchr(text.data, '}', text.len) : NULL;
@@ -411,56 +408,75 @@ static bool expand_string(struct resolving *r, const struct frame *at, struct sp
     return good;
 }
 
-static bool expand_children(struct resolving *r, const struct frame *at, const struct jdoc *v,
-                            struct jsonw *w)
+/* Returns the next string of the JSON text that is not a name, with its quotes, and moves *at past
+ * it. Returns an empty span if there is none. */
+static struct span next_string_value(struct span json, size_t *at)
 {
-    bool good = true;
-    for (uint32_t i = 0; i < v->n && good; i++) {
-        if (v->type == JDOC_OBJECT)
-            jsonw_key(w, v->items[i].name);
-        good = expand_json(r, at, &v->items[i], w);
+    for (const uint8_t *quote;
+         *at < json.len && (quote = memchr(json.data + *at, '"', json.len - *at));) {
+        size_t start = (size_t)(quote - json.data), end = start + 1;
+        for (; end < json.len && json.data[end] != '"'; end++)
+            if (json.data[end] == '\\')
+                end++;
+        if (end++ >= json.len)
+            break;
+        for (*at = end; *at < json.len && json.data[*at] <= ' ';)
+            ++*at;
+        if (*at == json.len || json.data[*at] != ':')
+            return span_of(quote, end - start);
     }
-    return good;
+    return SPAN_NONE;
 }
 
-static bool expand_json(struct resolving *r, const struct frame *at, const struct jdoc *v,
-                        struct jsonw *w)
+static const struct jdoc *find_string_value(const struct jdoc *v, size_t *skip)
 {
-    bool good = true;
-    if (v->type == JDOC_STRING && resolve_has_references(v->text)) {
-        good = expand_string(r, at, v->text, w);
-        if (!good && at->depth == 0 && !r->pointer.data) {
-            struct buf b;
-            buf_open(&b, r->arena->alloc);
-            jdoc_pointer(v, &b);
-            r->pointer = arena_take(r->arena, &b);
-        }
-    } else if (v->type == JDOC_ARRAY) {
-        jsonw_array(w);
-        good = expand_children(r, at, v, w);
-        jsonw_array_end(w);
-    } else if (v->type == JDOC_OBJECT) {
-        jsonw_object(w);
-        good = expand_children(r, at, v, w);
-        jsonw_object_end(w);
-    } else {
-        config_write_json(w, v);
-    }
-    return good;
+    const struct jdoc *found = v->type == JDOC_STRING && !(*skip)-- ? v : NULL;
+    for (uint32_t i = 0; v->type >= JDOC_ARRAY && i < v->n && !found; i++)
+        found = find_string_value(&v->items[i], skip);
+    return found;
 }
 
-/* The parsed tree is many times larger than its text, so it is kept out of the request's arena. */
-static bool expand_document(struct resolving *r, const struct frame *at, struct span json,
-                            struct jsonw *w)
+/* Sets r->pointer to the string value with this index. */
+static void locate_failure(struct resolving *r, struct span json, size_t index,
+                           struct arena *scratch)
 {
-    struct arena scratch;
     struct jdoc *doc;
     struct jdoc_fault fault;
+    struct buf b;
+    if (r->pointer.data || jdoc_read(json, scratch, &doc, &fault) != ERR_OK)
+        return;
+    buf_open(&b, r->arena->alloc);
+    jdoc_pointer(find_string_value(doc, &index), &b);
+    r->pointer = arena_take(r->arena, &b);
+}
+
+/* Parses only the strings with references, and copies the rest. A tree of the whole value would cost
+ * many times more. Stored JSON is written by config_write_json, which never escapes "${". */
+static bool expand_document(struct resolving *r, const struct frame *at, struct span json,
+                            struct buf *out)
+{
+    struct arena scratch;
+    struct span quoted;
+    size_t next = 0, copied = 0;
+    bool good = true;
     arena_open(&scratch, r->arena->alloc);
-    bool good = jdoc_read(json, &scratch, &doc, &fault) == ERR_OK
-                    ? expand_json(r, at, doc, w)
-                    : fail_reference(r, ERR_REFERENCE_LIMIT,
-                                     "stands in what is too large or too deep", SPAN("..."));
+    for (size_t i = 0; good && (quoted = next_string_value(json, &next)).len; i++) {
+        struct jdoc *string;
+        struct jdoc_fault fault;
+        if (!memchr(quoted.data, '$', quoted.len) || !resolve_has_references(quoted))
+            continue;
+        size_t start = (size_t)(quoted.data - json.data);
+        buf_put(out, json.data + copied, start - copied);
+        copied = start + quoted.len;
+        good = jdoc_read(quoted, &scratch, &string, &fault) == ERR_OK
+                   ? expand_string(r, at, string->text, &(struct jsonw){ out, false })
+                   : fail_reference(r, ERR_REFERENCE_LIMIT, "is in a string that is too large",
+                                    SPAN("..."));
+        if (!good && at->depth == 0)
+            locate_failure(r, json, i, &scratch);
+        arena_reset(&scratch);
+    }
+    buf_span(out, span_from(json, copied));
     arena_close(&scratch);
     return good;
 }
@@ -469,7 +485,6 @@ static bool expand_value(struct resolving *r, const struct frame *at, struct fou
                          struct found *out)
 {
     struct buf b;
-    struct jsonw w;
     bool text = in.type == KV_STRING || (in.type == KV_BYTES && utf8_valid(in.value)), good = false;
     *out = in;
     if (r->secrets || r->hashes_templates)
@@ -477,8 +492,7 @@ static bool expand_value(struct resolving *r, const struct frame *at, struct fou
     if (!resolve_has_references(in.value) || (!text && in.type != KV_JSON))
         return true;
     buf_open(&b, r->arena->alloc);
-    jsonw_open(&w, &b);
-    good = text ? expand_text(r, at, in.value, &b) : expand_document(r, at, in.value, &w);
+    good = text ? expand_text(r, at, in.value, &b) : expand_document(r, at, in.value, &b);
     out->value = good ? arena_copy(r->arena, buf_all(&b)) : SPAN_NONE;
     if (r->revealed)
         mem_wipe(b.data, b.len);

@@ -114,7 +114,7 @@ struct call {
     bool bounded;        /* the caller accepts state up to staleness_ms old */
     int64_t staleness_ms;
     const struct read_point *read_point; /* NULL unless the response is sent after the read */
-    uint32_t place;             /* index in the node's list of all calls */
+    uint32_t place;                      /* index in the node's list of all calls */
     uint32_t standing_place;    /* 1-based index in the list of long-lived calls; 0 if absent */
     size_t answer_bytes;        /* bytes reserved for a large response until it is sent */
     int64_t retry_ms;           /* delay to suggest before a retry; 0 for none */

@@ -52,8 +52,8 @@ struct serve {
     VEC(struct hashing *) hashings;
     VEC(struct evaluation *) evaluations;
     VEC(struct long_range *) readings;
-    size_t readings_open; /* number of large range reads that have started */
-    size_t reading_at;    /* round-robin position among the large range reads */
+    size_t readings_open;              /* number of large range reads that have started */
+    size_t reading_at;                 /* round-robin position among the large range reads */
     struct encode_queue *encode_queue; /* NULL until the first costly response */
     VEC(struct export_stream *) exports;
     size_t export_at; /* round-robin position in `exports` */

@@ -76,8 +76,13 @@ void call_end_leaderless(struct node *n)
 void call_stop_all(struct node *n)
 {
     call_notify_health_watchers(n);
-    while (n->state.serve->standing.n)
-        call_end(n->state.serve->standing.items[n->state.serve->standing.n - 1], ERR_STOPPED);
+    while (n->state.serve->standing.n) {
+        struct call *call = n->state.serve->standing.items[n->state.serve->standing.n - 1];
+        call_end(call, ERR_STOPPED);
+        /* An HTTP/2 call would stay in the list until its stream closes. */
+        if (call->standing_place)
+            call_cleanup(call);
+    }
 }
 
 /* etcd clients expect a URL. An address without a scheme gets https if members use TLS, and http

@@ -81,7 +81,9 @@ struct entry_encoder {
 static void build_entry(const struct entry_encoder *x, struct span value, struct arena *arena,
                         struct http_answer *out)
 {
-    struct coordinate_entry entry = { .key = x->asked.name, .value = value, .created = 1, .modified = x->index };
+    struct coordinate_entry entry = {
+        .key = x->asked.name, .value = value, .created = 1, .modified = x->index
+    };
     consul_build_kv_response(&x->asked, &entry, 1, arena, out);
 }
 
@@ -116,9 +118,12 @@ static void respond_with_document(const struct config_query *c, const struct con
     struct document d = { c->format, c->poll.text, r->configs, r->n };
     struct entry_encoder *x = ARENA_NEW(&call->arena, struct entry_encoder);
     x->document = document_create_encoder(&d, &call->arena);
-    x->encoder = (struct encoder){ .encode = encode_entry, .input_bytes = x->document->input_bytes };
+    x->encoder =
+        (struct encoder){ .encode = encode_entry, .input_bytes = x->document->input_bytes };
     x->asked = (struct consul_call){ .name = arena_copy(&call->arena, q->call.name),
-        .raw = q->call.raw, .recurse = q->call.recurse, .keys = q->call.keys };
+                                     .raw = q->call.raw,
+                                     .recurse = q->call.recurse,
+                                     .keys = q->call.keys };
     x->index = index;
     build_entry(x, SPAN_NONE, &call->arena, &x->head);
     consul_add_meta_headers(q, (uint64_t)index, &x->head);
@@ -136,8 +141,11 @@ static void respond_with_entries(const struct config_query *c, const struct conf
     arena_open(&scratch, &call->node->alloc);
     struct coordinate_entry *entries = ARENA_ARRAY(&scratch, struct coordinate_entry, r->n + 1);
     for (size_t i = 0; i < r->n; i++) {
-        entries[i] = (struct coordinate_entry){ .key = ARENA_JOIN(&scratch, c->folder, r->configs[i].key),
-            .value = r->configs[i].value, .created = 1, .modified = index };
+        entries[i] =
+            (struct coordinate_entry){ .key = ARENA_JOIN(&scratch, c->folder, r->configs[i].key),
+                                       .value = r->configs[i].value,
+                                       .created = 1,
+                                       .modified = index };
         bytes += consul_kv_estimate_entry_bytes(entries[i].key, entries[i].value.len);
     }
     enum err e = call_reserve_response_memory(call, bytes);
@@ -179,7 +187,8 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
         index = loaded;
     bool changed = c->has_waited ? r->tag != c->tag : index > known;
     if (changed || r->expired) {
-        (c->is_document ? respond_with_document : respond_with_entries)(c, r, index > known ? index : known);
+        (c->is_document ? respond_with_document
+                        : respond_with_entries)(c, r, index > known ? index : known);
         return true;
     }
     c->has_waited = true;
@@ -229,6 +238,7 @@ static bool parse_key(struct consul_query *q, struct config_query *c)
     c->is_document = format.data != NULL;
     c->poll.text = c->is_document ? document_add_trailing_slash(rest, arena) : rest;
     c->poll.exact = !c->is_document && !q->call.recurse && !q->call.keys;
+    c->poll.filterable = !c->is_document;
     c->folder = ARENA_JOIN(arena, prefix, SPAN("/"), c->poll.environment, SPAN("/"));
     return environment_name_is_valid(c->poll.environment) &&
            (!c->is_document || document_parse_format(format, &c->format));

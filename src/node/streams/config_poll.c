@@ -37,15 +37,44 @@ static struct delivery_scope scope_of(const struct config_poll *p)
 
 /* Returns the config's store key in the nearest environment that defines it, or in the requested
  * environment if none does. */
-static struct span find_effective_key(struct config_poll *p, const struct kv *kv)
+static struct span find_effective_key(struct config_poll *p, struct span name, struct arena *arena)
 {
+    const struct kv *kv = p->request.call->node->machine.kv;
     struct rollout_view rollouts = rollouts_of(p);
     for (size_t i = 0; i < p->n_levels; i++) {
-        struct span key = config_build_store_key(&p->arena, p->levels[i], p->text);
+        struct span key = config_build_store_key(arena, p->levels[i], name);
         if (rollout_select_version(&rollouts, key, kv_get(kv, key, 0)))
             return key;
     }
-    return config_build_store_key(&p->arena, p->environment, p->text);
+    return config_build_store_key(arena, p->environment, name);
+}
+
+static bool may_read_config(void *context, struct span name)
+{
+    struct config_poll *p = context;
+    struct arena scratch;
+    arena_open_small(&scratch, p->arena.alloc);
+    bool allowed = call_is_item_allowed(
+        &p->request, call_key_resource(CALL_READ, find_effective_key(p, name, &scratch)));
+    arena_close(&scratch);
+    return allowed;
+}
+
+/* A filtered list still needs a readable part in each environment. A revoked grant, or one that
+ * lacks a parent environment, is thus an error, and does not look like deleted configs. */
+static struct call_resource prefix_resource(struct config_poll *p, struct span environment)
+{
+    const struct call_request *request = &p->request;
+    struct auth_permission part;
+    struct call_resource all = call_prefix_resource(
+        CALL_READ, config_build_store_key(&p->arena, environment, p->text), &p->arena);
+    if (!p->filterable || call_authorize_item(request, all) != ERR_PERMISSION_DENIED ||
+        !auth_first_readable(request->call->node->machine.auth, request->user, all.key,
+                             all.range_end, &p->arena, &part))
+        return all;
+    p->filtered = true;
+    all.verb = CALL_USER;
+    return all;
 }
 
 /* Requires the same permissions as GET /v1/config/KEY, or as listing configs with `resolve`. */
@@ -56,13 +85,12 @@ static enum err describe(struct call_request *request)
     arena_reset(&p->arena);
     p->n_levels = environment_load_ancestry(n->machine.kv, p->environment, 0, &p->arena, p->levels);
     struct call_resource *all = ARENA_ARRAY(&p->arena, struct call_resource, p->n_levels);
+    p->filtered = false;
     request->resources = all;
     request->n_resources = p->exact ? 1 : p->n_levels;
     for (size_t i = 0; i < request->n_resources; i++)
-        all[i] = p->exact ? call_key_resource(CALL_READ, find_effective_key(p, n->machine.kv))
-                          : call_prefix_resource(
-                                CALL_READ, config_build_store_key(&p->arena, p->levels[i], p->text),
-                                &p->arena);
+        all[i] = p->exact ? call_key_resource(CALL_READ, find_effective_key(p, p->text, &p->arena))
+                          : prefix_resource(p, p->levels[i]);
     if (replica_is_stalled(n) && !request->call->bounded)
         return ERR_UNHEALTHY;
     return region_check_configs_complete(n->machine.region);
@@ -198,7 +226,9 @@ static void run(struct call_request *request)
                                     .waited_ms =
                                         p->pending_since_ms ? now_ms - p->pending_since_ms : 0,
                                     .wants_values = true,
-                                    .without_secrets = p->without_secrets };
+                                    .without_secrets = p->without_secrets,
+                                    .is_listed = p->filtered ? may_read_config : NULL,
+                                    .context = p };
     struct resolved_read r;
     stop_waiting(p);
     resolved_view_reader_open(&r, &query, resolved_views_get_hash_keys(request->call->node));

@@ -30,6 +30,9 @@ struct config_poll {
     struct span environment, text, labels;
     bool exact;           /* `text` is a key, not a prefix */
     bool without_secrets; /* omit the configs that contain a secret, and read no secrets */
+    /* Omit the configs that the caller may not read, instead of refusing the prefix. Needs
+     * without_secrets. */
+    bool filterable;
     int64_t wait_ms;
     /* Called after each read. Returns false to wait for a change, which is not allowed after an
      * error or if result->expired is set. If it returns true, the rules of call_ops.run apply. */
@@ -41,6 +44,7 @@ struct config_poll {
     struct arena arena;
     struct span levels[ENVIRONMENT_LEVELS_MAX];
     size_t n_levels;
+    bool filtered; /* the caller may read only a part of the prefix */
     int64_t deadline_ms;
     /* When the poll began to wait for an external provider; 0 if it is not waiting. */
     int64_t pending_since_ms;

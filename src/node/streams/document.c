@@ -33,7 +33,8 @@ static void on_encoded(struct call *call, void *context, const struct encoded *f
 {
     const struct document_poll *d = context;
     struct http_answer a = { .status = 200, .body = file->body };
-    enum err e = file->err == ERR_OK ? call_reserve_response_memory(call, file->body.len) : file->err;
+    enum err e =
+        file->err == ERR_OK ? call_reserve_response_memory(call, file->body.len) : file->err;
     if (e == ERR_OK) {
         call->node->metrics.config_documents++;
         http_answer_add_header(&a, "content-type",
@@ -51,8 +52,8 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     struct call *call = p->request.call;
     struct document file = { call->rest->document->format, call->rest->prefix, r->configs, r->n };
     struct http_answer a = { .status = 304 };
-    struct span tag = span_text(arena_format(&call->node->turn, "\"%016llx-%d\"", (unsigned long long)r->tag,
-                               (int)file.format));
+    struct span tag = span_text(arena_format(&call->node->turn, "\"%016llx-%d\"",
+                                             (unsigned long long)r->tag, (int)file.format));
     bool unchanged = r->err == ERR_OK && client_has_tag(call->rest, tag);
     call->rest->request.author = p->request.user;
     if (unchanged && !r->expired) {

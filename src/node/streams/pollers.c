@@ -67,7 +67,8 @@ static void record_call(struct call *call, bool failed)
                                 .instance = rollout_get_label(rest->labels, SPAN("instance")),
                                 .user = rest->request.author,
                                 .waves = rest->labels,
-                                .revision = call->read_point ? call->read_point->revision : kv_revision(n->machine.kv),
+                                .revision = call->read_point ? call->read_point->revision
+                                                             : kv_revision(n->machine.kv),
                                 .failed = failed },
                       .resolves = rest->resolve };
     if (!p.read.instance.len)

@@ -110,7 +110,8 @@ static void record_config(void *context, const struct push_view_config *config)
 {
     struct reader *x = context;
     struct resolved_read *r = x->out;
-    if (x->withheld) {
+    const struct resolved_query *q = x->query;
+    if (x->withheld || (q->is_listed && !q->is_listed(q->context, config->name))) {
         x->withheld = false;
         return;
     }

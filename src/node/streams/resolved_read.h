@@ -40,6 +40,9 @@ struct resolved_query {
     int64_t waited_ms;    /* how long the call has been waiting for external providers */
     bool wants_values;    /* return plain values instead of JSON list items */
     bool without_secrets; /* omit the configs that refer to a secret, and read no secrets */
+    /* If set, the configs for which it returns false are omitted, with their errors. */
+    bool (*is_listed)(void *context, struct span name);
+    void *context;
 };
 
 /* Hash keys, chosen at random by each process. */

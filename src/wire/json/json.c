@@ -172,7 +172,7 @@ static size_t quote_one(struct buf *out, struct span s)
 {
     static const char hex[] = "0123456789abcdef";
     static const char short_escapes[256] = { ['\b'] = 'b', ['\f'] = 'f', ['\n'] = 'n', ['\r'] = 'r',
-        ['\t'] = 't', ['"'] = '"', ['\\'] = '\\' };
+                                             ['\t'] = 't', ['"'] = '"',  ['\\'] = '\\' };
     uint8_t c = s.data[0];
     size_t n = c < 0x80 ? 1 : utf8_decode(s, NULL);
     if (short_escapes[c])

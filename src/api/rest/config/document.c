@@ -387,7 +387,8 @@ struct encoder *document_create_encoder(const struct document *d, struct arena *
     struct document_config *configs = ARENA_ARRAY(arena, struct document_config, d->n + 1);
     for (size_t i = 0; i < d->n; i++) {
         const struct document_config *c = &d->configs[i];
-        configs[i] = (struct document_config){ arena_copy(arena, c->key), arena_copy(arena, c->value), c->type };
+        configs[i] = (struct document_config){ arena_copy(arena, c->key),
+                                               arena_copy(arena, c->value), c->type };
         e->encoder.input_bytes += c->key.len + c->value.len;
     }
     e->encoder.encode = encode;

@@ -393,7 +393,10 @@ static void escape_yaml(struct span text, struct buf *out)
             continue;
         static const char hex[] = "0123456789abcdef";
         buf_put(out, text.data + copied, i - copied);
-        buf_put(out, (char[]){ '\\', 'u', hex[c >> 12], hex[c >> 8 & 15], hex[c >> 4 & 15], hex[c & 15] }, 6);
+        buf_put(
+            out,
+            (char[]){ '\\', 'u', hex[c >> 12], hex[c >> 8 & 15], hex[c >> 4 & 15], hex[c & 15] },
+            6);
         copied = i + 1 + (c >= 0x80) + (c >= 0x800);
     }
     buf_span(out, span_from(text, copied));

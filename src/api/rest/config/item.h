@@ -78,3 +78,6 @@ void config_list_cache_put_body(const struct rest_call *call, uint64_t key,
                                 const struct http_answer *answer);
 bool config_list_respond_from_cache(const struct rest_call *call, uint64_t key, int64_t revision,
                                     struct arena *arena, struct http_answer *out);
+
+/* A page of configs or keys ends once its values have this size, even if it is not full. */
+enum { PAGE_VALUES_BYTES = 16 << 20 };

@@ -269,6 +269,7 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
     int64_t revision = call->revision > 0 ? call->revision : reply->revision, told = 0;
     const struct kv_version *last = NULL;
     bool more = false;
+    size_t bytes = 0;
     struct buf b;
     struct jsonw w;
     buf_open(&b, arena->alloc);
@@ -277,9 +278,11 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
     jsonw_put_array(&w, "items");
     for (size_t i = 0; i < t->n_ops; i++) {
         const struct kv_range_result *r = &t->ops[i].range;
-        for (size_t k = 0; k < r->n && told < call->limit && b.len <= call->answer_bytes_max;
+        for (size_t k = 0; k < r->n && told < call->limit && bytes < PAGE_VALUES_BYTES &&
+                           b.len <= call->answer_bytes_max;
              k++, told++) {
             last = r->items[k];
+            bytes += last->value_size;
             jsonw_object(&w);
             jsonw_put_text(&w, "key", kv_key(last));
             config_write_value_and_type(&w, kv_value(last), last->type);

@@ -174,7 +174,7 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
                          struct arena *arena, struct config_items *page,
                          struct list_failure *failure)
 {
-    size_t work = 0;
+    size_t work = 0, bytes = 0;
     struct resolving r = { .world = call->world,
                            .kv = kv,
                            .arena = arena,
@@ -182,10 +182,12 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
                            .view = view,
                            .secrets = true };
     bool revealed = false;
-    for (page->n = 0; page->n < range->n && work < RESOLVED_PAGE_BYTES; page->n++) {
+    for (page->n = 0; page->n < range->n && work < RESOLVED_PAGE_BYTES && bytes < PAGE_VALUES_BYTES;
+         page->n++) {
         const struct kv_version *v = range->items[page->n];
         struct config_item *item = &page->items[page->n];
         config_item_load_value(view, v, call->environment, item);
+        bytes += item->value.len;
         if (!call->resolve || !resolve_has_references(item->value))
             continue;
         enum err e = config_item_resolve_references(&r, item);

@@ -332,7 +332,7 @@ struct source_reader {
      * SPRING_BYTES_MAX, together with the output. */
     size_t work;
     size_t output; /* a low estimate of the output, to stop copying configs that cannot fit */
-    enum err err; /* any error fails the whole response */
+    enum err err;  /* any error fails the whole response */
     const char *detail;
 };
 
@@ -448,7 +448,8 @@ static bool is_in_part(struct source_reader *x, const struct kv_version *v)
     return !span_is(key, NUMBERS) && part_holds(x, x->part, spring_set_name(&x->name, key));
 }
 
-static struct spring_config *copy_config(struct source_reader *x, const struct kv_version *v, struct span value)
+static struct spring_config *copy_config(struct source_reader *x, const struct kv_version *v,
+                                         struct span value)
 {
     struct spring_config *c = ARENA_NEW(x->arena, struct spring_config);
     c->key = arena_copy(x->arena, relative_key(x, x->part->source, v));
@@ -464,7 +465,8 @@ static struct spring_config *copy_config(struct source_reader *x, const struct k
     return c;
 }
 
-static void read_configs(struct source_reader *x, const struct part *part, struct spring_config **tail)
+static void read_configs(struct source_reader *x, const struct part *part,
+                         struct spring_config **tail)
 {
     size_t source = part->source;
     const struct kv_range_result *found = &x->found.ops[source].range;
@@ -671,10 +673,14 @@ static void read_sources(struct source_reader *x, int64_t revision)
 {
     const struct spring_ask *a = x->call->spring;
     struct spring_response *r = x->response = ARENA_NEW(x->arena, struct spring_response);
-    *r = (struct spring_response){ .encoder = { .encode = spring_response_encode, .close = spring_response_close },
-        .format = a->format, .placeholders = a->placeholders, .head = write_head(a, revision, x->arena),
+    *r = (struct spring_response){
+        .encoder = { .encode = spring_response_encode, .close = spring_response_close },
+        .format = a->format,
+        .placeholders = a->placeholders,
+        .head = write_head(a, revision, x->arena),
         .sources = ARENA_ARRAY(x->arena, struct spring_source, x->parts.n + 1),
-        .bytes_max = x->call->answer_bytes_max };
+        .bytes_max = x->call->answer_bytes_max
+    };
     for (; r->n < x->parts.n && may_continue(x); r->n++) {
         const struct part *p = &x->parts.items[r->n];
         struct spring_source *s = &r->sources[r->n];
@@ -729,16 +735,16 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
     const struct spring_ask *a = c->spring;
     const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
     struct source_reader x = { .call = c,
-                                 .arena = arena,
-                                 .found = configs_apply_rollout_view(c, view, &reply->txn, arena),
-                                 .resolving = { .world = c->world,
-                                                .kv = kv,
-                                                .arena = arena,
-                                                .revision = c->revision,
-                                                .view = view,
-                                                .secrets = true,
-                                                .chain = a->environments,
-                                                .levels = a->n_environments } };
+                               .arena = arena,
+                               .found = configs_apply_rollout_view(c, view, &reply->txn, arena),
+                               .resolving = { .world = c->world,
+                                              .kv = kv,
+                                              .arena = arena,
+                                              .revision = c->revision,
+                                              .view = view,
+                                              .secrets = true,
+                                              .chain = a->environments,
+                                              .levels = a->n_environments } };
     if (a->branch.len && !branch_exists(&x)) {
         http_build_error(ERR_NOT_FOUND,
                          "no such label: use main, a revision, or a branch with configs below "
@@ -754,7 +760,8 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
     if (may_continue(&x) && x.err == ERR_OK) {
         bool json = a->format == SPRING_SOURCES || a->format == SPRING_JSON;
         *out = (struct http_answer){ .status = 200, .encoder = &x.response->encoder };
-        http_answer_add_header(out, "content-type", json ? SPAN("application/json") : SPAN("text/plain;charset=UTF-8"));
+        http_answer_add_header(out, "content-type",
+                               json ? SPAN("application/json") : SPAN("text/plain;charset=UTF-8"));
     } else {
         encoder_close(&x.response->encoder);
         http_build_error(x.err, x.detail, arena, out);

@@ -189,7 +189,9 @@ struct encoded spring_response_encode(const struct encoder *e, size_t budget, st
 {
     const struct spring_response *r = (const struct spring_response *)e;
     size_t left = SPRING_BYTES_MAX - r->work;
-    struct property_writer x = { .response = r, .arena = arena, .budget = budget < left ? budget : left };
+    struct property_writer x = { .response = r,
+                                 .arena = arena,
+                                 .budget = budget < left ? budget : left };
     struct buf out;
     buf_open(&out, arena->alloc);
     buf_open(&x.name, arena->alloc);

@@ -1,0 +1,187 @@
+"""How long one request at the documented limits keeps the core thread from other clients.
+
+    blocking.py [GROUP...]      CONFMAN_BIN names the binary
+
+A second client reads /version again and again. "blocked" is the most CPU time that the core thread
+used between two of its responses, so the load of the machine has little effect on it.
+"""
+import concurrent.futures
+import http.client
+import json
+import socket
+import sys
+import time
+from collections.abc import Iterable
+
+from lib.node import Node
+from lib.protocols import add_listeners, b64
+from lib.seal import make_key
+
+DENSE = [0] * 260000
+TEXT = "x" * 1000000
+FIELDS = {f"field{i * 7919 % 60000}": "value" for i in range(60000)}
+FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
+
+
+def encode(body: object) -> bytes:
+    return body if isinstance(body, bytes) else json.dumps(body, separators=(",", ":")).encode()
+
+
+class Server(Node):
+    ports: dict[str, int]
+
+    def core_ms(self) -> float:
+        with open(f"/proc/{self.process.pid}/schedstat", encoding="ascii") as f:
+            return int(f.read().split()[0]) / 1e6
+
+    def ask(self, method: str, path: str, body: object = b"",
+            api: str = "rest") -> tuple[int, bytes]:
+        link = http.client.HTTPConnection("127.0.0.1", self.ports[api])
+        link.request(method, path, encode(body),
+                     {"Content-Type": "application/json", "Accept-Encoding": "gzip"})
+        response = link.getresponse()
+        return response.status, response.read()
+
+    def fill(self, method: str, requests: Iterable[tuple[str, object]], api: str = "rest") -> None:
+        links = [socket.create_connection(("127.0.0.1", self.ports[api])) for _ in range(50)]
+        rest = iter(requests)
+        while batch := list(zip(links, rest, strict=False)):
+            for link, (path, body) in batch:
+                data = encode(body)
+                link.sendall(f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: "
+                             f"application/json\r\nContent-Length: {len(data)}\r\n\r\n".encode()
+                             + data)
+            for link, _ in batch:
+                text = link.recv(1 << 16)
+                assert text[9:10] == b"2", text
+
+    def configs(self, prefix: str, count: int, value: object, environment: str = "default") -> None:
+        body = encode(dict(value=value))
+        for i in range(count):
+            status, text = self.ask("PUT", f"/v1/config/{prefix}/k{i}?environment={environment}",
+                                    body)
+            assert status < 300, text
+
+    def measure(self, path: str, body: object = b"", api: str = "rest", method: str = "") -> None:
+        method, data = method or ("GET" if body == b"" else "POST"), encode(body)
+        link = http.client.HTTPConnection(self.endpoint)
+        began = last = self.core_ms()
+        blocked, done = 0.0, False
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            future = pool.submit(self.ask, method, path, data, api)
+            while not done:
+                done = future.done()
+                link.request("GET", "/version")
+                link.getresponse().read()
+                now = self.core_ms()
+                blocked, last = max(blocked, now - last), now
+                time.sleep(0.002)
+        status, text = future.result()
+        print(f"blocked {blocked:5.0f} of {last - began:5.0f} ms {len(text) / 1e6:6.1f} MB {status}",
+              method, path[:70], text[-90:] if status >= 400 else "", flush=True)
+
+
+def files(s: Server) -> None:
+    s.configs("one", 1, 1)
+    s.configs("dense", 15, DENSE)
+    s.configs("refs", 15, ["${one/k0}", *DENSE])
+    s.configs("text", 60, TEXT)
+    s.configs("fields", 1, FIELDS)
+    s.configs("names", 1, {"é" * 20: DENSE[:230000]})
+    s.configs("deep", 3, json.loads("[" * 30 + json.dumps(DENSE) + "]" * 30))
+    s.configs("control", 5, "\x7f" * 240000)
+    for app in "dense", "refs", "text", "fields", "names", "deep", "control":
+        for path in ("/spring/%s/default", "/spring/%s-default.yml",
+                     "/v1/export?format=yaml&prefix=%s/", "/v1/export?format=env&prefix=%s/",
+                     "/v1/document?format=properties&prefix=%s", "/v1/config?resolve=true&prefix=%s"):
+            s.measure(path % app)
+    s.measure("/v1/kv/configs/default:properties/names", api="consul")
+
+
+def changes(s: Server) -> None:
+    s.configs("d", 8, DENSE)
+    s.configs("d", 8, [1] * len(DENSE), "other")
+    s.configs("f", 4, FIELDS)
+    s.configs("f", 4, dict(FIELDS, more=1), "other")
+    for prefix in "d", "f":
+        s.measure(f"/v1/diff?prefix={prefix}/&to_environment=other")
+        s.measure(f"/v1/schemas/{prefix}/", dict(items=dict(type="number")), method="PUT")
+    s.measure("/v1/config/f/k0", dict(value=FIELDS), method="PUT")
+    s.measure("/v1/schemas/x", dict(schema=dict(uniqueItems=True), value=list(range(200000))))
+    change = dict(changes=[dict(key=f"d/k{i}", value=DENSE[:30000]) for i in range(8)])
+    for path in "/v1/txn?dry_run=true", "/v1/drafts", "/v1/txn":
+        s.measure(path, change)
+    s.configs("one", 1, 1)
+    s.configs("d/r", 40, dict(a="${one/k0}", b=DENSE))
+    s.measure("/v1/config/one/k0", dict(value=2), method="PUT")
+    s.measure("/v1/import?format=json&prefix=d/i/", {f"k{i}": dict(b=DENSE) for i in range(7)})
+    s.measure("/v1/import?format=json&prefix=t/", {f"k{i}": TEXT for i in range(22)})
+    s.measure("/v1/import?format=json&prefix=m/", {f"k{i}": i for i in range(200000)})
+    s.measure("/v1/import?format=json&prefix=r/", {f"k{i}": "${m/k1}" for i in range(10000)})
+    s.measure("/v1/config/m/k1", dict(value=2), method="PUT")
+    for path in ("/spring/r/default", "/v1/search?q=none", "/v1/timeline?limit=500", "/v1/drafts",
+                 "/v1/environments", "/v1/history/d/k0", "/v1/changes", "/v1/doctor", "/metrics",
+                 "/v1/snapshot", "/v1/export?format=env&prefix=m/"):
+        s.measure(path)
+    s.measure("/v1/rollback", dict(revision=2, prefix="m/"))
+
+
+def keys(s: Server) -> None:
+    s.fill("PUT", (("/v1/txn", [dict(KV=dict(Verb="set", Key=f"t/{i}/{k}", Value=b64("v" * 256)))
+                                for k in range(50)]) for i in range(2000)), "consul")
+    s.fill("PUT", ((f"/v1/kv/big/{i}", b"v" * 500000) for i in range(200)), "consul")
+    s.fill("PUT", ((f"/v1/keys/big/{i}", TEXT) for i in range(100)))
+    for path in "t/?keys", "t/?recurse", "t/?recurse&pretty", "big/?recurse":
+        s.measure("/v1/kv/" + path, api="consul")
+    s.measure("/v1/txn", [dict(KV=dict(Verb="get-tree", Key="t/"))], "consul", "PUT")
+    s.measure("/v1/keys?prefix=big/")
+    tree = dict(key=b64("confman/kv/t/"), range_end=b64("confman/kv/t0"))
+    s.measure("/v3/kv/range", dict(tree, sort_target="VALUE", sort_order="DESCEND"))
+    s.measure("/v3/kv/txn", dict(success=[dict(request_range=tree)]))
+    s.measure("/v3/kv/put", dict(FIELDS, key=b64("k")))
+    s.measure("/v3/maintenance/hashkv", {})
+    s.measure("/v1/quotas/prefix/confman/kv/", dict(max_keys=10**7), method="PUT")
+    s.measure("/v1/kv/t/?recurse", api="consul", method="DELETE")
+    s.measure("/v3/kv/deleterange", dict(key=b64("big/"), range_end=b64("big0"), prev_kv=True))
+
+
+def services(s: Server) -> None:
+    s.fill("POST", (("/v1/register", dict(service=f"s{i % 10}", id=f"i{i}", port=80, ttl_s=3600))
+                    for i in range(50000)))
+    for path in ("/v1/services", "/v1/services/s1", "/v1/services/s1:explain?page_size=10",
+                 "/sd/prometheus", "/eureka/apps", "/eureka/apps/delta", "/eureka/apps/S1",
+                 "/eureka/vips/s1", "/v1/doctor", "/v1/mesh"):
+        s.measure(path)
+    for path in ("catalog/services", "catalog/nodes", "health/service/s1", "health/state/any",
+                 "agent/services", "catalog/services?filter=ServicePort==1"):
+        s.measure("/v1/" + path, api="consul")
+
+
+def others(s: Server) -> None:
+    s.measure("/v1/import?format=flags", dict(flags={f"f{i}": FLAG for i in range(10000)}))
+    s.measure("/ofrep/v1/evaluate/flags", dict(context={}))
+    s.measure("/ofrep/v1/evaluate/flags/f1", dict(context=FIELDS))
+    s.measure("/v1/flags")
+    large = dict(FLAG, targeting={"if": [{"in": [{"var": "id"}, list(range(30000))]}, "on", "off"]})
+    for i in range(80):
+        s.ask("PUT", f"/v1/flags/f{i}?environment=large", large)
+    s.measure("/ofrep/v1/evaluate/flags?environment=large", dict(context={}))
+    s.measure("/v1/flags?environment=large")
+    s.fill("PUT", ((f"/v1/secrets/s{i}", dict(data=dict(a="b"))) for i in range(30000)))
+    s.measure("/v1/secrets")
+    s.measure("/v1/secret/metadata/?list=true", api="vault")
+    s.ask("POST", "/v1/transit/keys/k", {}, "vault")
+    s.measure("/v1/transit/encrypt/k", dict(batch_input=[dict(plaintext=b64("x" * 999))] * 1000),
+              "vault")
+    s.fill("PUT", ((f"/v1/roles/r{i}", {}) for i in range(10000)))
+    s.measure("/v1/roles?page_size=1000")
+
+
+if __name__ == "__main__":
+    for group in files, changes, keys, services, others:
+        if group.__name__ in sys.argv or len(sys.argv) == 1:
+            server = Server(args=["--consul-config-prefix", "configs"])
+            server.args += ["--seal-key-file", make_key(server.folder)]
+            add_listeners(server)
+            with server:
+                group(server)
