@@ -292,6 +292,19 @@ class SharedServerTest(Case):
         for query in f"&index={index}&wait=10ms", "&index=99999999&stale":
             self.assertEqual(self.kv(paths[1] + query).headers["x-consul-index"], index)
 
+    def test_large_consul_responses(self):
+        text, tree = "é" * 250000, f"{self.node.consul}kv/{self.app}/"
+        self.put("k", text)
+        entry = self.kv("default:json/" + self.app).json[0]
+        self.assertEqual(json.loads(base64.b64decode(entry["Value"])), {"k": text})
+        for i in range(9):
+            curl(f"{tree}{i}?flags={i}", "-X", "PUT", body=text.encode())
+        entries = [curl(f"{tree}{i}").json[0] for i in range(9)]
+        for query in "?recurse", "?recurse&pretty":
+            answer = curl(tree + query)
+            self.assertEqual(answer.json, entries)
+            self.assertIn("x-consul-index", answer.headers)
+
     def test_consul_writes_are_refused(self):
         session = curl(self.node.consul + "session/create", "-X", "PUT").json["ID"]
         for method, query in ("PUT", ""), ("PUT", "?acquire=" + session), ("DELETE", "?recurse"):

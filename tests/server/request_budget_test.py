@@ -70,6 +70,14 @@ class RequestBudget(ServerTest):
             last = self.must("GET", route + "?prefix=page/&page_token=" + first["next_page_token"])
             self.assertEqual((len(first["items"]), len(last.json["items"])), (16, 2))
 
+    def test_parsing_the_configs_that_refer_to_a_changed_one_is_limited(self):
+        self.must("PUT", "/v1/config/target", dict(value=1))
+        for i in range(18):
+            self.must("PUT", "/v1/config/refer/%d" % i, dict(value=["${target}"] + [0] * 250000))
+        self.must("PUT", "/v1/schemas/refer/", dict(type="array"))
+        refused = self.ask("PUT", "/v1/config/target", dict(value=2))
+        self.assertIn(b"change fewer keys at once", refused.body)
+
     def test_diffs_become_coarse(self):
         for environment, period in (("one", 97), ("two", 101)):
             text = "".join("a\n" if i % period else "b\n" for i in range(9900))

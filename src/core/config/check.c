@@ -391,10 +391,9 @@ static void enforce_guard(struct validator *c, const struct guard_walk *w)
 static bool is_invalid(struct validator *c, const struct schema *schema, struct found value)
 {
     struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
-    struct jdoc *tree;
-    struct jdoc_fault fault;
-    impact_charge_work_budget(&c->impact, sizeof(*report) + 8 * value.value.len);
-    if (config_value_parse(value.value, value.type, c->scratch, &tree, &fault) != ERR_OK)
+    struct jdoc *tree = impact_parse_value(&c->impact, value, c->scratch);
+    impact_charge_work_budget(&c->impact, sizeof(*report));
+    if (!tree)
         return true;
     report->arena = c->scratch;
     report->steps = c->steps;

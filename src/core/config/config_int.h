@@ -354,3 +354,7 @@ void config_validator_close(struct review *r);
  * ERR_ROUTE_NOWHERE. */
 enum err config_validate_mesh(const struct resolving *scope, bool forced, struct span key,
                               struct span value, struct config_faults *faults, struct arena *arena);
+
+/* Returns the next string of the JSON text that is not a name, with its quotes, and moves *at past
+ * it. Returns an empty span if there is none. */
+struct span config_next_json_string(struct span json, size_t *at);

@@ -151,9 +151,32 @@ bool impact_resolve_config(struct impact *m, enum impact_side side, struct span 
     struct resolving r = {
         .world = &anybody, .kv = m->kv, .arena = arena, .txn = txn_of(m, side), .seen = m->seen
     };
+    /* resolve() counts the JSON of referenced configs, but not that of the config itself. */
+    if (value->type == KV_JSON && resolve_has_references(value->value))
+        impact_charge_work_budget(m, value->value.len);
     enum err e = resolve(&r, source, environment, value->value, value->type, &value->value);
     impact_charge_work_budget(m, resolve_reset_limits(&r));
     return e == ERR_OK;
+}
+
+static size_t count_values(const struct jdoc *v)
+{
+    size_t n = 1;
+    for (uint32_t i = 0; v->type >= JDOC_ARRAY && i < v->n; i++)
+        n += count_values(&v->items[i]);
+    return n;
+}
+
+struct jdoc *impact_parse_value(struct impact *m, struct found value, struct arena *arena)
+{
+    enum { BYTE_COST = 8, VALUE_COST = 128 };
+    struct jdoc *tree;
+    struct jdoc_fault fault;
+    bool parsed = config_value_parse(value.value, value.type, arena, &tree, &fault) == ERR_OK;
+    size_t by_bytes = BYTE_COST * value.value.len;
+    size_t by_values = VALUE_COST * (parsed ? count_values(tree) : value.value.len / 2);
+    impact_charge_work_budget(m, by_bytes > by_values ? by_bytes : by_values);
+    return parsed ? tree : NULL;
 }
 
 static bool is_same(struct found a, struct found b)

@@ -138,6 +138,8 @@ bool impact_is_tracked_key(struct span key);
  * results, and zeroes the rest.
  */
 void impact_compute(struct impact *m, size_t from, size_t to);
+/* Parses a config's value and charges for that. Returns NULL if it cannot be parsed. */
+struct jdoc *impact_parse_value(struct impact *m, struct found value, struct arena *arena);
 /* Adds to the work done, and sets m->over if the total exceeds IMPACT_WORK_MAX. */
 void impact_charge_work_budget(struct impact *m, size_t work);
 #define IMPACT_OVER_MESSAGE                                                                        \

@@ -178,11 +178,9 @@ static struct found read_value(struct impact *m, const struct impact_value *v,
 /* Parses a config of the type JSON, number or boolean. Any other value becomes a JSON string. */
 static const struct jdoc *parse_value(struct impact *m, struct found value, struct arena *arena)
 {
-    struct jdoc_fault fault;
-    struct jdoc *tree;
-    impact_charge_work_budget(m, 8 * value.value.len);
+    struct jdoc *tree = impact_parse_value(m, value, arena);
     bool typed = value.type == KV_JSON || value.type == KV_NUMBER || value.type == KV_BOOLEAN;
-    if (typed && jdoc_read(value.value, arena, &tree, &fault) == ERR_OK)
+    if (typed && tree)
         return tree;
     tree = ARENA_NEW(arena, struct jdoc);
     *tree = (struct jdoc){ .type = JDOC_STRING, .text = value.value };

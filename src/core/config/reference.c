@@ -69,12 +69,32 @@ static void each_in_text(const struct reference_visitor *e, struct span text)
     }
 }
 
-static void each_in_tree(const struct reference_visitor *e, const struct jdoc *v)
+struct span config_next_json_string(struct span json, size_t *at)
 {
-    if (v->type == JDOC_STRING)
-        each_in_text(e, v->text);
-    for (uint32_t i = 0; (v->type == JDOC_ARRAY || v->type == JDOC_OBJECT) && i < v->n; i++)
-        each_in_tree(e, &v->items[i]);
+    for (const uint8_t *quote;
+         *at < json.len && (quote = memchr(json.data + *at, '"', json.len - *at));) {
+        size_t start = (size_t)(quote - json.data), end = start + 1;
+        for (; end < json.len && json.data[end] != '"'; end++)
+            if (json.data[end] == '\\')
+                end++;
+        if (end++ >= json.len)
+            break;
+        for (*at = end; *at < json.len && json.data[*at] <= ' ';)
+            ++*at;
+        if (*at == json.len || json.data[*at] != ':')
+            return span_of(quote, end - start);
+    }
+    return SPAN_NONE;
+}
+
+static void each_in_json(const struct reference_visitor *e, struct span json, struct arena *arena)
+{
+    struct jdoc *string;
+    struct jdoc_fault fault;
+    size_t at = 0;
+    for (struct span quoted; (quoted = config_next_json_string(json, &at)).len;)
+        if (resolve_has_references(quoted) && jdoc_read(quoted, arena, &string, &fault) == ERR_OK)
+            each_in_text(e, string->text);
 }
 
 void config_for_each_reference(struct span value, uint8_t type, struct arena *arena,
@@ -82,17 +102,15 @@ void config_for_each_reference(struct span value, uint8_t type, struct arena *ar
                                void *context)
 {
     struct reference_visitor e = { visit, context };
-    struct jdoc *doc;
-    struct jdoc_fault fault;
-    struct arena tree;
+    struct arena strings;
     if (!resolve_has_references(value))
         return;
-    arena_open(&tree, arena->alloc);
+    arena_open(&strings, arena->alloc);
     if (type == KV_STRING || (type == KV_BYTES && utf8_valid(value)))
         each_in_text(&e, value);
-    else if (type == KV_JSON && jdoc_read(value, &tree, &doc, &fault) == ERR_OK)
-        each_in_tree(&e, doc);
-    arena_close(&tree);
+    else if (type == KV_JSON)
+        each_in_json(&e, value, &strings);
+    arena_close(&strings);
 }
 
 /* ---- read sets ---- */

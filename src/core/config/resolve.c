@@ -408,26 +408,6 @@ static bool expand_string(struct resolving *r, const struct frame *at, struct sp
     return good;
 }
 
-/* Returns the next string of the JSON text that is not a name, with its quotes, and moves *at past
- * it. Returns an empty span if there is none. */
-static struct span next_string_value(struct span json, size_t *at)
-{
-    for (const uint8_t *quote;
-         *at < json.len && (quote = memchr(json.data + *at, '"', json.len - *at));) {
-        size_t start = (size_t)(quote - json.data), end = start + 1;
-        for (; end < json.len && json.data[end] != '"'; end++)
-            if (json.data[end] == '\\')
-                end++;
-        if (end++ >= json.len)
-            break;
-        for (*at = end; *at < json.len && json.data[*at] <= ' ';)
-            ++*at;
-        if (*at == json.len || json.data[*at] != ':')
-            return span_of(quote, end - start);
-    }
-    return SPAN_NONE;
-}
-
 static const struct jdoc *find_string_value(const struct jdoc *v, size_t *skip)
 {
     const struct jdoc *found = v->type == JDOC_STRING && !(*skip)-- ? v : NULL;
@@ -460,7 +440,7 @@ static bool expand_document(struct resolving *r, const struct frame *at, struct 
     size_t next = 0, copied = 0;
     bool good = true;
     arena_open(&scratch, r->arena->alloc);
-    for (size_t i = 0; good && (quoted = next_string_value(json, &next)).len; i++) {
+    for (size_t i = 0; good && (quoted = config_next_json_string(json, &next)).len; i++) {
         struct jdoc *string;
         struct jdoc_fault fault;
         if (!memchr(quoted.data, '$', quoted.len) || !resolve_has_references(quoted))

@@ -141,6 +141,12 @@ static const struct flag *flag_of(struct flagset *s, struct entry *e)
     return e->flag;
 }
 
+size_t flagset_uncompiled_bytes(const struct flagset *s, size_t i)
+{
+    const struct entry *e = s->entries.items[i];
+    return e->compiled ? 0 : flagset_definition(s, e->name).len;
+}
+
 bool flagset_sound(struct flagset *s, size_t i)
 {
     return flag_of(s, s->entries.items[i]) != NULL;

@@ -138,3 +138,5 @@ bool flagset_flag_is_off_and_serves_false(struct span definition, struct arena *
 bool flagset_key_split(struct span key, struct span *environment, struct span *name);
 struct span flagset_key(struct arena *arena, struct span environment, struct span name);
 struct span flagset_shared_key(struct arena *arena, struct span environment);
+/* Returns the size of the definition that evaluating flag i has to compile first, or 0. */
+size_t flagset_uncompiled_bytes(const struct flagset *s, size_t i);

@@ -115,6 +115,16 @@ static void on_call_ended(struct call *call)
 
 static const struct work_ops evaluation_work = { .gone = on_call_ended };
 
+/* Returns the end of a step of at most `max` flags. Compiling large flags makes it shorter. */
+static size_t find_step_end(const struct flagset *set, size_t from, size_t max)
+{
+    enum { COMPILE_BYTES = 256 << 10 };
+    size_t end = from, count = flagset_count(set);
+    for (size_t bytes = 0; end < count && end - from < max && bytes < COMPILE_BYTES; end++)
+        bytes += flagset_uncompiled_bytes(set, end);
+    return end;
+}
+
 bool bulk_flag_eval_try_begin(struct call *call)
 {
     struct node *n = call->node;
@@ -126,7 +136,7 @@ bool bulk_flag_eval_try_begin(struct call *call)
         return false;
     const struct flagset *set = flagset_of_environment(n, environment);
     uint64_t generation = flagset_generation(set);
-    if (flagset_count(set) <= EVALUATING_FLAGS)
+    if (find_step_end(set, 0, EVALUATING_FLAGS) == flagset_count(set))
         return false;
     buf_open(&text, &n->alloc);
     fval_write(context, &text);
@@ -180,7 +190,8 @@ static void work(struct evaluation *e)
         restart_evaluation(e, flagset_generation(set));
     c.now_ms = e->now_ms;
     c.steps = &e->steps;
-    size_t count = flagset_over(set) ? 0 : flagset_count(set), end = e->at + EVALUATING_STEP;
+    size_t count = flagset_over(set) ? 0 : flagset_count(set);
+    size_t end = find_step_end(set, e->at, EVALUATING_STEP);
     if (end > count || e->tries > EVALUATING_TRIES)
         end = count;
     for (; e->at < end && e->body.len <= (size_t)REST_VALUES_MAX; e->at++) {

@@ -2,10 +2,12 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "base/text.h"
+#include "node/call/encode.h"
 #include "node/consul/consul_int.h"
 
 enum {
-    ENTRIES_MAX = 100000, /* maximum entries in one response */
+    ENTRIES_MAX = 100000,       /* maximum entries in one response */
+    LARGE_TREE_BYTES = 4 << 20, /* a larger tree is encoded on a worker thread */
     RANDOM_BYTES = 16,
     LEVEL_RECREATES = 10, /* The cluster version from which a transaction may recreate a key. */
 };
@@ -141,6 +143,63 @@ static void encode_entries(struct consul_query *q, const struct kv_range_result 
     consul_build_kv_response(&q->call, list, found->n, &q->owner->arena, out);
 }
 
+/* The response to a large ?recurse query. */
+struct tree_encoder {
+    struct encoder encoder; /* must be first */
+    struct coordinate_entry *entries;
+    size_t n;
+    bool pretty;
+    struct http_answer head; /* the response without its body */
+};
+
+static struct encoded encode_tree(const struct encoder *e, size_t budget, struct arena *arena)
+{
+    const struct tree_encoder *x = (const struct tree_encoder *)e;
+    struct http_answer a;
+    struct buf b;
+    (void)budget;
+    consul_build_kv_response(&(struct consul_call){ .recurse = true }, x->entries, x->n, arena, &a);
+    if (!x->pretty)
+        return (struct encoded){ .body = a.body };
+    buf_open(&b, arena->alloc);
+    consul_indent_json(a.body, &b);
+    return (struct encoded){ .body = arena_take(arena, &b) };
+}
+
+static void on_tree_encoded(struct call *call, void *context, const struct encoded *result)
+{
+    struct http_answer *a = context;
+    a->body = result->body;
+    if (result->err == ERR_OK)
+        consul_respond(call, a);
+    else
+        consul_respond_error(call, result->err);
+}
+
+static void respond_with_large_tree(struct consul_query *q, const struct kv_range_result *found,
+                                    uint64_t index)
+{
+    struct node *n = q->owner->node;
+    struct arena *arena = &q->owner->arena;
+    struct tree_encoder *x = ARENA_NEW(arena, struct tree_encoder);
+    *x = (struct tree_encoder){ .encoder = { .encode = encode_tree },
+                                .entries = ARENA_ARRAY(arena, struct coordinate_entry, found->n),
+                                .n = found->n,
+                                .pretty = q->call.pretty };
+    q->call.pretty = false; /* the encoder indents, not consul_respond */
+    for (size_t i = 0; i < found->n; i++) {
+        struct coordinate_entry *e = &x->entries[i];
+        consul_kv_read_entry(n->machine.kv, found->items[i], &n->turn, e);
+        e->key = arena_copy(arena, e->key);
+        e->value = arena_copy(arena, e->value);
+        e->session = arena_copy(arena, e->session);
+        x->encoder.input_bytes += e->key.len + e->value.len;
+    }
+    consul_json_response(SPAN_NONE, &x->head);
+    consul_add_meta_headers(q, index, &x->head);
+    call_encode(q->owner, &x->encoder, on_tree_encoded, &x->head);
+}
+
 static struct span node_of(struct consul_query *q, struct span agent)
 {
     struct node *n = q->owner->node;
@@ -185,8 +244,14 @@ static void respond_to_read(struct consul_query *q)
     }
     bool ahead = q->call.index > (uint64_t)kv_revision(q->owner->node->machine.kv);
     bool same = q->request.timed_out && q->call.blocks && !ahead && !consul_keys_have_changed(q);
+    uint64_t index = same ? q->call.index : index_of(q);
+    if (!is_session_query(q) && q->call.recurse && !q->call.keys &&
+        admit_estimate_pairs_size(found.items, found.n, false) > LARGE_TREE_BYTES) {
+        respond_with_large_tree(q, &found, index);
+        return;
+    }
     (is_session_query(q) ? encode_sessions : encode_entries)(q, &found, &a);
-    consul_add_meta_headers(q, same ? q->call.index : index_of(q), &a);
+    consul_add_meta_headers(q, index, &a);
     consul_respond(q->owner, &a);
 }
 

@@ -70,9 +70,13 @@ void change_write_diff(struct jsonw *w, const struct change_side *from,
         buf_close(&b);
         return;
     }
-    const struct jdoc *a = tree_of(from, arena), *b = tree_of(to, arena);
+    /* A tree is many times larger than its text, so it is kept out of the request's arena. */
+    struct arena scratch;
+    arena_open(&scratch, arena->alloc);
+    const struct jdoc *a = tree_of(from, &scratch), *b = tree_of(to, &scratch);
     if (a && b)
-        json_diff(w, a, b, budget, arena);
+        json_diff(w, a, b, budget, &scratch);
+    arena_close(&scratch);
 }
 
 /* ---- names ---- */

@@ -850,6 +850,7 @@ static void rules_write(const struct answering *a, struct jsonw *w)
 
 static void list(struct answering *a, const struct reply *reply, struct http_answer *out)
 {
+    enum { PAGE_BYTES = 4 << 20 };
     const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX] = { &reply->range };
     size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 }, n = 1, told = 0;
     const struct kv_version *v, *last = NULL;
@@ -858,7 +859,8 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
             levels[n] = &reply->txn.ops[n].range;
     struct jsonw *w = open_body(a->arena);
     jsonw_put_array(w, "flags");
-    while ((v = next_flag(levels, at, n)) != NULL && told++ < FLAG_LIST_MAX) {
+    while ((v = next_flag(levels, at, n)) != NULL && told++ < FLAG_LIST_MAX &&
+           w->out->len < PAGE_BYTES) {
         last = v;
         if (!is_listed(a, name_of(v)))
             continue;
