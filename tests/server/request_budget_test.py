@@ -39,9 +39,9 @@ class RequestBudget(ServerTest):
     def test_other_clients_are_served_while_a_large_file_is_encoded(self):
         name = "é" * 20
         self.must("PUT", "/v1/config/wide/k", dict(value={name: [7] * 40000}))
-        for i in range(30):
+        for i in range(3):
             self.must("PUT", "/v1/config/deep/k%d" % i,
-                      dict(value=json.loads("[" * 30 + "7," * 19999 + "7" + "]" * 30)))
+                      dict(value=json.loads("[" * 30 + "7," * 49999 + "7" + "]" * 30)))
 
         def overtaken(path, ending, count):
             large, served = Exchange(self.node.port, "GET", path, None, {}, 120), 0
@@ -54,13 +54,19 @@ class RequestBudget(ServerTest):
         for case in (("/spring/wide/default", b'":7', 40000),
                      ("/spring/wide-default.yml", b" 7\n", 40000),
                      ("/v1/document?prefix=wide&format=properties", b"=7\n", 40000),
-                     ("/v1/export?prefix=deep/&format=yaml", b" 7\n", 600000)):
+                     ("/v1/export?prefix=deep/&format=yaml", b" 7\n", 150000)):
             wait_until(lambda case=case: overtaken(*case), 60, case[0])
             # Clients give up while their files are being encoded or are waiting for that.
             abandoned = [Exchange(self.node.port, "GET", case[0], None, {}, 120) for _ in range(4)]
             self.must("GET", "/version")
             for exchange in abandoned:
                 exchange.close()
+
+    def test_a_streamed_yaml_export_with_large_values(self):
+        values = {"k%03d" % i: ["x" * (1 if i % 125 else 70000)] for i in range(251)}
+        self.must("POST", "/v1/import?format=json&prefix=mixed/", values)
+        self.assertEqual(self.must("GET", "/v1/export?format=yaml&prefix=mixed/").body.decode(),
+                         "".join('%s:\n  - "%s"\n' % (k, v[0]) for k, v in values.items()))
 
     def test_a_page_of_large_values_ends_early(self):
         for route in "/v1/config", "/v1/keys":

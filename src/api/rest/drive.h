@@ -36,8 +36,13 @@ static inline void drive_export(struct drive *d, const struct reply *reply)
     struct buf file;
     enum err e = ERR_OK;
     buf_open(&file, &d->heap);
-    for (bool over = false; e == ERR_OK && !over;)
+    for (bool over = false; e == ERR_OK && !over;) {
         e = rest_export_append_page(x, d->m.kv, &d->arena, &file, &over);
+        struct encoder *encoder = rest_export_take_encoder(x);
+        if (encoder)
+            rest_export_add_encoded(x, encoder->encode(encoder, SIZE_MAX, &d->arena).body);
+        encoder_close(encoder);
+    }
     http_answer_set_body(&d->answer, 200, (const char *)rest_export_content_type(&d->call).data,
                          &file, &d->arena);
     if (e != ERR_OK)

@@ -93,6 +93,8 @@ bool impact_resolve_for_spring(struct impact *m, enum impact_side side, struct s
         r.chain = chain;
         r.levels = 2;
     }
+    if (value->type == KV_JSON && resolve_has_references(value->value))
+        impact_charge_work_budget(m, value->value.len); /* as in impact_resolve_config */
     enum err e = resolve(&r, source, chain[0], value->value, value->type, &value->value);
     impact_charge_work_budget(m, resolve_reset_limits(&r));
     return e == ERR_OK;

@@ -81,7 +81,7 @@ struct span config_next_json_string(struct span json, size_t *at)
             break;
         for (*at = end; *at < json.len && json.data[*at] <= ' ';)
             ++*at;
-        if (*at == json.len || json.data[*at] != ':')
+        if (*at == json.len ? start == 0 : json.data[*at] != ':')
             return span_of(quote, end - start);
     }
     return SPAN_NONE;

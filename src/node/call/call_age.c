@@ -31,6 +31,8 @@ size_t call_build_consistency_headers(struct call *call, struct http_header *out
 
 void call_record_read_point(struct call *call)
 {
+    if (call->read_point)
+        return;
     struct read_point *p = ARENA_NEW(&call->arena, struct read_point);
     p->revision = kv_revision(call->node->machine.kv);
     p->n_headers = call_build_consistency_headers(call, p->headers);

@@ -9,7 +9,7 @@
 struct call;
 struct node;
 
-/* Must answer the call. The result is valid only during the callback. */
+/* Answers or continues the call. The result is valid only during the callback. */
 typedef void call_encoded_fn(struct call *call, void *context, const struct encoded *result);
 
 /* Runs and closes the encoder. Calls `done` at once or later, unless the call ends first. */

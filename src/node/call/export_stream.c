@@ -10,6 +10,7 @@ struct export_stream {
     struct rest_export *text;
     bool whole; /* the pages are collected in `file` instead of being streamed */
     struct buf file;
+    bool encoding; /* waits for call_encode */
 };
 
 static void close_export(struct export_stream *x)
@@ -139,6 +140,26 @@ static void send_next_page(struct export_stream *x)
         call_end_text_stream(call);
 }
 
+static void on_encoded(struct call *call, void *context, const struct encoded *result)
+{
+    struct export_stream *x = context;
+    CHECK(call == x->call && result->err == ERR_OK);
+    x->encoding = false;
+    rest_export_add_encoded(x->text, result->body);
+}
+
+static void run_step(struct export_stream *x)
+{
+    struct encoder *encoder = rest_export_take_encoder(x->text);
+    x->encoding = encoder != NULL;
+    if (encoder)
+        call_encode(x->call, encoder, on_encoded, x);
+    else if (x->whole)
+        collect_next_page(x);
+    else
+        send_next_page(x);
+}
+
 bool export_stream_send_pending(struct node *n)
 {
     struct serve *s = n->state.serve;
@@ -149,14 +170,12 @@ bool export_stream_send_pending(struct node *n)
     loop_spend(n->loop, EXPORT_US);
     while (idle < s->exports.n && (!any || loop_left(n->loop))) {
         struct export_stream *x = s->exports.items[s->export_at++ % s->exports.n];
-        if (x->call->ended || (!x->whole && call_queued_bytes(x->call) >= EXPORT_QUEUE_BYTES)) {
+        if (x->call->ended || x->encoding ||
+            (!x->whole && call_queued_bytes(x->call) >= EXPORT_QUEUE_BYTES)) {
             idle++;
             continue;
         }
-        if (x->whole)
-            collect_next_page(x);
-        else
-            send_next_page(x);
+        run_step(x);
         arena_reset(&n->apply);
         idle = 0;
         any = true;

@@ -17,6 +17,7 @@ enum {
      * References and YAML's indentation can multiply its size, hence WHOLE_BYTES_MAX. */
     WHOLE_VALUES_BYTES = 8 << 20,
     WHOLE_BYTES_MAX = 64 << 20,
+    LARGE_JSON_BYTES = 64 << 10, /* an encoder converts a larger value to YAML */
 };
 
 struct rest_export {
@@ -27,7 +28,9 @@ struct rest_export {
     size_t n_names, n; /* n: configs that are written */
     size_t work;       /* bytes of output, and of work on references, so far */
     struct buf after;
-    const char *detail; /* of an error; or NULL */
+    struct encoder *encoder; /* of the config that ended the last page, until it is taken */
+    struct buf encoded;      /* that encoder's output, which begins the next page */
+    const char *detail;      /* of an error; or NULL */
 };
 
 /* ---- what is asked ---- */
@@ -262,19 +265,63 @@ static void yaml_value(struct buf *out, const struct jdoc *v, int depth)
     config_write_json(&w, v);
 }
 
+static void yaml_json(struct span json, struct arena *arena, struct buf *out)
+{
+    struct jdoc_fault fault;
+    struct jdoc *tree;
+    if (jdoc_read(json, arena, &tree, &fault) != ERR_OK) {
+        buf_u8(out, ' ');
+        buf_span(out, json);
+        return;
+    }
+    bool wrapped = export_value_needs_json_wrapper(tree);
+    if (wrapped)
+        buf_text(out, "\n  \"$json\":");
+    export_respell_exponents(tree, arena);
+    yaml_value(out, tree, wrapped ? 2 : 1);
+}
+
+struct yaml_encoder {
+    struct encoder encoder; /* must be first */
+    struct buf json;
+};
+
+static struct encoded encode_yaml(const struct encoder *e, size_t budget, struct arena *arena)
+{
+    struct span json = buf_all(&((const struct yaml_encoder *)e)->json);
+    struct buf plain, out;
+    if (json.len * YAML_BLOCKS_MAX > budget)
+        return (struct encoded){ .err = ERR_ANSWER_TOO_LARGE };
+    buf_open(&plain, arena->alloc);
+    buf_open(&out, arena->alloc);
+    yaml_json(json, arena, &plain);
+    buf_u8(&plain, '\n');
+    escape_yaml(buf_all(&plain), &out);
+    buf_close(&plain);
+    return (struct encoded){ .body = arena_take(arena, &out) };
+}
+
+static void close_yaml_encoder(struct encoder *e)
+{
+    buf_close(&((struct yaml_encoder *)e)->json);
+}
+
+static struct encoder *create_yaml_encoder(struct span json, struct arena *arena)
+{
+    struct yaml_encoder *e = ARENA_NEW(arena, struct yaml_encoder);
+    e->encoder = (struct encoder){ .encode = encode_yaml, .close = close_yaml_encoder };
+    buf_open(&e->json, arena->alloc);
+    buf_span(&e->json, json);
+    return &e->encoder;
+}
+
 static void write_yaml(const struct rest_call *c, const struct kv_version *v, struct arena *arena,
                        struct buf *out)
 {
     struct jsonw w = { out, false };
-    struct jdoc_fault fault;
-    struct jdoc *tree;
     yaml_name(out, name_of(c, v), 0);
-    if (v->type == KV_JSON && jdoc_read(kv_value(v), arena, &tree, &fault) == ERR_OK) {
-        bool wrapped = export_value_needs_json_wrapper(tree);
-        if (wrapped)
-            buf_text(out, "\n  \"$json\":");
-        export_respell_exponents(tree, arena);
-        yaml_value(out, tree, wrapped ? 2 : 1);
+    if (v->type == KV_JSON) {
+        yaml_json(kv_value(v), arena, out);
     } else if (v->type == KV_NUMBER) {
         buf_u8(out, ' ');
         export_write_yaml_literal(kv_value(v), out);
@@ -424,6 +471,7 @@ struct rest_export *rest_export_open(struct rest_call *call, int64_t revision, s
     call->after = SPAN_NONE;
     buf_open(&x->names, arena->alloc);
     buf_open(&x->after, arena->alloc);
+    buf_open(&x->encoded, arena->alloc);
     return x;
 }
 
@@ -431,6 +479,21 @@ void rest_export_close(struct rest_export *x)
 {
     buf_close(&x->names);
     buf_close(&x->after);
+    buf_close(&x->encoded);
+    encoder_close(x->encoder);
+}
+
+struct encoder *rest_export_take_encoder(struct rest_export *x)
+{
+    struct encoder *e = x->encoder;
+    x->encoder = NULL;
+    return e;
+}
+
+void rest_export_add_encoded(struct rest_export *x, struct span text)
+{
+    buf_span(&x->encoded, text);
+    x->work += text.len;
 }
 
 static enum err look(const struct rest_export *x, const struct kv *kv, struct arena *arena,
@@ -462,6 +525,10 @@ static enum err export_config(struct rest_export *x, const struct kv *kv,
     }
     if (x->call->format == FORMAT_JSON) {
         write_json(x->call, v, x->n == 0, arena, out);
+    } else if (x->call->format == FORMAT_YAML && v->type == KV_JSON &&
+               v->value_size > LARGE_JSON_BYTES) {
+        yaml_name(out, key, 0);
+        x->encoder = create_yaml_encoder(kv_value(v), x->arena);
     } else if (x->call->format == FORMAT_YAML) {
         buf_open(&plain, arena->alloc);
         write_yaml(x->call, v, arena, &plain);
@@ -485,7 +552,7 @@ static enum err export_page(struct rest_export *x, const struct kv *kv,
     enum err e = ERR_OK;
     struct arena scratch;
     arena_open(&scratch, out->alloc);
-    for (*done = 0; *done < page->n && x->work < until && e == ERR_OK; ++*done) {
+    for (*done = 0; *done < page->n && x->work < until && !x->encoder && e == ERR_OK; ++*done) {
         const struct kv_version *v = page->items[*done];
         size_t before = out->len;
         e = export_config(x, kv, v, &scratch, out);
@@ -507,10 +574,13 @@ enum err rest_export_write_page(struct rest_export *x, const struct kv *kv, stru
         return e;
     const struct kv_range_result *r = configs_from_list_reply(x->call, &reply, arena);
     size_t done;
+    CHECK(!x->encoder);
+    buf_span(out, buf_all(&x->encoded));
+    buf_close(&x->encoded);
     e = export_page(x, kv, r, out, &done);
     if (e != ERR_OK)
         return e;
-    bool more = r->more || done < r->n;
+    bool more = r->more || done < r->n || x->encoder;
     *over = !more && !x->checks;
     x->checks = x->checks && more;
     buf_reset(&x->after);
@@ -562,5 +632,5 @@ enum err rest_export_append_page(struct rest_export *x, const struct kv *kv, str
 
 bool rest_export_is_small(const struct rest_export *x)
 {
-    return x->work < STEP_BYTES;
+    return x->work < STEP_BYTES && !x->encoder;
 }
