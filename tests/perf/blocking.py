@@ -77,8 +77,8 @@ class Server(Node):
                 blocked, last = max(blocked, now - last), now
                 time.sleep(0.002)
         status, text = future.result()
-        print(f"blocked {blocked:5.0f} of {last - began:5.0f} ms {len(text) / 1e6:6.1f} MB {status}",
-              method, path[:70], text[-90:] if status >= 400 else "", flush=True)
+        print(f"blocked {blocked:5.0f} of {last - began:5.0f} ms {len(text) / 1e6:6.1f} MB",
+              status, method, path[:70], text[-90:] if status >= 400 else "", flush=True)
 
 
 def files(s: Server) -> None:
@@ -93,7 +93,8 @@ def files(s: Server) -> None:
     for app in "dense", "refs", "text", "fields", "names", "deep", "control":
         for path in ("/spring/%s/default", "/spring/%s-default.yml",
                      "/v1/export?format=yaml&prefix=%s/", "/v1/export?format=env&prefix=%s/",
-                     "/v1/document?format=properties&prefix=%s", "/v1/config?resolve=true&prefix=%s"):
+                     "/v1/document?format=properties&prefix=%s",
+                     "/v1/config?resolve=true&prefix=%s"):
             s.measure(path % app)
     s.measure("/v1/kv/configs/default:properties/names", api="consul")
 
@@ -163,7 +164,7 @@ def others(s: Server) -> None:
     s.measure("/ofrep/v1/evaluate/flags/f1", dict(context=FIELDS))
     s.measure("/v1/flags")
     large = dict(FLAG, targeting={"if": [{"in": [{"var": "id"}, list(range(30000))]}, "on", "off"]})
-    for i in range(80):
+    for i in range(30):
         s.ask("PUT", f"/v1/flags/f{i}?environment=large", large)
     s.measure("/ofrep/v1/evaluate/flags?environment=large", dict(context={}))
     s.measure("/v1/flags?environment=large")

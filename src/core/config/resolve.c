@@ -430,8 +430,8 @@ static void locate_failure(struct resolving *r, struct span json, size_t index,
     r->pointer = arena_take(r->arena, &b);
 }
 
-/* Parses only the strings with references, and copies the rest. A tree of the whole value would cost
- * many times more. Stored JSON is written by config_write_json, which never escapes "${". */
+/* Parses only the strings with references, and copies the rest. A tree of the whole value would
+ * cost far more. Stored JSON is written by config_write_json, which never escapes "${". */
 static bool expand_document(struct resolving *r, const struct frame *at, struct span json,
                             struct buf *out)
 {

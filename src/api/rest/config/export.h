@@ -26,8 +26,8 @@ enum err rest_export_write_page(struct rest_export *x, const struct kv *kv, stru
  * ERR_ANSWER_TOO_LARGE. */
 enum err rest_export_append_page(struct rest_export *x, const struct kv *kv, struct arena *arena,
                                  struct buf *file, bool *over) MUST_CHECK;
-/* Returns the encoder of a costly value that ended the last page, or NULL. Its output must be passed
- * to rest_export_add_encoded before the next page. */
+/* Returns the encoder of a costly value that ended the last page, or NULL. Its output must be
+ * passed to rest_export_add_encoded before the next page. */
 struct encoder *rest_export_take_encoder(struct rest_export *x);
 void rest_export_add_encoded(struct rest_export *x, struct span text);
 /* True if all pages so far have cost less than one full page. */

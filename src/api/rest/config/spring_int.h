@@ -25,7 +25,7 @@ enum { SPRING_BYTES_MAX = 64 << 20 };
  * over several sources, according to the Spring document that set each property. */
 struct spring_filter {
     json_t *numbers; /* maps property names to the numbers of their documents; may be NULL */
-    /* The names that `document` may contain. If NULL, the properties of no document are selected. */
+    /* The names that `document` may contain. If NULL, selects those outside all documents. */
     json_t *contested;
     json_int_t document;
 };
