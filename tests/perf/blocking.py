@@ -164,7 +164,7 @@ def others(s: Server) -> None:
     s.measure("/ofrep/v1/evaluate/flags/f1", dict(context=FIELDS))
     s.measure("/v1/flags")
     large = dict(FLAG, targeting={"if": [{"in": [{"var": "id"}, list(range(30000))]}, "on", "off"]})
-    for i in range(30):
+    for i in range(80):
         s.ask("PUT", f"/v1/flags/f{i}?environment=large", large)
     s.measure("/ofrep/v1/evaluate/flags?environment=large", dict(context={}))
     s.measure("/v1/flags?environment=large")
@@ -181,7 +181,8 @@ def others(s: Server) -> None:
 if __name__ == "__main__":
     for group in files, changes, keys, services, others:
         if group.__name__ in sys.argv or len(sys.argv) == 1:
-            server = Server(args=["--consul-config-prefix", "configs"])
+            server = Server(args=["--consul-config-prefix", "configs",
+                                  "--flag-cache-bytes", str(1 << 30)])
             server.args += ["--seal-key-file", make_key(server.folder)]
             add_listeners(server)
             with server:
