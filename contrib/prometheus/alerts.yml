@@ -73,6 +73,13 @@ groups:
         annotations:
           runbook: docs/runbooks/alerts.md#confmancorrupt
           summary: "members have different states: the alarm CORRUPT is raised"
+      - alert: ConfmanSealed
+        expr: confman_sealed{job="confman"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          runbook: docs/runbooks/alerts.md#confmansealed
+          summary: "{{ $labels.instance }} is sealed and cannot serve secrets"
       - alert: ConfmanCertificateEnds
         expr: >
           confman_certificate_end_seconds{job="confman"} > 0

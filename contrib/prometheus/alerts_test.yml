@@ -204,3 +204,15 @@ tests:
             exp_annotations:
               runbook: docs/runbooks/alerts.md#confmanpeercaends
               summary: "a: a certificate in peer-trusted-ca-file expires soon"
+  - interval: 1m
+    input_series:
+      - {series: 'confman_sealed{job="confman", instance="a"}', values: '1x4'}
+      - {series: 'confman_sealed{job="confman", instance="b"}', values: '0 0 0 1 0'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: ConfmanSealed
+        exp_alerts:
+          - exp_labels: {severity: critical, job: confman, instance: a}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmansealed
+              summary: "a is sealed and cannot serve secrets"

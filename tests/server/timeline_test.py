@@ -139,6 +139,9 @@ class TimelineTest(ServerTest):
         subprocess.run(["sh", "-c", script], check=True, stdout=subprocess.DEVNULL)
         self.assertIn("deleted", self.run_cli("timeline", odd).splitlines()[0])
         self.assertIn("role %s added" % self.name("role"), self.run_cli("timeline"))
+        roles = self.run_cli("timeline", "--kind", "role,service account")
+        self.assertIn("role %s added" % self.name("role"), roles)
+        self.assertNotIn(odd, roles)
         self.assertIn("nothing was changed", self.run_cli("timeline", self.name("none")))
 
     def test_figures_of_the_last_hour(self):

@@ -141,6 +141,7 @@ static int run_timeline(const struct options *o, struct arena *arena)
     path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "by", option_text(o, "by"));
+    path_query(&path, "kind", option_text(o, "kind"));
     path_query(&path, "around", cli_resolve_time_argument(option_text(o, "around"), arena));
     path_number(&path, "minutes", option_number(o, "minutes"));
     path_query(&path, "since", cli_resolve_time_argument(option_text(o, "since"), arena));
@@ -184,11 +185,15 @@ static const struct cli_option opt_timeline_prefix = { "prefix", OPTION_FLAG,
 static const struct cli_option opt_timeline_environment = {
     "environment", OPTION_TEXT, "NAME", .text = "only changes in this environment"
 };
+static const struct cli_option opt_timeline_kind = {
+    "kind", OPTION_TEXT, "KIND,...",
+    .text = "only these kinds of change, such as config, flag, secret, role or member"
+};
 
 static const struct cli_verb timeline_verbs[] = {
     { "[PREFIX]", VERB_READS, run_timeline,
       .options = { &opt_around, &opt_minutes, &opt_timeline_prefix, &opt_timeline_environment,
-                   &opt_by, &opt_since, &opt_until, &opt_limit } },
+                   &opt_timeline_kind, &opt_by, &opt_since, &opt_until, &opt_limit } },
     { 0 },
 };
 
