@@ -1,4 +1,5 @@
 #include "base/check.h"
+#include "base/siphash.h"
 #include "base/hash.h"
 #include "core/auth/auth_int.h"
 
@@ -540,4 +541,13 @@ enum err auth_login(const struct auth *a, struct span user, uint64_t revision)
     if (revision == 0 || user.len == 0)
         return ERR_USER_EMPTY;
     return auth_find_user(a, user) ? ERR_OK : ERR_PERMISSION_DENIED;
+}
+
+uint64_t auth_password_fingerprint(const struct auth *a, struct span user)
+{
+    struct span hash;
+    bool no_password;
+    if (!auth_user_secret(a, user, &hash, &no_password))
+        hash = SPAN_NONE;
+    return siphash((struct siphash_key){ 0, 0 }, hash, SPAN_NONE) | UINT64_C(1) << 63;
 }

@@ -117,6 +117,9 @@ uint64_t auth_permissions_stamp(const struct auth *a, struct span user);
 const void *auth_who(const struct auth *a, struct span user); /* NULL: not there */
 /* What its password is compared with; false: there is no such user. */
 bool auth_user_secret(const struct auth *a, struct span user, struct span *hash, bool *no_password);
+/* Returns a number that changes with the user's password. An AUTHENTICATE command can carry it
+ * instead of an auth revision, so its top bit is set and its computation must never change. */
+uint64_t auth_password_fingerprint(const struct auth *a, struct span user);
 
 /* ---- asking, while auth is enabled: a bug otherwise ---- */
 

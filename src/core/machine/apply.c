@@ -382,8 +382,8 @@ enum err machine_check(const struct machine *m, const struct request *r, struct 
     return check_auth_change(m, r, arena);
 }
 
-/* The password was compared outside; if anything of auth has changed since, it may be another one
- * now, and is to be compared again (etcd v3_server.go Authenticate). */
+/* The password was checked before the command was proposed. If it may have changed since then, it
+ * must be checked again (etcd v3_server.go Authenticate). */
 static enum err apply_authenticate(struct apply *a)
 {
     const struct auth *auth = a->machine->auth;
@@ -394,7 +394,8 @@ static enum err apply_authenticate(struct apply *a)
         return ERR_AUTH_NOT_ENABLED;
     if (!auth_user_secret(auth, q->user, &hash, &no_password) || no_password)
         return ERR_AUTH_FAILED;
-    if (q->checked_revision != auth_revision(auth))
+    if (q->checked_revision != auth_revision(auth) &&
+        q->checked_revision != auth_password_fingerprint(auth, q->user))
         return ERR_AUTH_OLD_REVISION;
     a->reply->login.user = q->user;
     a->reply->login.token_hash = q->token_hash;

@@ -174,8 +174,8 @@ TEST(permit_publish)
         { .type = KV_OP_PUT, .put = { .key = SPAN("confman/draft/7/state") } },
     };
     struct request r = { .type = REQUEST_TXN,
-                         .txn = { .compares = &seen, .n_compares = 1, .success = ops,
-                                  .n_success = 3 } };
+                         .txn = {
+                             .compares = &seen, .n_compares = 1, .success = ops, .n_success = 3 } };
     EXPECT(give_verb(&b, "confman/publish/a/", "confman/publish/a0") == ERR_OK);
     EXPECT(give(&b, AUTH_READ_WRITE, SPAN("confman/draft/"), SPAN("confman/draft0")) == ERR_OK);
     EXPECT(machine_publishes(&r) && permits(&b, &r, "alice") == ERR_OK);
@@ -584,6 +584,13 @@ TEST(permit_logins)
     EXPECT(span_equal(b.reply.login.token_hash, r.auth.token_hash));
     r.auth.checked_revision--;
     EXPECT(apply(&b, &r) == ERR_AUTH_OLD_REVISION);
+    r.auth.checked_revision = auth_password_fingerprint(b.m.auth, r.auth.user);
+    struct request role = { .type = REQUEST_ROLE_ADD, .auth.role = SPAN("unrelated") };
+    EXPECT(apply(&b, as(&b, &role, "root")) == ERR_OK && apply(&b, &r) == ERR_OK);
+    struct request password = { .type = REQUEST_USER_PASSWORD,
+                                .auth = { .user = r.auth.user, .hash = SPAN("$new") } };
+    EXPECT(apply(&b, as(&b, &password, "root")) == ERR_OK &&
+           apply(&b, &r) == ERR_AUTH_OLD_REVISION);
     r.auth.user = SPAN("bob");
     EXPECT(apply(&b, &r) == ERR_AUTH_FAILED);
     struct request off = { .type = REQUEST_AUTH_DISABLE };
