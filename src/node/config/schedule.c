@@ -44,6 +44,14 @@ static const char *prepare_publish(struct node *n, struct change_set *c,
                    ? "one of its keys is being rolled out"
                    : "what it would write is refused by a schema or a guard";
     e = authorize_as_author(asker, r);
+    /* With the highest auth revision, a change to another user does not outdate the write. */
+    r->auth_revision = REQUEST_BY_NODE - 1;
+    /* Nobody waits for the reply, so a draft that a quota refuses would stay due, and keep later
+     * drafts waiting. */
+    if (e == ERR_OK && replica_is_over_quota(n, r))
+        e = ERR_NOSPACE;
+    if (e == ERR_OK && replica_dry_run(n, r) == ERR_QUOTA_EXCEEDED)
+        e = ERR_QUOTA_EXCEEDED;
     return e == ERR_OK ? NULL : err_native_text(e);
 }
 

@@ -52,6 +52,9 @@ const char *rollout_build_step_request(struct node *n, const struct rollout *r,
     enum err e = why ? ERR_OK : request_check(out, arena);
     if (!why && e == ERR_OK)
         e = replica_dry_run(n, out);
+    /* The last step writes the values. The others only record progress. */
+    if (!why && e == ERR_OK && next->phase == ROLLOUT_DONE && replica_is_over_quota(n, out))
+        e = ERR_NOSPACE;
     if (next->phase != ROLLOUT_UNDONE)
         return e == ERR_OK ? why : err_native_text(e);
     if (e == ERR_NOSPACE || e == ERR_QUOTA_EXCEEDED)
