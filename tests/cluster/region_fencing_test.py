@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from lib.etcd_api import pb
+from lib.events import Events
 from lib.regions import PATIENCE, Federation, eventually, request
 
 FAILOVER = ["--region-failover-seconds=3"]
@@ -79,10 +80,14 @@ class StrictTrust(unittest.TestCase):
 
         def as_dev():
             return eu.ask("GET", "regions", authorization="Basic ZGV2OmRldg==")
+        stream = Events(eu.door.port, "/v1/subscribe?client=a",
+                        {"authorization": "Basic ZGV2OmRldg=="})
+        self.assertEqual(stream.next()["event"], "welcome")
         us.door.kill()
         ap.door.kill()
         eventually(lambda: as_dev().json.get("code") == "region_distrust")
         eu.get("regions", authorization="Basic cm9vdDpyb290")
+        self.assertIsNone(stream.next())
         us.door.start()
         eventually(lambda: as_dev().status == 200)
 

@@ -435,3 +435,17 @@ class WithUsers(ThreeRegions):
             eventually(lambda: ap.door.metrics()["confman_region_requests_sent_total"] > sent)
             ap.do("POST", "logout", {}, **headers)
             self.assertEqual(waiting.result().status, 403)
+
+    def test_a_logout_while_a_watch_waits_for_its_session(self):
+        ap = self.ap
+        token = "Bearer " + self.login(ap, "root")
+        self.cut(ap, self.eu, self.us)
+        session = self.eu.do("PUT", "config/late", dict(value=1)).headers["x-confman-session"]
+        calls = ap.door.metrics()["confman_calls"]
+        with ThreadPoolExecutor() as pool:
+            waiting = pool.submit(ap.ask, "GET", "watch?prefix=late", authorization=token,
+                                  x_confman_session=session)
+            eventually(lambda: waiting.done() or ap.door.metrics()["confman_calls"] > calls)
+            ap.do("POST", "logout", {}, authorization=token)
+            self.heal()
+            self.assertNotIn(b"event: ready", waiting.result().body)

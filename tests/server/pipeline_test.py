@@ -3,6 +3,9 @@ import base64
 import json
 import os
 import tempfile
+import time
+
+import pytest
 
 from lib.discovery import SECONDS, DiscoveryTest, b64
 from lib.node import wait_until
@@ -82,6 +85,54 @@ class AuditTest(DiscoveryTest):
         self.must("POST", "/mcp", dict(jsonrpc="2.0", id=1, method="tools/call",
                                        params=dict(name="read_config", arguments=dict(key="no"))))
         self.assertEqual([line["result"] for line in self.refusals()], ["config_not_found"])
+
+    def test_refusals_before_decoding_or_authentication_have_a_line(self):
+        self.enable_auth()
+        for expected, *request in [
+                (413, "PUT", "/v1/config/a", b"x" * 5000000), (413, "PUT", "kv/a", b"x" * 5000000),
+                (400, "POST", "/v3/kv/put", b"{"), (400, "POST", "/v3/kv/range", b"{"),
+                (401, "PUT", "/v1/config/a", {"value": "x" * 100000}, "invalid"),
+                (401, "GET", "/v1/secrets/app/db", None, "invalid"),
+                (404, "DELETE", "/v1/config/a")]:
+            self.assertEqual(self.call(*request)[0], expected, request[1])
+        self.assertEqual(["%(door)s %(request)s" % line for line in self.refusals()],
+                         ["rest oversized", "consul oversized", "gateway write", "rest write",
+                          "rest secret_read", "rest write"])
+
+
+@pytest.mark.check
+class BackgroundQuotaTest(DiscoveryTest):
+    args = ("--quota-backend-bytes", "500000")
+    large = "x" * 50000
+
+    def nearly_fill_the_store(self):
+        while int(self.must("POST", "/v3/maintenance/status", {})["dbSizeInUse"]) < 460000:
+            self.must("PUT", "/v1/config/filler", {"value": os.urandom(5000).hex()})
+
+    def assert_fails_when_due(self, value, why):
+        path = "/v1/drafts/%s" % self.must(
+            "POST", "/v1/drafts", {"changes": [{"key": "a", "value": value}]})["id"]
+        self.must("POST", path + ":schedule",
+                  {"at": time.strftime("%FT%TZ", time.gmtime(time.time() + 4))})
+        self.nearly_fill_the_store()
+        wait_until(lambda: self.must("GET", path)["state"] != "scheduled", 20, "the draft is due")
+        self.assertIn(why, self.must("GET", path).get("why", ""))
+
+    def test_a_scheduled_draft_over_a_prefix_quota(self):
+        self.must("PUT", "/v1/quotas/prefix/confman/config/", {"max_keys": 1})
+        self.assert_fails_when_due(1, "quota")
+
+    def test_a_scheduled_draft_over_the_backend_quota(self):
+        self.assert_fails_when_due(self.large, "space")
+
+    def test_a_rollout_over_the_backend_quota(self):
+        flag = {"variants": {"a": "small", "b": self.large}, "defaultVariant": "a"}
+        self.must("PUT", "/v1/flags/f", flag)
+        change = {"kind": "flag", "key": "f", "value": dict(flag, defaultVariant="b")}
+        path = "/v1/rollouts/%s" % self.must(
+            "POST", "/v1/rollouts", {"changes": [change], "bake_s": 1})["id"]
+        self.nearly_fill_the_store()
+        wait_until(lambda: "space" in self.must("GET", path).get("why", ""), 20, "it is held")
 
 
 class RateTest(DiscoveryTest):

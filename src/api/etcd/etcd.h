@@ -63,6 +63,9 @@ void etcd_encode_txn_range_header(int64_t revision, const struct kv_range_result
 /* The answer to one message of an GRPC_REFLECTION. ERR_MESSAGE_MALFORMED. */
 enum err etcd_reflect(struct span message, struct arena *arena, struct buf *out) MUST_CHECK;
 
+/* True if every request of this method changes state. Logins do not count. */
+bool etcd_method_always_writes(const struct grpc_method *m);
+
 /* The gRPC status of an error: code and message as etcd's clients expect them. */
 int etcd_status(enum err e, const char **text);
 /* The text of etcd's gRPC library, which Kubernetes and others look for. */

@@ -82,6 +82,16 @@ enum request_type etcd_type(const struct grpc_method *m)
     return types[m->number];
 }
 
+bool etcd_method_always_writes(const struct grpc_method *m)
+{
+    enum request_type type = etcd_type(m);
+    if (type == REQUEST_NONE || type == REQUEST_AUTHENTICATE || type == REQUEST_ALARM)
+        return false;
+    return (type >= REQUEST_LOCK && type <= REQUEST_RESIGN) ||
+           (type >= REQUEST_MEMBER_ADD && type <= REQUEST_MOVE_LEADER) ||
+           request_writes(&(struct request){ .type = type });
+}
+
 int etcd_status(enum err e, const char **text)
 {
     *text = err_text(e);

@@ -198,6 +198,10 @@ void call_finish(struct call *call, int code, const char *text)
 {
     struct node *n = call->node;
     CHECK(!call->ended && call->method);
+    if (code && !call->audited && n->params.audit_log[0]) {
+        enum err e = err_from_text(text);
+        call_audit_refusal(call, e != ERR_OK ? e : ERR_BAD_REQUEST);
+    }
     n->metrics.requests_refused += code != 0;
     call_record_end_metrics(call, code);
     slow_log_end(call, code);
@@ -681,6 +685,9 @@ static void on_replied(struct waiter *t, const struct reply *reply)
      * may itself have revoked the credential. */
     call->caller.confirmed |= reply->err == ERR_OK;
     call->current |= reply->err == ERR_OK;
+    /* A transaction whose compares failed is logged as ok, so a refusal needs its own record. */
+    if (call->audited && call->rest && reply->err == ERR_OK && reply->type == REQUEST_TXN)
+        call->audited = reply->txn.succeeded;
     if (call->reach)
         auth_reconcile_on_reply(call, reply);
     else if (reply->err && call->node->subsystems.hooks->regions->moved(call, reply->err))

@@ -24,6 +24,8 @@ bool call_refuse_if_loading(struct call *call, const struct http_request *r)
                          "this member is loading a checkpoint; use another one or retry", &n->turn,
                          &a);
     n->metrics.requests_refused++;
+    call->http = *r;
+    call_audit_refusal(call, ERR_UNHEALTHY);
     call_answer_http(call, &a);
     return true;
 }

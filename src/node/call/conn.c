@@ -22,6 +22,7 @@ static struct conn *conn_open(const struct listener *l, int fd)
     s->conn_count++;
     c->serves = l->serves;
     c->own = l->own;
+    c->from.protocol = l->own ? l->own->serves : NULL;
     c->from.local = l->local;
     c->from.asks = l->asks;
     tcp_peer(fd, c->from.peer); /* It cannot be asked for once the client has disconnected. */
@@ -134,6 +135,18 @@ static void on_request(struct net_conn *net, const struct http_request *r,
     call_route_http_request(c->call, r);
 }
 
+/* The request never becomes a call, so a temporary one carries the fields of its audit record. */
+static void on_oversized(struct net_conn *net, struct span request_id)
+{
+    struct conn *c = conn_of(net);
+    struct call call = { .node = c->node,
+                         .conn = c,
+                         .from = &c->from,
+                         .handler.ops = &call_http_ops,
+                         .request_id = request_id };
+    call_audit_refusal(&call, ERR_BODY_TOO_LARGE);
+}
+
 /* The client has half-closed. It may still want its response, but a call that only ends on
  * disconnect must end now. */
 static void on_input_over(struct net_conn *net)
@@ -161,6 +174,7 @@ static void on_drained(struct net_conn *net)
 
 const struct net_events conn_events = { .secured = on_secured,
                                         .refused = on_refused,
+                                        .oversized = on_oversized,
                                         .request = on_request,
                                         .input_over = on_input_over,
                                         .text = on_text,

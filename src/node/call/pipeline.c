@@ -476,17 +476,35 @@ static bool is_etcd_write(const struct call *call, const struct request *r)
            request_writes(r);
 }
 
+/* True if the call's gRPC or HTTP method suggests a write, and nothing more is known because it was
+ * refused early. */
+static bool has_write_method(const struct call *call)
+{
+    const struct grpc_method *m = call->method;
+    if (call->waiter.dry_run || call->handler.ops->decode || (call->rest && !call_vault(call)))
+        return false;
+    if (!m)
+        return http_method_in_list("PUT, POST, PATCH, DELETE", call->http.method);
+    if (m->api == GRPC_CONFMAN)
+        return strcmp(m->name, "Set") == 0 || strcmp(m->name, "Delete") == 0;
+    return etcd_method_always_writes(m) || (!call->asked && strcmp(m->name, "Txn") == 0);
+}
+
 void call_audit_refusal(struct call *call, enum err e)
 {
     static const char *const names[] = { "path" };
+    if (call->audited || !call->node->params.audit_log[0])
+        return;
     if (call->writes || is_rest_write(call)) {
         audit_log_rejected_write(call, NULL, 0, e);
-    } else if (!call->audited && (e == ERR_BODY_TOO_LARGE || e == ERR_MESSAGE_TOO_LARGE ||
-                                  e == ERR_REQUEST_TOO_LARGE)) {
+    } else if (e == ERR_BODY_TOO_LARGE || e == ERR_MESSAGE_TOO_LARGE ||
+               e == ERR_REQUEST_TOO_LARGE) {
         /* The request may be a write that was never decoded. An HTTP path is left out, because some
          * of Vault's paths end with a token. */
         struct span path = call->method ? span_text(call->method->path) : SPAN_NONE;
         audit_log_sensitive_read(call, "oversized", names, &path, path.len > 0, e);
+    } else if (has_write_method(call)) {
+        audit_log_rejected_write(call, NULL, 0, e);
     }
 }
 
@@ -552,6 +570,9 @@ void call_reauthorize_waiting(struct node *n)
         if (e != ERR_OK)
             call_refuse(request, e);
     }
+    for (size_t i = 0; i < s->calls.n; i++)
+        if (s->calls.items[i]->method && !s->calls.items[i]->asked)
+            login_recheck_before_first_message(s->calls.items[i]);
 }
 
 /* ---- entering and leaving ---- */

@@ -7,7 +7,6 @@
 #include <unistd.h>
 #include "base/check.h"
 #include "io/file/file.h"
-#include "io/tcp/tcp.h"
 #include "node/call/pipeline.h"
 #include "wire/json/json.h"
 #include "wire/protobuf/protobuf.h"
@@ -134,24 +133,39 @@ static struct audit_note *note_open(struct node *n, const char *protocol, const 
     return note;
 }
 
+/* A call that is refused early has no protocol yet, but its listener or method may have one. */
+static const char *protocol_of(const struct call *call)
+{
+    const char *own = call->conn ? call->from->protocol : NULL;
+    if (own && !call->handler.ops->protocol)
+        return own;
+    return call->method && call->method->api == GRPC_CONFMAN ? "grpc" : call_protocol_name(call);
+}
+
 /* Starts a record with the caller, the API and the source address. */
 static struct audit_note *note_begin(struct call *call, const struct request *r)
 {
-    char from[TCP_ADDRESS_MAX] = "";
-    if (call->conn && call->from->relayed)
-        memcpy(from, call->from->peer, sizeof(call->from->peer));
-    else if (call->conn && call->node->state.config->audit)
-        tcp_peer(call->from->fd, from);
+    if (!call->node->state.config->audit)
+        return NULL;
+    const char *from = call->conn ? call->from->peer : "";
     /* A write that the node makes on a user's behalf, such as revoking a token, is attributed to
      * that user. */
     bool for_him = r->auth_revision == REQUEST_BY_NODE && call->caller.who;
-    struct audit_note *note = note_open(call->node, call_protocol_name(call), from,
+    struct audit_note *note = note_open(call->node, protocol_of(call), from,
                                         for_him ? principal_name(call->caller.who) : r->author);
-    if (note) {
-        jsonw_put_text(&(struct jsonw){ &note->text, true }, "request_id", call_request_id(call));
-        note->caller_bytes = note->text.len;
-    }
+    jsonw_put_text(&(struct jsonw){ &note->text, true }, "request_id", call_request_id(call));
+    note->caller_bytes = note->text.len;
     return note;
+}
+
+/* Starts a record for a call whose credential may have been refused. */
+static struct audit_note *note_begin_for_caller(struct call *call)
+{
+    const struct caller *c = &call->caller;
+    struct request r = { .author = c->who       ? principal_name(c->who)
+                                   : call->from ? buf_all(&call->from->author)
+                                                : SPAN_NONE };
+    return note_begin(call, &r);
 }
 
 static void on_outcome(struct node *n, struct note *note, enum err e, const struct reply *reply,
@@ -322,10 +336,8 @@ void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_
                            enum err e)
 {
     struct node *n = call->node;
-    struct request r = { 0 };
     struct jsonw w;
-    struct audit_note *note =
-        login_set_request_author(call, &r) == ERR_OK ? note_begin(call, &r) : NULL;
+    struct audit_note *note = note_begin_for_caller(call);
     if (!note)
         return;
     w = (struct jsonw){ &note->text, true };
@@ -345,9 +357,7 @@ void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_
 void audit_log_sensitive_read(struct call *call, const char *request, const char *const *names,
                               const struct span *values, size_t n, enum err e)
 {
-    struct request r = { 0 };
-    struct audit_note *note =
-        login_set_request_author(call, &r) == ERR_OK ? note_begin(call, &r) : NULL;
+    struct audit_note *note = note_begin_for_caller(call);
     if (!note)
         return;
     struct jsonw w = { &note->text, true };
@@ -390,7 +400,9 @@ void audit_log_failed_login(struct call *call, struct span user, enum err e)
 void audit_log_if_secret_denied(struct call *call, enum err e)
 {
     const struct secret_ask *a = call->rest ? call->rest->secret : NULL;
-    if (a && a->verb == SECRET_GET && (e == ERR_PERMISSION_DENIED || e == ERR_USER_EMPTY))
+    if (a && a->verb == SECRET_GET &&
+        (e == ERR_PERMISSION_DENIED || e == ERR_USER_EMPTY || e == ERR_AUTH_TOKEN ||
+         e == ERR_REGION_DISTRUST))
         audit_log_secret_read(call, a, a->version, e);
 }
 
@@ -448,17 +460,21 @@ static void write_resources(struct jsonw *w, const struct call_resource *resourc
 void audit_log_rejected_write(struct call *call, const struct call_resource *resources,
                               size_t count, enum err e)
 {
-    const struct caller *c = &call->caller;
     if (call->audited || !call->conn || !call->node->state.config->audit)
         return;
-    struct request r = { .author = c->who ? principal_name(c->who) : buf_all(&call->from->author) };
-    struct audit_note *note = note_begin(call, &r);
+    struct audit_note *note = note_begin_for_caller(call);
     struct jsonw w = { &note->text, true };
     call->audited = true;
     jsonw_put_string(&w, "request", "write");
-    if (call->http.path.len && !call_vault(call)) { /* Some of Vault's paths end with a token. */
+    /* Some of Vault's paths end with a token. */
+    bool vault = strcmp(protocol_of(call), "vault") == 0 ||
+                 span_starts(call->http.path, SPAN("/v1/auth/")) ||
+                 span_starts(call->http.path, SPAN("/v1/vault/"));
+    if (call->http.path.len && !vault) {
         write_named(&w, "method", call->http.method);
         write_named(&w, "path", call->http.path);
+    } else if (call->method) {
+        jsonw_put_string(&w, "path", call->method->path);
     }
     if (count)
         write_resources(&w, resources, count);

@@ -54,6 +54,7 @@ struct proven {
 
 /* The remote end of a client connection, and the credentials that it has presented. */
 struct origin {
+    const char *protocol; /* the listener's protocol; NULL if it serves the client APIs */
     int fd;
     bool tls;
     bool local; /* connected through a Unix socket */
@@ -155,6 +156,12 @@ enum err login_check_body_size(const struct call *call, size_t bytes) MUST_CHECK
  * password change invalidates both the password and the tokens obtained with it. Once true, the
  * result stays true. */
 bool login_credential_is_revoked(struct call *call, struct span user);
+/* True if the user is refused with any credential: its service account is disabled, or this region
+ * no longer trusts its copy of the users. */
+bool login_user_is_blocked(struct node *n, struct span user);
+/* A gRPC call is authenticated by its headers, but the client can delay the message. This makes the
+ * message fail if the credential is no longer valid. */
+void login_recheck_before_first_message(struct call *call);
 /* True if the call's credential must still be checked against up-to-date state, because another
  * member may have revoked it. */
 bool login_needs_credential_recheck(const struct call *call);

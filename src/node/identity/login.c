@@ -3,11 +3,9 @@
 #include "node/identity/login_int.h"
 #include "api/rest/access/access.h"
 #include <openssl/evp.h>
-#include <stdio.h>
 #include "base/check.h"
 #include "base/crc.h"
 #include "base/text.h"
-#include "base/time.h"
 #include "core/bearer/bearer.h"
 #include "core/region/table.h"
 #include "node/identity/revoke.h"
@@ -15,7 +13,6 @@
 #include "wire/jwt/jwt.h"
 #include "wire/oidc/oidc.h"
 
-#define JWT_TTL_MAX_MS (366LL * 24 * 3600 * 1000)
 #define REVOKED_LAST_MS (366LL * 24 * 3600 * 1000)
 /* Set in a request's auth revision so that later changes to users or roles do not make the request
  * stale; see revision_for. */
@@ -29,77 +26,6 @@ enum {
      * event loop's time. */
     RECHECK_TIME_DIVISOR = 20,
 };
-
-/* ---- parameters ---- */
-
-struct jwt_options {
-    const char *public_file, *private_file, *method;
-    int64_t ttl_ms;
-};
-
-static bool read_option(struct jwt_options *o, const char *name, const char *value)
-{
-    if (strcmp(name, "pub-key") == 0)
-        o->public_file = value;
-    else if (strcmp(name, "priv-key") == 0)
-        o->private_file = value;
-    else if (strcmp(name, "sign-method") == 0)
-        o->method = value;
-    else
-        return strcmp(name, "ttl") == 0 && duration_parse_ms(span_text(value), 0, &o->ttl_ms) &&
-               o->ttl_ms > 0 && o->ttl_ms <= JWT_TTL_MAX_MS;
-    return true;
-}
-
-/* Parses "jwt,pub-key=F,priv-key=F,sign-method=M,ttl=5m", as in etcd's --auth-token. */
-static bool open_jwt(struct node *n, char *list, char *why)
-{
-    struct jwt_options o = { "", "", "", 5 * 60 * 1000 };
-    char *rest = list;
-    if (!list[0]) {
-        snprintf(why, KEY_WHY_MAX,
-                 "auth-token: jwt needs a signing method and a key, such as "
-                 "jwt,sign-method=ES256,priv-key=FILE");
-        return false;
-    }
-    for (char *one; (one = strsep(&rest, ",")) != NULL;) {
-        char *value = strchr(one, '=');
-        if (value)
-            *value++ = 0;
-        if (!value || !read_option(&o, one, value)) {
-            snprintf(why, KEY_WHY_MAX,
-                     "auth-token: \"%.100s\" is not pub-key=FILE, priv-key=FILE, "
-                     "sign-method=NAME or ttl=DURATION (such as 5m)",
-                     one);
-            return false;
-        }
-    }
-    n->state.identity->logins.ttl_ms = o.ttl_ms;
-    return key_open(o.method, o.public_file, o.private_file, &n->state.identity->logins.key, why) ==
-           ERR_OK;
-}
-
-bool login_open(struct node *n, char *why)
-{
-    struct logins *l = &n->state.identity->logins;
-    char text[PARAM_TEXT_MAX], *rest = text;
-    token_cache_open(&l->simple, &n->alloc, TOKENS_MAX);
-    token_cache_open(&l->seen, &n->alloc, TOKENS_MAX);
-    token_cache_open(&l->certificates, &n->alloc, TOKENS_MAX);
-    password_revisions_open(&l->ages, &n->alloc);
-    l->ttl_ms = n->params.auth_token_ttl_s * 1000;
-    login_open_workers(n);
-    login_fill_random(l->salt, sizeof(l->salt));
-    snprintf(text, sizeof(text), "%s", n->params.auth_token);
-    const char *kind = strsep(&rest, ",");
-    if (strcmp(kind, "jwt") == 0)
-        return open_jwt(n, rest ? rest : text + strlen(text), why);
-    if (strcmp(kind, "simple") == 0 && !rest)
-        return true;
-    snprintf(why, KEY_WHY_MAX, "auth-token: \"%.100s\" is neither simple nor jwt,...",
-             n->params.auth_token);
-    return false;
-}
 
 /* ---- caching ---- */
 
@@ -221,15 +147,21 @@ static enum err authenticate_simple(struct call *call, struct span said)
     return reject_unknown_token(call, index);
 }
 
+static bool has_own_signature(struct node *n, struct span said, struct jwt_parts *parts)
+{
+    struct key *key = n->state.identity->logins.key;
+    return key && jwt_split(said, &n->turn, parts) == ERR_OK &&
+           span_is(parts->alg, key_method(key)) &&
+           key_verify(key, parts->content, parts->signature);
+}
+
 static enum err read_jwt(struct node *n, struct span said, struct jwt_claims *claims)
 {
     struct jwt_parts parts;
     int64_t now_s = loop_wall_ms(n->loop) / 1000;
-    enum err e = jwt_split(said, &n->turn, &parts);
-    if (e != ERR_OK || !span_is(parts.alg, key_method(n->state.identity->logins.key)) ||
-        !key_verify(n->state.identity->logins.key, parts.content, parts.signature))
+    if (!has_own_signature(n, said, &parts))
         return ERR_AUTH_TOKEN;
-    e = jwt_claims_read(parts.claims, &n->turn, claims);
+    enum err e = jwt_claims_read(parts.claims, &n->turn, claims);
     if (e != ERR_OK || !claims->user.len || claims->user.len > PRINCIPAL_MAX ||
         (claims->expires_s && claims->expires_s <= now_s) || claims->not_before_s > now_s)
         return ERR_AUTH_TOKEN;
@@ -543,12 +475,18 @@ static void reauthenticate(struct call *call)
     bool stream = call->watch || (call->method && !grpc_method_is_unary(call->method));
     if (!c->said.len || c->waits || !(stream || (!c->who && c->err == ERR_OK)))
         return;
-    if (c->basic && c->who)
-        return; /* the password is not checked again while the stream lasts */
+    /* Checking a password would suspend the call and then start it again. So a verified password
+     * stays valid, and one that arrived while authentication was disabled is ignored. */
+    if (c->basic)
+        return;
+    uint64_t valid_revision = c->revision;
     principal_unref(c->who);
     c->who = NULL;
     c->revision = 0;
     c->err = authenticate(call, c->said, false);
+    /* Watches can outlive an expired token, and need its revision to notice a later revocation. */
+    if (c->err != ERR_OK)
+        c->revision = valid_revision;
 }
 
 struct span login_connection_user(const struct call *call)
@@ -572,11 +510,11 @@ enum err login_check_body_size(const struct call *call, size_t bytes)
 }
 
 /* False if the user was deleted, or got a new password, after the credential was verified. */
-static bool user_is_unchanged(const struct call *call)
+static bool user_is_unchanged(const struct call *call, struct span user)
 {
     const struct caller *c = &call->caller;
-    return !c->revision || password_is_unchanged_since(&call->node->state.identity->logins.ages,
-                                                       principal_name(c->who), c->revision);
+    return !c->revision ||
+           password_is_unchanged_since(&call->node->state.identity->logins.ages, user, c->revision);
 }
 
 /* True if the request must be rejected because this region may have missed a revocation of
@@ -617,6 +555,12 @@ static enum err check_author(struct node *n, const struct request *r)
     return n->machine.regions && is_distrusted(n, r) ? ERR_REGION_DISTRUST : ERR_OK;
 }
 
+bool login_user_is_blocked(struct node *n, struct span user)
+{
+    const struct request r = { .type = REQUEST_RANGE, .author = user };
+    return auth_enabled(n->machine.auth) && check_author(n, &r) != ERR_OK;
+}
+
 enum err login_set_request_author(struct call *call, struct request *r)
 {
     struct node *n = call->node;
@@ -631,9 +575,9 @@ enum err login_set_request_author(struct call *call, struct request *r)
                    : ERR_OK;
     }
     reauthenticate(call);
-    if (c->err == ERR_OK && !user_is_unchanged(call))
-        c->err = ERR_AUTH_TOKEN;
     r->author = c->who ? principal_name(c->who) : SPAN_NONE;
+    if (c->err == ERR_OK && !user_is_unchanged(call, r->author))
+        c->err = ERR_AUTH_TOKEN;
     /* As in etcd, an invalid credential fails only requests that need permissions. */
     if (c->err != ERR_OK && r->type != REQUEST_AUTHENTICATE && r->type != REQUEST_HEALTH) {
         n->metrics.tokens_refused++;
@@ -680,14 +624,19 @@ int64_t login_token_expiry_ms(struct node *n, struct span said)
     return (end_s && end_s + skew_s < last_s ? end_s + skew_s : last_s) * 1000;
 }
 
-/* Each member keeps its own table of simple tokens, and loses an entry at a restart or when the
- * token is only used elsewhere. */
-static bool may_be_valid_elsewhere(struct node *n, struct span token)
+/* True if a token that this member refuses may still give access. A stream can outlive its token,
+ * and other members can accept a token that this one has forgotten, for example in a restart. */
+static bool may_still_be_in_use(struct call *call, struct span token)
 {
+    struct node *n = call->node;
+    struct jwt_parts parts;
     struct span letters;
     uint64_t index;
-    return auth_enabled(n->machine.auth) && !replica_cluster(n)->alone &&
-           token_parse_simple(token, &letters, &index) && !token_is_revoked(n, token);
+    if (!auth_enabled(n->machine.auth) || token_is_revoked(n, token))
+        return false;
+    if (token_parse_simple(token, &letters, &index))
+        return !replica_cluster(n)->alone || index <= n->machine.applied_index;
+    return has_own_signature(n, token, &parts) || oidc_has_valid_signature(call, token);
 }
 
 const char *login_why_logout_keeps_credential(struct call *call)
@@ -710,7 +659,7 @@ bool login_revoke_callers_token(struct call *call)
     struct span said;
     bool basic, verified = call->caller.who;
     if (!find_credential(call, &call->http, &said, &basic) || basic ||
-        (!verified && !may_be_valid_elsewhere(n, said)))
+        (!verified && !may_still_be_in_use(call, said)))
         return false;
     /* Anyone can make up such tokens, so they get only a small share of the records. */
     if (!verified && revocations_count(n) >= BEARER_REVOKED_MAX / 16) {
@@ -720,7 +669,10 @@ bool login_revoke_callers_token(struct call *call)
     int64_t end_ms = login_token_expiry_ms(n, said);
     if (!end_ms)
         return false;
-    enum err e = revoke_token_now(call, said, end_ms);
+    /* The record must last until the streams have been rechecked, even if the token has expired. */
+    int64_t rechecked_ms = loop_wall_ms(n->loop) + RECHECK_MS;
+    enum err e =
+        revoke_token_now(call, said, verified || end_ms > rechecked_ms ? end_ms : rechecked_ms);
     if (e != ERR_OK)
         call->caller.ops->end(call, e);
     return true;
@@ -802,8 +754,10 @@ void login_on_auth_applied(struct node *n, const struct reply *reply)
         l->changed = reply->login.user;
     if (reply->type == REQUEST_USER_DELETE || reply->type == REQUEST_USER_PASSWORD)
         token_cache_remove_user(&l->simple, reply->login.user);
-    else if (reply->type == REQUEST_AUTH_DISABLE)
+    if (reply->type == REQUEST_AUTH_DISABLE) {
         login_clear_caches(n);
+        l->disabled_revision = auth_revision(n->machine.auth);
+    }
     subsystems_recheck_permissions(n);
     /* A deleted user's watches have now ended with "permission denied". Revoke the credentials of
      * its streams too, or they would get the permissions of a later user with the same name. */
@@ -826,7 +780,7 @@ void login_clear_caches(struct node *n)
  * a canceled watch as final. */
 static bool signed_token_has_expired(struct call *call)
 {
-    if (call->method && call->method->api == GRPC_ETCD)
+    if (call->method && call->method->api == GRPC_ETCD && call->asked)
         return false;
     /* The token is parsed only once, because every subscription of a stream is rechecked. This
      * caller has no service account key, so the field for a key's expiry is free. */
@@ -834,6 +788,15 @@ static bool signed_token_has_expired(struct call *call)
     if (!*end_ms)
         *end_ms = login_token_expiry_ms(call->node, call->caller.said);
     return *end_ms && *end_ms <= loop_wall_ms(call->node->loop);
+}
+
+/* True if a stream's password or simple token is no longer valid. Disabling authentication revokes
+ * both, because streams are not rechecked if a password changes while it is disabled. */
+static bool password_login_is_revoked(const struct call *call, struct span user)
+{
+    const struct logins *l = &call->node->state.identity->logins;
+    return (user.len && span_equal(l->changed, user)) ||
+           (call->caller.revision && call->caller.revision < l->disabled_revision);
 }
 
 bool login_credential_is_revoked(struct call *call, struct span user)
@@ -853,10 +816,17 @@ bool login_credential_is_revoked(struct call *call, struct span user)
     else if (!c->basic && account_token_has_key_prefix(c->said))
         c->lost = !account_key_is_still_valid(call);
     else if (c->basic || token_parse_simple(c->said, &part, &index))
-        c->lost = user.len && span_equal(n->state.identity->logins.changed, user);
+        c->lost = password_login_is_revoked(call, user);
     else
-        c->lost = !user_is_unchanged(call) || (user.len && signed_token_has_expired(call));
+        c->lost = user.len && (!user_is_unchanged(call, user) || signed_token_has_expired(call));
     return c->lost;
+}
+
+void login_recheck_before_first_message(struct call *call)
+{
+    struct caller *c = &call->caller;
+    if (c->who && login_credential_is_revoked(call, principal_name(c->who)))
+        c->err = ERR_AUTH_TOKEN;
 }
 
 static bool is_revocable(const struct call *call)
@@ -876,7 +846,8 @@ enum err login_recheck_credential(struct call *call)
     struct caller *c = &call->caller;
     if (!is_revocable(call))
         return c->lost ? c->err : ERR_OK;
-    if (c->who ? user_is_unchanged(call) && !login_credential_is_revoked(call, SPAN_NONE)
+    if (c->who ? user_is_unchanged(call, principal_name(c->who)) &&
+                     !login_credential_is_revoked(call, SPAN_NONE)
                : mesh_cert_is_valid(call))
         return ERR_OK;
     c->lost = true;

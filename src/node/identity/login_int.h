@@ -42,6 +42,7 @@ struct logins {
     bool look;       /* the credentials of open streams must be rechecked */
     /* While open streams are being rechecked, the user who was deleted or got a new password. */
     struct span changed;
+    uint64_t disabled_revision; /* the auth revision at which authentication was last disabled */
     VEC(struct call *) waiting;
     struct login *first, **last; /* queue of password checks and hashes */
     struct worker *workers;

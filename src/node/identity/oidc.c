@@ -209,6 +209,19 @@ bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span 
     return true;
 }
 
+bool oidc_has_valid_signature(struct call *call, struct span token)
+{
+    struct jwt_parts parts;
+    struct span signer;
+    const char *why;
+    bool again;
+    if (!oidc_token_looks_like_jwt(call->node, token))
+        return false;
+    oidc_select_issuer(call, token);
+    return oidc_verify_signature(oidc_get_caller_issuer(call), token, &parts, &signer, &again,
+                                 &why) == OIDC_FINE;
+}
+
 enum err oidc_authenticate(struct call *call, struct span token, bool may_wait)
 {
     struct node *n = call->node;

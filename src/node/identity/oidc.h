@@ -46,6 +46,8 @@ void oidc_tick(struct node *n);
 
 /* True if an issuer is configured and the token looks like a JWT. */
 bool oidc_token_looks_like_jwt(const struct node *n, struct span token);
+/* True if a known key of an issuer has signed the token. Its claims are not checked. */
+bool oidc_has_valid_signature(struct call *call, struct span token);
 /* Authenticates the call with an OIDC token: fills in call->caller or returns ERR_AUTH_TOKEN. If
  * may_wait is set, the call may instead be suspended (caller.waits) until the issuer's keys are
  * fetched or the user's roles are updated. */

@@ -176,6 +176,9 @@ static void dispatch_event(struct net_thread *t, struct batch *b, const struct r
     case EVENT_REFUSED:
         events->refused(c, (const char *)r->data.data);
         return;
+    case EVENT_OVERSIZED:
+        events->oversized(c, r->data);
+        return;
     case EVENT_REQUEST:
         c->keep_alive = r->flag;
         c->can_stream = r->second_flag;

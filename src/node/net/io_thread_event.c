@@ -51,6 +51,11 @@ static void on_refused(struct net_conn *c, const char *why)
     add_event(c, EVENT_REFUSED)->data = span_text(batch_copy_string(batch_of(c), why));
 }
 
+static void on_oversized(struct net_conn *c, struct span request_id)
+{
+    add_event(c, EVENT_OVERSIZED)->data = batch_copy_span(batch_of(c), request_id);
+}
+
 /* The request's spans are not copied. The parser keeps them until the core has answered or released
  * the connection. */
 static void on_request(struct net_conn *c, const struct http_request *request,
@@ -180,6 +185,7 @@ static void on_closed(struct net_stream *local)
 
 const struct net_events io_thread_events = { .secured = on_secured,
                                              .refused = on_refused,
+                                             .oversized = on_oversized,
                                              .request = on_request,
                                              .input_over = on_input_over,
                                              .text = on_text,

@@ -28,6 +28,7 @@ enum {
 enum event_kind {
     EVENT_SECURED,
     EVENT_REFUSED,
+    EVENT_OVERSIZED,
     EVENT_REQUEST,
     EVENT_INPUT_OVER,
     EVENT_TEXT,

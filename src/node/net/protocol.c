@@ -29,8 +29,10 @@ void protocol_refuse_http1(struct transport *t, enum err e)
     http_build_error(e, e == ERR_BODY_TOO_LARGE ? l->options->body_limit : NULL, &arena, &a);
     a.headers[a.header_count++] = net_date_header(&date, loop_wall_ms(l->loop));
     uint8_t id[REQUEST_ID_DIGITS];
-    http_answer_add_header(&a, REQUEST_ID_HEADER,
-                           request_id_format(loop_random(), loop_random(), id));
+    struct span request_id = request_id_format(loop_random(), loop_random(), id);
+    http_answer_add_header(&a, REQUEST_ID_HEADER, request_id);
+    if (e == ERR_BODY_TOO_LARGE)
+        l->events->oversized(t->conn, request_id);
     http1_respond(t->http1, a.status, a.headers, a.header_count, a.body, false,
                   transport_get_output_buffer(t));
     arena_close(&arena);

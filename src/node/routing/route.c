@@ -405,6 +405,7 @@ static bool route_message(struct call *call, struct request *r, struct span byte
         return false;
     struct regional probe = { .call = call };
     classify_message(&probe, r);
+    call->writes |= !probe.reads && !call->waiter.dry_run;
     if (read_barrier_may_be_needed(call) && read_barrier_wait_if_needed(&probe, decode_again)) {
         routing_get_call_state(call)->message = arena_copy(&call->arena, bytes);
         return true;

@@ -580,7 +580,11 @@ void locks_reauthorize(struct node *n)
         if (l->step == STEP_LAST || !l->call->conn || l->call->ended || l->denied != ERR_OK)
             continue;
         prefix_range(buf_all(&l->name), &n->apply, &all.range);
-        l->denied = authorize_user_kv_request(n, stream_get_user(l->call, &l->user), &all);
+        struct span user = stream_get_user(l->call, &l->user);
+        l->denied = authorize_user_kv_request(n, user, &all);
+        if (l->denied == ERR_OK && l->step == STEP_WAIT)
+            l->denied =
+                authorize_user_for_resource(n, user, call_key_resource(CALL_PUT, buf_all(&l->key)));
         if (l->denied != ERR_OK && (l->step == STEP_WAIT || l->step == STEP_OBSERVE)) {
             set_due(l);
             node_request_loop_iteration(n);

@@ -55,8 +55,8 @@ void progress_notify_cancel(struct delayed_progress *d);
 /* ---- watch_stream.c ---- */
 
 void watch_stream_init(struct node *n); /* call after the watch hub has been created */
-/* Returns the name of the user who opened a long-lived call; empty if the call is anonymous or its
- * credential was revoked. As in etcd, a token that merely times out does not end the stream.
+/* Returns the name of the user who opened a long-lived call; empty if the call is anonymous, its
+ * credential was revoked or its user is blocked. A simple token's idle timeout does not count.
  * *cached_user keeps the name, in the call's arena. */
 struct span stream_get_user(struct call *call, struct span *cached_user);
 /* Ends the watches that are no longer permitted after an auth change. */

@@ -782,10 +782,15 @@ void subscription_on_state_replaced(struct node *n)
 void subscription_reauthorize(struct node *n)
 {
     resolved_views_on_permissions_changed(n);
-    if (!auth_enabled(n->machine.auth))
-        return;
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *after; s; s = after) {
         after = s->next;
+        if (!auth_enabled(n->machine.auth)) {
+            /* At an address that requires authentication, it could now subscribe to anything. */
+            if (login_set_request_author(s->call, &(struct request){ .type = REQUEST_RANGE }) !=
+                ERR_OK)
+                call_end(s->call, ERR_OPEN_ADDRESS);
+            continue;
+        }
         push_reauthorize_delivery_stats(s);
         n->state.streams->subscriptions->services->reauthorize(s);
         for (struct subscription *u = s->first, *next; u; u = next) {
@@ -798,8 +803,8 @@ void subscription_reauthorize(struct node *n)
             subscription_drop(u);
             push_send_error(s, PUSH_DENIED, &id, e, NULL);
         }
-        /* The user's credential was revoked. */
-        if (!stream_get_user(s->call, &s->user).len && s->user.len)
+        /* The credential was revoked, or the stream is older than authentication. */
+        if (!stream_get_user(s->call, &s->user).len)
             call_end(s->call, ERR_AUTH_TOKEN);
     }
 }

@@ -427,7 +427,12 @@ static void send_created(struct watch_stream *s, int64_t id)
 static void send_refusal(struct watch_stream *s, const char *why)
 {
     struct node *n = s->node;
-    CHECK(s->etcd); /* other APIs are authorized before the stream starts */
+    /* Other APIs authorize a stream before it starts, but its token can have expired or been
+     * revoked while it waited for its region. The client gets the error when it reconnects. */
+    if (!s->etcd) {
+        call_end(s->call, ERR_AUTH_TOKEN);
+        return;
+    }
     etcd_watch_canceled(&n->header, kv_revision(n->machine.kv), -1, 0, true, why,
                         call_message_begin(s->call));
     call_message_end(s->call);
@@ -548,7 +553,9 @@ struct span stream_get_user(struct call *call, struct span *user)
     struct request r = { .type = REQUEST_WATCH_ADD };
     if (!user->len && login_set_request_author(call, &r) == ERR_OK && r.auth_revision)
         *user = arena_copy(&call->arena, r.author); /* the watch started before auth was enabled */
-    return login_credential_is_revoked(call, *user) ? SPAN_NONE : *user;
+    bool lost =
+        login_credential_is_revoked(call, *user) || login_user_is_blocked(call->node, *user);
+    return lost ? SPAN_NONE : *user;
 }
 
 static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
@@ -767,7 +774,7 @@ void watch_handle_rest(struct call *call)
     }
     call->watch = watch_stream_open(call);
     call_send_rest_to_store(call);
-    for (size_t i = 0; i < call->rest->n_also; i++) {
+    for (size_t i = 0; call->watch && i < call->rest->n_also; i++) {
         struct request *r = &call->rest->also[i];
         if (call_authorize_kv_request(call, r) == ERR_OK)
             call_dispatch(call, r, SPAN_NONE);

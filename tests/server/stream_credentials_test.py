@@ -1,0 +1,135 @@
+"""Streams, waits and delayed messages end with their credential, however it is revoked."""
+import http.client
+import os
+import queue
+import tempfile
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import grpc
+import pytest
+
+from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.etcd_api import pb
+from lib.node import wait_until
+
+STREAMS = ("/v1/watch?prefix=a", "/v1/subscribe?prefix=a")
+
+
+def basic(user: str) -> str:
+    return "Basic " + b64(user + ":pw")
+
+
+class StreamTest(DiscoveryTest):
+    def open(self, path: str, authorization: str) -> http.client.HTTPResponse:
+        connection = http.client.HTTPConnection(self.node.endpoint, timeout=10)
+        self.addCleanup(connection.close)
+        connection.request("GET", path, headers={"authorization": authorization})
+        response = connection.getresponse()
+        self.assertEqual(response.status, 200)
+        return response
+
+    def assert_denied(self, streams: list[http.client.HTTPResponse]) -> None:
+        for stream in streams:
+            self.assertIn(b"event: denied\n", stream.read())
+
+    def grpc_call(self, method: str, token: str) -> tuple[queue.Queue[Any], Iterator[bytes]]:
+        """Sends the headers of a call. Returns a queue for its requests, and its responses."""
+        channel = self.enterContext(grpc.insecure_channel(self.node.endpoint))
+        requests: queue.Queue[Any] = queue.Queue()
+        self.addCleanup(requests.put, None)
+        messages: Iterator[Any] = iter(requests.get, None)
+        return requests, channel.stream_stream("/etcdserverpb." + method)(
+            (r.SerializeToString() for r in messages),
+            metadata=[("token", token)], timeout=20)
+
+
+class SimpleTokens(StreamTest):
+    def test_disabling_authentication_revokes_streams(self) -> None:
+        self.enable_auth()
+        token = self.add_reader("ann", "confman/")
+        streams = [self.open(path, credential) for path in STREAMS
+                   for credential in ("Bearer " + token, basic("ann"))]
+        self.must("POST", "/v3/auth/disable", {})
+        self.must("POST", "/v3/auth/user/changepw", {"name": "ann", "password": "new"})
+        self.must("POST", "/v3/auth/enable", {})
+        self.assert_denied(streams)
+
+    def test_a_password_from_before_authentication(self) -> None:
+        streams = [self.open(path, basic("root")) for path in STREAMS]
+        self.enable_auth()
+        self.assert_denied(streams)
+
+    def test_a_disabled_account_that_uses_a_password(self) -> None:
+        self.enable_auth()
+        self.must("PUT", "/v1/service-accounts/ci", {"roles": ["root"]})
+        self.must("POST", "/v1/users/service:ci?action=password", {"password": "pw"})
+        streams = [self.open(path, "Bearer " + self.login("service:ci")) for path in STREAMS]
+        self.must("PUT", "/v1/service-accounts/ci", {"roles": ["root"], "disabled": True})
+        self.assert_denied(streams)
+
+    def test_a_message_that_follows_a_logout(self) -> None:
+        self.enable_auth()
+        token, calls = self.login("root"), self.metric("confman_calls")
+        requests, responses = self.grpc_call("KV/Put", token)
+        wait_until(lambda: self.metric("confman_calls") > calls, SECONDS, "the headers arrive")
+        stream = self.open(STREAMS[0], "Bearer " + token)
+        self.must("POST", "/v1/logout", {}, token)
+        self.assert_denied([stream])
+        requests.put(pb.PutRequest(key=b"a"))
+        with self.assertRaisesRegex(grpc.RpcError, "invalid auth token"):
+            next(responses)
+
+    def test_a_lock_wait_needs_write_permission(self) -> None:
+        self.enable_auth()
+        token, lock = self.add_reader("ann"), {"name": b64("job")}
+
+        def grant(right: str) -> None:
+            self.must("PUT", "/v1/roles/ann", {"permissions": [{"right": right, "prefix": "job/"}]})
+        grant("readwrite")
+        held = self.must("POST", "/v3/lock/lock", lock)
+        waiting = self.send("POST", "/v3/lock/lock", lock, token)
+        keys = {"key": b64("job/"), "range_end": b64("job0")}
+        wait_until(lambda: self.must("POST", "/v3/kv/range", keys)["count"] == "2", SECONDS,
+                   "the request waits")
+        grant("read")
+        self.must("POST", "/v3/lock/unlock", {"key": held["key"]})
+        self.assertEqual(waiting.result()[0], 403)
+
+
+@pytest.mark.check
+class ExpiredSimpleTokens(StreamTest):
+    args: tuple[str, ...] = ("--auth-token-ttl", "3")
+
+    def test_a_watch_that_outlives_its_token_can_be_revoked(self) -> None:
+        self.enable_auth()
+        watches = {}
+        for user in ("logout", "password"):
+            self.root = self.login("root")
+            token = self.add_reader(user, user)
+            requests, responses = self.grpc_call("Watch/Watch", token)
+            requests.put(pb.WatchRequest(create_request={"key": user.encode()}))
+            self.assertFalse(pb.WatchResponse.FromString(next(responses)).canceled)
+            watches[user] = token, requests, responses
+        time.sleep(3.1)  # Asking whether a simple token has expired would renew it.
+        for user, (token, requests, responses) in watches.items():
+            with self.subTest(user):
+                requests.put(pb.WatchRequest(create_request={"key": user.encode()}))
+                self.assertIn(b"invalid auth token", next(responses))
+                self.root = self.login("root")
+                self.must("POST", "/v3/kv/put", {"key": b64(user)})
+                self.assertTrue(pb.WatchResponse.FromString(next(responses)).events)
+                if user == "logout":
+                    self.must("POST", "/v1/logout", {}, token)
+                else:
+                    self.must("POST", "/v3/auth/user/changepw", {"name": user, "password": "new"})
+                self.assertTrue(pb.WatchResponse.FromString(next(responses)).canceled)
+
+
+class ExpiredSignedTokens(ExpiredSimpleTokens):
+    def setUp(self) -> None:
+        key = self.enterContext(tempfile.NamedTemporaryFile(buffering=0))
+        key.write(os.urandom(32).hex().encode())
+        self.args = ("--auth-token", "jwt,sign-method=HS256,ttl=3s,priv-key=" + key.name)
+        super().setUp()
