@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/check.h"
-#include "io/tcp/tcp.h"
+#include "io/tcp/source.h"
 #include "node/resolver/resolver.h"
 
 static void dropped(struct node *n)
@@ -41,19 +41,48 @@ static void changed(struct node *n, const struct machine_done *d)
 
 /* ---- cluster members as catalog nodes ---- */
 
+static bool resolve_url(struct node *n, struct span url, struct tcp_address *a,
+                        struct catalog_address *ip)
+{
+    return tcp_parse(arena_text(&n->turn, url), a, NULL) == ERR_OK && a->port[0] &&
+           resolver_find_address(node_get_resolver(n), RESOLVER_MEMBERS, span_text(a->host), ip) ==
+               RESOLVER_FOUND;
+}
+
+/* Returns false and keeps the last address if there is no route to any other member's machine. */
+static bool update_source_address(struct node *n)
+{
+    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
+        struct tcp_address a;
+        struct catalog_address ip;
+        char to[CATALOG_ADDRESS_TEXT + 1], source[TCP_PEER_MAX];
+        if (!resolve_url(n, replica_cluster(n)->members[i].info.peer_url, &a, &ip) ||
+            registry_is_loopback(&ip))
+            continue;
+        to[catalog_format_address(&ip, to)] = 0;
+        if (tcp_source_address(to, source) && catalog_parse_address(span_text(source), &ip)) {
+            n->state.registry->source = ip;
+            n->state.registry->has_source = true;
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Extracts the IP address and port from a URL such as "http://10.0.0.1:2380". Returns false if the
  * address is unknown. */
 static bool address_of(struct node *n, struct span url, struct arena *arena,
                        struct catalog_member *out)
 {
     struct tcp_address a;
-    struct catalog_address ip;
+    struct catalog_address ip, literal;
     char text[CATALOG_ADDRESS_TEXT];
-    if (tcp_parse(arena_text(arena, url), &a, NULL) != ERR_OK)
+    if (!resolve_url(n, url, &a, &ip))
         return false;
-    if (!a.port[0] || resolver_find_address(node_get_resolver(n), RESOLVER_MEMBERS,
-                                            span_text(a.host), &ip) != RESOLVER_FOUND)
-        return false;
+    /* Debian resolves a machine's own name to 127.0.1.1, which other machines cannot use. */
+    if (registry_is_loopback(&ip) && !catalog_parse_address(span_text(a.host), &literal) &&
+        (n->state.registry->has_source || update_source_address(n)))
+        ip = n->state.registry->source;
     out->address = arena_copy(arena, span_of(text, catalog_format_address(&ip, text)));
     out->port = (uint16_t)atoi(a.port);
     return true;
@@ -74,6 +103,8 @@ static void update_member_nodes(struct node *n)
 {
     struct catalog_member members[RAFT_MEMBERS_MAX];
     size_t count = 0;
+    if (n->state.registry->has_source)
+        update_source_address(n);
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
         count += registry_get_member_node(n, i, &n->turn, &members[count]);
     catalog_set_members(n->state.registry->catalog, members, count);

@@ -15,6 +15,10 @@ enum {
     REGISTRY_REBUILD_US = 4000, /* time budget per loop iteration for a catalog rebuild */
 };
 
+/* ---- agent.c ---- */
+
+bool registry_is_loopback(const struct catalog_address *a);
+
 /* ---- heartbeat.c ---- */
 
 /* Records a client's heartbeat for the check at index `at`. */
@@ -66,6 +70,10 @@ struct registry {
     struct buf retired;      /* where housekeeping.c continues its scan of the catalog */
     struct alloc alloc;      /* allocator of the catalog */
     struct networks proxies; /* --trusted-proxies */
+
+    /* The last known address from which this machine reaches other members. */
+    struct catalog_address source;
+    bool has_source;
 };
 
 /* True if a lookup has to fail over, but the other regions' catalogs are still loading. The local

@@ -1,0 +1,7 @@
+/* source: the address from which this machine reaches another. */
+#pragma once
+#include "io/tcp/tcp.h"
+
+/* Looks up the local IP address of the route to the IP address `to`. Sends nothing and does not
+ * block. Returns false if there is no route. */
+bool tcp_source_address(const char *to, char out[TCP_PEER_MAX]);
