@@ -82,7 +82,7 @@ class Production(unittest.TestCase):
     def set_up_cluster(self, first, *others):
         printed = self.follow(first, manual.commands(*SETUP, "init"))
         self.password_file.write_text(re.search(r"password.*:\n +(\S+)\n", printed)[1])
-        refused = others[0].run("confman join %s --advertise host2 --server 10.77.0.1:2379"
+        refused = others[0].run("confman join %s --advertise host2 --server 10.0.0.1:2379"
                                 % self.token, status=3).stderr
         self.assertIn("IP address mismatch", refused)
         self.assertNotRegex(refused, "--cacert|--endpoint")     # join has no such options

@@ -107,7 +107,7 @@ class Network:
     """Leaving it ends the processes of its hosts and removes their files."""
 
     def __init__(self, *names):
-        self.addresses = {name: "10.77.0.%d" % (i + 1) for i, name in enumerate(names)}
+        self.addresses = {name: "10.0.0.%d" % (i + 1) for i, name in enumerate(names)}
         self.temporary = tempfile.TemporaryDirectory(prefix="confman-hosts-")
         self.folder = pathlib.Path(self.temporary.name)
         self.bin = self.folder / "bin"

@@ -19,6 +19,17 @@ def commands(page, heading, word):
     raise AssertionError("%s, %r has no code block with %r" % (page, heading, word))
 
 
+def recipes():
+    """The page and the commands of each block that is marked `sh recipe`. In a block that also
+    shows output, the commands are the lines after "$ "."""
+    docs = pathlib.Path(ROOT, "docs")
+    for page in docs.rglob("*.md"):
+        text = page.read_text(encoding="utf-8").replace("\\\n", "")
+        for block in re.findall(r"^```sh recipe\n(.*?)^```$", text, re.M | re.S):
+            yield (str(page.relative_to(docs)),
+                   "".join(re.findall(r"^\$ (.*\n)", block, re.M)) or block)
+
+
 def commands_for_hosts():
     """The lines of all blocks that are marked `sh hosts`."""
     return {line.strip() for page in pathlib.Path(ROOT, "docs").rglob("*.md")

@@ -7,12 +7,13 @@ their order, in an empty folder, against a server of that page's own with nothin
     ```sh refused    the last command has to end with another status
     ```sh streams    has to print something, and is interrupted then
 
-Two more marks are for blocks that are not run here:
+Three more marks are for blocks that are not run here:
 
     ```sh hosts      needs several machines; tests/cluster/production_test.py runs all of these
+    ```sh recipe     needs preparation or a secure cluster; tests/cluster/recipes_test.py runs these
     ```sh not-run    no test runs it
 
-In the tutorials and runbooks every block of commands must have one of these five marks. Blocks
+In tutorials, runbooks and guides every block of commands must have one of these marks. Blocks
 marked json or yaml are parsed. Everywhere, the commands, options, parameters, metrics, paths and
 links that a page names must exist.
 """
@@ -50,6 +51,7 @@ SERVERS = {
 RUN_HERE = ("sh", "sh refused", "sh streams")
 TUTORIALS = ("README.md", "docs/start/start.md", "docs/start/production.md",
              "docs/start/install.md", "docs/start/sdks.md", "docs/runbooks/")
+GUIDES = re.compile(r"docs/(start|configs|flags|secrets|services|operate|migrate)/(?!region)")
 BLOCK_SECONDS = 120
 CONSUL = "127.0.0.1:8500"
 FENCE = re.compile(r"^```(.*?)\n(.*?)^```$", re.M | re.S)
@@ -78,7 +80,7 @@ def generated(what):
 def command_marks(text):
     """The mark of each block of shell commands; "" if it is indented or its fence has none."""
     blocks = FENCE.findall(text)
-    blocks += [("", b) for b in re.findall(r"(?<=\n\n)(?:    .*\n)+", FENCE.sub("", text))]
+    blocks += [("", b) for b in re.findall(r"(?<=\n)(?:    .*\n)+", FENCE.sub("", text))]
     command = re.compile(r"^\s*(\$ |sudo |while |\./)*(confman|consul\S*|contrib/\S+|curl|dig|echo|"
                          r"etcd|etcdctl|make|podman|printf|source|systemctl|vault) ", re.M)
     return [mark for mark, body in blocks
@@ -232,21 +234,21 @@ class Names(unittest.TestCase):
 
     def test_command_blocks_are_marked(self):
         """Prints how many blocks are run and how many are not; pytest shows that with -s."""
-        counts = {"tutorials and runbooks": collections.Counter(),
-                  "other pages": collections.Counter()}
+        counts = collections.defaultdict(collections.Counter)
         bad = []
         for path in pages():
             name = os.path.relpath(path, ROOT)
-            strict = name.startswith(TUTORIALS)
+            where = ("tutorials and runbooks" if name.startswith(TUTORIALS)
+                     else "guides" if GUIDES.match(name) else "other pages")
             for mark in command_marks(text_of(path)):
-                if mark in RUN_HERE + ("sh hosts",):
+                if mark in RUN_HERE + ("sh hosts", "sh recipe"):
                     kind = "run"
-                elif mark == "sh not-run" or not (mark or strict):
+                elif mark == "sh not-run" or (not mark and where == "other pages"):
                     kind = "not run"
                 else:
                     bad.append("%s: a block of commands is marked %r" % (name, mark))
                     continue
-                counts["tutorials and runbooks" if strict else "other pages"][kind] += 1
+                counts[where][kind] += 1
         for where, n in counts.items():
             print("command blocks of %s: %d run, %d not run" % (where, n["run"], n["not run"]))
         self.assertEqual(bad, [])

@@ -705,6 +705,8 @@ static int follow(struct running *r, struct arena *arena)
         return EXIT_DONE;
     }
     r->offline = e.code == CONFMAN_UNAVAILABLE && !confman_copy_changes(r->copy);
+    if (confman_copy_state(r->copy) == CONFMAN_EMPTY && e.code == CONFMAN_DENIED && !what.prefix)
+        return cli_error(EXIT_REFUSED, "run: %s; without --prefix, all configs are read", e.text);
     if (confman_copy_state(r->copy) == CONFMAN_EMPTY)
         return cli_error(e.code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED, "run: %s",
                          e.text);

@@ -1,0 +1,375 @@
+"""Runs the blocks of the manual that are marked `sh recipe`, on machines in network namespaces.
+
+Clients use the three members of the production tutorial, with TLS and authentication. Servers that
+a block starts run on a spare machine.
+"""
+import contextlib
+import json
+import os
+import pathlib
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import time
+import unittest
+from collections.abc import Iterator
+
+import pytest
+
+from lib import manual
+from lib.hosts import Host, Network
+from lib.isolated import isolated
+from lib.node import ROOT, confman_only, wait_until
+
+SECONDS = 60
+POLL_SECONDS = 0.1  # Each poll starts a process.
+SETTINGS = ("bcrypt-cost=4", "listen-consul=0.0.0.0:8500", "vault-listen=0.0.0.0:8200",
+            "listen-dns=0.0.0.0:8600", "managed-tls-hosts=vault.example")
+SECURE = {r"(http://)?(localhost|127\.0\.0\.1)(?=:(2379|8500)/)": "https://host1"}
+PROGRAM = """#!/bin/sh
+env > started
+[ "$2" != 8080 ] || exec python3 -m http.server 8080
+"""
+
+
+def write(host: Host, name: str, text: str, mode: int = 0o600) -> None:
+    path = host.home / name
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+    path.chmod(mode)
+
+
+def bash(host: Host, script: str, **variables: str) -> str:
+    return host.run("bash -e -o pipefail -c " + shlex.quote(script), **variables).stdout
+
+
+def until(host: Host, line: str) -> None:
+    def succeeds() -> bool:
+        time.sleep(POLL_SECONDS)
+        return host.run(line, None).returncode == 0
+    wait_until(succeeds, SECONDS, line)
+
+
+@contextlib.contextmanager
+def background(host: Host, script: str) -> Iterator[None]:
+    """The output goes to the file `output`. Leaving kills the script's processes."""
+    with open(host.home / "output", "wb") as output:
+        process = subprocess.Popen(
+            host.inside("exec unshare --pid --kill-child bash -c " + shlex.quote(script + "\n:")),
+            env=host.env, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
+            start_new_session=True)
+    try:
+        yield
+    except Exception as e:
+        e.add_note((host.home / "output").read_text()[-2000:])
+        raise
+    finally:
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+@contextlib.contextmanager
+def server(host: Host, line: str) -> Iterator[None]:
+    """Leaving stops the server and deletes its data."""
+    try:
+        host.start("env " + line)
+        yield
+    finally:
+        host.stop(signal.SIGKILL)
+        host.run("rm -rf data /var/lib/confman")
+
+
+@confman_only
+@pytest.mark.check
+class Recipes(unittest.TestCase):
+    @isolated
+    def test_by_the_manual(self) -> None:
+        self.set_up()
+        for step in (self.configs, self.documents, self.programs, self.sinks, self.services,
+                     self.agent, self.contexts, self.servers, self.as_vault, self.shares,
+                     self.from_consul, self.from_etcd, self.repairs, self.by_hand):
+            step()
+        self.assertEqual(self.not_run, set())
+
+    def block(self, page: str, word: str, changes: dict[str, str] | None = None) -> str:
+        """The page's first recipe with the word. `changes` maps patterns to their replacements.
+        Folders that the machines share are moved to the home directory."""
+        script = next(text for name, text in self.recipes if name == page + ".md" and word in text)
+        self.not_run.discard((page + ".md", script))
+        common = {r" /(etc|mnt|tmp|var/cache)/": r" $HOME/\1/", r" \.\.\.(?=\s)": ""}
+        for pattern, replacement in (common | (changes or {})).items():
+            script = re.sub(pattern, replacement, script)
+        return script
+
+    def follow(self, page: str, word: str, changes: dict[str, str] | None = None,
+               **variables: str) -> str:
+        return bash(self.one, self.block(page, word, SECURE | (changes or {})), **variables)
+
+    def key_for(self, role: str) -> str:
+        return bash(self.one, "confman service-account set for-{0} --roles {0} >&2\n"
+                    "confman service-account key add for-{0}".format(role)).strip()
+
+    def set_up(self) -> None:
+        self.recipes = list(manual.recipes())
+        self.not_run = set(self.recipes)
+        network = self.enterContext(Network("host1", "host2", "host3", "host4"))
+        *self.members, self.spare = network.hosts
+        self.one, self.bin = self.members[0], network.bin
+        for host in network.hosts:
+            host.env["no_proxy"] = "*"
+            host.run("printf '10.0.0.1 vault.example cache\\n10.0.0.4 consul\\n' >> /etc/hosts")
+            write(host, "root.password", "root-pw\n")
+        command = "init --uses 2 --root-password-file root.password --json"
+        for host in self.members:
+            printed = bash(host, "confman %s --advertise %s --set %s" % (
+                command, host.name, " --set ".join(SETTINGS)))
+            if host is self.one:
+                command = "join " + json.loads(printed)["token"]
+            host.systemctl("start confman")
+        bash(self.one, "confman login --password-file root.password; confman ca export ca.pem")
+        write(self.spare, "etc/confman/ca.pem", (self.one.home / "ca.pem").read_text())
+        self.root_key = self.key_for("root")
+        write(self.one, ".curlrc", "silent\nshow-error\nfail\ncacert ca.pem\n"
+              "oauth2-bearer %s\n" % self.root_key)
+
+    # ---- the steps ----
+
+    def configs(self) -> None:
+        write(self.one, "app.yaml", "timeout: 30\nold/a: 1\n")
+        self.assertIn("app/timeout", self.follow("configs/files", "import"))
+        bash(self.one, "for e in default prod; do confman import app.yaml --below app/ -e $e; done")
+        self.assertIn("would delete", self.follow("start/guide", "--dry-run"))
+        self.follow("configs/history", "timeline")
+        for line in reversed(self.block("configs/directory", "--kinds").splitlines()):
+            bash(self.one, "rm -rf config; " + line)
+        self.follow("configs/directory", "role grant")
+        bash(self.one, "confman config set app/extra 1 -e prod")
+        self.one.run("confman plan config --markdown", 4, CONFMAN_TOKEN=self.key_for("review"))
+        bash(self.one, "confman apply config", CONFMAN_TOKEN=self.key_for("deploy"))
+        write(self.one, "config-repo/shop.yml", "limit: 1\n")
+        self.assertIn("shop/limit", self.follow("migrate/import", "spring", {"git clone.*": ""}))
+
+    def documents(self) -> None:
+        self.assertIn("timeout: 30", self.follow("configs/document", "curl '"))
+        self.follow("configs/document", "config document")
+        with background(self.one, "reload-app() { cp app.yaml loaded; }\n"
+                        + self.block("configs/document", "etag", SECURE)):
+            until(self.one, "test -e loaded")
+            self.one.stop()
+            self.one.systemctl("start confman")
+            bash(self.one, "confman login --password-file root.password\n"
+                 "confman config set app/timeout 31 -e prod --type number")
+            until(self.one, "grep 31 loaded")
+        with background(self.one, "curl -N 'https://host2:2379/v1/subscribe?key=a&client=c'"):
+            until(self.one, "grep subscribed output")
+            events = (self.one.home / "output").read_text()
+            self.follow("configs/push", "ack", {
+                "42": re.findall(r'"revision":(\d+)', events)[0],
+                r"8e9e\w+": re.findall(r'"stream":"(\w+)', events)[0]})
+
+    def programs(self) -> None:
+        write(self.one, "server", PROGRAM, 0o700)
+        bash(self.one, "mkdir -p var/cache/app mnt/keys; confman secret put app/db password=kept\n"
+             "confman config set app/password '${secret:secret/app/db#password}'")
+        for word in "--port 80", "--follow-secrets", "--cache-key-file":
+            self.follow("configs/run", word)
+        self.follow("configs/run", "--cache-key-file", {".*urandom.*": "rm started"},
+                    CONFMAN_ENDPOINT="127.0.0.1:1", CONFMAN_TIMEOUT="100ms")
+        bash(self.one, "grep PASSWORD=kept started")
+        with background(self.one, "for e in default prod; do confman run --prefix app/ -e $e "
+                        "--client in-$e --token %s -- sleep 600 & done; wait" % self.root_key):
+            for environment in "default", "prod":
+                until(self.one, "confman deliveries --state running | grep in-" + environment)
+            start, status = self.block("configs/rollouts", "rollout status").splitlines()
+            first = bash(self.one, start).split(":")[0]
+            bash(self.one, status.replace("212", first))
+            second = self.follow("configs/rollouts", "--reporters",
+                                 {"billing": "for-root"}).split(":")[0]
+            bash(self.one, "confman rollout abort %s; confman rollout abort %s" % (first, second))
+
+    def sinks(self) -> None:
+        self.follow("configs/sinks", "role grant")
+        write(self.one, "reports.yaml", "to: redis://127.0.0.1:6379/1\nenvironments: [prod]\n")
+        with background(self.one, "redis-server --protected-mode no"):
+            until(self.one, "redis-cli set settings:colour red | grep OK")
+            self.follow("migrate/import", "import redis")
+            self.follow("configs/sinks", "sink run")
+            key = self.key_for("reports")
+            bash(self.one, "confman sink run reports --file reports.yaml --until-caught-up",
+                 CONFMAN_TOKEN=key)
+            self.follow("configs/sinks", "verify reports", {"\n": " --file reports.yaml"},
+                        CONFMAN_TOKEN=key)
+
+    def services(self) -> None:
+        page = "services/discovery"
+        self.follow(page, "role grant")
+        as_web = "CONFMAN_TOKEN=%s " % self.key_for("web")
+        self.assertIn("without --prefix", self.one.run(as_web + "confman run -- true", 1).stderr)
+        with background(self.one, as_web + self.block(page, "confman run")):
+            until(self.one, "confman service list web | grep passing")
+            # The machine's own name resolves to 127.0.1.1, which must not be published.
+            self.assertIn("10.0.0.1:8080", self.follow(page, "service list"))
+            self.follow(page, "service explain")
+        register, heartbeat = self.block(page, "/v1/register", SECURE).splitlines()
+        instance = json.loads(bash(self.one, register))["instance_id"]
+        bash(self.one, heartbeat.replace("default/web/...", instance))
+        with background(self.one, self.block(page, "topic=services", SECURE)):
+            until(self.one, "grep 'event: services' output")
+        self.follow("configs/history", "release-7", {'default/web/[^"]+': instance})
+        self.follow("services/proxies", "traefik")
+        token = bash(self.one, "{ confman mesh init; confman secret put web/db k=v; } >&2\n"
+                     "mkdir /var/lib/web; confman mesh admit web").strip()
+        self.follow("services/certificates", "--exec", {"'nginx.*": "true --once"},
+                    CONFMAN_MESH_JOIN=token)
+        self.follow("services/certificates", "secret get", {"DIR": "/var/lib/web/mesh"})
+        bash(self.one, "confman audit --by mesh:default/web --json | grep secret_read")
+
+    def agent(self) -> None:
+        page = "services/agent"
+        self.follow(page, "role grant")
+        shutil.copy(self.one.home / "agent.token", self.spare.home / "etc/confman")
+        write(self.spare, "etc/consul.d/db.hcl", 'service {\n name = "db"\n}\n')
+        with server(self.spare, self.block(page, "--servers", {"\n": " --node-name web-7"})):
+            until(self.one, "confman service list db | grep web-7")
+        self.follow(page, "deregister")
+        self.assertEqual(json.loads(bash(
+            self.one, "curl 'https://host1:2379/v1/services/db?health=any'")), [])
+        self.follow(page, "grant-role", {"consul-HASH": "for-web"})
+
+    def contexts(self) -> None:
+        self.follow("secrets/secrets", "role grant")
+        bash(self.one, "confman user add ann --new-password-file root.password\n"
+             "confman user grant-role ann dev; confman config set app/port 80")
+        ann = dict(CONFMAN_CONTEXTS="contexts", CONFMAN_PASSWORD_FILE="root.password")
+        bash(self.one, "confman context add staging --endpoint host2:2379 --cacert ca.pem "
+             "--user root", **ann)
+        self.follow("operate/contexts", "context add", None, **ann)
+        self.follow("operate/login", "whoami", {
+            ".*single sign-on.*": "", "passwd": "passwd --new-password-file agent.token"},
+            CONFMAN_CONTEXT="staging", **ann)
+        self.follow("migrate/vault", "approle put")
+
+    def servers(self) -> None:
+        for page, word in (("operate/operations", "--listen"), ("operate/clusters", "--heartbeat"),
+                           ("services/dns", "--listen-dns"), ("services/dns", "--dns-recursors"),
+                           ("migrate/consul", "--consul-config-prefix")):
+            with server(self.spare, self.block(page, word)):
+                pass
+        with background(self.spare, "mkdir tmp; " + self.block("operate/clusters", "cluster up")):
+            until(self.spare, "confman put k v --endpoint 127.0.0.1:2383")
+        until(self.spare, "! ss -Hltn | grep .")
+
+    def as_vault(self) -> None:
+        """The cluster is the Vault of a server on the spare machine."""
+        page, ca = "secrets/seal", "etc/confman/ca.pem"
+        bash(self.one, "curl -X POST https://host1:8200/v1/transit/keys/confman\n"
+             "confman secret put app key=outside")
+        self.follow(page, "role add")
+        write(self.spare, "etc/confman/transit-token", self.key_for("seals"))
+        start, rewrap = self.block(page, "--seal-transit").splitlines()
+        with server(self.spare, "%s --seal-transit-ca-file %s" % (start, ca)):
+            until(self.spare, "confman secret put own k=v")
+            bash(self.spare, rewrap)
+            bash(self.spare, self.block("migrate/moving", "--from-vault", {
+                r"=\.\.\.": "=" + self.root_key, r"(?m)(confman .*)$": r"\1 || test $? = 1"})
+                + "confman secret get app/db | grep kept", VAULT_CACERT=ca)
+        write(self.spare, "token", self.root_key)
+        start, rest = self.block("configs/references", "vault", {"/run/vault/": ""}).split("\n", 1)
+        with server(self.spare, "%s --reference-vault-ca-file %s" % (start, ca)):
+            bash(self.spare, "confman role add app\n" + rest
+                 + "curl 'localhost:2379/v1/config/app/key?resolve=true' | grep outside")
+
+    def shares(self) -> None:
+        page, host = "secrets/seal", self.spare
+        text = pathlib.Path(ROOT, "docs", page + ".md").read_text(encoding="utf-8")
+        kms = re.findall(r"#!/bin/sh.*?esac\n", text, re.S)[0]
+        write(host, "kms", kms.replace("/etc/confman", str(host.home)), 0o700)
+        make_key, start = self.block(page, "urandom").splitlines()
+        bash(host, make_key + "\nopenssl genrsa -out kms.pem")
+        self.assertNotEqual(host.run(make_key, None).returncode, 0)
+        host.start(start)
+        bash(host, "confman secret put db k=v")
+        host.stop()
+        with server(host, start + " --seal-command $HOME/kms"):
+            bash(host, self.block(page, "migrate kms") + "confman secret get db")
+        unseal = {r"(confman seal unseal[^#]*).*":
+                  r"for s in $SHARES; do echo $s | \1 --share-file -; done",
+                  "(host2|eu1):2379": "127.0.0.1:2379", "us1:2379": "127.0.0.1:3379"}
+        with server(host, "confman server"), \
+                background(host, "confman server --data-dir us --listen 127.0.0.1:3379"):
+            init, rest = self.block(page, "seal init", unseal).split("\n", 1)
+            keys = " ".join(json.loads(bash(host, init.split("#")[0] + "--json"))["keys"][:3])
+            until(host, "confman put k v --endpoint 127.0.0.1:3379")
+            bash(host, self.block(page, "seal export", unseal) + rest, SHARES=keys)
+
+    def from_consul(self) -> None:
+        start = self.block("migrate/consul", "--listen-consul", {"127.0.0.1": "0.0.0.0"})
+        with server(self.spare, "CONFMAN_ALLOW_INSECURE_LISTEN=true " + start):
+            bash(self.spare, "curl -fX PUT 127.0.0.1:8500/v1/kv/app/size -d 1")
+            self.assertIn("size", self.follow("migrate/import", "--source-prefix app/"))
+            write(self.one, "management.token", "token\n")
+            self.follow("migrate/import", "--to", {"\n": " --only keys"})
+
+    def from_etcd(self) -> None:
+        page, host, here = "migrate/etcd", self.spare, {r"10\.0\.0\.1:": "10.0.0.4:"}
+        running, *stopped = self.block(page, "--from-endpoint", here).splitlines()
+        with server(host, "etcd --data-dir /var/lib/etcd --heartbeat-interval 10 "
+                    "--election-timeout 100 --listen-client-urls http://0.0.0.0:2379 "
+                    "--advertise-client-urls http://host4:2379"):
+            bash(host, "etcdctl put moved yes; etcdctl snapshot save backup.db; " + running)
+            mirror, cut_over = self.block(page, "mirror", here).splitlines()
+            with background(self.one, mirror):
+                until(self.one, "confman get moved | grep yes")
+            bash(self.one, cut_over)
+            host.stop(signal.SIGKILL)
+        for line in (self.block("migrate/kubernetes", "import etcd", {"cluster.db": "backup.db"}),
+                     self.block("migrate/kubernetes", "restore", {"backup.snap": "backup.db"}),
+                     *stopped):
+            bash(host, "rm -rf /var/lib/confman; " + line)
+        start, link = self.block(page, "ln -s", {"/usr/local/bin": str(self.bin),
+                                                 "/usr/bin": str(self.bin)}).splitlines()
+        with server(host, start):
+            bash(host, "etcdctl get moved | grep yes; " + link)
+
+    def repairs(self) -> None:
+        write(self.one, "contrib/rolling-upgrade", pathlib.Path(
+            ROOT, "contrib/rolling-upgrade").read_text(encoding="utf-8"), 0o700)
+        self.follow("operate/clusters", "rolling-upgrade", {"\n": " --dry-run"})
+        revision = json.loads(bash(self.one, "confman status --json"))["revision"]
+        bash(self.one, "confman del confman/seal --force")
+        self.follow("runbooks/sealed", "root-key", {"41": str(revision)})
+        bash(self.one, "confman secret get app/db")
+        self.follow("migrate/spring", "guard set")
+        self.one.run("confman config set shop/limit 2", 1)
+
+    def by_hand(self) -> None:
+        """Replaces the cluster."""
+        for host in self.members:
+            host.stop(signal.SIGKILL)
+            host.run("rm -rf /var/lib/confman .config")
+        bash(self.one, "\n".join(manual.commands("operate/network.md", "Make certificates", "req")))
+        with contextlib.ExitStack() as servers:
+            for i, host in enumerate(self.members, 1):
+                servers.enter_context(background(host, "cd %s; %s" % (self.one.home, self.block(
+                    "operate/clusters", "--initial-cluster",
+                    {"n1(?!=)": "n%d" % i, "1:2379": "%d:2379" % i}))))
+            status = self.block("operate/network", "confman status")
+            until(self.one, "test $(%s | grep -c state=up) = 3"
+                  % status.strip().replace("status", "member list"))
+            bash(self.one, status)
+            self.follow("operate/clusters", "member list", CONFMAN_ENDPOINT="10.0.0.1:2379",
+                        CONFMAN_CACERT="ca.pem", CONFMAN_CERT="ann.pem", CONFMAN_KEY="ann.key")
+        for host in self.members:
+            until(host, "! ss -Hltn | grep . && rm -r /var/lib/confman")
+        with server(self.one, self.block("migrate/kubernetes", "$PKI", {
+                r"\$PKI/": "", r"(server|peer)\.": "n1.", r"\.crt": ".pem"})):
+            pass
+        with contextlib.ExitStack() as servers:
+            for i, host in enumerate(self.members):
+                host.run("ip address add 10.0.1.1%d/24 dev eth0" % i)
+                servers.enter_context(background(host, self.block("migrate/etcd", "infra2", {
+                    "name infra0": "name infra%d" % i,
+                    " http://10.0.1.10": " http://10.0.1.1%d" % i})))
+            until(self.one, "confman config set k v")
