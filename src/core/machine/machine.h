@@ -91,6 +91,7 @@ enum {
         20, /* transit key versions jump; see region_enable_durable_failover_epochs */
     MACHINE_LEVEL_CONFLICTS = 21, /* see region_enable_conflict_filtering */
     MACHINE_LEVEL_CLOCKS = 22,    /* see region_enable_clock_correction */
+    MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_durable_denylists */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

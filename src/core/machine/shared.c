@@ -82,6 +82,7 @@ enum err shared_keys_validate_request(struct machine *m, struct request *r, enum
     region_enable_durable_failover_epochs(m->region, m->level >= MACHINE_LEVEL_ERAS);
     region_enable_conflict_filtering(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
     region_enable_clock_correction(m->region, m->level >= MACHINE_LEVEL_CLOCKS);
+    region_enable_durable_denylists(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
     if (err)
         return err;
     if (r->id && region_find_request_revision(m->region, r->id))

@@ -85,6 +85,8 @@ static bool takes_effect(const struct region_state *s, uint32_t group, const str
         return false;
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
+    if (s->denylist_rules && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
+        return !region_denylist_value_is_needed(lost->value, won->value, 0);
     if (revocations_subsume_lost_secret_write(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)

@@ -231,6 +231,8 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
     struct entry here = region_entry_find(s, theirs->space, theirs->key);
     bool known_here = entry_is_in_vector(theirs, &g->applied);
     bool known_there = entry_is_in_vector(&here, &g->theirs);
+    if (denylist_keeps_entry(s, &here, theirs))
+        return;
     if (!theirs->there) {
         if (here.fate ? anti_entropy_must_discard_entry(s, group, &here)
                       : here.there == THERE_VALUE && known_there)

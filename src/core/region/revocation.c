@@ -787,6 +787,7 @@ void revocation_enforce_all(struct region_state *s, const struct region_vector *
         return;
     non_kv_items_visit(s, REGION_KEY, keys_prefix(KEYS_REVOCATION), collect_item, &markers);
     reissue_markers(s, &markers);
+    denylist_rereplicate(s);
     for (size_t i = 0; is_home(s) && i < markers.list.n; i++)
         enforce_marker(s, markers.list.items[i], before);
     VEC_CLOSE(&markers.list, s->alloc);

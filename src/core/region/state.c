@@ -109,6 +109,11 @@ void region_enable_clock_correction(struct region_state *s, bool enabled)
     s->clock_rules = enabled;
 }
 
+void region_enable_durable_denylists(struct region_state *s, bool enabled)
+{
+    s->denylist_rules = enabled;
+}
+
 void region_enable_revocation_features(struct region_state *s, bool enabled)
 {
     s->revocation_rules = enabled;

@@ -68,6 +68,10 @@ void region_enable_conflict_filtering(struct region_state *s, bool enabled);
  * Call before each region command. */
 void region_enable_clock_correction(struct region_state *s, bool enabled);
 
+/* From cluster version 22 on, tokens and certificates stay revoked when the record that revoked
+ * them is discarded (denylist.c). Call before each region_execute_command. */
+void region_enable_durable_denylists(struct region_state *s, bool enabled);
+
 /* Returns the user whose deletion the last command received through anti-entropy, or an empty span.
  * If the user has been recreated, this is the only sign of the deletion. */
 struct span region_get_just_deleted_user(const struct region_state *s);

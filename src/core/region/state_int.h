@@ -144,6 +144,7 @@ struct region_state {
     bool era_rules;        /* see region_enable_durable_failover_epochs */
     bool conflict_rules;   /* see region_enable_conflict_filtering */
     bool clock_rules;      /* see region_enable_clock_correction */
+    bool denylist_rules;   /* see region_enable_durable_denylists */
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
     struct arena out;
     struct buf scratch;
@@ -469,6 +470,13 @@ void revocation_on_remote_record(struct region_state *s, uint64_t origin,
 /* In the home region, removes revoked grants from all entries. `before` is the version vector from
  * before the anti-entropy run that has just ended, or NULL. */
 void revocation_enforce_all(struct region_state *s, const struct region_vector *before);
+
+/* ---- denylist.c: revoked tokens and certificates ---- */
+
+/* True if a comparison must not replace the discarded entry `here` with `theirs`. */
+bool denylist_keeps_entry(const struct region_state *s, const struct entry *here,
+                          const struct entry *theirs);
+void denylist_rereplicate(struct region_state *s); /* writes those entries again */
 
 /* ---- receive.c: applying the records of other regions ---- */
 

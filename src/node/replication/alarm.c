@@ -194,39 +194,6 @@ static void check_gossip(struct region *r, const struct channel *c)
                      span_text(c->name), "The region table of %s cannot be read", c->name);
 }
 
-/* Checks whether our copy of the users and roles is more than --region-trust seconds behind their
- * home region. Returns that region's name if so, and otherwise an empty span.
- *
- * The age comes from replication progress and not from heartbeats: replication can be stuck while
- * heartbeats arrive, and can continue through a third region while none do. After a restart, the
- * age counts from the first connection attempt. */
-static struct span stale_home_of_users(const struct node *n)
-{
-    const struct region *r = n->state.region;
-    struct region_place place = region_get_key_placement(n->machine.regions, SPAN("confman/"));
-    const struct remote *x = remote_region_find(r, place.home);
-    if (!x)
-        return SPAN_NONE;
-    const struct progress *p = remote_region_find_progress(x, place.group);
-    int64_t current_ms = p && p->complete_ms > x->opened_ms ? p->complete_ms : x->opened_ms;
-    return region_now_ms(r) - current_ms > n->params.region_trust * 1000 ? place.home : SPAN_NONE;
-}
-
-/* While the home region of the users is fenced, another region may take over and revoke access. */
-static bool is_stale_fenced_home(const struct node *n)
-{
-    const struct region *r = n->state.region;
-    struct span home = region_get_key_placement(n->machine.regions, SPAN("confman/")).home;
-    return home.len && span_equal(home, region_own_name(r)) &&
-           home_lease_is_lost_for(r, n->params.region_trust * 1000);
-}
-
-bool region_auth_is_stale(const struct node *n)
-{
-    return n->params.region_trust_strict && (regions_removal_reason(n->machine.regions) ||
-                                             stale_home_of_users(n).len || is_stale_fenced_home(n));
-}
-
 static bool is_unreachable(const struct region *r, struct span home, uint32_t group)
 {
     const struct region_table *t = region_active_table(r);
@@ -237,10 +204,11 @@ static bool is_unreachable(const struct region *r, struct span home, uint32_t gr
 
 static void check_homes(struct region *r, const struct region_table *t)
 {
-    struct span users = stale_home_of_users(r->n);
-    if (users.len)
+    struct span users = region_get_key_placement(r->n->machine.regions, SPAN("confman/")).home;
+    if (users.len && trust_has_expired(r))
         alarms_raise(r, TROUBLE_TRUST, users,
-                     "The copy of the users and roles of %.*s is older than --region-trust",
+                     "Users and roles have not been synchronized with their home, %.*s, and a "
+                     "majority of regions for longer than --region-trust",
                      SPAN_ARG(users));
     for (size_t i = 0; i < t->n_rules; i++) {
         struct span home = region_get_prefix_home(r, &t->rules[i]), prefix = t->rules[i].prefix;

@@ -177,13 +177,6 @@ enum region_lease region_home_lease_state(const struct node *n)
                : REGION_LEASE_HELD;
 }
 
-bool home_lease_is_lost_for(const struct region *r, int64_t duration_ms)
-{
-    int64_t from_ms = loop_lasting_ms() - duration_ms;
-    return region_home_lease_state(r->n) == REGION_LEASE_LOST && r->home_lease.since_ms < from_ms &&
-           count_confirmations(r, from_ms) <= region_active_table(r)->n_regions / 2;
-}
-
 bool home_lease_lacks_quorum(const struct region *r)
 {
     const struct region_table *t = region_active_table(r);

@@ -170,6 +170,7 @@ static void tick(struct region *r)
     forwarded_requests_tick(r);
     clock_skew_check(r);
     home_lease_tick(r);
+    trust_tick(r);
     region_health_tick(r);
     receivers_tick(r);
     if (region_now_ms(r) >= r->second_ms) {
@@ -315,6 +316,7 @@ static void on_applied(struct node *n, const struct reply *reply)
     if (reply->type == REQUEST_REGION) {
         follow_state(r);
         follow_users(r);
+        trust_update(r);
     } else if (!count) {
         return;
     }

@@ -135,7 +135,7 @@ static struct remote *remote_open(struct region *r, struct span name)
     x->channel.remote = x;
     region_channel_add(r, &x->channel, name);
     x->name = span_text(x->channel.name);
-    x->heard_ms = x->opened_ms = region_now_ms(r);
+    x->heard_ms = region_now_ms(r);
     /* Start at an address that depends on the member id, to spread our members over the region's
      * addresses. */
     x->next_url = (size_t)(r->n->header.member_id % REGION_URLS_MAX);

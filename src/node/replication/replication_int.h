@@ -110,8 +110,7 @@ struct remote {
     struct channel channel;
     char url[REGION_URL_MAX + 1];
     size_t next_url;
-    int64_t heard_ms;  /* last heartbeat; initially when we began connecting */
-    int64_t opened_ms; /* when we began connecting */
+    int64_t heard_ms; /* last heartbeat; initially when we began connecting */
     /* When a heartbeat last arrived on the connection that we dialed. It is also reset when a
      * silent region is heard again. It is used to detect a link that works in only one
      * direction. */
@@ -191,6 +190,18 @@ struct home_lease {
     bool was_missing; /* the lease was not held at the last tick */
 };
 
+struct trust {
+    bool known;          /* current_ms is set */
+    bool refuses;        /* region_auth_is_stale at the last tick */
+    int64_t current_ms;  /* when the users and roles were last current, from loop_lasting_ms */
+    int64_t complete_ms; /* the replication progress that was last counted */
+    int64_t revision;    /* of the stored time that was last counted */
+    char home[REGION_NAME_MAX + 1]; /* the home region of the users since moved_ms */
+    int64_t moved_ms;
+    /* Differs from `home` between a forced move and the next contact with a majority of regions. */
+    char confirmed_home[REGION_NAME_MAX + 1];
+};
+
 struct alarms_raised {
     VEC(struct raised *) all;
     char outbox_why[DETAIL_BYTES];
@@ -235,6 +246,7 @@ struct region {
     struct fence fence;
     struct standby standby;
     struct home_lease home_lease;
+    struct trust trust;
     int64_t first_tick_ms; /* when this member first ran with a region table */
     struct alarms_raised alarms;
     VEC(struct unsaved_loss) losses;
@@ -369,11 +381,16 @@ void home_lease_store_auto_failover_flag(struct region *r); /* on the leader, ev
 /* True if this region could not write as a home region, because it has no contact with a majority
  * of regions. */
 bool home_lease_lacks_quorum(const struct region *r);
-/* Whether this home region is fenced, and no majority has confirmed it for duration_ms. */
-bool home_lease_is_lost_for(const struct region *r, int64_t duration_ms);
 void home_lease_request(struct region *r, struct channel *c);
 void home_lease_on_request(struct region *r, struct channel *c, const struct feed_lease *f);
 void home_lease_on_grant(struct region *r, const struct channel *c, const struct feed_grant *g);
+
+/* ---- trust.c: the age of this region's users and roles ---- */
+
+void trust_tick(struct region *r);
+void trust_update(struct region *r);      /* call when the home may have moved */
+void trust_store(struct region *r);       /* on the leader, every second */
+bool trust_has_expired(struct region *r); /* they are older than --region-trust */
 
 /* ---- sender.c: sending replication streams and answering anti-entropy requests ---- */
 

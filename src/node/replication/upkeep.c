@@ -198,6 +198,29 @@ static void scrub_conflict(struct node *n, const struct kv_version *v)
     (void)!replica_propose_txn(n, &t); /* the next pass tries again */
 }
 
+/* Resolves a conflict about a revoked token or certificate in favor of the revocation. For example,
+ * one region logs a session out while another extends it. Returns false for other conflicts. */
+static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v)
+{
+    struct span start = SPAN("{\"key\":\"");
+    struct region_conflict c;
+    struct txn t = { .arena = &n->turn };
+    if (!span_starts(kv_value(v), start) ||
+        !region_is_denylist_key(span_from(kv_value(v), start.len)) ||
+        region_conflict_decode(kv_value(v), &n->turn, &c) != ERR_OK || c.space != REGION_KEY ||
+        !region_is_denylist_key(c.key) || !replica_clock_is_trusted(n) ||
+        region_get_key_placement(n->machine.regions, c.key).may != REGION_WRITABLE)
+        return false;
+    const struct kv_version *now = kv_get(n->machine.kv, c.key, 0);
+    txn_require_unchanged(&t, n->machine.kv, c.key);
+    if (region_denylist_value_is_needed(c.value, now ? kv_value(now) : SPAN_NONE,
+                                        loop_wall_ms(n->loop)))
+        t.ops[t.n_ops++] =
+            (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };
+    txn_delete(&t, kv_key(v), SPAN_NONE);
+    return replica_propose_txn(n, &t) == ERR_OK;
+}
+
 /* Examines the next page of conflicts, and starts again after the last. */
 static void scrub_conflicts(struct region *r)
 {
@@ -208,7 +231,7 @@ static void scrub_conflicts(struct region *r)
                          kv_revision(n->machine.kv), SCRUB_STEP, &n->turn, &page);
     CHECK(e == ERR_OK);
     for (size_t i = 0; i < page.n; i++)
-        if (!drop_if_resolved(n, page.items[i]))
+        if (!resolve_denylist_conflict(n, page.items[i]) && !drop_if_resolved(n, page.items[i]))
             scrub_conflict(n, page.items[i]);
     size_t len = page.over || page.next.len >= sizeof(r->scrub_from) ? 0 : page.next.len;
     if (len)
@@ -242,6 +265,7 @@ static void leader_upkeep(struct region *r, const struct region_table *t)
         take_over_lost_homes(r, t);
     region_propose_version_upgrade(r);
     home_lease_store_auto_failover_flag(r);
+    trust_store(r);
     r->n->metrics.region_conflicts_dropped +=
         trim_to_conflict_limit(r->n, keys_prefix(KEYS_CONFLICT));
     if (may_write_resolved(r->n))

@@ -1,0 +1,71 @@
+/* Keeps tokens and certificates revoked when the record that revoked them is discarded.
+ *
+ * Each has a key in a denylist, which every region may write. The value is the time at which the
+ * key is no longer needed. For a scheduled revocation, a space and its time follow. A comparison
+ * leaves a discarded entry in place, and the region writes it again when the comparison ends. */
+#include "base/number.h"
+#include "base/text.h"
+#include "core/region/state_int.h"
+
+bool region_is_denylist_key(struct span key)
+{
+    return span_starts(key, keys_prefix(KEYS_REVOKED)) ||
+           span_starts(key, keys_prefix(KEYS_MESH_REVOKED));
+}
+
+bool region_denylist_value_is_needed(struct span lost, struct span current, int64_t now_ms)
+{
+    int64_t until_ms;
+    if (!number_read(span_cut(&lost, ' '), &until_ms) || until_ms <= now_ms)
+        return false;
+    bool immediate = !lost.len;
+    return !current.len || (immediate && memchr(current.data, ' ', current.len));
+}
+
+bool denylist_keeps_entry(const struct region_state *s, const struct entry *here,
+                          const struct entry *theirs)
+{
+    /* Expired entries are kept too. Only the home region deletes them, after checking its clock. */
+    return s->denylist_rules && here->fate == FATE_REVIEW && here->space == REGION_KEY &&
+           region_is_denylist_key(here->key) &&
+           region_denylist_value_is_needed(here->value, theirs->value, 0);
+}
+
+struct discarded {
+    struct region_state *state;
+    VEC(struct entry) entries;
+};
+
+static bool collect_discarded(void *context, struct span key, const struct kv_version *v)
+{
+    struct discarded *d = context;
+    if (!region_is_denylist_key(key))
+        return false;
+    struct entry e = region_entry_from_kv_version(d->state, v);
+    if (e.fate == FATE_REVIEW)
+        VEC_PUSH(&d->entries, d->state->alloc, e);
+    return true;
+}
+
+static void rereplicate_list(struct region_state *s, enum keys_name list)
+{
+    struct discarded d = { .state = s };
+    kv_scan(s->kv, keys_prefix(list), 0, collect_discarded, &d);
+    for (size_t i = 0; i < d.entries.n; i++) {
+        struct entry *e = &d.entries.items[i];
+        region_stamp_new_entry(s, AUTH_GROUP, region_next_hlc(s), e);
+        struct region_op op = region_op_from_entry(e);
+        region_entry_store(s, AUTH_GROUP, e);
+        region_write_record(s, AUTH_GROUP, e->hlc, &op, 1,
+                            &(struct region_write_info){ e->time_ms, e->author, SPAN_NONE });
+    }
+    VEC_CLOSE(&d.entries, s->alloc);
+}
+
+void denylist_rereplicate(struct region_state *s)
+{
+    if (!s->denylist_rules)
+        return;
+    rereplicate_list(s, KEYS_MESH_REVOKED);
+    rereplicate_list(s, KEYS_REVOKED);
+}
