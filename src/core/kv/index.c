@@ -212,6 +212,49 @@ struct kv_key *kv_index_get(const struct kv_index *x, struct span key)
     return NULL;
 }
 
+/* Returns the key that probably has this hash, or NULL. It does not read the key's memory. */
+static const struct kv_key *probable_key(const struct kv_index *x, uint64_t hash)
+{
+    const struct kv_segment *s = segment_of(x, hash);
+    uint64_t slot = s->slots[seek(s, hash & ~ADDRESS)];
+    return slot < (hash | ADDRESS) ? key_in(slot) : NULL;
+}
+
+static void prefetch_lines(const void *at, size_t lines)
+{
+    for (size_t i = 0; at && i < lines; i++)
+        __builtin_prefetch((const void *)((uintptr_t)at + 64 * i));
+}
+
+void kv_prefetch_for_get(const struct kv *kv, struct span key)
+{
+    /* The key's first value follows it in memory. */
+    prefetch_lines(probable_key(&kv->index, hash_of(&kv->index, key)), 6);
+}
+
+/* Each loop follows one pointer that the previous loop has prefetched. */
+void kv_prefetch_for_puts(const struct kv *kv, const struct span *keys, size_t n)
+{
+    uint64_t hashes[KV_PREFETCH_KEYS_MAX];
+    const struct kv_key *found[KV_PREFETCH_KEYS_MAX];
+    size_t n_found = 0;
+    CHECK(n <= KV_PREFETCH_KEYS_MAX);
+    for (size_t i = 0; i < n; i++) {
+        hashes[i] = hash_of(&kv->index, keys[i]);
+        const struct kv_segment *s = segment_of(&kv->index, hashes[i]);
+        prefetch_lines(&s->slots[home(s, hashes[i])], 2);
+        prefetch_lines(&s->slots[s->size - 2], 1);
+    }
+    for (size_t i = 0; i < n; i++)
+        if ((found[n_found] = probable_key(&kv->index, hashes[i])) != NULL)
+            prefetch_lines(found[n_found++], 2);
+    for (size_t i = 0; i < n_found; i++)
+        if (!found[i]->alone && found[i]->datum)
+            prefetch_lines(kv_detail(key_newest(found[i])), 2);
+    for (size_t i = 0; i < n_found; i++)
+        prefetch_lines(key_older(found[i]), 2);
+}
+
 void kv_index_add(struct kv_index *x, struct kv_key *key)
 {
     if (x->n + 1 > x->n_segments * SEGMENT_KEYS)

@@ -514,3 +514,12 @@ struct kv_hashing;
 enum err kv_hashing_open(struct kv *kv, int64_t revision, struct kv_hashing **out) MUST_CHECK;
 bool kv_hashing_step(struct kv_hashing *hashing, size_t budget);
 uint32_t kv_hashing_close(struct kv_hashing *hashing);
+
+/* ---- prefetching ----
+ * These functions change nothing. They start loading memory that a later call will need. */
+
+enum { KV_PREFETCH_KEYS_MAX = 16 };
+
+void kv_prefetch_for_get(const struct kv *kv, struct span key);
+/* Takes several keys, so that their cache misses overlap. */
+void kv_prefetch_for_puts(const struct kv *kv, const struct span *keys, size_t n);

@@ -773,6 +773,22 @@ enum err machine_command_read(struct span command, struct arena *arena, struct r
     return e;
 }
 
+struct span machine_peek_put_key(struct span command)
+{
+    struct reader r = { command, NULL, false };
+    struct request put;
+    struct span id;
+    uint8_t number;
+    bool fenced;
+    if (read_number(&r, &number, &put.auth_revision, &id, &put.reserve, &fenced) != ERR_OK ||
+        number != COMMAND_PUT)
+        return SPAN_NONE;
+    (void)take_varint(&r, INT64_MAX); /* the time */
+    (void)take_bytes(&r);             /* the author */
+    decode_put(&r, &put);
+    return r.bad ? SPAN_NONE : put.put.key;
+}
+
 enum err command_decode(struct span bytes, struct arena *arena, struct command *out)
 {
     *out = (struct command){ 0 };

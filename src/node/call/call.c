@@ -803,6 +803,8 @@ static void reflect(struct call *call, struct span message)
 static void dispatch_decoded(struct call *call, struct request *r, struct span message)
 {
     struct node *n = call->node;
+    if (r->type == REQUEST_RANGE && !r->range.range_end.len)
+        kv_prefetch_for_get(n->machine.kv, r->range.key); /* overlaps with the pipeline's checks */
     if (message.len > (size_t)n->params.request_bytes_max && r->type != REQUEST_NONE &&
         request_writes(r))
         call_end(call, ERR_REQUEST_TOO_LARGE);

@@ -218,9 +218,25 @@ void large_delete_fail_caller_if_timed_out(struct node *n, int64_t before_ms)
 
 /* ---- once per loop iteration ---- */
 
+/* Prefetches the keys that the next few entries put. Returns the index of the last of them. */
+static uint64_t prefetch_entries(const struct node *n, uint64_t index, uint64_t commit)
+{
+    struct span keys[KV_PREFETCH_KEYS_MAX];
+    size_t n_keys = 0;
+    for (size_t i = 0; i < KV_PREFETCH_KEYS_MAX && index < commit; i++) {
+        struct raft_entry e;
+        CHECK(raft_entry_at(n->state.replica->raft, ++index, &e));
+        keys[n_keys] = e.type == RAFT_COMMAND ? machine_peek_put_key(e.data) : SPAN_NONE;
+        n_keys += keys[n_keys].len > 0;
+    }
+    if (n_keys)
+        kv_prefetch_for_puts(n->machine.kv, keys, n_keys);
+    return index;
+}
+
 static void apply_committed(struct node *n)
 {
-    uint64_t index = n->machine.applied_index;
+    uint64_t index = n->machine.applied_index, prefetched = index;
     uint64_t commit = n->state.replica->update.commit_index;
     CHECK(commit >= index);
     if (commit - index > APPLY_PER_TURN) {
@@ -229,6 +245,8 @@ static void apply_committed(struct node *n)
     }
     while (index < commit && !machine_is_bulk_delete_running(&n->machine)) {
         struct raft_entry e;
+        if (index == prefetched && commit - index > 1)
+            prefetched = prefetch_entries(n, index, commit);
         CHECK(raft_entry_at(n->state.replica->raft, ++index, &e));
         apply_entry(n, &e);
     }
