@@ -979,6 +979,18 @@ class Clocks(Regions):
             self.assertEqual(r.ask("GET", "secrets/db?version=1").status, 404)
             self.assertEqual(r.get("secrets/db")["data"], dict(password="two"))
 
+    def test_a_restore_does_not_turn_a_deletion_into_a_scheduled_one(self):
+        eu, us = self.regions(faked=0, eu=1, us=1)
+        eu.do("POST", "secrets/db?action=configure", dict(delete_after_s=3600))
+        eu.do("PUT", "secrets/db", dict(data=dict(password="one")))
+        self.all.settle()
+        with self.all.without(eu):
+            eu.do("PUT", "secrets/db", dict(data=dict(password="two")))
+            us.cli("region", "home", "confman/", "us", "--force")
+            us.do("DELETE", "secrets/db")
+        conflict, = us.get("conflicts")["items"]
+        self.assertIn("deleted version", us.cli("region", "restore", conflict["id"], status=1))
+
     def test_waiting(self):
         self.write_ahead(10)
         self.assertEqual(set(self.equal()), {"ahead"})

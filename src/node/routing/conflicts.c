@@ -122,7 +122,7 @@ static void write_summary(struct call *call, struct jsonw *w, struct span key, s
         buf_format(&text, "%s %lld", v == s.versions ? "" : ",", (long long)v->number);
         if (v->destroyed)
             buf_text(&text, " (destroyed)");
-        else if (v->deleted_ms && v->deleted_ms <= loop_wall_ms(call->node->loop))
+        else if (secret_deleted(v, loop_wall_ms(call->node->loop)))
             buf_text(&text, " (deleted)");
     }
     jsonw_put_text(w, "summary", buf_all(&text));
@@ -289,11 +289,12 @@ static bool drops_versions(const struct secret *now, struct secret *lost)
     return false;
 }
 
-static bool undeletes_versions(const struct secret *now, struct secret *lost)
+static bool undeletes_versions(const struct secret *now, struct secret *lost, int64_t now_ms)
 {
     for (const struct secret_version *v = now->versions; v < now->versions + now->n; v++) {
         const struct secret_version *same = secret_find(lost, v->number);
-        if (same && !v->destroyed && v->deleted_ms && !same->deleted_ms)
+        if (same && !v->destroyed && v->deleted_ms &&
+            (!same->deleted_ms || (secret_deleted(v, now_ms) && !secret_deleted(same, now_ms))))
             return true;
     }
     return false;
@@ -328,7 +329,7 @@ static const char *secret_restore_objection(struct call *call, const struct regi
         return NULL;
     if ((!c->lost.deleted && secret_read(c->value, lost) != ERR_OK) || drops_versions(now, lost))
         return drops;
-    if (undeletes_versions(now, lost))
+    if (undeletes_versions(now, lost, loop_wall_ms(call->node->loop)))
         return "restoring this write would bring back a deleted version of the secret; review it, "
                "and use force to restore it";
     if (reencrypted && !secret_has_same_settings(now, lost))
