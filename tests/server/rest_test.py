@@ -165,6 +165,11 @@ class RestTest(Rest):
                          [(self.name("k"), base), (self.name("own"), None)])
         names = {i["name"]: i["parent"] for i in self.call("GET", "/v1/environments").json["items"]}
         self.assertEqual((names[prod], names[base]), (base, None))
+        for name in base, base + "-flags":
+            self.call("PUT", "/v1/flags/f?environment=" + name, body=dict(enabled=True))
+            items = self.call("GET", "/v1/environments").json["items"]
+            self.assertEqual([i for i in items if i["name"] == name],
+                             [self.call("GET", "/v1/environments/" + name).json])
         self.problem(self.call("PUT", "/v1/environments/" + base, body=dict(parent=prod)), 409,
                      "cycle")
         self.problem(self.call("GET", self.config() + "?environment=" + "e" * 51), 400)

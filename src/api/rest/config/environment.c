@@ -1,5 +1,6 @@
 /* Environments: what is asked of them, and the answers. */
 #include "api/rest/rest_int.h"
+#include "core/keys/keys.h"
 
 /* ---- requests ---- */
 
@@ -106,24 +107,43 @@ static void write_without_record(struct jsonw *w, struct span name)
     jsonw_object_end(w);
 }
 
-static bool has_configs(const struct kv *kv, struct span name, struct arena *arena)
+/* Iterates over the environments that have keys below `root`. *from is the cursor. */
+static bool next_environment(const struct kv *kv, struct span root, struct span *from,
+                             struct arena *arena, struct span *name)
 {
-    struct span found, from = config_build_store_key(arena, name, SPAN_NONE);
-    return environment_iterate_names(kv, &from, arena, &found) && span_equal(found, name);
+    struct kv_range range = {
+        .key = *from, .range_end = kv_prefix_end(root, arena), .limit = 1, .page = true
+    };
+    struct kv_range_result found;
+    if (kv_range(kv, &range, arena, &found) != ERR_OK || !found.n)
+        return false;
+    struct span rest = span_from(kv_key(found.items[0]), root.len);
+    *name = span_cut(&rest, '/');
+    *from = kv_prefix_end(ARENA_JOIN(arena, root, *name, SPAN("/")), arena);
+    return true;
+}
+
+static bool has_keys(const struct kv *kv, enum keys_name kind, struct span name,
+                     struct arena *arena)
+{
+    struct span found, from = ARENA_JOIN(arena, keys_prefix(kind), name, SPAN("/"));
+    return next_environment(kv, keys_prefix(kind), &from, arena, &found) && span_equal(found, name);
 }
 
 enum { LOOKED_AT_MAX = 5000 };
 
-/* Environments that have configs and no record. False: there are more than are looked at. */
+/* Writes the environments that have no record but configs, or that have only flags. Returns false
+ * if there are more than are looked at. */
 static bool others_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
-                         struct arena *arena)
+                         enum keys_name kind, struct arena *arena)
 {
-    struct span name, from = SPAN_NONE;
-    for (int i = 0; environment_iterate_names(kv, &from, arena, &name); i++) {
+    struct span name, from = keys_prefix(kind);
+    for (int i = 0; next_environment(kv, keys_prefix(kind), &from, arena, &name); i++) {
         if (i == LOOKED_AT_MAX)
             return false;
         struct span key = environment_record_key(arena, name);
         if (!environment_name_is_valid(name) || kv_get(kv, key, 0) ||
+            (kind == KEYS_FLAG && has_keys(kv, KEYS_CONFIG, name, arena)) ||
             !rest_list_caller_may_read_key(call, key))
             continue;
         write_without_record(w, name);
@@ -143,7 +163,8 @@ void rest_answer_environments(const struct rest_call *call, const struct kv *kv,
     jsonw_put_array(&w, "items");
     for (size_t i = 0; i < reply->range.n; i++)
         record_write(&w, reply->range.items[i], arena);
-    bool all = others_write(&w, call, kv, arena);
+    bool all = others_write(&w, call, kv, KEYS_CONFIG, arena) &&
+               others_write(&w, call, kv, KEYS_FLAG, arena);
     jsonw_array_end(&w);
     if (!all)
         jsonw_put_bool(&w, "more", true);
@@ -170,7 +191,9 @@ void rest_answer_environment(const struct rest_call *call, const struct kv *kv,
     struct buf b;
     struct jsonw w;
     enum err e = find_outcome(call, reply);
-    bool implicit = e == ERR_NOT_FOUND && !call->deletes && has_configs(kv, call->key, arena);
+    bool implicit =
+        e == ERR_NOT_FOUND && !call->deletes &&
+        (has_keys(kv, KEYS_CONFIG, call->key, arena) || has_keys(kv, KEYS_FLAG, call->key, arena));
     if (e != ERR_OK && !implicit) {
         const char *missing = call->deletes
                                   ? "there is no such environment, or it has no parent setting"
