@@ -1,7 +1,7 @@
 // Users, roles, and what each may do.
 import { accountsCard, roleChooser } from "./accounts.js";
 import { canICard } from "./can_i.js";
-import { h, button, complain, dialog, field, note } from "./dom.js";
+import { h, button, complain, dialog, field, note, sentence } from "./dom.js";
 import { createUser, giveAccess, passwordInput, rolePath, userPath } from "./grant.js";
 import { call, find, get, disableAuthentication, enableAuthentication, who } from "./http.js";
 import {
@@ -20,19 +20,34 @@ import {
   table,
 } from "./parts.js";
 import { mayAll } from "./rights.js";
+import { same } from "./value.js";
 
-const VERB_ROOTS = "propose|approve|put|delete|publish|override";
-const SERVICE_ROOTS = "service|health|maintenance";
-// Permissions on these keys are shown as the grants that they make up.
-const OURS = new RegExp(
-  `^confman/(config|flag|flagset|log|${VERB_ROOTS}|${SERVICE_ROOTS}|` +
-    "schema|env|secret|seal|draft|draft-due)/",
-);
 const RIGHTS = { read: "read", write: "write", readwrite: "read, write" };
 const PROGRAMS = "service:"; // users that stand for service accounts
 
 const textOf = (key) => (typeof key === "string" ? key : `base64 ${key.base64}`);
+/**
+ * Checks whether a permission is part of a grant, and so needs no entry of its own.
+ * @type {(p: any, g: any) => boolean}
+ */
+function isPartOf(p, g) {
+  const scope = `${g.environment ?? g.namespace ?? g.services}/${g.prefix}`;
+  const below = (roots, rest = scope) => roots.some((x) => p.prefix === `confman/${x}/${rest}`);
+  const reads = p.right === "read",
+    granted = reads || g.verbs.includes("write");
+  if (g.namespace !== undefined) return granted && below(["secret"]);
+  if (g.services !== undefined) return granted && below(["service", "health", "maintenance"]);
+  const segments = p.key === `confman/flagset/${g.environment}` && p.range_end === undefined;
+  return (
+    (granted && below(["config", "flag", "log"])) ||
+    below(g.verbs) ||
+    below(["draft", "draft-due"], "") ||
+    (reads && (segments || below(["env", "schema"], "")))
+  );
+}
+
 function keysOf(p) {
+  if (p.range_end === "\0") return p.key === "\0" ? "all keys" : `keys from ${textOf(p.key)} on`;
   if (p.prefix !== undefined)
     return p.prefix === "" || p.prefix === "\0" ? "all keys" : `keys ${textOf(p.prefix)}…`;
   return p.range_end === undefined
@@ -129,7 +144,10 @@ export function access(view) {
         title: `Roles of ${u.name}`,
         action: "Save",
         body: boxes,
-        submit: () => call("PUT", userPath(u.name), { roles: boxes.chosen() }),
+        async submit() {
+          const now = await get(userPath(u.name));
+          return call("PUT", userPath(u.name), { roles: boxes.applyTo(now.roles) });
+        },
       },
       () => `The roles of ${u.name} are saved.`,
     );
@@ -181,13 +199,17 @@ export function access(view) {
   }
   function rights(r) {
     const path = rolePath(r.name);
-    const without = (all, p) => all.filter((x) => JSON.stringify(x) !== JSON.stringify(p));
+    const isGranted = (p) => r.grants.some((g) => isPartOf(p, g));
+    // A grant may still need to read the same keys.
+    const without = (all, p) =>
+      all.flatMap((x) => (same(x, p) ? [{ ...p, right: "read" }].filter(isGranted) : x));
     // PUT replaces all permissions, and those on the page may be out of date.
     async function remove(revoke) {
       const { permissions } = await get(path);
-      await revoke(permissions);
+      const { warning } = await revoke(permissions);
       const restore = () => call("PUT", path, { permissions }).then(read);
       note(`The permission is removed from ${r.name}.`, ["Undo", restore]);
+      if (warning) complain(new Error(sentence(warning)));
       read();
     }
     const right = (text, revoke) =>
@@ -201,7 +223,7 @@ export function access(view) {
           right(grantText(g), () => call("POST", `${path}?action=revoke`, g)),
         ),
         ...r.permissions
-          .filter((p) => !r.grants.length || !OURS.test(textOf(p.prefix ?? p.key)))
+          .filter((p) => !isGranted(p))
           .map((p) =>
             right(`${keysOf(p)}: ${RIGHTS[p.right]}`, (all) =>
               call("PUT", path, { permissions: without(all, p) }),

@@ -38,14 +38,17 @@ const pathOf = (name, query = "") =>
 
 /**
  * PUT replaces the whole account, and the list on the page may be out of date.
- * @type {(name: string, changes: {roles?: string[], disabled?: boolean}) => Promise<any>}
+ * @type {(name: string, change: (roles: string[]) => object) => Promise<any>}
  */
-const update = async (name, changes) => {
+const update = async (name, change) => {
   const { roles, disabled } = await get(pathOf(name));
-  return call("PUT", pathOf(name), { roles, disabled, ...changes });
+  return call("PUT", pathOf(name), { roles, disabled, ...change(roles) });
 };
 
-/** Checkboxes of roles; chosen() gives the names. */
+/**
+ * Checkboxes of roles. applyTo(current) adds and removes only what the user has changed, because
+ * `has` may be out of date.
+ */
 export function roleChooser(roles, has) {
   const chosen = new Set(has);
   const boxes = [...new Set([...roles.map((r) => r.name), ...has])].map((x) =>
@@ -57,7 +60,11 @@ export function roleChooser(roles, has) {
     h("legend", {}, "Roles"),
     boxes.length ? boxes : hint("There are no roles yet."),
   );
-  return Object.assign(node, { chosen: () => [...chosen] });
+  const applyTo = (current) =>
+    [...new Set([...current, ...chosen])].filter((x) =>
+      chosen.has(x) === has.includes(x) ? current.includes(x) : chosen.has(x),
+    );
+  return Object.assign(node, { applyTo });
 }
 
 const iso = (ms) => new Date(ms).toISOString();
@@ -102,7 +109,7 @@ export function accountsCard(changed) {
       submit: async () => {
         if (!name.value) nameField.refuse("A service account needs a name.");
         if (await find(pathOf(name.value))) nameField.refuse(`${name.value} exists already.`);
-        await call("PUT", pathOf(name.value), { roles: boxes.chosen() });
+        await call("PUT", pathOf(name.value), { roles: boxes.applyTo([]) });
       },
     });
     if (done) (note(`${name.value} is created. Give it a key next.`), changed());
@@ -113,7 +120,7 @@ export function accountsCard(changed) {
       title: `Roles of ${a.name}`,
       action: "Save",
       body: boxes,
-      submit: () => update(a.name, { roles: boxes.chosen() }),
+      submit: () => update(a.name, (now) => ({ roles: boxes.applyTo(now) })),
     });
     if (done) (note(`The roles of ${a.name} are saved.`), changed());
   }
@@ -161,7 +168,7 @@ export function accountsCard(changed) {
     );
   async function turn(a) {
     try {
-      await update(a.name, { disabled: !a.disabled });
+      await update(a.name, () => ({ disabled: !a.disabled }));
       note(a.disabled ? `${a.name} is enabled.` : `${a.name} is disabled.`);
     } catch (e) {
       complain(e);

@@ -9,7 +9,7 @@ function rangeOf(p) {
   if (p.prefix === undefined)
     return p.range_end === undefined
       ? [textOf(p.key), `${textOf(p.key)}\0`]
-      : [textOf(p.key), textOf(p.range_end)];
+      : [textOf(p.key), p.range_end === "\0" ? undefined : textOf(p.range_end)];
   const from = textOf(p.prefix).replace(/^\0/, "");
   return [from, from ? `${from}\uffff` : undefined];
 }
