@@ -4,7 +4,7 @@ import { withInherited } from "./environments.js";
 import { recheck } from "./health.js";
 import { versions } from "./history.js";
 import { call, get, peek, queryOf, who } from "./http.js";
-import { List } from "./list.js";
+import { List, wrapped } from "./list.js";
 import {
   banner,
   bar,
@@ -338,7 +338,7 @@ export function drafts(view) {
     view,
     "Drafts",
     () => [
-      { title: "Draft", width: "3fr", cell: (id) => [hint(id), cut(all.get(id).title, "name")] },
+      { title: "Draft", width: "3fr", cell: (id) => [hint(id), wrapped(all.get(id).title || "")] },
       { title: "State", width: "6.5rem", cell: (id) => stateChip(all.get(id)) },
       { title: "By", minor: true, cell: (id) => cut(all.get(id).author) },
       { title: "Changes", width: "3fr", minor: true, cell: (id) => cut(changesOf(all.get(id))) },

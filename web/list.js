@@ -5,6 +5,7 @@ import { phone } from "./parts.js";
 
 const SPARE = 4; // rows drawn above and below the visible ones
 const TINT_MS = 2000;
+const LONG = /\S{48}/; // such a name fits on a phone only if it fills every line
 
 /**
  * @typedef {object} Column
@@ -42,7 +43,7 @@ export function wrapped(text, find = "", title = text) {
     end = at + find.length;
   return h(
     "span",
-    { class: "name wrap", title },
+    { class: LONG.test(text) ? "name wrap long" : "name wrap", title },
     at < 0 ? text : [text.slice(0, at), h("mark", {}, text.slice(at, end)), text.slice(end)],
   );
 }

@@ -4,6 +4,7 @@ import { h, svg } from "./dom.js";
 import { address } from "./view.js";
 
 const [WIDTH, HEIGHT, COLUMN, ROW, LETTERS] = [160, 32, 232, 44, 20];
+const TAIL = 7; // letters kept at the end of a long name
 
 /** @typedef {{from: string, service: string}} Call */
 
@@ -61,8 +62,10 @@ export function graph(calls, toneOf) {
       svg("rect", { x, y, width: WIDTH, height: HEIGHT, rx: 6 }),
       svg(
         "text",
-        { x: x + 12, y: y + 20 },
-        text.length > LETTERS ? `${text.slice(0, LETTERS - 1)}…` : text,
+        { x: x + 8, y: y + 20 },
+        text.length > LETTERS
+          ? `${text.slice(0, LETTERS - TAIL - 1)}…${text.slice(-TAIL)}`
+          : text,
       ),
     );
   });
@@ -70,5 +73,5 @@ export function graph(calls, toneOf) {
     width: (rows.length - 1) * COLUMN + WIDTH + 2,
     height: (most - 1) * ROW + HEIGHT + 2,
   };
-  return h("div", { class: "padded mesh-graph" }, svg("svg", size, arrows, boxes));
+  return h("div", { class: "padded mesh-graph wide-only" }, svg("svg", size, arrows, boxes));
 }

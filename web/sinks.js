@@ -30,7 +30,7 @@ const stateOf = (s) =>
 /** @param {Sink} s */
 function lagOf(s) {
   if (s.needs_snapshot) return "Needs a snapshot";
-  return s.lag_revisions ? plural(s.lag_revisions, "revision") : "Up to date";
+  return s.lag_revisions ? `${plural(s.lag_revisions, "revision")} behind` : "Up to date";
 }
 
 export const maySeeSinks = () => mayBelow("read", "confman/sink/");
