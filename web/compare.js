@@ -5,6 +5,7 @@ import { openDrafts } from "./drafts.js";
 import { environmentPicker, readable, shownEnvironments } from "./environments.js";
 import { List } from "./list.js";
 import { banner, bar, chip, empty, failure, hint, search, segments, update } from "./parts.js";
+import { followRollouts } from "./rollout_marks.js";
 import { LIST_MAX, Store } from "./store.js";
 import { unsaved } from "./unsaved.js";
 import { flatText } from "./value.js";
@@ -28,7 +29,7 @@ export class Comparison {
     this.view = view;
     this.options = options;
     this.unlisted = /** @type {any} */ (known).more;
-    this.names = readable(known, kind);
+    this.names = readable(known, kind, view.get("environment"));
     this.shown = shownEnvironments(view, this.names);
     /**
      * Open drafts, by environment and key.
@@ -45,6 +46,7 @@ export class Comparison {
       keys.forEach((key) => this.list.touch(key));
       this.draw();
     });
+    this.rolloutOf = followRollouts(view, this.store, () => this.draw());
     this.filters = h("div", { class: "contents" });
     this.notice = h("div", { class: "group" });
     this.bar = bar(
@@ -59,6 +61,11 @@ export class Comparison {
     );
   }
   start() {
+    // A link can name an environment that was created after the view opened.
+    this.view.watch(["environment"], () => {
+      if (!["", ...this.names].includes(this.view.get("environment")))
+        queueMicrotask(() => dispatchEvent(new Event("viewstale")));
+    });
     this.view.watch(
       ["find", "filter", "prefix", "show", "environment", "everywhere", "owner", "tag"],
       () => this.draw(),
@@ -68,6 +75,14 @@ export class Comparison {
       this.draw();
     });
   }
+  /**
+   * Returns the first of these environments that is a column.
+   * @param {string[]} names
+   */
+  firstShown(names) {
+    return names.find((x) => this.shown.includes(x)) || names[0];
+  }
+
   find() {
     return this.view.get("find").trim().toLowerCase();
   }
@@ -76,19 +91,20 @@ export class Comparison {
     return this.drafts.get(`${environment}/${key}`) || [];
   }
   /**
-   * Returns the badge for an unsaved edit or an open draft.
+   * Returns the badge for an unsaved edit, a rollout or an open draft.
    * @param {string} key @param {string} environment
    */
   marks(key, environment) {
     if (unsaved([this.options.kind, environment, key])) return chip("edited", "warn end");
-    return (
-      this.draftsOf(key, environment).length > 0 &&
+    /** @type {(name: string, title: string, tone: string) => HTMLElement} */
+    const badge = (name, title, tone) =>
       h(
         "span",
-        { class: "chip accent end", title: "Open draft", role: "img", "aria-label": "Open draft" },
-        icon("drafts"),
-      )
-    );
+        { class: `chip ${tone} end`, title, role: "img", "aria-label": title },
+        icon(name),
+      );
+    if (this.rolloutOf(key, environment)) return badge("rollouts", "In a rollout", "hold");
+    return this.draftsOf(key, environment).length > 0 && badge("drafts", "Open draft", "accent");
   }
   /** @param {string} key */
   differs(key) {
@@ -153,7 +169,7 @@ export class Comparison {
       button(text, () => this.store.loadAll(), { class: "small" });
     update(
       this.notice,
-      this.store.polling &&
+      sources.some((x) => x.polling) &&
         hint(
           // Permissions on single keys allow no subscription.
           !named((x) => x.prefixes?.length === 0 && !x.error) && "Live updates are interrupted. ",

@@ -20,6 +20,7 @@ import {
 } from "./parts.js";
 import { objections, publishNow, review } from "./publish.js";
 import { canConfig } from "./rights.js";
+import { rolloutBanner } from "./rollout_marks.js";
 import { urlOf } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 import {
@@ -36,19 +37,24 @@ const CHECK_MS = 300;
 
 /** @typedef {import("./view.js").View} View */
 
-/** @param {View} view @param {import("./store.js").Store} store @param {string[]} names */
-export async function createConfig(view, store, names) {
+/**
+ * @param {View} view @param {import("./store.js").Store} store @param {string[]} names
+ * @param {string} environment is selected at first
+ */
+export async function createConfig(view, store, names, environment) {
   const id = ["new config"],
     kept = unsaved(id) || { key: view.get("prefix"), type: "string", text: "" };
-  const keep = () => keepUnsaved(id, { key: key.value, type: type.value, text: editor.text() });
+  const keep = () =>
+    keepUnsaved(id, { key: key.value, where: where.value, type: type.value, text: editor.text() });
   const key = input(kept.key, { autofocus: true, oninput: keep }),
     keyField = field("Key", key, "Slashes group keys, as in shop/checkout/timeout.");
   let editor = valueEditor(kept.type, kept.text, keep);
   const place = h("div", {}, editor.node),
-    where = select("", names, names[0]);
-  const type = select("", TYPES, kept.type, (to) =>
-    refill(place, (editor = valueEditor(to, editor.text(), keep)).node),
-  );
+    where = select("", names, names.includes(kept.where) ? kept.where : environment, keep);
+  const type = select("", TYPES, kept.type, (to) => {
+    refill(place, (editor = valueEditor(to, editor.text(), keep)).node);
+    keep();
+  });
   const done = await dialog({
     title: "New config",
     action: "Create",
@@ -198,9 +204,12 @@ export function configDrawer(view, grid, key, environment) {
       names = (phone.matches ? grid.names.slice(0, 5) : grid.shown).filter(
         (x) => x !== environment,
       );
+    const rollout = grid.rolloutOf(key, environment);
+    clients.node.hidden = Boolean(rollout && !rollout.waiting); // the rollout shows who runs what
     store.follow(names);
     update(
       notices,
+      rollout && rolloutBanner(rollout),
       draftBanners(grid.draftsOf(key, environment)),
       !sameVersion(base, current) && overtaken(base, current, discard),
       !writes &&

@@ -55,7 +55,7 @@ const folderButton = (view, prefix, text, n, sign) =>
 
 /** @param {import("./view.js").View} view */
 export async function configs(view) {
-  const known = await environments();
+  const known = await environments(view.get("environment"));
   if (view.closed) return;
   const tree = h("nav", { class: "tree wide-only", "aria-label": "Prefixes" });
   const current = () => currentEnvironment(view, grid.shown);
@@ -124,7 +124,7 @@ export async function configs(view) {
       grid.marks(key, environment),
     ];
   }
-  const create = () => createConfig(view, store, writable);
+  const create = () => createConfig(view, store, writable, grid.firstShown(writable));
   const bring = () => importFile("config", writable, current());
   const back = () => rollback("config", writable, current(), view.get("prefix"));
   const writes = writable.length > 0;

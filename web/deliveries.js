@@ -209,7 +209,7 @@ function row(c, s, found) {
 
 /** @param {import("./view.js").View} view */
 export async function deliveries(view) {
-  const names = (await environments()).map((x) => x.name);
+  const names = (await environments(view.get("environment"))).map((x) => x.name);
   if (view.closed) return;
   if (view.get("key")) view.set({ kind: "key", find: view.get("key"), key: "" });
   const own =

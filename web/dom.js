@@ -118,6 +118,12 @@ export function dialog(of) {
       busy = problem.hidden = true;
       pressed.ariaBusy = "true";
       try {
+        // The browser reports a malformed number as empty, which often means "no limit".
+        for (const box of node.querySelectorAll("input[type=number]"))
+          if (box.validity.badInput && box.offsetParent) {
+            box.focus();
+            throw new Error(`${box.labels[0]?.textContent || box.ariaLabel} must be a number.`);
+          }
         result = (await how()) ?? true;
         node.close();
       } catch (e) {
@@ -217,7 +223,8 @@ export function complain(e) {
   const place = ["dialog[open] .stack", ".drawer > .stack", "main"]
     .map((x) => document.querySelector(x))
     .find(Boolean);
-  const details = (e.body?.errors || []).map((x) => sentence(x.detail));
+  const errors = e.body?.errors || [];
+  const details = errors.map((x) => sentence(typeof x === "string" ? x.trim() : x.detail));
   const line = h(
     "div",
     { class: "problem alert with", role: "alert" },

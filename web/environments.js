@@ -15,16 +15,18 @@ const stage = (name) => (name === DEFAULT ? 0 : /^(prod|live)/i.test(name) ? 2 :
 
 /**
  * Parents first and production last.
+ * @param {string} [linked] is included even if the server does not list it, so that a link never
+ *   opens another environment
  * @returns {Promise<{name: string, parent?: string}[]>}
  */
-export async function environments() {
+export async function environments(linked) {
   const { items, more } = await get("/v1/environments").catch((e) =>
     e.status === 403 ? { items: [] } : Promise.reject(e),
   );
   const granted = who()
     .roles.flatMap((r) => r.grants)
     .map((g) => g.environment);
-  for (const name of [DEFAULT, ...granted])
+  for (const name of [DEFAULT, linked, ...granted])
     if (name && !items.some((x) => x.name === name)) items.push({ name });
   items.more = more; // the server has not listed all
   const rank = new Map(items.map((x) => [x, stage(x.name) * 10 + chainOf(items, x.name).length]));
@@ -32,12 +34,12 @@ export async function environments() {
 }
 
 /**
- * The names of those that this user can read something of.
+ * The names of those that this user can read something of, and the linked one.
  * @returns {string[]}
  */
-export function readable(known, kind) {
+export function readable(known, kind, linked) {
   const names = known.map((x) => x.name),
-    mine = names.filter((x) => mayBelow("read", `confman/${kind}/${x}/`));
+    mine = names.filter((x) => x === linked || mayBelow("read", `confman/${kind}/${x}/`));
   return mine.length ? mine : names;
 }
 

@@ -27,6 +27,7 @@ import {
 } from "./parts.js";
 import { objections, review } from "./publish.js";
 import { canFlag } from "./rights.js";
+import { followRollouts } from "./rollout_marks.js";
 import { Store } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 import { codeEditor, parse, pretty, same, syntaxFaults } from "./value.js";
@@ -51,8 +52,8 @@ const isFormable = (d) =>
 
 /** @param {import("./view.js").View} view */
 export async function flag(view) {
-  const known = await environments(),
-    names = readable(known, "flag");
+  const known = await environments(view.get("environment")),
+    names = readable(known, "flag", view.get("environment"));
   const name = view.get("name"),
     environment = currentEnvironment(view, names),
     id = ["flag", environment, name];
@@ -332,6 +333,7 @@ export async function flag(view) {
     h("div", { class: "railed" }, body, h("div", { class: "stack" }, tried.node, recent)),
   );
   Object.assign(view.keys, { "Ctrl+s": submit, "Ctrl+Enter": tried.run });
+  followRollouts(view, store, findRollout);
   view.listen({ topic: "drafts" }, async () =>
     update(drafts, draftBanners((await openDrafts("flag")).get(`${environment}/${name}`) || [])),
   );

@@ -94,9 +94,13 @@ const edit = (environment, all, old) => {
 /** @param {string[]} names @param {string} first */
 export function manageSegments(names, first) {
   const list = h("div", { class: "group" });
+  let chosen = first;
   /** @param {string} environment */
   async function draw(environment) {
+    if (environment !== chosen) redraw(list);
+    chosen = environment;
     const all = await segmentsOf(environment);
+    if (environment !== chosen) return;
     const writes = may("write", `confman/flagset/${environment}`);
     const open = (name = "") =>
       edit(environment, all, name)

@@ -29,7 +29,7 @@ import {
   variantsOf,
 } from "./flag_model.js";
 import { manageSegments } from "./flag_segments.js";
-import { find, peek, queryOf } from "./http.js";
+import { find, probe, queryOf } from "./http.js";
 import { wrapped } from "./list.js";
 import {
   addButton,
@@ -46,7 +46,7 @@ import {
   update,
 } from "./parts.js";
 import { publishNow, publishOrReview } from "./publish.js";
-import { canFlag, canFlags } from "./rights.js";
+import { canFlag, canFlags, may } from "./rights.js";
 import { rollback } from "./rollback.js";
 import { urlOf } from "./store.js";
 import { importFile } from "./transfer.js";
@@ -78,10 +78,10 @@ export async function switchFlag(store, name, environment) {
     .catch(complain);
 }
 
-async function create(store, names) {
+async function create(store, names, environment) {
   const name = input("", { autofocus: true }),
     nameField = field("Name", name, "The name that your code uses, such as new-checkout");
-  const where = select("", names, names[0]),
+  const where = select("", names, environment),
     kind = select("", Object.keys(KINDS), "");
   let about = {};
   const done = await dialog({
@@ -121,7 +121,9 @@ async function readUsage(names) {
   const all = new Map();
   for (const environment of names)
     for (let after = ""; after !== undefined;) {
-      const page = await peek(`/v1/flags?${queryOf({ environment, after, usage: true })}`);
+      const query = queryOf({ environment, after, usage: true });
+      const page = await probe(`/v1/flags?${query}`).catch(() => undefined);
+      if (page === undefined) return new Map(); // a partial sum would mark used flags as unused
       for (const { name, usage, updated_at } of page?.flags.filter((x) => x.usage) || []) {
         const { hours = [], quiet = "" } = all.get(name) || {};
         all.set(name, {
@@ -140,13 +142,16 @@ export async function flags(view) {
     return location.replace(
       address("flag", { name: view.get("flag"), environment: view.get("environment") }),
     );
-  const known = await environments();
+  const known = await environments(view.get("environment"));
   if (view.closed) return;
   let usage = new Map();
   const current = () => currentEnvironment(view, grid.shown);
   const across = (name) => grid.shown.map((x) => store.at(name, x)).filter(Boolean);
   const anywhere = (test) => (name) => across(name).some((x) => isFlag(x.value) && test(x.value));
-  const unused = (name) => Date.now() - Date.parse(usage.get(name)?.quiet) > UNUSED_MS;
+  // A flag may be in use in an environment that this user cannot read.
+  const unused = (name) =>
+    Date.now() - Date.parse(usage.get(name)?.quiet) > UNUSED_MS &&
+    known.every((x) => may("read", `confman/flag/${x.name}/${name}`));
   const abouts = (name) => across(name).map((x) => (x.about ||= aboutOf(x.value)));
   const valuesOf = {
     owner: (name) => abouts(name).flatMap((x) => x.owner || []),
@@ -156,7 +161,7 @@ export async function flags(view) {
   const footnote = h(
     "p",
     { class: "hint wide-only" },
-    "Evaluation counts are for this member only. " +
+    "Evaluation counts are for this member and the environments that you can read. " +
       "Other members, and SDKs that evaluate flags themselves, are not counted.",
   );
   const grid = new Comparison(view, known, {
@@ -239,11 +244,12 @@ export async function flags(view) {
     const item = store.at(name, environment),
       d = item?.value;
     if (!isFlag(d)) return item ? chip("invalid", "bad") : hint("–");
-    const blocker = blockerIn(d, store, environment),
-      split = isOn(d) && !blocker && splitOf(planOf(d).rest),
+    const rolling = grid.rolloutOf(name, environment)?.waiting === false && !item.local_override;
+    const blocker = !rolling && blockerIn(d, store, environment),
+      split = isOn(d) && !blocker && !rolling && splitOf(planOf(d).rest),
       fallback = defaultOf(d),
       blocked = blocker && (fallback === null || variantsOf(d)[fallback] === false),
-      words = audienceOf(d);
+      words = rolling ? "Rollout" : audienceOf(d);
     return [
       h(
         "span",
@@ -285,7 +291,7 @@ export async function flags(view) {
         ? [sparkline(hours), count(sum)]
         : h("span", { class: "hint", title: `None in the last ${ago(quiet)}` }, "None yet");
   }
-  const make = () => create(store, writable),
+  const make = () => create(store, writable, grid.firstShown(writable)),
     bring = () => importFile("flag", writable, current());
   grid.filters.after(pickers);
   list.node.classList.add("tall");

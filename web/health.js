@@ -1,6 +1,6 @@
 // Polls the server for problems, which appear in the overview and as badges in the side bar.
 import { findings, gaps } from "./findings.js";
-import { isSignedOut, peek, queryOf, who } from "./http.js";
+import { isSignedOut, onSession, peek, queryOf, who } from "./http.js";
 import { sample } from "./metrics.js";
 import { mayAll } from "./rights.js";
 
@@ -58,6 +58,7 @@ function askClients() {
 
 /** @param {Record<string, import("./views.js").Entry>} views */
 async function check(views) {
+  const session = who();
   const ofViews = Object.entries(views).map(async ([view, { problems, waiting, may }]) => {
     if (may && !may()) return [];
     if (waiting) health.waiting[view] = await waiting();
@@ -84,6 +85,7 @@ async function check(views) {
     : await Promise.all([peek("/v1/login").then(Boolean), isSignedOut()]);
   /** @type {(more: Problem[]) => void} */
   const announce = (more) => {
+    if (session !== who()) return; // the answers belong to the previous session
     const all = [...findings(report, clients, reachable, signedOut), ...more];
     const problems = ["bad", "warn", "hold"].flatMap((tone) => all.filter((p) => p.tone === tone));
     const notes = [...all.filter((p) => p.tone === "idle"), ...gaps(report)];
@@ -104,6 +106,7 @@ export const recheck = () => ((hurry = true), wake());
 /** @param {Record<string, import("./views.js").Entry>} views */
 export async function watchHealth(views) {
   document.addEventListener("visibilitychange", recheck);
+  onSession(() => (health.known = false));
   for (;;) {
     hurry = false;
     if (!document.hidden) await check(views);

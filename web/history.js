@@ -17,7 +17,7 @@ const alive = (v) => (v && !v.deleted ? v : null);
 export async function versions(kind, key, environment, revision = 0, limit = PAGE) {
   const page = await get(
     kind === "flag"
-      ? urlOf(kind, key, environment, { history: true })
+      ? urlOf(kind, key, environment, { history: true, revision: revision || "" })
       : urlOf(kind, key, environment, { limit, revision: revision || "" }).replace(
           "/config/",
           "/history/",

@@ -3,7 +3,8 @@ import { h, button, field, dialog, sentence } from "./dom.js";
 
 /** @type {{user: string | null, authentication: boolean, admin: boolean, roles: any[]}} */
 let me = { user: null, authentication: false, admin: true, roles: [] };
-let asking = null;
+let asking = null,
+  ended = null; // the session that the open sign-in dialog will replace
 const ROOT = "root";
 const forbidden = new Set(); // paths that peek was refused in this session
 const listeners = new Set();
@@ -116,7 +117,7 @@ export const peek = (path) => probe(path).catch(() => null);
  * @param {string} path
  */
 export async function probe(path) {
-  if (forbidden.has(path) || asking) return null;
+  if (forbidden.has(path) || ended === me) return null;
   try {
     return await once("GET", path, undefined, {}, AbortSignal.timeout(PEEK_MS));
   } catch (e) {
@@ -130,7 +131,8 @@ export async function probe(path) {
  * Checks whether the user must sign in, without opening the sign-in dialog.
  * @returns {Promise<boolean>}
  */
-export const isSignedOut = () =>
+export const isSignedOut = async () =>
+  ended === me ||
   once("GET", "/v1/me", undefined, {}, AbortSignal.timeout(PEEK_MS)).then(
     () => false,
     (e) => e.status === 401,
@@ -196,7 +198,8 @@ async function bring(token) {
 
 // Asks once, however many requests wait for it. Resolves false when it was left.
 export function login(why) {
-  asking = asking || ask(why).finally(() => (asking = null));
+  ended = me;
+  asking = asking || ask(why).finally(() => (asking = ended = null));
   return asking;
 }
 
@@ -273,5 +276,11 @@ export async function disableAuthentication(password) {
   await refresh();
 }
 
-// Any request restarts the idle time of a session.
-export const renew = () => peek("/v1/me");
+// Restarts the idle time of the session. Also notices new permissions, and a sign-in as another
+// user in another tab.
+export async function renew() {
+  const before = me,
+    now = await peek("/v1/me");
+  const access = (x) => JSON.stringify([x.user, x.authentication, x.admin, x.roles]);
+  if (now && me === before && access(now) !== access(me)) remember(now);
+}

@@ -2,7 +2,7 @@
 import { h, button, complain, debounced, dialog, field, note, plural, since } from "./dom.js";
 import { difference } from "./history.js";
 import { call, get, queryOf } from "./http.js";
-import { List, marked } from "./list.js";
+import { List, marked, wrapped } from "./list.js";
 import { drawMerged, mergingRule } from "./merged.js";
 import {
   addButton,
@@ -15,6 +15,7 @@ import {
   hint,
   input,
   line,
+  phone,
   search,
 } from "./parts.js";
 import { may } from "./rights.js";
@@ -57,8 +58,9 @@ function drawKey(view, item, changed) {
     id = ["key", key],
     writes = may("write", key),
     close = () => view.set({ key: "" });
+  const revision = unsaved(id)?.revision ?? item.revision; // that the edit is based on
   const edited = () => {
-    keepUnsaved(id, editor.text() !== textOf(item) && { text: editor.text() });
+    keepUnsaved(id, editor.text() !== textOf(item) && { text: editor.text(), revision });
     go.disabled = discarder.hidden = !unsaved(id);
   };
   const editor = valueEditor(
@@ -79,7 +81,7 @@ function drawKey(view, item, changed) {
       action: "Save",
       sheet: true,
       body: [
-        (!now || now.revision !== item.revision) &&
+        (!now || now.revision !== revision) &&
           h("p", { class: "problem" }, "It has changed since you opened it."),
         difference(now, { type: "string", value: text }),
         hint("Clients that watch it get the value at once."),
@@ -134,7 +136,7 @@ export function keys(view) {
     view,
     "Keys",
     () => [
-      { title: "Key", cell: (key) => marked(key) },
+      { title: "Key", cell: (key) => (phone.matches ? wrapped : marked)(key) },
       {
         title: "Value",
         minor: true,
@@ -154,6 +156,7 @@ export function keys(view) {
     more = button("More keys", () => read(next), { hidden: true });
   const make = () =>
     create(view.get("find")).then((done) => done && (view.go({ key: done.key }), read()));
+  list.node.classList.add("tall");
   view.root.append(
     head(
       "Keys",
@@ -177,7 +180,9 @@ export function keys(view) {
         all.set(typeof x.key === "string" ? x.key : JSON.stringify(x.key), x);
       next = page.next_page_token || "";
       more.hidden = !next;
-      summary.textContent = `${next ? "The first " : ""}${plural(all.size, "key")} of etcd clients`;
+      summary.textContent =
+        `${next ? "The first " : ""}${plural(all.size, "key")} ` +
+        (page.filtered ? "that you can read" : "of etcd clients");
       list.show([...all.keys()], () =>
         prefix
           ? empty(
@@ -186,7 +191,7 @@ export function keys(view) {
               button("Clear the search", () => view.set({ find: "" })),
             )
           : empty(
-              "No plain keys yet",
+              page.filtered ? "No plain keys that you can read" : "No plain keys yet",
               "Keys that etcd clients write appear here.",
               addButton("Create a key", make, ""),
             ),
@@ -199,14 +204,17 @@ export function keys(view) {
     const key = view.get("key");
     list.choose(key);
     if (!key) return view.closeDrawer();
-    const [item, rule] = await Promise.all([readKey(key).catch(complain), mergingRule(key)]);
+    const [item, rule] = await Promise.all([readKey(key).catch((e) => e), mergingRule(key)]);
     if (key !== view.get("key")) return;
-    if (rule) drawMerged(view, key, item, rule, () => (read(), open()));
-    else if (item) drawKey(view, item, () => (read(), open()));
+    const failed = item instanceof Error;
+    if (rule && !failed) drawMerged(view, key, item, rule, () => (read(), open()));
+    else if (item && !failed) drawKey(view, item, () => (read(), open()));
     else
       view.drawer({
         title: key,
-        body: hint("This key was deleted, or its name is not text."),
+        body: failed
+          ? failure(item, `the key ${key}`, open)
+          : hint("This key does not exist, you cannot read it, or its name is not text."),
         close: () => view.set({ key: "" }),
       });
   }

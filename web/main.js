@@ -81,6 +81,7 @@ onSession((now, before) => {
 let usedAt = Date.now();
 for (const name of ["keydown", "pointerdown"]) addEventListener(name, () => (usedAt = Date.now()));
 setInterval(() => who().user && Date.now() - usedAt < IDLE_MS && renew(), RENEW_MS);
+addEventListener("focus", () => who().user && renew());
 
 // A member that is cut off keeps answering from what it has.
 let answeredAt = Date.now();

@@ -1,5 +1,5 @@
 // The mesh view: dependencies, traffic splits, observed callers, and configs that clients rejected.
-import { h, dialog, plural } from "./dom.js";
+import { h, complain, dialog, plural } from "./dom.js";
 import { get, peek, probe } from "./http.js";
 import { graph, short } from "./mesh_graph.js";
 import {
@@ -128,7 +128,7 @@ function rebalance(shares, at, percent) {
 
 /** @type {(config: any, route: number) => Promise<void>} */
 async function changeSplit({ config: key, service, version }, route) {
-  const from = await get(urlOf("config", key, environment));
+  const from = await get(urlOf("config", key, environment, { stable: true }));
   if (from.version !== version) throw new Error("The config has just been changed. Try again.");
   const value = JSON.parse(from.type === "json" ? JSON.stringify(from.value) : from.value);
   const names = Object.keys(value.routes[route].to);
@@ -186,12 +186,14 @@ function routeRow(config, { path, headers, to }, at) {
           stated(
             "warn",
             `${nameOf(x)} has no healthy instance`,
-            x.subset && "; the others get its share",
+            x.subset && to.some((y) => y.healthy > 0) && "; the others get its share",
           ),
         ),
     ),
     meter(to.map((x, i) => [x.percent / 100, toneOf(i)])),
-    to.length > 1 && !config.invalid && rowButton("Change split", () => changeSplit(config, at)),
+    to.length > 1 &&
+      !config.invalid &&
+      rowButton("Change split", () => changeSplit(config, at).catch(complain)),
   ];
 }
 

@@ -3,7 +3,7 @@ import { chart } from "./chart.js";
 import { h, button, bytes, clock, complain, count, plural, rate, seconds, since } from "./dom.js";
 import { firstSteps } from "./first_steps.js";
 import { countProblems, health, onHealth, recheck } from "./health.js";
-import { login, peek } from "./http.js";
+import { login, peek, who } from "./http.js";
 import { showJoining } from "./joining.js";
 import * as m from "./metrics.js";
 import { card, cut, facts, group, hint, link, rowButton, state, update } from "./parts.js";
@@ -147,7 +147,8 @@ export function overview(view) {
   const joining = h("div", { class: "stack" });
   const charts = CHARTS.map(([name, , format, least]) => chart(view, name, format, least));
   const steps = firstSteps(view, draw);
-  let figures = null,
+  let session = who(),
+    figures = null,
     events = [];
   view.root.append(
     title,
@@ -234,7 +235,8 @@ export function overview(view) {
       : view.closeDrawer(),
   );
   view.watch(["members"], drawJoining);
-  view.every(EVERY_MS, async () => {
+  async function read() {
+    session = who();
     const [hour, page] = await Promise.all([
       peek("/v1/figures"),
       peek(`/v1/timeline?limit=${RECENT}`),
@@ -259,12 +261,16 @@ export function overview(view) {
           h(
             "li",
             { class: "hint" },
-            page ? "Nothing has been changed yet." : "The timeline cannot be read.",
+            !page
+              ? "The timeline cannot be read."
+              : `The history has no changes${mayAll() ? "" : " that you can read"}.`,
           ),
       ),
     );
     draw();
-  });
+  }
+  view.every(EVERY_MS, read);
+  view.onClose(onHealth(() => session !== who() && read()));
   draw();
   recheck();
 }

@@ -90,6 +90,9 @@ async function ask(q) {
     ],
     submit: async () => {
       const user = kind.value === "user";
+      const taken = (x) => isUser(x) === user && nameOf(x) === name.value;
+      if (!q && (await get("/v1/quotas")).quotas.some(taken))
+        nameField.refuse("It has a quota already. Change that one instead.");
       const body = {
         ...(user ? {} : { max_keys: value(keys), max_bytes: value(size) }),
         rate: value(rate),

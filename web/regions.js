@@ -247,6 +247,10 @@ const valueOf = (side) =>
     ? "(none)"
     : (side.summary ?? (typeof side.value === "string" ? side.value : JSON.stringify(side.value)));
 
+/** @type {(side: any, source?: string) => HTMLElement} */
+const excerpt = (side, source) =>
+  h("span", {}, cut(valueOf(side).replace(/^(.{40}).+/su, "$1…")), " ", hint(source));
+
 /** @type {(c: any) => Promise<any>} */
 const review = (c) =>
   dialog({
@@ -475,11 +479,8 @@ const conflictCard = (view, names, page, read) => {
   for (const x of names) policies.push([`home:${x}`, `Home in ${x}`]);
   const rows = page.items.map((/** @type {any} */ c) => [
     cut(c.key, "mono"),
-    line(
-      cut(valueOf(c.current).slice(0, 40)),
-      hint(c.superseded ? "changed since" : c.won?.region),
-    ),
-    line(cut(valueOf(c).slice(0, 40)), hint(c.lost.region)),
+    excerpt(c.current, c.superseded ? "changed since" : c.won?.region),
+    excerpt(c, c.lost.region),
     clock(c.lost.time, true),
     ...(preview ? [WOULD_KEEP[c.would_keep]] : []),
     rowButton("Review", () => review(c).then(read), `Review ${c.key}`),
@@ -541,8 +542,7 @@ export function regions(view) {
       r.name,
       r.self ? status : r.state === "up" ? await peek(`/v1/regions/${r.name}`) : null,
     );
-    if (exposures.get(r.name) !== null)
-      exposures.set(r.name, await peek(`/v1/regions/${r.name}:what-if-lost?limit=1`));
+    exposures.set(r.name, await peek(`/v1/regions/${r.name}:what-if-lost?limit=1`));
     asking.delete(r.name);
     drawLag();
   };

@@ -84,6 +84,7 @@ export function startRollout(what) {
       approves && { person: 1 },
     ].filter(Boolean);
     const r = await call("POST", "/v1/rollouts", { ...plan(), gates });
+    dispatchEvent(new Event("rolloutstart"));
     note(`Rollout ${r.id} has started.`, ["Open", () => (location.hash = `#/rollouts?id=${r.id}`)]);
     return r;
   }

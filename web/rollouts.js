@@ -35,6 +35,7 @@ import {
   update,
 } from "./parts.js";
 import { WAYS } from "./publish.js";
+import { activeRollouts } from "./rollout_marks.js";
 import { duration, startRollout } from "./rollout_start.js";
 import { address } from "./view.js";
 
@@ -428,7 +429,10 @@ async function list(view) {
   const { items, next_before } = await get(
     `/v1/rollouts?${queryOf({ before: view.get("before") })}`,
   );
-  const rows = items.map((r) => [
+  // An unfinished rollout is on the first page, however old it is.
+  const active = (await activeRollouts()) || items.filter(isActive);
+  const others = items.filter((r) => !active.some((x) => x.id === r.id));
+  const rows = (view.get("before") ? items : [...active, ...others]).map((r) => [
     link(titleOf(r), address("rollouts", { id: r.id })),
     r.changes[0].environment,
     stated(STATES[r.state][0], standing(r)),
@@ -436,7 +440,7 @@ async function list(view) {
     since(r.started_at),
   ]);
   return [
-    head("Rollouts", `${count(items.filter(isActive).length)} under way`),
+    head("Rollouts", `${count(active.length)} under way`),
     card(
       "",
       rows.length

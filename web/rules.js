@@ -214,6 +214,7 @@ function drawRule(view, kind, rule, names, changed) {
   const id = [kind, rule ? rule.key : "\nnew"],
     before = rule && pretty(rule[kind]);
   const kept = unsaved(id) || { key: rule?.key, text: before || pretty(NEW[kind]) };
+  const version = kept.version ?? rule?.version; // that the edit is based on
   const writes = !rule || may("write", `confman/${kind}/${rule.key}`),
     close = () => view.set({ kind: "", key: "", new: "" });
   const name = input(kept.key, { oninput: () => (edited(), form.check?.()) }),
@@ -227,7 +228,7 @@ function drawRule(view, kind, rule, names, changed) {
     discarder = button("Discard", discard, { class: "quiet", hidden: !unsaved(id) });
   const conditions = rule ? { "if-match": `"${rule.version}"` } : { "if-none-match": "*" };
   function edited() {
-    keepUnsaved(id, form.text() !== before && { key: key(), text: form.text() });
+    keepUnsaved(id, form.text() !== before && { key: key(), text: form.text(), version });
     go.disabled = discarder.hidden = !unsaved(id);
   }
   async function save() {
@@ -242,7 +243,12 @@ function drawRule(view, kind, rule, names, changed) {
         title: `Save the ${kind} of ${named(key())}?`,
         sheet: true,
         action: "Save",
-        body: [diffView(before, text, { json: true }), plan.values && existing(plan.values)],
+        body: [
+          version !== rule?.version &&
+            h("p", { class: "problem" }, `${rule.updated_by} changed it while you were editing.`),
+          diffView(before, text, { json: true }),
+          plan.values && existing(plan.values),
+        ],
         submit: () =>
           call("PUT", path, text, conditions).catch((e) => {
             if (e.status !== 412) return withFaults(e);

@@ -335,6 +335,7 @@ export function secrets(view) {
   );
   const usersOf = secretUsers(view);
   let byPath = new Map(),
+    opening = 0,
     asked = 0;
   list.node.classList.add("tall");
   view.root.append(
@@ -428,14 +429,16 @@ export function secrets(view) {
     }
   }
   async function open() {
-    const path = view.get("path");
+    const path = view.get("path"),
+      mine = ++opening;
     list.choose(path);
     if (!path) return view.closeDrawer();
     try {
       const secret = await get(urlOf(path, { namespace: namespace(), metadata: true }));
-      if (path === view.get("path"))
+      if (mine === opening)
         drawSecret(view, namespace(), path, secret, usersOf, () => (read(), open()));
     } catch (e) {
+      if (mine !== opening) return;
       view.drawer({
         title: path,
         body: failure(e, `the secret ${path}`),
@@ -447,5 +450,5 @@ export function secrets(view) {
   const soon = debounced(TYPING_MS, read);
   view.watch(["namespace"], () => (space.value = namespace()));
   view.watch(["namespace", "find"], () => (asked ? soon() : read()));
-  view.watch(["path"], open);
+  view.watch(["path", "namespace"], open);
 }

@@ -207,14 +207,16 @@ async function maintain(instance, on) {
   recheck();
 }
 
-function register() {
+/** @param {string} namespace */
+function registerIn(namespace) {
+  const ns = input(namespace);
   const [service, host, port] = [input(), input(), input("", { inputmode: "numeric" })];
   const fields = [field("Service", service), field("Host", host), field("Port", port)];
   dialog({
     title: "Register a service",
     action: "Register",
     body: [
-      fields[0],
+      h("div", { class: "fields" }, fields[0], field("Namespace", ns)),
       h("div", { class: "fields" }, fields.slice(1)),
       hint(
         "This instance has no health check and counts as up. " +
@@ -227,6 +229,7 @@ function register() {
       if (!/^[1-9]\d*$/.test(port.value) || Number(port.value) > 65535)
         fields[2].refuse("A port is a number from 1 to 65535.");
       await call("POST", "/v1/register", {
+        ns: ns.value || DEFAULT_NS,
         service: service.value,
         host: host.value,
         port: Number(port.value),
@@ -420,6 +423,7 @@ export function services(view) {
     reading = false,
     outdated = false;
   const find = () => view.get("find").trim();
+  const register = () => registerIn(view.get("namespace") || DEFAULT_NS);
   /** @type {(id: string) => any} */
   const at = (id) => all?.get(id);
   /** @type {(s: Service) => object} */
@@ -478,7 +482,7 @@ export function services(view) {
     view,
     "Services",
     () => [
-      { title: "Service", width: "2.8fr", cell: (id) => named(at(id)) },
+      { title: "Service", width: "2.4fr", cell: (id) => named(at(id)) },
       {
         title: "Namespace",
         width: "7.5rem",
@@ -490,7 +494,7 @@ export function services(view) {
         width: phone.matches ? "6.5rem" : "9.5rem",
         cell: (id) => share(at(id)),
       },
-      { title: "Tags", width: "1.5fr", minor: true, cell: (id) => tags(at(id)) },
+      { title: "Tags", width: "1.9fr", minor: true, cell: (id) => tags(at(id)) },
       { title: "Problem", width: "2fr", minor: true, cell: (id) => cut(why(at(id))) },
       {
         title: "Duration",

@@ -38,7 +38,6 @@ export class Store {
   constructor(view, kind, known, changed) {
     Object.assign(this, { view, kind, known, changed, touched: [] });
     this.limit = LIST_MAX;
-    this.polling = false;
     this.chains = new Map();
     this.sources = new Map(); // by environment: {items, loading, more, error, ends}
     view.onClose(() => this.sources.forEach((x) => x.ends.forEach((end) => end())));
@@ -131,14 +130,14 @@ export class Store {
   }
   // Without a WebSocket, as behind some proxies, the environment is read again and again.
   connection(source, live) {
-    if (this.polling !== !live) this.notify();
-    this.polling = !live;
+    if (Boolean(source.polling) !== !live) this.notify();
+    source.polling = !live;
     source.retry ||=
       !live &&
       setTimeout(() => {
         source.retry = 0;
         if (
-          (this.polling || !source.ends.length) &&
+          (source.polling || !source.ends.length) &&
           !this.view.closed &&
           this.sources.get(source.name) === source
         )
@@ -149,6 +148,7 @@ export class Store {
     const before = this.sources.get(name),
       items = new Map();
     const source = { name, items: before?.items || new Map(), loading: !quietly, ends: [] };
+    source.polling = quietly;
     before?.ends.forEach((end) => end());
     this.sources.set(name, source);
     try {

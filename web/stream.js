@@ -44,15 +44,23 @@ const TOLD = {
   denied(m, to) {
     to.state("denied");
   },
+  error(m, to) {
+    to?.state("denied");
+  },
 };
+
+// A subscription that started without a revision also resumes without one.
+function advance(subscription, revision) {
+  if (subscription.revision < revision) subscription.revision = revision;
+}
 
 function heard(text) {
   const m = JSON.parse(text, exact),
     of = all.get(m.id);
   if (m.id !== undefined && !of) return; // it has ended meanwhile
   if (m.type === "progress" && m.id === undefined)
-    for (const x of all.values()) x.revision = Math.max(x.revision, m.revision);
-  if (of && m.revision !== undefined) of.revision = Math.max(of.revision, m.revision);
+    for (const x of all.values()) advance(x, m.revision);
+  if (of && m.revision !== undefined) advance(of, m.revision);
   if (TOLD[m.type]) TOLD[m.type](m, of && of.on);
 }
 

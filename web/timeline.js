@@ -174,7 +174,7 @@ const undoable = (e) =>
 
 /** @param {import("./view.js").View} view */
 export async function timeline(view) {
-  const names = (await environments()).map((x) => x.name);
+  const names = (await environments(view.get("environment"))).map((x) => x.name);
   if (view.closed) return;
   /** @type {Map<string, any>} */
   let all = new Map();

@@ -33,12 +33,14 @@ const ask = (method, path, body) =>
 /** @type {(name: string) => string} */
 const policyPath = (name) => `policies/acl/${encodeURIComponent(name)}`;
 
-/** @type {(name: string, taken: string[]) => Promise<any>} */
-const edit = async (name, taken) => {
+/** @type {(name: string) => Promise<any>} */
+const edit = async (name) => {
   const called = input(name, { autofocus: true }),
     text = h("textarea", { rows: 14, class: "mono", spellcheck: "false" });
   const nameField = field("Name", called, "It also applies to users who have a role of this name.");
-  text.value = name ? (await ask("GET", policyPath(name))).policy : EXAMPLE;
+  const stored = async () => (await ask("GET", policyPath(name))).policy;
+  const before = name ? await stored() : EXAMPLE;
+  text.value = before;
   return dialog({
     title: name ? `Policy ${name}` : "New policy",
     wide: true,
@@ -47,7 +49,11 @@ const edit = async (name, taken) => {
     submit: async () => {
       const chosen = name || called.value.trim().toLowerCase();
       if (!chosen) nameField.refuse("Give the policy a name.");
-      if (!name && taken.includes(chosen)) nameField.refuse("There is a policy of this name.");
+      if (!name && (await ask("GET", "policy")).keys.includes(chosen))
+        nameField.refuse("There is a policy of this name.");
+      // Vault's API has no conditional write for policies.
+      if (name && (await stored()) !== before)
+        throw new Error("Somebody changed this policy meanwhile. Copy your text and reopen it.");
       await ask("PUT", policyPath(chosen), { policy: text.value });
       note(`The policy ${chosen} is saved.`);
     },
@@ -81,10 +87,8 @@ const mounts = (title, all) => {
 export function vault(view) {
   const body = h("div", { class: "stack" }),
     summary = h("span", {});
-  /** @type {string[]} */
-  let names = [];
   /** @type {(name: string) => Promise<any>} */
-  const change = (name) => edit(name, names).then(read, complain);
+  const change = (name) => edit(name).then(read, complain);
   /** @type {(name: string) => any[]} */
   const row = (name) => [
     cut(name, "mono"),
@@ -101,7 +105,8 @@ export function vault(view) {
       const [policies, engines, methods] = await Promise.all(
         ["policy", "mounts", "auth"].map((path) => ask("GET", path)),
       );
-      names = policies.keys;
+      /** @type {string[]} */
+      const names = policies.keys;
       const rows = names.filter((name) => name !== "root").map(row);
       summary.textContent = plural(rows.length, "policy", "policies");
       update(

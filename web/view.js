@@ -6,6 +6,7 @@ import { iconButton, redraw } from "./parts.js";
 import { subscribe } from "./stream.js";
 
 const SETTLE_MS = 150; // changes within this time cause only one read
+const POLL_MS = 5000; // while a subscription is refused or disconnected
 
 /** @type {(name: string, parameters?: Record<string, any>) => string} */
 export const address = (name, parameters = {}) =>
@@ -97,9 +98,11 @@ export class View {
   listen(what, read) {
     let timer = 0;
     const soon = () => (timer = timer || setTimeout(() => ((timer = 0), read()), SETTLE_MS));
-    const state = (/** @type {string} */ s) => s === "live" && soon();
+    let live = false;
+    const state = (/** @type {string} */ s) => (live = s === "live") && soon();
+    const poll = setInterval(() => live || document.hidden || soon(), POLL_MS);
     const off = subscribe(what, undefined, { changes: soon, again: soon, state });
-    const stop = () => (clearTimeout(timer), off());
+    const stop = () => (clearTimeout(timer), clearInterval(poll), off());
     this.onClose(stop);
     read();
     return stop;

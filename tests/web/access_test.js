@@ -81,6 +81,67 @@ module.exports = {
     await close(root);
   },
 
+  async roles_show_every_permission() {
+    await api("PUT", "roles/mixed", {
+      grants: [
+        { environment: "dev", prefix: "a/", verbs: ["write", "approve", "admin"] },
+        { namespace: "secret", prefix: "a/", verbs: ["reveal"] },
+        { services: "default", prefix: "", verbs: ["write"] },
+      ],
+      permissions: [{ prefix: "confman/secret/", right: "readwrite" }],
+    });
+    const page = await open("#/access");
+    const chips = page.getByRole("row", { name: "mixed" }).locator(".chip", { hasText: /^key/ });
+    await becomes(
+      () => chips.allTextContents(),
+      [
+        "key confman/env/dev: read, write",
+        "key confman/flagset/dev: read, write",
+        "keys confman/schema/a/…: read, write",
+        "keys confman/secret/…: read, write",
+      ],
+    );
+    await page.hit(/^Remove key confman\/flagset/);
+    await becomes(() => chips.count(), 3);
+    const { permissions } = await api("GET", "roles/mixed");
+    assert.strictEqual(permissions.find((p) => p.key === "confman/flagset/dev").right, "read");
+    await page.hit(/^Remove a\/… in secret/);
+    await page.see("keeps this right through a wider permission");
+    await api("DELETE", "roles/mixed");
+    await close(page);
+  },
+
+  async views_follow_a_permission_on_all_keys() {
+    const page = await openShop("root", "#/keys");
+    const permissions = [{ right: "readwrite", key: "\0", range_end: "\0" }];
+    const roles = [{ name: "all", grants: [], permissions }];
+    await page.route("**/v1/me", (route) =>
+      route.fulfill({ json: { user: "eve", authentication: true, admin: false, roles } }),
+    );
+    await page.evaluate(() => dispatchEvent(new Event("focus")));
+    await page.see("eve: sign out");
+    await page.visit("#/configs");
+    await page.see("New config");
+    await close(page);
+  },
+
+  async views_show_no_false_problem_after_signing_in() {
+    const page = await openShop("root");
+    await page.see("Reads and writes work.");
+    await page.evaluate(() => {
+      window.shown = "";
+      const record = () => (window.shown += document.body.textContent);
+      new MutationObserver(record).observe(document.body, { childList: true, subtree: true });
+    });
+    await page.hit("root: sign out");
+    await page.see("You are signed out");
+    await page.signIn("root", "demo");
+    await page.see("Reads and writes work.");
+    assert.strictEqual(await page.getByText("The timeline cannot be read").count(), 0);
+    assert.ok(!/does not answer|is unknown/.test(await page.evaluate(() => window.shown)));
+    await close(page);
+  },
+
   async users_roles_and_an_ended_session() {
     await put("shop/limit", 100);
     await put("live/value", "not for ann");

@@ -18,6 +18,8 @@ const tests = {
   ...require("./services_test.js"),
   ...require("./search_test.js"),
   ...require("./summaries_test.js"),
+  ...require("./stale_test.js"),
+  ...require("./targets_test.js"),
   ...require("./regions_test.js"),
   ...require("./guards_test.js"),
   ...require("./files_test.js"),

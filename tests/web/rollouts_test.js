@@ -84,7 +84,10 @@ module.exports = {
     await page.see("has started.");
     const { value, rollout } = await read("waved/limit");
     assert.equal(value, 1);
+    await page.see(`Rollout ${rollout} is changing this config in default.`);
+    await page.getByRole("img", { name: "In a rollout" }).waitFor();
     await api("POST", `rollouts/${rollout}:abort`, {});
+    await page.getByText("is changing this config").waitFor({ state: "detached" });
     await api("DELETE", "guards/waved/");
     reader.abort();
     await close(page);
