@@ -146,6 +146,16 @@ class TwoHomes(Readable):
         us.cli("region", "discard", conflict["id"])
         self.assertEqual(vault(us, "again/decrypt/k", ciphertext=text).status, 400)
 
+    def test_creating_encryption_keys_does_not_use_up_an_idempotency_key(self):
+        def attempt():
+            return self.us.ask("PUT", "secrets/db?namespace=fresh", dict(data=dict(a="b")),
+                               Idempotency_Key="once").status
+        self.eu.cli("quota", "set", "prefix", "confman/secret/fresh/", "--max-bytes", "1")
+        self.assertGreater(attempt(), 400)
+        self.eu.cli("quota", "delete", "prefix", "confman/secret/fresh/")
+        self.assertLess(attempt(), 300)
+        self.assertEqual(attempt(), 409)
+
     def test_doctor_finds_a_cycle_of_environments(self):
         for name in "ab":
             self.eu.cli("environment", "set", name)

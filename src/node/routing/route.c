@@ -1,6 +1,7 @@
 /* Decides whether a call runs here, runs here after a wait, is forwarded to the home region of its
  * keys, or is rejected. */
 #include "base/number.h"
+#include "core/secret/keyring.h"
 #include "node/config/config.h"
 #include "node/routing/routing_int.h"
 
@@ -509,6 +510,19 @@ static bool await_lease(struct regional *x, const struct request *r, const struc
     return true;
 }
 
+/* True if the server makes this write only to prepare encryption keys for the call's own write. */
+static bool prepares_keys(const struct call *call, const struct request *r)
+{
+    bool changes_seal = call->rest && call->rest->secret && call->rest->secret->verb >= SECRET_INIT;
+    if (changes_seal || r->type != REQUEST_TXN || r->auth_revision != REQUEST_BY_NODE)
+        return false;
+    for (size_t i = 0; i < r->txn.n_success; i++)
+        if (r->txn.success[i].type == KV_OP_PUT &&
+            store_key_holds_keyring(r->txn.success[i].put.key))
+            return true;
+    return false;
+}
+
 /* Only the first write of a call carries the call's request id. */
 static void attach_request_id(struct regional *x, const struct machine *m, struct request *r)
 {
@@ -547,9 +561,9 @@ static bool on_propose_shared(struct call *call, struct request *r)
     }
     if (routing_reject_on_standby(call, ERR_REGION_JOINING))
         return true;
-    /* If a change to a user or role takes several writes, only the last one carries the request ID.
+    /* If a change takes several writes, only the last one carries the request ID.
      * Otherwise a retry after a partial failure would be rejected as a duplicate. */
-    if (!auth_reconcile_is_partial(call))
+    if (!auth_reconcile_is_partial(call) && !prepares_keys(call, r))
         attach_request_id(x, m, r);
     return false;
 }
