@@ -9,6 +9,7 @@ import pytest
 
 from lib.discovery import SECONDS, DiscoveryTest, b64
 from lib.node import wait_until
+from lib.web import curl
 
 EUREKA = {"instance": {"app": "PAY", "instanceId": "p1", "hostName": "h", "ipAddr": "127.0.0.1",
                        "status": "UP", "dataCenterInfo": {"name": "MyOwn"}}}
@@ -98,6 +99,10 @@ class AuditTest(DiscoveryTest):
         self.assertEqual(["%(door)s %(request)s" % line for line in self.refusals()],
                          ["rest oversized", "consul oversized", "gateway write", "rest write",
                           "rest secret_read", "rest write"])
+
+    def test_a_cross_origin_write_has_a_line(self):
+        curl(self.node.url + "/v1/config/a", "-X", "DELETE", "-H", "Origin: http://other.example")
+        self.assertEqual([line["path"] for line in self.refusals()], ["/v1/config/a"])
 
 
 @pytest.mark.check

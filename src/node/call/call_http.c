@@ -140,12 +140,13 @@ static bool check_http_access(struct call *call, const struct http_request *r)
     for (size_t i = 0; i < call->n_cors; i++)
         call->cors[i] =
             (struct http_header){ cors[i].name, arena_copy(&call->arena, cors[i].value) };
+    if (e == ERR_OK && !span_is(r->method, "OPTIONS"))
+        return true;
+    call->http = *r; /* for the audit log */
     if (e != ERR_OK)
         call_refuse_http(call, e, NULL);
-    else if (span_is(r->method, "OPTIONS"))
-        call_answer_http(call, &options);
     else
-        return true;
+        call_answer_http(call, &options);
     return false;
 }
 
