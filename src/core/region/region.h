@@ -332,7 +332,7 @@ bool region_restore_may_undo_revocation(const struct region_conflict *c);
 
 /* True for the key of a revoked token or mesh certificate (denylist.c). */
 bool region_is_denylist_key(struct span key);
-/* True if such a key's value `lost` revokes more than `current`, which is empty if there is none. */
+/* True if such a key's value `lost` revokes more than `current`, which may be empty. */
 bool region_denylist_value_is_needed(struct span lost, struct span current, int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation

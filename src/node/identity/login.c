@@ -635,7 +635,8 @@ static bool may_still_be_in_use(struct call *call, struct span token)
     if (!auth_enabled(n->machine.auth) || token_is_revoked(n, token))
         return false;
     if (token_parse_simple(token, &letters, &index))
-        return !replica_cluster(n)->alone || index <= n->machine.applied_index;
+        return !replica_cluster(n)->alone || regions_current_table(n->machine.regions) ||
+               index <= n->machine.applied_index;
     return has_own_signature(n, token, &parts) || oidc_has_valid_signature(call, token);
 }
 

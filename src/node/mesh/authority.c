@@ -226,6 +226,7 @@ enum err mesh_revoke_certificate(struct mesh_call *c)
         return http_refuse(
             &c->detail, ERR_MESH_STATE,
             "1000 certificates are revoked already: remove the service, or replace the issuer");
+    mesh_denylist_add(c->node, c->ask->serial, &x.txn);
     return commit(c, &x, sign_all_revocations(&x));
 }
 
@@ -336,10 +337,8 @@ static void adopt_revocations(struct node *n, struct arena *arena)
     const struct mesh *m = n->state.mesh;
     struct authority_serials all = ca_list_revoked_serials(&m->authority, &m->regions, arena);
     struct ca_change x;
-    size_t taken = 0;
-    if (all.n == m->authority.n_revoked)
-        return;
     change_begin(&x, n, arena);
+    size_t taken = mesh_denylist_adopt(n, &x.authority);
     for (size_t i = m->authority.n_revoked; i < all.n; i++)
         taken += ca_revoke_serial(&x.authority, all.items[i], mesh_now_s(n), true);
     if (taken && sign_all_revocations(&x) == ERR_OK &&

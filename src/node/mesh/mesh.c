@@ -150,7 +150,9 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
         if (span_starts(key, SPAN(MESH_CONFIGS)))
             config_changed(n, d->own[i].now);
         else if (span_equal(key, keys_prefix(KEYS_MESH_ROOT)) ||
-                 span_starts(key, keys_prefix(KEYS_MESH_CA)))
+                 span_starts(key, keys_prefix(KEYS_MESH_CA)) ||
+                 (span_starts(key, keys_prefix(KEYS_MESH_REVOKED)) &&
+                  kv_is_creation(d->own[i].now)))
             mesh_load_ca(n);
         else if (catalog_parse_cross_region_chunk_key(key, &piece) &&
                  xds_invalidate_service(n->state.mesh->xds,

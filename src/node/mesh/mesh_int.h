@@ -141,6 +141,13 @@ void mesh_write_regional_ca_status(struct mesh_call *c);
 /* Handles `confman mesh revoke --local` and `confman mesh renew --local`. */
 enum err mesh_revoke_or_renew_in_region(struct mesh_call *c);
 
+/* ---- revoked.c: revocations that survive a conflict between regions ---- */
+
+void mesh_denylist_add(struct node *n, struct span serial, struct txn *t);
+bool mesh_denylist_has(struct node *n, struct span serial);
+/* Adds the serials that `authority` lacks, and returns their number. Also deletes expired keys. */
+size_t mesh_denylist_adopt(struct node *n, struct authority *authority);
+
 /* ---- issue.c ---- */
 
 enum err mesh_get_trust_bundle(struct mesh_call *c);

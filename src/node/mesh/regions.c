@@ -222,6 +222,8 @@ enum err mesh_revoke_or_renew_in_region(struct mesh_call *c)
         e = http_refuse(
             &c->detail, ERR_MESH_STATE,
             "100 revocations wait for the home region already: bring it back, or move the home");
+    else
+        mesh_denylist_add(n, c->ask->serial, &u.txn);
     if (e == ERR_OK)
         e = update_end(&u);
     jsonw_put_text(&c->w, "region", own->name);

@@ -1,0 +1,60 @@
+/* With regions, each revoked certificate also gets a key of its own, confman/mesh/revoked/SERIAL.
+ * The CA's record is one value, so it loses serials when it loses a conflict or is restored from
+ * one. These keys survive that, and the home region adds their serials to the record again. */
+#include "base/format.h"
+#include "base/number.h"
+#include "node/mesh/mesh_int.h"
+
+static struct span key_of(struct node *n, struct span serial)
+{
+    return ARENA_JOIN(&n->turn, keys_prefix(KEYS_MESH_REVOKED), serial);
+}
+
+void mesh_denylist_add(struct node *n, struct span serial, struct txn *t)
+{
+    struct buf until_ms;
+    if (!regions_current_table(n->machine.regions))
+        return;
+    buf_open(&until_ms, &n->alloc);
+    buf_format(&until_ms, "%lld",
+               (long long)(mesh_now_s(n) + AUTHORITY_TTL_MAX_S + AUTHORITY_GRACE_S) * 1000);
+    txn_put(t, key_of(n, serial), &until_ms);
+}
+
+bool mesh_denylist_has(struct node *n, struct span serial)
+{
+    return kv_get(n->machine.kv, key_of(n, serial), 0) != NULL;
+}
+
+struct adoption {
+    struct node *node;
+    struct authority *authority;
+    struct txn expired;
+    size_t added;
+};
+
+static bool adopt_key(void *context, struct span key, const struct kv_version *v)
+{
+    struct adoption *a = context;
+    int64_t until_ms, now_s = mesh_now_s(a->node);
+    if (!span_starts(key, keys_prefix(KEYS_MESH_REVOKED)))
+        return false;
+    struct span serial = span_from(key, keys_prefix(KEYS_MESH_REVOKED).len);
+    if (number_read(kv_value(v), &until_ms) && until_ms / 1000 > now_s) {
+        if (!ca_is_revoked(a->authority, serial))
+            a->added += ca_revoke_serial(a->authority, serial, now_s, true);
+    } else if (a->expired.n_ops < TXN_MAX) {
+        txn_require_mod_revision(&a->expired, key, v->mod_revision);
+        txn_delete(&a->expired, key, SPAN_NONE);
+    }
+    return true;
+}
+
+size_t mesh_denylist_adopt(struct node *n, struct authority *authority)
+{
+    struct adoption a = { n, authority, { .arena = &n->turn }, 0 };
+    kv_scan(n->machine.kv, keys_prefix(KEYS_MESH_REVOKED), 0, adopt_key, &a);
+    if (a.expired.n_ops)
+        (void)!replica_propose_txn(n, &a.expired); /* the next call tries again */
+    return a.added;
+}
