@@ -5,14 +5,18 @@
 A second client reads /version again and again. "blocked" is the most CPU time that the core thread
 used between two of its responses, so the load of the machine has little effect on it.
 """
+import base64
 import concurrent.futures
 import http.client
 import json
 import socket
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
+import grpc
+
+from lib import mesh_kit
 from lib.node import Node
 from lib.protocols import add_listeners, b64
 from lib.seal import make_key
@@ -20,6 +24,7 @@ from lib.seal import make_key
 DENSE = [0] * 260000
 TEXT = "x" * 1000000
 FIELDS = {f"field{i * 7919 % 60000}": "value" for i in range(60000)}
+UNLIMITED = [("grpc.max_receive_message_length", -1)]
 FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
 
 
@@ -64,11 +69,38 @@ class Server(Node):
 
     def measure(self, path: str, body: object = b"", api: str = "rest", method: str = "") -> None:
         method, data = method or ("GET" if body == b"" else "POST"), encode(body)
+        self.observe(f"{method} {path[:70]}", lambda: self.ask(method, path, data, api))
+
+    def measure_xds(self, kind: str, names: list[str]) -> None:
+        def fetch() -> tuple[int, bytes]:
+            with grpc.insecure_channel(self.endpoint, UNLIMITED) as channel:
+                stream = mesh_kit.Stream(channel)
+                stream.fetch(kind, *names)
+                stream.close()
+                return 0, stream.last
+        self.observe(f"xDS {len(names)} {kind.split('.')[-1]}", fetch)
+
+    def measure_dns(self, name: str, kind: socket.SocketKind) -> None:
+        query = bytes(5) + b"\1" + bytes(6) + b"".join(
+            bytes([len(label)]) + label.encode() for label in name.split(".")) + b"\0\0\x21\0\1"
+
+        def ask() -> tuple[int, bytes]:
+            with socket.socket(type=kind) as link:
+                link.connect(("127.0.0.1", self.ports["dns"]))
+                if kind == socket.SOCK_DGRAM:
+                    link.send(query)
+                    return 0, link.recv(4096)
+                link.sendall((bytes([0, len(query)]) + query) * 100)
+                link.shutdown(socket.SHUT_WR)
+                return 0, link.makefile("rb").read()
+        self.observe(f"DNS {name} {kind.name}", ask)
+
+    def observe(self, label: str, request: Callable[[], tuple[int, bytes]]) -> None:
         link = http.client.HTTPConnection(self.endpoint)
         began = last = self.core_ms()
         blocked, done = 0.0, False
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            future = pool.submit(self.ask, method, path, data, api)
+            future = pool.submit(request)
             while not done:
                 done = future.done()
                 link.request("GET", "/version")
@@ -78,7 +110,7 @@ class Server(Node):
                 time.sleep(0.002)
         status, text = future.result()
         print(f"blocked {blocked:5.0f} of {last - began:5.0f} ms {len(text) / 1e6:6.1f} MB",
-              status, method, path[:70], text[-90:] if status >= 400 else "", flush=True)
+              status, label, text[-90:] if status >= 400 else "", flush=True)
 
 
 def files(s: Server) -> None:
@@ -178,8 +210,47 @@ def others(s: Server) -> None:
     s.measure("/v1/roles?page_size=1000")
 
 
+def discovery(s: Server) -> None:
+    s.fill("POST", (("/v1/register", dict(service="big", id=f"i{i}", port=1 + i, ttl_s=3600,
+                                          tags=[f"tag{k}" for k in range(16)]))
+                    for i in range(20000)))
+    for name in "big.service.consul", "none.big.service.consul":
+        for kind in socket.SOCK_DGRAM, socket.SOCK_STREAM:
+            s.measure_dns(name, kind)
+    s.measure_xds(mesh_kit.ENDPOINTS, ["default/big"])
+    s.measure_xds(mesh_kit.ENDPOINTS, [f"default/big#v{i}@tls" for i in range(2000)])
+    routes = dict(value=dict(routes=[dict(path=f"/{i}") for i in range(64)]))
+    names = [f"default/s{i}" for i in range(1024)]
+    for name in names:
+        assert s.ask("PUT", f"/v1/config/mesh/traffic/{name}?environment=mesh", routes)[0] < 300
+    for resource in mesh_kit.CLUSTERS, mesh_kit.ROUTES:
+        s.measure_xds(resource, names)
+
+
+def translated(s: Server) -> None:
+    s.configs("dense", 15, DENSE)
+    s.measure("/mcp", dict(jsonrpc="2.0", id=1, method="tools/call",
+                           params=dict(name="find_configs")))
+    with grpc.insecure_channel(s.endpoint, UNLIMITED) as channel:
+        s.observe("gRPC List", lambda: (0, channel.unary_unary("/confman.v1.Configs/List")(b"")))
+
+
+def transit(s: Server) -> None:
+    for kind, versions in ("ecdsa-p521", 1000), ("ed25519", 1000), ("rsa-2048", 300):
+        s.ask("POST", "/v1/transit/keys/" + kind,
+              dict(type=kind, exportable=True, allow_plaintext_backup=True), "vault")
+        text = json.loads(s.ask("GET", "/v1/transit/backup/" + kind, api="vault")[1])
+        backup = json.loads(base64.b64decode(text["data"]["backup"]))
+        backup["archived_keys"]["keys"] += backup["archived_keys"]["keys"][1:] * (versions - 1)
+        backup["policy"]["latest_version"] = versions
+        s.measure("/v1/transit/restore", dict(backup=b64(json.dumps(backup)), force=True), "vault")
+        for path in "keys", "export/signing-key", "backup":
+            s.measure(f"/v1/transit/{path}/{kind}", api="vault")
+        s.measure("/v1/transit/sign/" + kind, dict(batch_input=[dict(input="")] * 1000), "vault")
+
+
 if __name__ == "__main__":
-    for group in files, changes, keys, services, others:
+    for group in files, changes, keys, services, others, discovery, translated, transit:
         if group.__name__ in sys.argv or len(sys.argv) == 1:
             server = Server(args=["--consul-config-prefix", "configs",
                                   "--flag-cache-bytes", str(1 << 30)])
