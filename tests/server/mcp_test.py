@@ -41,6 +41,26 @@ class McpTest(ServerTest):
             self.assertTrue(tool["description"])
         self.assertEqual(self.ask("resources/list")["code"], -32601)
 
+    def test_long_lists_can_be_read_in_pages(self):
+        flag = dict(state="ENABLED", variants=dict(on=True), defaultVariant="on")
+        for port, name in enumerate(("paged-a", "paged-b"), 1):
+            for method, path, body in (("PUT", "flags/" + name, flag),
+                                       ("POST", "register", dict(service=name, port=80)),
+                                       ("POST", "register", dict(service="paged-a", port=port))):
+                curl(self.node.url + "/v1/" + path, "-X", method, "-H",
+                     "Content-Type: application/json", body=json.dumps(body).encode())
+
+        def page(tool, **arguments):
+            result = self.ask("tools/call", name=tool, arguments=dict(arguments, page_size=1))
+            self.assertEqual(len(result["structuredContent"]["items"]), 1)
+            return result["structuredContent"]
+
+        for tool, arguments in (("find_flags", dict(prefix="paged")), ("list_services", {}),
+                                ("explain_service", dict(name="paged-a"))):
+            first = page(tool, **arguments)
+            second = page(tool, page_token=first["next_page_token"], **arguments)
+            self.assertNotEqual(first["items"], second["items"])
+
     def test_tools(self):
         curl(self.node.url + "/v1/config/mcp/a%20b", "-X", "PUT", "-H",
              "Content-Type: application/json", body=b'{"value": "${secret:secret/x#y}"}')
