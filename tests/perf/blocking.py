@@ -232,7 +232,8 @@ def translated(s: Server) -> None:
     s.measure("/mcp", dict(jsonrpc="2.0", id=1, method="tools/call",
                            params=dict(name="find_configs")))
     with grpc.insecure_channel(s.endpoint, UNLIMITED) as channel:
-        s.observe("gRPC List", lambda: (0, channel.unary_unary("/confman.v1.Configs/List")(b"")))
+        call = channel.unary_unary("/confman.v1.Configs/List")
+        s.observe("gRPC List", lambda: (call.future(b"").code().value[0], b""))
 
 
 def transit(s: Server) -> None:

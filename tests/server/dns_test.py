@@ -191,6 +191,19 @@ class Questions(DnsTest):
             s.sendall(b"GET / HTTP/1.1\r\n\r\n")
             self.assertEqual(s.recv(100), b"")
 
+    def test_more_queries_than_one_loop_iteration_answers(self):
+        asked = [dns.message.make_query(f"none{i}.svc", "A") for i in range(300)]
+        wire = b"".join(struct.pack(">H", len(m)) + m for m in (q.to_wire() for q in asked))
+        with socket.create_connection((HOST, self.port), SECONDS) as s, s.makefile("rb") as f:
+            for closes in False, True:
+                s.sendall(wire)
+                if closes:
+                    s.shutdown(socket.SHUT_WR)
+                for question in asked:
+                    answer = dns.message.from_wire(f.read(struct.unpack(">H", f.read(2))[0]))
+                    self.assertTrue(question.is_response(answer))
+            self.assertEqual(f.read(), b"")
+
     def test_many_streams(self):
         """Who is over the bound takes the place of who was silent longest."""
         first = socket.create_connection((HOST, self.port), SECONDS)

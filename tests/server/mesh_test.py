@@ -81,6 +81,14 @@ class Xds(ServerTest):
             self.assertEqual(set(s.take(CLUSTERS)), set() if delta else {full, full + "#v2"})
             self.assertEqual(values(s.last, 6), [full.encode() + b"#v1"] if delta else [])
 
+    def test_endpoints_that_are_costly_to_select_come_in_parts(self):
+        for port in range(1, 131):
+            self.api.register("costly", port)
+        names, s = {f"default/costly#v{i}@tls" for i in range(4000)}, self.stream(delta=True)
+        first = set(s.fetch(ENDPOINTS, *names))
+        self.assertLess(len(first), len(names))
+        self.assertEqual(first | set(s.take(ENDPOINTS)), names)
+
     def test_only_news_travels(self):
         s = self.stream("one", "two", delta=True)
         s.fetch(CLUSTERS)

@@ -91,9 +91,13 @@ static void drop_unused(struct xds_session *s)
 
 /* ---- one response ---- */
 
+/* Selecting endpoints examines all instances of the service, even if it selects none. */
+enum { RESPONSE_INSTANCES_MAX = 500000 };
+
 struct response {
     struct xds_list fields;
-    size_t bytes; /* total size of the resources built for this response */
+    size_t bytes;     /* total size of the resources built for this response */
+    size_t instances; /* total number of instances of their services */
     bool news;
 };
 
@@ -158,6 +162,7 @@ static void add_entry(struct xds_builder *m, struct xds_entry *e, struct respons
     struct span bytes = build_resource(m, e), name = e->named.name;
     bool news = e->owed || e->hash != m->hash;
     r->bytes += bytes.len;
+    r->instances += e->use && e->use->permitted ? e->use->service->n : 0;
     e->owed = false;
     e->hash = m->hash;
     if (news) {
@@ -208,8 +213,9 @@ static bool skip_endpoints(struct xds_watch *w, const struct xds_entry *e, const
 {
     if (e->use && !e->owed && e->version == e->use->version)
         return true;
-    w->dirty |= r->bytes > XDS_RESPONSE_BYTES;
-    return r->bytes > XDS_RESPONSE_BYTES;
+    bool full = r->bytes > XDS_RESPONSE_BYTES || r->instances > RESPONSE_INSTANCES_MAX;
+    w->dirty |= full;
+    return full;
 }
 
 static void respond(struct xds_builder *m, enum xds_type type, bool keep)

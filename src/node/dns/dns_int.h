@@ -30,6 +30,7 @@ struct dns_stream {
     uint8_t from[16];
     int64_t since_ms; /* time of the last successful read or write */
     bool over;        /* close once all output is sent */
+    bool paused;      /* buffered queries wait for the next loop iteration */
     size_t came;
     uint8_t in[2 + DNS_STREAM_BYTES];
     struct buf out; /* output that the socket has not accepted yet */

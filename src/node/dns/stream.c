@@ -46,17 +46,22 @@ static bool respond(struct dns_stream *s, size_t len)
     return flush(s);
 }
 
-/* Answers buffered queries for as long as the client keeps reading. Returns false on invalid input
- * or a broken connection. */
+/* Answers buffered queries while the client keeps reading, a few in each loop iteration. Returns
+ * false on invalid input or a broken connection. */
 static bool answer_queries(struct dns_stream *s)
 {
-    size_t at = 0;
+    enum { QUERIES_AT_ONCE = 8 };
+    size_t at = 0, count = 0;
     struct dns_client client = { .from = s->from, .stream = s };
+    s->paused = false;
     while (!s->out.len && !s->waiter && s->came - at >= 2) {
         size_t len = (size_t)(s->in[at] << 8 | s->in[at + 1]);
         if (len > DNS_STREAM_BYTES)
             return false;
         if (s->came - at - 2 < len)
+            break;
+        s->paused = count++ == QUERIES_AT_ONCE;
+        if (s->paused)
             break;
         size_t n = dns_server_answer(s->server, &client, span_of(s->in + at + 2, len),
                                      s->server->room + 2, DNS_TCP_BYTES);
@@ -86,10 +91,11 @@ static bool receive(struct dns_stream *s)
 static void settle(struct dns_stream *s, bool good)
 {
     int events = s->waiter ? 0 : LOOP_READ;
-    if (!good || (s->over && !s->out.len && !s->waiter))
+    bool writes = s->out.len || s->paused;
+    if (!good || (s->over && !writes && !s->waiter))
         close_stream(s);
     else
-        loop_change(s->server->node->loop, s->fd, s->out.len ? LOOP_WRITE : events);
+        loop_change(s->server->node->loop, s->fd, writes ? LOOP_WRITE : events);
 }
 
 static void on_stream(void *context, int fd, int events)
@@ -97,7 +103,7 @@ static void on_stream(void *context, int fd, int events)
     struct dns_stream *s = context;
     CHECK(fd == s->fd);
     bool good = flush(s);
-    if (good && !s->out.len && !s->over && !s->waiter && events & LOOP_READ)
+    if (good && !s->out.len && !s->paused && !s->over && !s->waiter && events & LOOP_READ)
         good = receive(s);
     settle(s, good && answer_queries(s) && !(events & LOOP_BROKEN));
 }
