@@ -257,6 +257,12 @@ class Recipes(unittest.TestCase):
                            ("migrate/consul", "--consul-config-prefix")):
             with server(self.spare, self.block(page, word)):
                 pass
+        # A single server that advertises localhost keeps it, whatever its peer address is.
+        with server(self.spare, "confman etcd --data-dir data --listen-peer-urls {0} "
+                    "--initial-advertise-peer-urls {0} --initial-cluster default={0}"
+                    .format("http://10.0.0.4:2380")):
+            self.assertIn("/127.0.0.1/", bash(
+                self.spare, self.block("services/discovery", "/v1/register").splitlines()[0]))
         with background(self.spare, "mkdir tmp; " + self.block("operate/clusters", "cluster up")):
             until(self.spare, "confman put k v --endpoint 127.0.0.1:2383")
         until(self.spare, "! ss -Hltn | grep .")

@@ -56,7 +56,8 @@ static bool update_source_address(struct node *n)
         struct tcp_address a;
         struct catalog_address ip;
         char to[CATALOG_ADDRESS_TEXT + 1], source[TCP_PEER_MAX];
-        if (!resolve_url(n, replica_cluster(n)->members[i].info.peer_url, &a, &ip) ||
+        if (replica_cluster(n)->members[i].id == n->header.member_id ||
+            !resolve_url(n, replica_cluster(n)->members[i].info.peer_url, &a, &ip) ||
             registry_is_loopback(&ip))
             continue;
         to[catalog_format_address(&ip, to)] = 0;
