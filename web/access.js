@@ -23,6 +23,7 @@ import { mayAll } from "./rights.js";
 import { same } from "./value.js";
 
 const RIGHTS = { read: "read", write: "write", readwrite: "read, write" };
+const DRAFT_VERBS = ["write", "propose", "approve", "publish"];
 const PROGRAMS = "service:"; // users that stand for service accounts
 
 const textOf = (key) => (typeof key === "string" ? key : `base64 ${key.base64}`);
@@ -41,10 +42,13 @@ function isPartOf(p, g) {
   return (
     (granted && below(["config", "flag", "log"])) ||
     below(g.verbs) ||
-    below(["draft", "draft-due"], "") ||
+    (g.verbs.some((x) => DRAFT_VERBS.includes(x)) && below(["draft", "draft-due"], "")) ||
     (reads && (segments || below(["env", "schema"], "")))
   );
 }
+
+/** @type {(role: any, p: any) => boolean} */
+const isGranted = (role, p) => role.grants.some((g) => isPartOf(p, g));
 
 function keysOf(p) {
   if (p.range_end === "\0") return p.key === "\0" ? "all keys" : `keys from ${textOf(p.key)} on`;
@@ -199,15 +203,25 @@ export function access(view) {
   }
   function rights(r) {
     const path = rolePath(r.name);
-    const isGranted = (p) => r.grants.some((g) => isPartOf(p, g));
-    // A grant may still need to read the same keys.
-    const without = (all, p) =>
-      all.flatMap((x) => (same(x, p) ? [{ ...p, right: "read" }].filter(isGranted) : x));
     // PUT replaces all permissions, and those on the page may be out of date.
+    async function requireUnchanged({ permissions }) {
+      if (same(permissions, (await get(path)).permissions)) return;
+      await read();
+      throw new Error(`Somebody changed ${r.name} meanwhile. Check its permissions and try again.`);
+    }
+    // A grant may still need to read the same keys.
+    const without = (role, p) =>
+      role.permissions.flatMap((x) =>
+        same(x, p) ? [{ ...p, right: "read" }].filter((y) => isGranted(role, y)) : x,
+      );
     async function remove(revoke) {
-      const { permissions } = await get(path);
-      const { warning } = await revoke(permissions);
-      const restore = () => call("PUT", path, { permissions }).then(read);
+      const before = await get(path);
+      const { warning } = await revoke(before);
+      const after = await get(path);
+      async function restore() {
+        await requireUnchanged(after);
+        await call("PUT", path, { permissions: before.permissions }).then(read);
+      }
       note(`The permission is removed from ${r.name}.`, ["Undo", restore]);
       if (warning) complain(new Error(sentence(warning)));
       read();
@@ -223,11 +237,12 @@ export function access(view) {
           right(grantText(g), () => call("POST", `${path}?action=revoke`, g)),
         ),
         ...r.permissions
-          .filter((p) => !isGranted(p))
+          .filter((p) => !isGranted(r, p))
           .map((p) =>
-            right(`${keysOf(p)}: ${RIGHTS[p.right]}`, (all) =>
-              call("PUT", path, { permissions: without(all, p) }),
-            ),
+            right(`${keysOf(p)}: ${RIGHTS[p.right]}`, async (now) => {
+              if (!now.permissions.some((x) => same(x, p))) await requireUnchanged(r);
+              return call("PUT", path, { permissions: without(now, p) });
+            }),
           ),
       ],
       "No rights",

@@ -237,7 +237,8 @@ function drawDraft(view, d, changed) {
       body: h("p", {}, "Its comments and approvals are deleted too."),
       danger: true,
       action: "Delete",
-      submit: () => call("DELETE", `/v1/drafts/${d.id}`).then(close),
+      submit: () =>
+        call("DELETE", `/v1/drafts/${d.id}`, undefined, { "if-match": `"${d.edit}"` }).then(close),
     });
   const renew = () =>
     call(

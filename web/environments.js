@@ -1,6 +1,6 @@
 // Environments: which there are, which are shown, and what each inherits from.
 import { h, complain, dialog, field, menu, note, orStay, plural } from "./dom.js";
-import { call, get, peek, queryOf, who } from "./http.js";
+import { call, find, get, peek, queryOf, who } from "./http.js";
 import { checkbox, input, phone, redraw, rowButton, segments, select, table } from "./parts.js";
 import { review } from "./publish.js";
 import { mayBelow } from "./rights.js";
@@ -152,7 +152,11 @@ const reviewRecord = ({ name, parent }, record, words) =>
         to: record && { value: record },
       },
     ],
-    write: (query) => call(record ? "PUT" : "DELETE", `${pathOf(name)}?${queryOf(query)}`, record),
+    async write(query) {
+      if (!query.dry_run && ((await find(pathOf(name)))?.parent || "") !== (parent || ""))
+        throw new Error(`Somebody changed the parent of ${name} meanwhile. Cancel and try again.`);
+      return call(record ? "PUT" : "DELETE", `${pathOf(name)}?${queryOf(query)}`, record);
+    },
   });
 
 async function manage() {
@@ -209,6 +213,8 @@ async function manage() {
     ],
     async submit() {
       if (!name.value) nameField.refuse("An environment needs a name.");
+      all = await environments();
+      draw();
       if (all.some((x) => x.name === name.value)) nameField.refuse(`${name.value} exists already.`);
       const record = recordOf(parent.value),
         said = `${name.value} is added.`;

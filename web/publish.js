@@ -1,6 +1,6 @@
 // The review: what a change does, whom it reaches and what it needs; then publish or propose.
 // Edits, deletions, copies, imports and rollbacks all pass through it.
-import { kindsOf, whole } from "./batch.js";
+import { kindsOf, requireCurrent, whole } from "./batch.js";
 import { clientsOf } from "./deliveries.js";
 import { valueDiff } from "./diff.js";
 import {
@@ -34,6 +34,7 @@ const SHOWN_MAX = 200;
  * @property {string} [key]
  * @property {any} [from] the environment's own {value, type, version}
  * @property {any} [to] {value, type}; none deletes it
+ * @property {string} [change] added, changed or removed; a large plan may have it without values
  * @property {any} [inherited] what counts while the environment has none of its own
  */
 
@@ -110,7 +111,14 @@ function plannedParent(name, from, to) {
 }
 
 /** @param {Item} item */
-export function plannedChange({ kind, key, environment, from, to, inherited }) {
+export function plannedChange({ kind, key, environment, from, to, inherited, change }) {
+  if (change && !from && !to)
+    return h(
+      "p",
+      { class: "change" },
+      h("b", {}, key),
+      hint(`${environment ? ` in ${environment}` : ""}, ${change}; its values are not shown`),
+    );
   if (kind === "environment") return plannedParent(key, from, to);
   const parent = inherited && (inherited.from || inherited.environment);
   const what = !to
@@ -275,6 +283,7 @@ export function reasonsOf(e) {
  * @param {any} [of.plan] the dry run that the items come from
  * @param {(query: object, reason?: string) => Promise<any>} [of.bulk] sends a plan that does not
  *   fit one transaction
+ * @param {Record<string, string>} [of.scope] a filter of the timeline that covers the plan
  * @param {(query: object, reason?: string) => Promise<any>} [of.write] publishes the items, in
  *   place of a transaction
  */
@@ -287,6 +296,7 @@ export function review({
   reason: suggested,
   plan,
   bulk,
+  scope,
   write = (query, reason) => transact(items, query, reason),
 }) {
   const total = plan?.changed ?? items.length;
@@ -467,6 +477,7 @@ export function review({
         .catch(refused);
     if (!atField.hidden)
       return time > Date.now() ? propose(time) : atField.refuse("Choose a time in the future.");
+    if (large) await requireCurrent(plan, bulk, scope).catch(withFaults);
     const answer = await send({ ...consent, wait: large ? "false" : "" }, reason).catch(refused);
     const done = await whole(answer ?? {}, (text) => refill(verdicts, verdict("idle", text)));
     const version = total === 1 && done.items?.[0]?.version;

@@ -91,8 +91,10 @@ async function ask(q) {
     submit: async () => {
       const user = kind.value === "user";
       const taken = (x) => isUser(x) === user && nameOf(x) === name.value;
-      if (!q && (await get("/v1/quotas")).quotas.some(taken))
-        nameField.refuse("It has a quota already. Change that one instead.");
+      const now = (await get("/v1/quotas")).quotas.find(taken);
+      if (!q && now) nameField.refuse("It has a quota already. Change that one instead.");
+      if (q && ["max_keys", "max_bytes", "rate", "burst"].some((x) => q[x] !== now?.[x]))
+        throw new Error("Somebody changed this quota meanwhile. Cancel, and open it again.");
       const body = {
         ...(user ? {} : { max_keys: value(keys), max_bytes: value(size) }),
         rate: value(rate),
@@ -111,7 +113,7 @@ async function ask(q) {
 /** @param {import("./view.js").View} view */
 export function quotas(view) {
   const place = card("", null),
-    edit = (q) => ask(q).then((done) => done && read());
+    edit = (q) => ask(q).then(read);
   view.root.append(head("Quotas and rates", "", mayAll() && addButton("New quota", edit)), place);
   async function remove(q) {
     const done = await dialog({

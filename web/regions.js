@@ -148,6 +148,10 @@ function addRegion(first) {
   });
 }
 
+/** @type {(prefix: string) => Promise<any>} */
+const currentRule = async (prefix) =>
+  (await get("/v1/regions")).prefixes.find((/** @type {any} */ p) => p.prefix === prefix);
+
 /** @param {string[]} names */
 function sharePrefix(names) {
   const prefix = input("", { required: true });
@@ -175,12 +179,15 @@ function sharePrefix(names) {
       line(names.map((x) => checkbox(x, true, (on) => (on ? chosen.add(x) : chosen.delete(x))))),
     ],
     action: "Share",
-    submit: () =>
-      call("POST", "/v1/regions:share", {
+    submit: async () => {
+      // The same request changes the regions or the webhook of a shared prefix.
+      if (await currentRule(prefix.value)) throw new Error(`${prefix.value} is shared already.`);
+      return call("POST", "/v1/regions:share", {
         prefix: prefix.value,
         policy: policy.value,
         regions: chosen.size < names.length ? [...chosen] : undefined,
-      }),
+      });
+    },
   });
 }
 
@@ -199,7 +206,9 @@ const changePrefix = (p, names) => {
       ),
     ],
     action: "Change",
-    submit: () => {
+    submit: async () => {
+      if (String((await currentRule(p.prefix))?.regions) !== String(p.regions))
+        throw new Error("Somebody changed its regions meanwhile. Cancel, and open it again.");
       // An empty list would mean all regions.
       const force = chosen.size > 0 && [...p.regions].some((x) => !chosen.has(x));
       return call("POST", `/v1/regions:share?force=${force}`, {

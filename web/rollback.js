@@ -19,6 +19,11 @@ const sender = (body) => (query, reason) =>
     ...body,
     change_log: reason || undefined,
   });
+const scopeOf = ({ kind = "config,flag,flagset,environment", environment, prefix }) => ({
+  kind,
+  environment,
+  prefix,
+});
 /** What a rollback would change, also where it needs approval. */
 export const planOf = (body) =>
   sender(body)({ dry_run: "draft", confirm: true, force: true }).catch(withFaults);
@@ -34,6 +39,7 @@ export async function undo(event) {
     items: await withInherited(plan.items),
     plan,
     bulk: sender(event.undo),
+    scope: scopeOf(event.undo),
     verb: "Roll back",
     reason: `Undo of revision ${event.revision}`,
     summary:
@@ -119,6 +125,7 @@ export async function rollback(kind, names, environment, below = "") {
           items: await withInherited(plan.items),
           plan,
           bulk: sender(body),
+          scope: scopeOf(body),
           verb: "Roll back",
           what,
           summary: summary + leftOut,

@@ -184,7 +184,9 @@ export function importFile(kind, names, environment) {
       if (!plan.changed) textField.refuse(`${where.value} has all of these values already.`);
       const items = await withInherited(plan.items),
         summary = plan.warnings && `Warning: ${plan.warnings.join("; ")}.`;
-      return orStay(review({ items, summary, plan, bulk, verb: "Import" }));
+      const kinds = flags ? "flag,flagset" : "config",
+        scope = { kind: kinds, environment: where.value, prefix: prefix.value };
+      return orStay(review({ items, summary, plan, bulk, scope, verb: "Import" }));
     },
   });
 }

@@ -107,6 +107,12 @@ module.exports = {
     assert.strictEqual(permissions.find((p) => p.key === "confman/flagset/dev").right, "read");
     await page.hit(/^Remove a\/… in secret/);
     await page.see("keeps this right through a wider permission");
+    await api("PUT", "roles/mixed", {
+      grants: [{ environment: "dev", prefix: "a/", verbs: ["read"] }],
+      permissions: [{ prefix: "confman/draft/", right: "readwrite" }],
+    });
+    await page.reload();
+    await becomes(() => chips.allTextContents(), ["keys confman/draft/…: read, write"]);
     await api("DELETE", "roles/mixed");
     await close(page);
   },

@@ -35,6 +35,26 @@ module.exports = {
     await close(page);
   },
 
+  async regions_are_not_changed_from_an_outdated_dialog() {
+    const page = await open("#/regions", {}, BASE);
+    const share = async (regions) => {
+      const data = { prefix: "stale/", policy: "replicated", regions };
+      assert.ok((await page.request.post(`${BASE}/v1/regions:share`, { data })).ok());
+    };
+    await share(["eu", "us"]);
+    await page.hit("Change stale/");
+    await share(["eu", "us", "ap"]);
+    await page.hit("us", "checkbox");
+    await page.hit("Change");
+    await page.see("Somebody changed its regions meanwhile.");
+    await page.hit("Cancel");
+    await page.hit("Share a prefix");
+    await page.enter("Prefix", "stale/");
+    await page.hit("Share");
+    await page.see("stale/ is shared already.");
+    await close(page);
+  },
+
   async regions_list_what_only_one_region_has() {
     const page = await open("#/overview", {}, BASE);
     await page.route("**/v1/regions/us:what-if-lost*", async (route) => {

@@ -1,8 +1,131 @@
 // A page that has been open for a while must not show old data or undo the changes of others.
 const assert = require("node:assert");
-const { api, becomes, close, open, row } = require("./browser.js");
+const { api, becomes, close, open, put, read, row } = require("./browser.js");
+
+const OUTDATED = "Values have changed since this review opened.";
+
+async function reviewImport(prefix, values) {
+  const page = await open("#/configs");
+  await page.menu("More", "Import…");
+  await page.choose("Environment", "default");
+  await page.choose("Format", "JSON");
+  await page.enter("Content", JSON.stringify(values));
+  await page.enter("Prefix", prefix);
+  await page.hit("Review");
+  await page.see("It passes all checks.");
+  return page;
+}
+const filled = (length, value) =>
+  Object.fromEntries(Array.from({ length }, (_, i) => [`k${i}`, value]));
+const replace = (prefix, values) =>
+  api("POST", `import?format=json&prefix=${prefix}&replace=true&confirm=true`, values);
 
 module.exports = {
+  async stale_large_imports_are_refused() {
+    // A plan lists 1,000 changes, so the larger one omits the last key.
+    for (const length of [61, 1001]) {
+      await put("stale-bulk/z", 0);
+      const page = await reviewImport("stale-bulk/", { ...filled(length, 1), z: 1 });
+      await put("stale-bulk/z", 2);
+      await page.hit("Import");
+      await page.see(OUTDATED);
+      assert.strictEqual((await read("stale-bulk/z")).value, 2);
+      await close(page);
+    }
+    await api("DELETE", "config/stale-bulk/z");
+  },
+
+  async stale_large_rollbacks_are_refused() {
+    const { revision } = await put("stale-back/z", 0);
+    await replace("stale-back/", filled(61, 1));
+    const page = await open("#/configs?prefix=stale-back/&environment=default");
+    await page.hit(/^Roll back/);
+    await page.choose("Back to", "A revision");
+    await page.enter("Revision", String(revision));
+    await page.hit("Review");
+    await page.see("It passes all checks.");
+    await put("stale-back/new", 1);
+    await page.hit("Roll back");
+    await page.see(OUTDATED);
+    await page.hit("Cancel");
+    await page.hit("Review");
+    await page.see("It passes all checks.");
+    await put("stale-other", 1);
+    await page.hit("Roll back");
+    await page.see("Rolled back to");
+    await close(page);
+    await api("DELETE", "config/stale-back/z");
+    await api("DELETE", "config/stale-other");
+  },
+
+  async review_of_a_plan_without_values() {
+    const page = await open("#/configs");
+    const text = await page.evaluate(async () => {
+      const { plannedChange } = await import("./publish.js");
+      return plannedChange({ kind: "config", key: "a", change: "changed" }).textContent;
+    });
+    assert.match(text, /^a, changed/);
+    await close(page);
+  },
+
+  async stale_permissions_are_not_removed_or_restored() {
+    const store = (right, ...prefixes) =>
+      api("PUT", "roles/stale", { permissions: prefixes.map((prefix) => ({ prefix, right })) });
+    await store("read", "a/");
+    const page = await open("#/access");
+    await page.see("keys a/…: read");
+    await store("readwrite", "a/", "b/");
+    await page.hit("Remove keys a/…: read from stale");
+    await page.see("Somebody changed stale meanwhile.");
+    await page.hit("Remove keys a/…: read, write from stale");
+    await page.getByRole("button", { name: "Undo" }).focus();
+    await store("read", "c/");
+    await page.hit("Undo");
+    await page.see("keys c/…: read");
+    assert.strictEqual((await api("GET", "roles/stale")).permissions.length, 1);
+    await close(page);
+    await api("DELETE", "roles/stale");
+  },
+
+  async stale_quotas_are_not_saved() {
+    await api("PUT", "quotas/prefix/stale", { max_keys: 1 });
+    const page = await open("#/quotas");
+    await page.hit("Change the quota of stale…");
+    await api("PUT", "quotas/prefix/stale", { max_keys: 1, rate: 5 });
+    await page.hit("Save");
+    await page.see("Somebody changed this quota meanwhile.");
+    await close(page);
+    await api("DELETE", "quotas/prefix/stale");
+  },
+
+  async stale_environments_keep_their_parent() {
+    const page = await open("#/configs");
+    await page.menu("More", "Manage environments…");
+    await page.enter("New environment", "stale");
+    await api("PUT", "environments/stale", {});
+    await page.hit("Add");
+    await page.see("stale exists already.");
+    await page.choose("Parent of stale", "default");
+    await page.see("It passes all checks.");
+    await api("PUT", "environments/stale", { parent: "stale-base" });
+    await page.hit("Change");
+    await page.see("Somebody changed the parent of stale meanwhile.");
+    await close(page);
+    await api("DELETE", "environments/stale");
+  },
+
+  async stale_drafts_are_not_deleted() {
+    const draft = (value) => ({ changes: [{ key: "stale", value }] });
+    const { id } = await api("POST", "drafts", draft(1));
+    const page = await open(`#/drafts?id=${id}`);
+    await page.hit(/^Delete/);
+    await api("PUT", `drafts/${id}`, draft(2));
+    await page.hit("Delete");
+    await page.locator("dialog .problem").waitFor();
+    await close(page);
+    await api("DELETE", `drafts/${id}`);
+  },
+
   async stale_roles_are_not_granted_again() {
     const roles = ["stale-a", "stale-b", "stale-c"];
     for (const name of roles) await api("PUT", `roles/${name}`, {});
