@@ -162,6 +162,28 @@ class SearchTest(unittest.TestCase):
         self.assertEqual((secret["version"], secret["updated_by"], secret["deleted"]),
                          (2, "part", True))
 
+    def test_compaction_does_not_give_a_secret_another_author(self):
+        self.enable_authentication([dict(namespace="secret", prefix="", verbs=["write"])])
+        self.sign_in("part")
+        for path in "edited", "edited", "kept", "kept":
+            self.call("PUT", "/v1/secrets/" + path, dict(data=dict(password="x")))
+        self.sign_in("root")
+        self.call("DELETE", "/v1/secrets/edited?versions=1")
+
+        def events(path):
+            return self.call("GET", "/v1/timeline?prefix=" + path)["items"]
+
+        def changes(path):
+            return [(c["version"], c.get("about"), e.get("by") or None)
+                    for e in events(path) for c in e["changes"]]
+
+        self.call("POST", "/v3/kv/compaction",
+                  dict(revision=events("edited")[0]["revision"], physical=True))
+        self.assertEqual([x.get("updated_by") for x in self.items()], [None, "part"])
+        self.assertEqual(changes("edited"),
+                         [(2, "details compacted", "root"), (2, None, None), (1, None, None)])
+        self.assertEqual(changes("kept"), [(2, None, "part"), (1, None, None)])
+
     def test_bad_queries(self):
         for query in ("kind=key", "limit=0", "limit=1001", "page_token=!", "page_token=CWE", "x=1",
                       "q=" + "a" * 201, "environment=a&namespace=b", "environment=a/b",

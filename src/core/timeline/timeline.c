@@ -285,6 +285,27 @@ static bool read_secret(const struct kv_version *v, struct secret *out)
     return !v->tombstone && secret_read(kv_value(v), out) == ERR_OK;
 }
 
+/* Returns true if the write has one of the authors that rewrap_author gives. */
+static bool is_reencryption(const struct kv *kv, const struct kv_version *write)
+{
+    struct span author = kv_author(kv, write);
+    return span_is(author, "server") || span_starts(author, SPAN("server for "));
+}
+
+bool timeline_write_added_secret_version(const struct kv *kv, const struct kv_version *write,
+                                         struct secret *record)
+{
+    enum { COMMIT_MS_MAX = 5000 }; /* longest expected time from creating a version to its commit */
+    const struct secret_version *newest =
+        read_secret(write, record) ? secret_find(record, 0) : NULL;
+    if (!newest)
+        return false;
+    /* Deleting a version or changing a setting advances the record's update time. */
+    return kv_is_creation(write) ||
+           (record->updated_ms == newest->created_ms && !is_reencryption(kv, write) &&
+            kv_updated_ms(write) - COMMIT_MS_MAX <= newest->created_ms);
+}
+
 /* Adds all stored writes of one secret, which are given newest first. The records s and before are
  * scratch space. */
 static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_write *w, size_t n,
@@ -295,13 +316,20 @@ static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_
         struct timeline_change c = *about;
         const struct kv_version *v = w[i].version;
         bool read = read_secret(v, s);
-        if (read && i + 1 < n && read_secret(w[i + 1].version, before) &&
-            before->current == s->current)
+        bool oldest = i + 1 == n;
+        bool edit = read && (oldest ? s->n && !timeline_write_added_secret_version(kv, v, s)
+                                    : read_secret(w[i + 1].version, before) &&
+                                          before->current == s->current);
+        if (edit && !oldest)
             c.more = describe_secret_edit(before, s, kv_updated_ms(v), arena);
+        if (edit && !c.more.len && is_reencryption(kv, v))
+            c.more = SPAN("re-encrypted");
+        else if (edit && oldest)
+            c.more = SPAN("details compacted");
         c.version = read ? s->current : 0;
         add_write(t, kv, &w[i], c, sight);
-        if (read && i + 1 == n)
-            add_older_versions(t, s, s->current, *about, kv_key(v), sight);
+        if (read && oldest)
+            add_older_versions(t, s, edit ? INT64_MAX : s->current, *about, kv_key(v), sight);
     }
 }
 

@@ -84,3 +84,9 @@ const struct timeline_change *timeline_get_sorted_changes(struct timeline *t, si
                                                           bool *truncated);
 const char *timeline_kind_name(const struct timeline_change *c);   /* for example "config" */
 const char *timeline_action_name(const struct timeline_change *c); /* for example "changed" */
+
+struct secret;
+/* Returns true if this write of a secret is known to have added its newest version. Use it when the
+ * previous write is not available for comparison. Reads the write's record into *record. */
+bool timeline_write_added_secret_version(const struct kv *kv, const struct kv_version *write,
+                                         struct secret *record);

@@ -7,6 +7,7 @@
 #include "core/catalog/browse.h"
 #include "core/keys/keys.h"
 #include "core/secret/secret.h"
+#include "core/timeline/timeline.h"
 #include "node/call/pipeline.h"
 #include "node/host/host.h"
 #include "node/registry/registry.h"
@@ -23,8 +24,6 @@ enum {
     PAGE_BYTES_MAX = 1 << 20, /* a page ends early once its results are this large */
     /* Maximum number of a secret's past writes that are searched for the author of a version. */
     WRITES_MAX = 16,
-    /* Longest expected time between creating a secret's version and committing it. */
-    COMMIT_MS_MAX = 5000,
 };
 
 struct search {
@@ -136,8 +135,7 @@ static bool read_flag(struct search *s, struct span json, struct search_item *it
 
 /* Returns the user who created the secret's newest version, or an empty span if that is unknown.
  * The key's last writer may only have deleted or re-encrypted a version, so this goes back to the
- * oldest write that contains `newest`. If the history ends there, that write counts only if it was
- * made at about the version's creation time. */
+ * oldest write that contains `newest`. */
 static struct span find_author(struct search *s, struct span key, struct secret_version newest,
                                struct secret *scratch)
 {
@@ -152,8 +150,7 @@ static struct span find_author(struct search *s, struct span key, struct secret_
             break;
     }
     const struct kv_version *first = writes[i - 1];
-    bool known =
-        i < n || kv_is_creation(first) || kv_updated_ms(first) - COMMIT_MS_MAX <= newest.created_ms;
+    bool known = i < n || timeline_write_added_secret_version(kv, first, scratch);
     return known ? kv_author(kv, first) : SPAN_NONE;
 }
 
