@@ -17,7 +17,7 @@ import { flatText } from "./value.js";
  * @property {(key: string, environment: string) => any} open
  * @property {[string, string, (key: string) => any][]} filters value, label, test
  * @property {(key: string) => boolean} [accepts] applies the filters "owner" and "tag"
- * @property {() => any} none the content to show if there are no items at all
+ * @property {(partial: boolean) => any} none the content to show if there are no readable items
  * @property {(text: string) => any} [unfound] an extra action for a search without results
  * @property {(keys: string[]) => any} drawn receives the matching keys, ignoring the prefix filter
  */
@@ -127,8 +127,8 @@ export class Comparison {
     const elsewhere = this.names.some((name) => !sources.some((x) => x.name === name));
     const filtered = view.get("filter") || view.get("owner") || view.get("tag"),
       narrowed = view.get("prefix") || filtered;
-    if (!text && !narrowed && !elsewhere) return options.none();
     const partly = sources.some((x) => x.more || x.error || x.prefixes);
+    if (!text && !narrowed && !elsewhere) return options.none(partly);
     const where = [
       view.get("prefix") && `below ${view.get("prefix")}`,
       elsewhere

@@ -69,9 +69,9 @@ export async function configs(view) {
     ],
     open: (key, environment) =>
       view.go({ key, environment: environment || grid.environmentFor(key, current()), tab: "" }),
-    none: () =>
+    none: (partial) =>
       empty(
-        "No configs yet",
+        partial ? "No configs that you can read" : "No configs yet",
         "A config is a setting that your applications read and watch for changes.",
         writable.length > 0 && [
           addButton("Create a config", create, ""),

@@ -202,9 +202,9 @@ export async function flags(view) {
         environment: environment || grid.environmentFor(name, current()),
       });
     },
-    none: () =>
+    none: (partial) =>
       empty(
-        "No flags yet",
+        partial ? "No flags that you can read" : "No flags yet",
         "A flag turns a feature on for some users or for all.",
         writes && [addButton("Create a flag", make, ""), button("Import a file…", bring)],
       ),

@@ -230,6 +230,7 @@ async function ask(why) {
         field("User", name),
         field("Password", password),
         h("details", {}, h("summary", {}, "Use a token instead"), field("Token", token)),
+        h("a", { href: "manual.html?page=runbooks/README.md", target: "_blank" }, "Runbooks"),
       ],
       action: "Sign in",
       submit: async () => {

@@ -321,7 +321,7 @@ export function rules(view) {
   view.root.append(
     head(
       "Schemas and guards",
-      "",
+      kinds("read").includes("guard") ? "" : "You cannot list guards, but they still apply to you",
       kinds("write").map((x) =>
         addButton(`New ${x}`, () => make(x), x === "schema" ? "primary" : ""),
       ),

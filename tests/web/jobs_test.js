@@ -129,7 +129,9 @@ module.exports = {
     await other.publish();
     await other.see("is published");
     await other.visit("#/flags");
-    await other.see("No flags yet");
+    await other.see("No flags that you can read");
+    await other.visit("#/rules");
+    await other.see("You cannot list guards");
     await close(other);
   }),
 
