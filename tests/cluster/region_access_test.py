@@ -3,12 +3,18 @@ import base64
 import contextlib
 import http.client
 import os
+import subprocess
 import tempfile
 import unittest
+from unittest import mock
 
 import pytest
 
+from lib.cluster import TOKEN
+from lib.issuer import Issuer
+from lib.node import confman_bin
 from lib.regions import PATIENCE, Federation, Region, eventually
+from lib.web import curl
 
 pytestmark = pytest.mark.check
 
@@ -58,30 +64,46 @@ class Regions(unittest.TestCase):
 
 
 class Trust(Regions):
-    def test_cut_off_regions_accept_only_root_until_one_is_made_the_home(self) -> None:
+    def test_a_cut_off_region_accepts_only_root_unless_it_is_the_home(self) -> None:
         eu, us = self.start(*STRICT)
         watch = self.enterContext(contextlib.closing(
-            http.client.HTTPConnection("127.0.0.1", eu.door.port, timeout=PATIENCE)))
-        eventually(lambda: status(eu) == 200)
+            http.client.HTTPConnection("127.0.0.1", us.door.port, timeout=PATIENCE)))
+        eventually(lambda: status(us) == 200)
         watch.request("GET", "/v1/watch?prefix=app/", headers=dict(authorization=basic("dev")))
         events = watch.getresponse()
         self.assertEqual(events.status, 200)
         with self.all.without(eu):
-            for r in eu, us:
-                eventually(lambda r=r: "trust" in alarms(r))
+            eventually(lambda: "trust" in alarms(us))
             self.assertIn(b"denied", events.read())
             for r in eu, us:
                 restart(r)
-                self.assertEqual(status(r), 403)
+            self.assertEqual((status(eu), status(us)), (200, 403))
+            self.assertNotIn("trust", alarms(eu))
             us.cli("region", "home", "confman/", "us", "--force", *AS_ROOT)
             eventually(lambda: status(us) == 200)
-            restart(us)
-            eventually(lambda: "away" in alarms(us))
-            self.assertEqual((status(eu), status(us)), (403, 200))
-        eventually(lambda: status(eu) == 200)
 
-    def test_a_region_that_is_cut_off_together_with_the_home(self) -> None:
-        eu, us, ap, sa = self.start(*STRICT, names="eu us ap sa")
+    def test_a_restored_home_distrusts_an_old_backup_until_it_has_caught_up(self) -> None:
+        eu, us = self.start(*STRICT)
+        m, backup = eu.door, self.all.folder + "/backup.snap"
+        eu.do("PUT", "config/k", dict(value=1))
+        eventually(lambda: "trust" in eu.cli("get", "confman/", "--prefix", "--keys-only",
+                                             *AS_ROOT))
+        eu.cli("snapshot", "save", backup, *AS_ROOT)
+        m.kill()
+        eventually(lambda: status(us) == 403)
+        us.door.kill()
+        m.wipe()
+        subprocess.run([confman_bin(), "snapshot", "restore", backup, "--data-dir", m.data,
+                        "--name", m.name, "--initial-cluster", f"{m.name}={m.peer}",
+                        "--initial-cluster-token", TOKEN], check=True, capture_output=True)
+        m.start().wait_ready(PATIENCE)
+        eventually(lambda: status(eu) == 403)
+        us.door.start().wait_ready(PATIENCE)
+        eventually(lambda: status(eu) == status(us) == 200)
+
+    def test_a_region_that_is_cut_off_together_with_a_fenced_home(self) -> None:
+        eu, us, ap, sa = self.start(*STRICT, "--region-failover-seconds=60", names="eu us ap sa")
+        eventually(lambda: all(r.get("regions")["upgraded"] for r in (eu, us)))
         ap.door.kill()
         sa.door.kill()
         eventually(lambda: status(eu) == status(us) == 403)
@@ -114,6 +136,46 @@ class Denylists(Regions):
         eu.do("POST", "logout", authorization=token)
         self.all.settle()
         self.assertEqual(status(us, token), 401)
+
+    def test_a_drained_region_logs_out_through_the_home(self) -> None:
+        eu, us = self.start()
+        token = login(us)
+        us.cli("region", "drain", "us", *AS_ROOT)
+        us.do("POST", "logout", authorization=token)
+        self.assertEqual(status(us, token), 401)
+        self.assertTrue(eu.cli("get", "confman/revoked/", "--prefix", *AS_ROOT))
+
+    def test_a_back_channel_logout_reaches_the_sessions_of_a_cut_off_region(self) -> None:
+        issuer = self.enterContext(contextlib.closing(Issuer()))
+        self.enterContext(mock.patch.dict(os.environ, no_proxy="127.0.0.1"))
+        eu, us = self.start("--oidc-issuer", issuer.url, "--oidc-client-id", "confman")
+
+        def browse(session: str, path: str, *args: str) -> int:
+            jar = f"{self.all.folder}/{session}"
+            return curl(f"{us.door.url}/v1/{path}", "-b", jar, "-c", jar, *args).status
+
+        def sign_in(*sessions: str) -> None:
+            for session in sessions:
+                issuer.claims = dict(sub=session[0], sid=session)
+                browse(session, "login/oidc", "-L", "--max-redirs", "3")
+                self.assertEqual(browse(session, "me"), 200)
+
+        def sign_out(region: Region, **claims: str | None) -> None:
+            region.do("POST", "logout/oidc", "logout_token=" + issuer.logout_token(**claims),
+                      authorization="")
+
+        sign_in("a0", "b0")
+        with self.all.without(us):
+            sign_in("a1", "a2", "a3", "b1")
+            sign_out(eu, sub="a", sid="a1")
+            sign_out(eu, sub=None, sid="a2")
+            sign_out(eu, sub="b")
+            sign_in("b2")
+        eventually(lambda: {browse(s, "me") for s in ("a1", "a2", "b0", "b1")} == {401})
+        self.assertEqual({browse(s, "me") for s in ("a0", "a3", "b2")}, {200})
+        us.cli("region", "drain", "us", *AS_ROOT)
+        sign_out(us, sub="a")
+        self.assertEqual(browse("a3", "me"), 401)
 
     def test_a_logout_wins_against_a_later_extension_of_the_session(self) -> None:
         eu, us = self.start()

@@ -9,6 +9,7 @@ import shutil
 import struct
 import subprocess
 import threading
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -19,7 +20,7 @@ import pytest
 from lib.cluster import TOKEN, Member, free_port
 from lib.etcd_api import pb
 from lib.node import confman_bin, make_certificate
-from lib.regions import Federation, eventually, request, shared
+from lib.regions import PATIENCE, Federation, eventually, request, shared
 
 
 def fill(region, name, count, value=b"v"):
@@ -990,6 +991,40 @@ class Clocks(Regions):
             us.do("DELETE", "secrets/db")
         conflict, = us.get("conflicts")["items"]
         self.assertIn("deleted version", us.cli("region", "restore", conflict["id"], status=1))
+
+    def test_a_clock_that_is_ahead_does_not_expire_logouts(self):
+        eu, = self.regions(eu=1)
+        eu.cli("put", "confman/revoked/" + "a" * 64, str(int(time.time() + 3600) * 1000))
+        eu.door.kill()
+        self.set_clock(eu.door, 7200)
+        eu.door.start().wait_ready(PATIENCE)
+        eu.cli("put", "confman/revoked/b", "1")
+        eventually(lambda: not eu.count("confman/revoked/b"))
+        self.assertEqual(eu.count("confman/revoked/"), 1)
+
+    @pytest.mark.soak
+    def test_a_revocation_that_arrives_during_a_restamp_wins(self):
+        eu, us = self.regions(eu=1, us=1)
+
+        def vault(region, method, path, body=None):
+            a = request(region.vault, method, "/v1/" + path, body)
+            self.assertLess(a.status, 300, a)
+
+        eventually(lambda: all(r.get("regions")["upgraded"] for r in (eu, us)))
+        vault(eu, "POST", "auth/approle/role/app", {})
+        eu.cli("region", "home", "confman/", "us")
+        self.all.settle()
+        with ThreadPoolExecutor() as pool, self.all.without(eu):
+            eu.cli("region", "home", "confman/", "eu", "--force")
+            vault(us, "DELETE", "auth/approle/role/app")
+            self.set_clock(eu.door, 3600)
+            vault(eu, "POST", "auth/approle/role/app/secret-id", {})
+            self.set_clock(eu.door, 0)
+            restamp = pool.submit(eu.cli, "region", "restamp")
+            eventually(lambda: restamp.done() or eu.ask("PUT", "keys/r/k", "v").status == 503)
+            self.all.proxy.tell("heal")
+            restamp.result()
+        self.assertEqual(eu.count("confman/vault/secret-id/"), 0)
 
     def test_waiting(self):
         self.write_ahead(10)

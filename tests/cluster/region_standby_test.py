@@ -120,6 +120,26 @@ class Standby(unittest.TestCase):
         self.assertEqual([copy.ask("GET", "keys/" + k).status for k in gone], [404, 404, 404, 421])
         self.assertCountEqual([c["key"] for c in copy.get("conflicts")["items"]], written)
 
+    def test_an_override_in_a_backup_does_not_disable_a_flag_again(self):
+        f = self.enterContext(Federation(us=1, eu=1))
+        us, eu = f.join()
+        on = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
+        us.do("PUT", "flags/f", on)
+        f.settle()
+        with f.without(eu):
+            alarm(eu, "home_away")
+            eu.cli("flag", "disable", "f")
+            eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        eventually(lambda: not eu.get("flags/f").get("local_override"))
+        eu.door.kill()
+        us.do("PUT", "flags/f", on)
+        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        copy.cli("region", "rejoin", "--force")
+        us.cli("region", "add", "eu", "--peer", copy.peers[0])
+        eventually(lambda: not copy.get("flags/f").get("local_override"))
+        for r in us, copy:
+            self.assertIs(r.do("POST", "flags/f:evaluate", {}).json.get("value"), True)
+
     def test_resolved_conflicts_do_not_return_with_a_backup(self):
         f = self.enterContext(Federation(eu=1, us=1))
         eu, us = f.join()

@@ -4,6 +4,19 @@
 #include "core/region/reshare.h"
 #include "core/region/state_int.h"
 
+/* A home region cannot enforce revocations during a restamp, and its restamped writes would seem to
+ * have been made with knowledge of them. They arrive in the comparison that follows instead. */
+static bool must_follow_restamp(const struct region_state *s, const struct region_record *r)
+{
+    if (!s->table->renewing || !span_equal(region_get_key_placement(s->table, REGION_OWN_RULE).home,
+                                           regions_local_name(s->table)))
+        return false;
+    for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++)
+        if (op->kind == REGION_OP_DELETE && region_is_revocation_marker(op->put.key))
+            return true;
+    return false;
+}
+
 enum region_outcome region_predict_record_outcome(const struct region_state *s, uint32_t group,
                                                   uint64_t origin, uint64_t chain,
                                                   const struct region_record *r)
@@ -18,7 +31,7 @@ enum region_outcome region_predict_record_outcome(const struct region_state *s, 
     if (!region_self_is_in_group(s, group) ||
         !regions_accepts_record(s->table, group, origin, r->number))
         return REGION_ENDED;
-    if (!region_can_apply_records(s, group))
+    if (!region_can_apply_records(s, group) || must_follow_restamp(s, r))
         return REGION_BUSY;
     if (r->number > applied + 1)
         return REGION_GAP;

@@ -69,7 +69,7 @@ static void on_tick(struct node *n)
 {
     n->state.identity->initial_root.paused = false;
     login_tick(n);
-    revocations_delete_expired(n);
+    revocations_tick(n);
     client_tokens_delete_expired(n);
 }
 

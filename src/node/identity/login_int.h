@@ -74,6 +74,8 @@ struct identity {
     struct buf revoked_swept, clients_swept;
     /* The revisions at which the current scan and the last complete scan of Vault tokens began. */
     int64_t clients_sweep_revision, clients_swept_revision;
+    struct revision_age revision_ages[REVISION_AGES];
+    int64_t keep_signouts_ms;  /* see may_forget_signout */
     struct reach *reconciling; /* the stepwise changes of users and roles, newest first */
 };
 

@@ -117,7 +117,8 @@ void oidc_handle_backchannel_logout(struct call *call)
     call->caller.ends = ARENA_NEW(&call->arena, struct revoke_session_filter);
     find_sessions(call, &c, call->caller.ends);
     n->metrics.oidc_logouts++;
-    oidc_continue_backchannel_logout(call);
+    if (!revoke_sessions_of_other_regions(call, call->caller.ends))
+        oidc_continue_backchannel_logout(call);
 }
 
 /* ---- RP-initiated logout ---- */

@@ -4,13 +4,20 @@
 #include "base/number.h"
 #include "base/text.h"
 #include "core/bearer/bearer.h"
+#include "core/region/region.h"
+#include "core/region/table.h"
 #include "core/txn/txn.h"
 #include "node/identity/login_int.h"
 
 static const struct span root = { (const uint8_t *)BEARER_REVOKED, sizeof(BEARER_REVOKED) - 1 };
 static const struct span root_end = { (const uint8_t *)BEARER_REVOKED_END,
                                       sizeof(BEARER_REVOKED_END) - 1 };
-enum { SCAN_KEYS = 1000 };
+enum {
+    SCAN_KEYS = 1000,
+    SCAN_MS = 120000, /* enough to scan all records */
+    /* With more records, none is kept past its expiry, so that logouts are not refused. */
+    CROWDED = BEARER_REVOKED_MAX / 32,
+};
 
 size_t revocations_count(const struct node *n)
 {
@@ -111,6 +118,8 @@ void oidc_set_roles_expiry_ms(struct node *n, struct span user, int64_t until_ms
 /* ---- sessions that the OIDC issuer can revoke ---- */
 
 #define SESSIONS BEARER_REVOKED "session:"
+/* A back-channel logout. The rest of the key is its filter: the prefix, a slash and the part. */
+#define SIGNOUTS BEARER_REVOKED "signout:"
 
 /* Adds the session's record to t. Its key is the session name followed by the token's hash. */
 static void note_session(struct call *call, struct txn *t, struct span token_key,
@@ -120,11 +129,66 @@ static void note_session(struct call *call, struct txn *t, struct span token_key
     put_expiry(t, ARENA_JOIN(t->arena, SPAN(SESSIONS), call->caller.session, hash), expires_ms);
 }
 
+static bool is_session(struct span key)
+{
+    return span_starts(key, SPAN(SESSIONS)) && key.len > strlen(SESSIONS) + 2 * TOKEN_HASH;
+}
+
+static struct span token_key_of_session(struct node *n, struct span key)
+{
+    return ARENA_JOIN(&n->turn, root, span_from(key, key.len - 2 * TOKEN_HASH));
+}
+
+/* A renewal extends only the token's record, so a session's record takes its expiry from there. */
+static int64_t expiry_of(struct node *n, const struct kv_version *v)
+{
+    const struct kv_version *token =
+        is_session(kv_key(v)) ? kv_get(n->machine.kv, token_key_of_session(n, kv_key(v)), 0) : NULL;
+    return time_of(token ? token : v, false);
+}
+
 static void end_session(struct node *n, struct txn *t, const struct kv_version *v)
 {
-    struct span key = kv_key(v), hash = span_from(key, key.len - 2 * TOKEN_HASH);
-    put_expiry(t, ARENA_JOIN(&n->turn, root, hash), time_of(v, false));
-    txn_delete(t, key, SPAN_NONE);
+    put_expiry(t, token_key_of_session(n, kv_key(v)), expiry_of(n, v));
+    txn_delete(t, kv_key(v), SPAN_NONE);
+}
+
+static struct span signout_key(struct node *n, struct revoke_session_filter f)
+{
+    return ARENA_JOIN(&n->turn, SPAN(SIGNOUTS), f.prefix, SPAN("/"), f.part);
+}
+
+/* True if v is a session that began before a back-channel logout which names it. */
+static bool is_signed_out(struct node *n, const struct kv_version *v)
+{
+    if (!n->machine.regions || !is_session(kv_key(v)))
+        return false;
+    struct span name = span_from(kv_key(v), strlen(SESSIONS));
+    name.len -= 2 * TOKEN_HASH;
+    const struct revoke_session_filter filters[] = { { .prefix = name },
+                                                     { .prefix = span_of(name.data, name.len / 2) },
+                                                     { .part = span_from(name, name.len / 2) } };
+    for (size_t i = 0; i < sizeof(filters) / sizeof(*filters); i++) {
+        const struct kv_version *signout = kv_get(n->machine.kv, signout_key(n, filters[i]), 0);
+        if (signout && region_get_key_entry(n->machine.region, kv_key(signout)).hlc >
+                           region_get_key_entry(n->machine.region, kv_key(v)).hlc)
+            return true;
+    }
+    return false;
+}
+
+bool revoke_sessions_of_other_regions(struct call *call, const struct revoke_session_filter *f)
+{
+    struct node *n = call->node;
+    struct txn t = { .arena = &n->turn };
+    if (!regions_current_table(n->machine.regions) || revocations_count(n) >= BEARER_REVOKED_MAX)
+        return false;
+    put_expiry(&t, signout_key(n, *f), loop_wall_ms(n->loop) + SCAN_MS);
+    struct request r = txn_to_request(&t, true);
+    if (request_check(&r, &n->turn) != ERR_OK)
+        return false;
+    call->caller.ops->propose(call, &r);
+    return true;
 }
 
 static bool key_contains(struct span key, struct span part)
@@ -215,32 +279,79 @@ void revocations_on_keys_changed(struct node *n, const struct kv_change *changes
     }
 }
 
-/* True if the revocation record can be deleted. It is kept until the Vault tokens that were
- * obtained with the revoked token have been removed, or they would become valid again. */
-static bool is_deletable(const struct node *n, const struct kv_version *v)
+/* ---- the periodic scan ---- */
+
+static void update_revision_ages(struct node *n)
 {
-    return time_of(v, false) <= loop_wall_ms(n->loop) &&
-           v->mod_revision <= n->state.identity->clients_swept_revision;
+    int64_t now_ms = loop_now_ms(n->loop);
+    for (int i = 0; i < REVISION_AGES; i++) {
+        struct revision_age *a = &n->state.identity->revision_ages[i];
+        if (!a->revision || now_ms - a->since_ms >= INT64_C(1000) << i)
+            *a = (struct revision_age){ now_ms, kv_revision(n->machine.kv), a->revision };
+    }
 }
 
-void revocations_delete_expired(struct node *n)
+/* True if this member has had the record for its whole lifetime. A wall clock that is ahead would
+ * expire it early, and the token would work again once the clock is corrected. */
+static bool has_outlived_token(const struct node *n, const struct kv_version *v)
+{
+    int i = 0;
+    while (i < REVISION_AGES - 1 && kv_updated_ms(v) + (INT64_C(1000) << i) < time_of(v, false))
+        i++;
+    return v->mod_revision <= n->state.identity->revision_ages[i].aged_revision;
+}
+
+/* A back-channel logout is kept until all regions have it, and their sessions have been scanned. */
+static bool may_forget_signout(struct node *n, struct span key)
+{
+    const struct machine *m = &n->machine;
+    uint32_t group = region_get_key_placement(m->regions, key).group;
+    if (!group)
+        return true;
+    struct region_entry e = region_get_key_entry(m->region, key);
+    if (region_vector_get(region_stable_version_vector(m->region, group), e.origin) < e.number)
+        n->state.identity->keep_signouts_ms = loop_now_ms(n->loop) + SCAN_MS;
+    return loop_now_ms(n->loop) >= n->state.identity->keep_signouts_ms;
+}
+
+/* True if the revocation record can be deleted. It is kept until the Vault tokens that were
+ * obtained with the revoked token have been removed, or they would become valid again. */
+static bool is_deletable(struct node *n, const struct kv_version *v)
+{
+    if (expiry_of(n, v) > loop_wall_ms(n->loop) ||
+        v->mod_revision > n->state.identity->clients_swept_revision)
+        return false;
+    return revocations_count(n) > CROWDED ||
+           (span_starts(kv_key(v), SPAN(SIGNOUTS)) ? may_forget_signout(n, kv_key(v))
+                                                   : has_outlived_token(n, v));
+}
+
+void revocations_tick(struct node *n)
 {
     struct kv_page page;
     struct txn t = { .arena = &n->turn };
     struct buf *at = &n->state.identity->revoked_swept;
-    if (!replica_is_home_region_leader(n) || !cluster_can_serve_reads(n) || !revocations_count(n) ||
+    if (!cluster_can_serve_reads(n))
+        return;
+    update_revision_ages(n);
+    if (!replica_is_home_region_leader(n) || !revocations_count(n) ||
         !replica_clock_is_trusted(n) ||
         kv_page(n->machine.kv, at->len ? buf_all(at) : root, root_end, kv_revision(n->machine.kv),
                 SCAN_KEYS, &n->turn, &page) != ERR_OK)
         return;
-    for (size_t i = 0; i < page.n && t.n_ops < TXN_MAX; i++)
-        if (is_deletable(n, page.items[i])) {
-            txn_require_mod_revision(&t, kv_key(page.items[i]), page.items[i]->mod_revision);
-            txn_delete(&t, kv_key(page.items[i]), SPAN_NONE);
+    size_t i = 0;
+    for (; i < page.n && t.n_ops + 2 <= TXN_MAX; i++) {
+        const struct kv_version *v = page.items[i];
+        if (is_deletable(n, v)) {
+            txn_require_mod_revision(&t, kv_key(v), v->mod_revision);
+            txn_delete(&t, kv_key(v), SPAN_NONE);
+        } else if (expiry_of(n, v) > loop_wall_ms(n->loop) && is_signed_out(n, v)) {
+            end_session(n, &t, v);
         }
+    }
     enum err e = t.n_ops ? replica_propose_txn(n, &t) : ERR_OK;
     buf_reset(at);
     /* Continues the scan at the next page; in all other cases it restarts from the first key. */
-    if (e == ERR_OK && !page.over && t.n_ops < TXN_MAX)
+    if (e == ERR_OK && !page.over && i == page.n)
         buf_span(at, page.next);
 }

@@ -21,6 +21,13 @@
 struct call;
 struct node;
 
+/* Measures the age of records without the wall clock. Element i has a period of 2^i seconds. */
+enum { REVISION_AGES = 26 };
+struct revision_age {
+    int64_t since_ms, revision; /* the start of the current period, and the store's revision then */
+    int64_t aged_revision;      /* this revision is at least one period old */
+};
+
 bool token_is_revoked(struct node *n, struct span token);
 void revoke_compute_token_hash(struct span token, uint8_t hash[TOKEN_HASH]);
 /* Returns the revocation time of the token with this hash, in Unix milliseconds, or 0 if none is
@@ -48,6 +55,10 @@ struct revoke_session_filter {
 bool revoke_matching_sessions(struct call *call, const struct revoke_session_filter *f, size_t max,
                               enum err *e);
 
+/* With regions, proposes a record of the logout, for the sessions that have not arrived here yet.
+ * Returns true if the call gets a reply. */
+bool revoke_sessions_of_other_regions(struct call *call, const struct revoke_session_filter *f);
+
 /* Returns the time, in Unix milliseconds, until which some OIDC token that granted roles to this
  * user is valid, or 0 if none is recorded. */
 int64_t oidc_get_roles_expiry_ms(struct node *n, struct span user);
@@ -56,5 +67,6 @@ void oidc_set_roles_expiry_ms(struct node *n, struct span user, int64_t until_ms
 void revocations_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);
 /* True if v is a revocation record that is in effect now. */
 bool revocation_is_in_effect(const struct node *n, const struct kv_version *v);
-void revocations_delete_expired(struct node *n);
+/* Deletes expired records, and ends the sessions that a back-channel logout has missed. */
+void revocations_tick(struct node *n);
 size_t revocations_count(const struct node *n);

@@ -207,8 +207,7 @@ static void check_homes(struct region *r, const struct region_table *t)
     struct span users = region_get_key_placement(r->n->machine.regions, SPAN("confman/")).home;
     if (users.len && trust_has_expired(r))
         alarms_raise(r, TROUBLE_TRUST, users,
-                     "Users and roles have not been synchronized with their home, %.*s, and a "
-                     "majority of regions for longer than --region-trust",
+                     "The copy of the users and roles of %.*s is older than --region-trust",
                      SPAN_ARG(users));
     for (size_t i = 0; i < t->n_rules; i++) {
         struct span home = region_get_prefix_home(r, &t->rules[i]), prefix = t->rules[i].prefix;

@@ -177,14 +177,18 @@ enum region_lease region_home_lease_state(const struct node *n)
                : REGION_LEASE_HELD;
 }
 
+bool home_lease_is_required(const struct region *r)
+{
+    return can_be_fenced(r) && (any_region_takes_homes(r) || failover_is_recorded(r));
+}
+
 bool home_lease_lacks_quorum(const struct region *r)
 {
     const struct region_table *t = region_active_table(r);
     size_t heard = 1;
     for (size_t i = 0; i < t->n_regions; i++)
         heard += remote_region_is_alive(r, remote_region_find(r, t->regions[i].name));
-    return heard <= t->n_regions / 2 && can_be_fenced(r) &&
-           (any_region_takes_homes(r) || failover_is_recorded(r));
+    return heard <= t->n_regions / 2 && home_lease_is_required(r);
 }
 
 void home_lease_tick(struct region *r)

@@ -316,7 +316,6 @@ static void on_applied(struct node *n, const struct reply *reply)
     if (reply->type == REQUEST_REGION) {
         follow_state(r);
         follow_users(r);
-        trust_update(r);
     } else if (!count) {
         return;
     }

@@ -196,10 +196,6 @@ struct trust {
     int64_t current_ms;  /* when the users and roles were last current, from loop_lasting_ms */
     int64_t complete_ms; /* the replication progress that was last counted */
     int64_t revision;    /* of the stored time that was last counted */
-    char home[REGION_NAME_MAX + 1]; /* the home region of the users since moved_ms */
-    int64_t moved_ms;
-    /* Differs from `home` between a forced move and the next contact with a majority of regions. */
-    char confirmed_home[REGION_NAME_MAX + 1];
 };
 
 struct alarms_raised {
@@ -381,6 +377,7 @@ void home_lease_store_auto_failover_flag(struct region *r); /* on the leader, ev
 /* True if this region could not write as a home region, because it has no contact with a majority
  * of regions. */
 bool home_lease_lacks_quorum(const struct region *r);
+bool home_lease_is_required(const struct region *r); /* true if failover is automatic */
 void home_lease_request(struct region *r, struct channel *c);
 void home_lease_on_request(struct region *r, struct channel *c, const struct feed_lease *f);
 void home_lease_on_grant(struct region *r, const struct channel *c, const struct feed_grant *g);
@@ -388,7 +385,6 @@ void home_lease_on_grant(struct region *r, const struct channel *c, const struct
 /* ---- trust.c: the age of this region's users and roles ---- */
 
 void trust_tick(struct region *r);
-void trust_update(struct region *r);      /* call when the home may have moved */
 void trust_store(struct region *r);       /* on the leader, every second */
 bool trust_has_expired(struct region *r); /* they are older than --region-trust */
 

@@ -1,12 +1,10 @@
 /* Tracks how long this region may have been missing revocations (--region-trust).
  *
  * Users and roles are current as of the time up to which this member has all writes of their home
- * region and of a majority of regions. The majority matters because the regions that we cannot hear
- * may have chosen another home. The time comes from replication progress and not from heartbeats:
- * replication can be stuck while heartbeats arrive, and can continue through a third region.
- *
- * An operator can force the home into a minority, to go on without the other regions. No majority
- * is then needed until one has been reached again.
+ * region. With automatic failover it also needs those of a majority of regions, because the regions
+ * that we cannot hear may have chosen another home. The time comes from replication progress and
+ * not from heartbeats: replication can be stuck while heartbeats arrive, and can continue through a
+ * third region.
  *
  * The leader stores the time in a region-local key, for restarts, new members and backups. The
  * stored time lags, so it can only make the users and roles seem older than they are. */
@@ -26,22 +24,17 @@ enum {
 struct stored_trust {
     int64_t revision; /* 0 if nothing is stored */
     int64_t wall_ms;
-    struct span confirmed_home;
 };
 
 static struct stored_trust read_stored(const struct region *r)
 {
     const struct kv_version *v = kv_get(r->n->machine.kv, TRUST_KEY, 0);
-    struct stored_trust s = { .confirmed_home = v ? kv_value(v) : SPAN_NONE };
-    if (!v || !span_whole(&s.confirmed_home, &s.wall_ms) || s.wall_ms < 0)
+    struct span value = v ? kv_value(v) : SPAN_NONE;
+    struct stored_trust s;
+    if (!v || !span_whole(&value, &s.wall_ms) || s.wall_ms < 0)
         return (struct stored_trust){ 0 };
     s.revision = v->mod_revision;
     return s;
-}
-
-static void set_name(char name[REGION_NAME_MAX + 1], struct span to)
-{
-    snprintf(name, REGION_NAME_MAX + 1, "%.*s", SPAN_ARG(to));
 }
 
 static void advance(struct trust *t, int64_t age_ms)
@@ -59,7 +52,6 @@ static void follow_stored(struct region *r)
     if (!s.revision || s.revision == r->trust.revision)
         return;
     r->trust.revision = s.revision;
-    set_name(r->trust.confirmed_home, s.confirmed_home);
     /* A time in the future says nothing about the age, so it counts as expired. */
     if (age_ms < -CLOCK_MARGIN_MS)
         age_ms = r->n->params.region_trust * 1000 + 1;
@@ -94,14 +86,7 @@ static void follow_replication(struct region *r, struct region_place place)
     struct trust *t = &r->trust;
     int64_t majority_ms = majority_complete_ms(r, place.group);
     int64_t at_ms = complete_ms(r, place.home, place.group);
-    if (!span_is(place.home, t->home)) {
-        set_name(t->home, place.home);
-        t->moved_ms = region_now_ms(r);
-    }
-    if (!t->confirmed_home[0] || place.may == REGION_MOVING || majority_ms > t->moved_ms)
-        set_name(t->confirmed_home, place.home);
-    bool forced = !span_is(place.home, t->confirmed_home) && !home_lease_lacks_quorum(r);
-    if (!forced && majority_ms < at_ms)
+    if (home_lease_is_required(r) && majority_ms < at_ms)
         at_ms = majority_ms;
     /* Convert each time only once, because region_now_ms stands still during a suspend. */
     if (at_ms == NEVER_MS || at_ms == t->complete_ms)
@@ -110,7 +95,22 @@ static void follow_replication(struct region *r, struct region_place place)
     advance(t, region_now_ms(r) - at_ms);
 }
 
-void trust_update(struct region *r)
+/* True after a restore or a disk revert, until the region has a new writer id. */
+static bool may_lack_own_writes(const struct region *r)
+{
+    enum region_end why = regions_writer_id_change_reason(r->n->machine.regions);
+    return standby_mode_is_on(r) || (why && why != REGION_END_RESTAMPED);
+}
+
+/* A home region that only an operator can replace always trusts its own users. */
+static bool is_authoritative(const struct region *r)
+{
+    struct region_place place = region_get_key_placement(r->n->machine.regions, REGION_OWN_RULE);
+    return span_equal(place.home, region_own_name(r)) && !home_lease_is_required(r) &&
+           !may_lack_own_writes(r) && !regions_is_joining(r->n->machine.regions, place.group);
+}
+
+static void trust_update(struct region *r)
 {
     const struct machine *m = &r->n->machine;
     if (transfer_is_loading_snapshot(r->n) || !region_active_table(r))
@@ -119,8 +119,7 @@ void trust_update(struct region *r)
     follow_stored(r);
     /* Progress proves nothing while this member lags, or this region lacks its own writes. */
     if (place.home.len && region_local_staleness_ms(r->n) <= REGION_AWAY_MS &&
-        !standby_mode_is_on(r) && !regions_writer_id_change_reason(m->regions) &&
-        !regions_is_joining(m->regions, place.group))
+        !may_lack_own_writes(r) && !regions_is_joining(m->regions, place.group))
         follow_replication(r, place);
 }
 
@@ -139,7 +138,7 @@ bool trust_has_expired(struct region *r)
     int64_t limit_ms = r->n->params.region_trust * 1000;
     if (!r->trust.known || users_age_ms(r) > limit_ms)
         trust_update(r);
-    return region_active_table(r) && users_age_ms(r) > limit_ms;
+    return region_active_table(r) && users_age_ms(r) > limit_ms && !is_authoritative(r);
 }
 
 bool region_auth_is_stale(const struct node *n)
@@ -154,9 +153,8 @@ static bool must_store(const struct region *r, int64_t wall_ms)
     int64_t interval_ms = r->n->params.region_trust * 1000 / STORES_PER_PERIOD;
     if (!s.revision)
         return r->n->params.region_trust_strict || uptime_ms(r) > interval_ms;
-    return !span_is(s.confirmed_home, r->trust.confirmed_home) ||
-           (llabs(wall_ms - s.wall_ms) > HEARTBEAT_MS &&
-            llabs(loop_wall_ms(r->n->loop) - s.wall_ms) > interval_ms);
+    return llabs(wall_ms - s.wall_ms) > HEARTBEAT_MS &&
+           llabs(loop_wall_ms(r->n->loop) - s.wall_ms) > interval_ms;
 }
 
 void trust_store(struct region *r)
@@ -170,7 +168,6 @@ void trust_store(struct region *r)
         return;
     buf_open(&value, &n->alloc);
     buf_whole(&value, wall_ms);
-    buf_text(&value, r->trust.confirmed_home);
     txn_put(&t, TRUST_KEY, &value);
     /* Ignore errors: the proposal is repeated every second until it is applied. */
     (void)!replica_propose_txn(n, &t);

@@ -1,6 +1,7 @@
-/* Handles calls that run in this region but must write in the home region. There are two cases. The
- * first request of an OIDC user creates that user. A Vault request is authorized with a
- * region-local token, but its transaction may write both a token and a key of the home region.
+/* Handles calls that run in this region but must write in the home region. There are three cases.
+ * A drained region cannot record a logout. The first request of an OIDC user creates that user. A
+ * Vault request is authorized with a region-local token, but its transaction may write both a token
+ * and a key of the home region.
  *
  * The node sends only the home region's portion of the command, waits until the result has been
  * replicated back, and then writes the local portion. The home region's response body is an error
@@ -93,6 +94,14 @@ static void on_home_response(struct regional *x)
     routing_wait_until(x, session_is_caught_up, x->answer ? FORWARD_MS : 0, on_replicated);
 }
 
+static bool is_logout_in_drained_region(const struct node *n, const struct request *r)
+{
+    return regions_is_drained(n->machine.regions) && r->type == REQUEST_TXN &&
+           r->auth_revision == REQUEST_BY_NODE && !r->txn.n_compares && r->txn.n_success &&
+           r->txn.success[0].type == KV_OP_PUT &&
+           span_starts(r->txn.success[0].put.key, keys_prefix(KEYS_REVOKED));
+}
+
 bool delegate_write_to_home(struct call *call, const struct request *r)
 {
     struct region_place place = region_get_key_placement(call->node->machine.regions, HOME_KEY);
@@ -100,7 +109,8 @@ bool delegate_write_to_home(struct call *call, const struct request *r)
                   (!call->rest->secret || rest_needs_home_region(call->rest));
     bool makes_user =
         request_changes_users_or_roles(r->type) && r->auth_revision == REQUEST_BY_NODE;
-    if (place.may != REGION_ELSEWHERE || !(splits || makes_user) || call->from->relayed)
+    bool logs_out = is_logout_in_drained_region(call->node, r);
+    if (place.may != REGION_ELSEWHERE || !(splits || makes_user || logs_out) || call->from->relayed)
         return false;
     struct regional *x = routing_get_call_state(call);
     struct request remote = splits ? split_txn(call, *r, true) : *r;

@@ -596,6 +596,32 @@ static void restamp_keeps_the_order_of_writes(void)
     HOLDS(timestamp_at_b("h/a") == timestamp_at_b("h/b"));
 }
 
+/* The leader changes at each step of a restamp in turn. */
+static void restamp_survives_a_new_leader(void)
+{
+    federate(3);
+    for (int step = 0; step < 8; step++) {
+        world.sites[A].skew_ms = 3600000;
+        put(A, "h/z");
+        int last = put(A, "h/a");
+        put(A, "r/k");
+        world.sites[A].skew_ms = 0;
+        int later = put(B, "r/k");
+        begin_restamp();
+        if (step < 4)
+            run(step * 400);
+        else {
+            UNTIL(region_last_hlc(site_state(A)) < region_hlc(site_wall_ms(A) + 60000));
+            run((step - 4) * TICK_MS);
+        }
+        site_elect(A);
+        settle();
+        run(3000);
+        HOLDS(shown(B, "h/a") == last && shown(A, "r/k") == later);
+        HOLDS(timestamp_at_b("h/z") < timestamp_at_b("h/a"));
+    }
+}
+
 /* ---- repairs ---- */
 
 static bool differs(int i, int j)
@@ -696,6 +722,7 @@ const struct directed directed_repair[] = {
     CASE(restamp_keeps_later_writes),
     CASE(restamp_keeps_writes_in_transit),
     CASE(restamp_keeps_the_order_of_writes),
+    CASE(restamp_survives_a_new_leader),
     CASE(repair_reaches_a_wrong_value),
     CASE(deletion_meets_a_lagging_source),
     CASE(repair_reaches_a_missing_key),
