@@ -363,7 +363,7 @@ static void describe_add(struct region *r, struct region_task_run *t,
     buf_format(&r->scratch,
                "Joining replaces these in %.*s: the password and roles of the user root, if these "
                "regions have one, and the keys that encrypt secrets. Its Vault tokens are revoked, "
-               "if it has cluster version 13. Its other data stays. It gets "
+               "if it has cluster version 13 or later. Its other data stays. It gets "
                "the users and roles of these regions, and a copy of",
                SPAN_ARG(name));
     for (size_t i = 0; i < next->n_rules; i++)

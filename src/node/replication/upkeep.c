@@ -137,6 +137,24 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
+/* True if a marker may stand for the resolution of `c`. Markers reach all regions, so they can
+ * outlive a restored value that fewer regions stored. The conflict in a backup is then the only
+ * copy of that value. */
+static bool resolution_is_replicated(struct node *n, const struct region_conflict *c)
+{
+    const struct regions *regions = n->machine.regions;
+    if (c->space == REGION_USER || c->space == REGION_ROLE)
+        return true;
+    uint32_t id = region_get_key_placement(regions, c->key).group;
+    const struct region_group *group =
+        id ? region_group_find(regions_current_table(regions), id) : NULL;
+    if (!group)
+        return false;
+    /* If a key of a smaller group is missing, all regions of that group may have been restored. */
+    return id == region_get_key_placement(regions, resolved_prefix(n)).group ||
+           (__builtin_popcount(group->regions) > 1 && kv_get(n->machine.kv, c->key, 0));
+}
+
 /* Marks a conflict as resolved. The marker's value is the timestamp of the winning write. A
  * conflict's ID identifies only the losing write, and if that write later loses to a different one,
  * the marker must not hide the new conflict. */
@@ -145,7 +163,7 @@ void region_replicate_conflict_resolution(struct node *n, struct span name,
 {
     struct txn t = { .arena = &n->turn };
     struct buf value;
-    if (!may_write_resolved(n))
+    if (!may_write_resolved(n) || !resolution_is_replicated(n, c))
         return;
     buf_open(&value, &n->alloc);
     buf_u64(&value, c->won.hlc);
@@ -164,7 +182,7 @@ static bool drop_if_resolved(struct node *n, const struct kv_version *v)
     struct region_conflict c;
     uint64_t winner;
     if (!span_u64(&in, &winner) || region_conflict_decode(kv_value(v), &n->turn, &c) != ERR_OK ||
-        c.won.hlc != winner)
+        c.won.hlc != winner || !resolution_is_replicated(n, &c))
         return false;
     struct txn t = { .arena = &n->turn };
     txn_require_mod_revision(&t, kv_key(v), v->mod_revision);
