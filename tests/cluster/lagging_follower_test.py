@@ -1,12 +1,21 @@
 """A follower that lags validates a request against everything that was acknowledged before it."""
 import contextlib
+import http.client
 import os
+import ssl
 import tempfile
+import time
 import unittest
 
-from lib.cluster import Cluster
-from lib.discovery import SECONDS, Request
+import grpc
+import pytest
+
+from lib.cluster import Cluster, Member
+from lib.discovery import SECONDS, Request, b64
+from lib.etcd_api import pb
+from lib.isolated import isolated
 from lib.node import free_port, wait_until
+from lib.route_client import GrpcCall
 from lib.web import curl
 
 
@@ -37,7 +46,56 @@ def test_a_signed_token_works_before_the_follower_knows_that_auth_is_enabled(tmp
         assert status == 200, answer
 
 
+@pytest.mark.check
+def test_a_login_just_before_a_crash_does_not_stop_lookups() -> None:
+    with Cluster(3, args=["--bcrypt-cost", "4"]) as cluster:
+        leader, followers = cluster.leader(), cluster.followers()
+        token = enable_auth(leader.port)
+        Request(leader.port, "POST", "/v1/register", {"service": "a", "port": 1}, token).result()
+        time.sleep(1.5)     # Nothing shows when the commit index has been stored.
+        Request(leader.port, "POST", "/v1/login", {"user": "root", "password": "pw"}).result()
+        for member in (leader, *followers):
+            member.kill()
+        leader.start()
+
+        def answers() -> bool:
+            with contextlib.suppress(OSError):
+                return Request(leader.port, "GET", "/v1/services/a", None, token).result()[0] == 200
+            return False
+        wait_until(answers, 20, "the member answers without a quorum")
+
+
+@pytest.mark.check
+class PublicAddressTest(unittest.TestCase):
+    @isolated
+    def test_streams_end_when_another_member_disables_authentication(self) -> None:
+        cluster = self.enterContext(Cluster(3, args=["--bcrypt-cost", "4"]))
+        leader, follower, port = cluster.leader(), cluster.followers()[0], free_port()
+        token = enable_auth(leader.port)
+        self.assertEqual(Request(follower.port, "GET", "/v1/roles", None, token).result()[0], 200)
+        follower.stop()
+        follower.args = [*follower.args, "--auto-tls", "--listen",
+                         "%s,https://0.0.0.0:%d" % (follower.url, port)]
+        follower.start().wait_ready()
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+        streams = []
+        for path in ("/v1/subscribe?prefix=a", "/v1/watch?prefix=a"):
+            connection = http.client.HTTPSConnection("127.0.0.1", port, timeout=10, context=tls)
+            self.addCleanup(connection.close)
+            connection.request("GET", path, headers={"authorization": "Basic " + b64("root:pw")})
+            streams.append(connection.getresponse())
+        Request(leader.port, "POST", "/v3/auth/disable", {}, token).result()
+        for stream in streams:
+            self.assertEqual(stream.status, 200)
+            stream.read()   # returns when the server closes the stream
+
+
 class LaggingFollowerTest(unittest.TestCase):
+    follower: Member
+    root: str
+    vault_port: int
+
     @classmethod
     def setUpClass(cls):
         key = os.path.join(cls.enterClassContext(tempfile.TemporaryDirectory()), "key")
@@ -46,10 +104,12 @@ class LaggingFollowerTest(unittest.TestCase):
         cls.cluster = Cluster(3, proxied=True, args=["--bcrypt-cost", "4", "--seal-key-file", key,
                                                      "--election-timeout-ms", "2000"])
         for member in cls.cluster.members.values():
-            member.consul_port = free_port()
-            member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % member.consul_port]
+            member.consul_port, member.vault_port = free_port(), free_port()
+            member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % member.consul_port,
+                           "--vault-listen", "127.0.0.1:%d" % member.vault_port]
         cls.enterClassContext(cls.cluster)
         cls.leader, cls.follower = cls.cluster.leader(), cls.cluster.followers()[0]
+        cls.vault_port = cls.leader.vault_port
         cls.root = enable_auth(cls.leader.port)
 
     def send(self, member, method, path, body=None, token=None):
@@ -101,6 +161,38 @@ class LaggingFollowerTest(unittest.TestCase):
                     for method, path, body in reads]
         for read, request in zip(reads, sent):
             self.assertIn("newest", str(request.result()), read)
+
+    def test_local_views_on_request(self) -> None:
+        with self.lagging():
+            self.must("PUT", "/v1/config/just-written", {"value": 1})
+            sent = [self.send(self.follower, "GET", "/v1/" + path) for path in (
+                "snapshot?consistency=linearizable", "timeline?consistency=home")]
+        for request in sent:
+            with contextlib.closing(request.connection) as connection:
+                self.assertTrue(b"just-written" in connection.getresponse().read())
+
+    def test_a_mesh_certificate_is_issued_after_a_read_index(self) -> None:
+        self.catch_up()
+        # The wait for the read index is short, so its result would depend on the machine's load.
+        metric = "confman_forwarded_reads_total"
+        before = self.follower.metrics()[metric]
+        self.send(self.follower, "POST", "/v1/mesh/certificate",
+                  {"service": "old", "csr": "x"}).result()
+        self.assertGreater(self.follower.metrics()[metric], before)
+
+    def test_a_watch_with_a_token_that_has_not_arrived(self) -> None:
+        channel = self.enterContext(grpc.insecure_channel(self.follower.endpoint))
+        create = pb.WatchRequest(create_request={"key": b"watched"}).SerializeToString()
+        with self.lagging():
+            self.must("PUT", "/v1/roles/before", {})
+            made = Request(self.vault_port, "POST", "/v1/auth/token/create", {}, self.root)
+            token = made.result()[1]["auth"]["client_token"]
+            watch = GrpcCall(channel, "/etcdserverpb.Watch/Watch", create, token)
+            watch.call.initial_metadata()
+        watch.read()
+        self.must("PUT", "/v1/roles/after", {})
+        self.must("PUT", "/v1/keys/watched", b"1")
+        self.assertIn("watched", watch.read().text)
 
     def test_a_new_role_does_not_fail_an_etcd_write(self):
         with self.lagging():

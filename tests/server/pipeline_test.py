@@ -100,6 +100,14 @@ class AuditTest(DiscoveryTest):
                          ["rest oversized", "consul oversized", "gateway write", "rest write",
                           "rest secret_read", "rest write"])
 
+    def test_an_oversized_request_has_its_user_and_path(self) -> None:
+        self.enable_auth()
+        for size in (2200000, 5000000):     # refused after and before the body is read
+            for path in ("/v1/config/a", "kv/a", "/v1/auth/token/revoke/TOKEN"):
+                self.assertEqual(self.call("PUT", path, b"x" * size)[0], 413)
+        self.assertEqual([(line["user"], line.get("path")) for line in self.refusals()],
+                         [("root", "/v1/config/a"), ("root", "/v1/kv/a"), ("root", None)] * 2)
+
     def test_a_cross_origin_write_has_a_line(self):
         curl(self.node.url + "/v1/config/a", "-X", "DELETE", "-H", "Origin: http://other.example")
         self.assertEqual([line["path"] for line in self.refusals()], ["/v1/config/a"])

@@ -25,7 +25,8 @@ class StreamTest(DiscoveryTest):
     def open(self, path: str, authorization: str) -> http.client.HTTPResponse:
         connection = http.client.HTTPConnection(self.node.endpoint, timeout=10)
         self.addCleanup(connection.close)
-        connection.request("GET", path, headers={"authorization": authorization})
+        headers = {"authorization": authorization} if authorization else {}
+        connection.request("GET", path, headers=headers)
         response = connection.getresponse()
         self.assertEqual(response.status, 200)
         return response
@@ -51,10 +52,13 @@ class SimpleTokens(StreamTest):
         token = self.add_reader("ann", "confman/")
         streams = [self.open(path, credential) for path in STREAMS
                    for credential in ("Bearer " + token, basic("ann"))]
+        flags = self.must("POST", "/ofrep/v1/evaluate/flags", {"context": {}})
+        ticket = self.open(flags["eventStreams"][0]["endpoint"]["requestUri"], "")
         self.must("POST", "/v3/auth/disable", {})
         self.must("POST", "/v3/auth/user/changepw", {"name": "ann", "password": "new"})
         self.must("POST", "/v3/auth/enable", {})
         self.assert_denied(streams)
+        ticket.read()   # returns when the server closes the stream
 
     def test_a_password_from_before_authentication(self) -> None:
         streams = [self.open(path, basic("root")) for path in STREAMS]

@@ -91,6 +91,7 @@ enum {
         20, /* transit key versions jump; see region_enable_durable_failover_epochs */
     MACHINE_LEVEL_CONFLICTS = 21, /* see region_enable_conflict_filtering */
     MACHINE_LEVEL_CLOCKS = 22,    /* see region_enable_clock_correction */
+    MACHINE_LEVEL_LOGINS = 22,    /* a login may carry an auth_password_fingerprint */
     MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_durable_denylists */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
@@ -208,8 +209,9 @@ struct auth_request {
     bool without_names;  /* USER_LIST, ROLE_LIST: the request only authorizes the caller */
     bool has_permission; /* ROLE_GRANT: else it is not given; ROLE_REVOKE has the range alone */
     struct auth_permission permission;
-    /* AUTHENTICATE: SHA-256 of the token that stands for user from now on, and the revision of auth
-     * at which its password was compared. */
+    /* AUTHENTICATE: SHA-256 of the token that stands for user from now on, and the auth revision
+     * at which its password was checked, or from MACHINE_LEVEL_LOGINS on that password's
+     * auth_password_fingerprint. */
     struct span token_hash;
     uint64_t checked_revision;
 };

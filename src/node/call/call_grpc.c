@@ -21,7 +21,7 @@ static void buffer_large_body(struct call *call, struct span data)
     const struct serve *s = call->node->state.serve;
     if (!span_is(call->http.path, REST_LARGE_PATH) ||
         call->body.len + data.len > REST_LARGE_BYTES_MAX)
-        call_reject_oversized(call);
+        call_reject_oversized(call, &call->http);
     else if (net_memory_used_bytes(s->net) > s->queue_bytes_max)
         call_end(call, ERR_OVERLOADED);
     else
@@ -52,7 +52,7 @@ void call_on_grpc_message(struct net_stream *s, struct span message, struct requ
         buf_u32(&call->body, (uint32_t)message.len);
         buf_span(&call->body, message);
     } else {
-        call_reject_oversized(call);
+        call_end(call, ERR_BODY_TOO_LARGE);
     }
 }
 

@@ -150,12 +150,19 @@ static bool check_http_access(struct call *call, const struct http_request *r)
     return false;
 }
 
-void call_reject_oversized(struct call *call)
+void call_audit_oversized(struct call *call, const struct http_request *r)
 {
-    if (call->method)
-        call_end(call, ERR_BODY_TOO_LARGE);
-    else
-        call_refuse_http(call, ERR_BODY_TOO_LARGE, call->node->state.serve->body_limit);
+    if (!call->node->params.audit_log[0])
+        return;
+    call->http = *r;
+    login_identify_refused_caller(call);
+    audit_log_oversized(call, ERR_BODY_TOO_LARGE);
+}
+
+void call_reject_oversized(struct call *call, const struct http_request *r)
+{
+    call_audit_oversized(call, r);
+    call_refuse_http(call, ERR_BODY_TOO_LARGE, call->node->state.serve->body_limit);
 }
 
 /* Serves status pages, the web UI and the JSON gateway. Returns false for any other path. */
@@ -189,7 +196,7 @@ static void open_api(struct call *call, const struct http_request *r)
     }
     if (r->body.len > (size_t)n->params.request_bytes_max + SLACK_BYTES &&
         !span_is(r->path, REST_LARGE_PATH)) {
-        call_reject_oversized(call);
+        call_reject_oversized(call, r);
         return;
     }
     const struct http_api *api = n->subsystems.hooks->apis;
@@ -455,6 +462,18 @@ static bool validates_on_old_state(const struct call *call)
            rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 
+/* True if the caller asks for the latest state on a route that reads this member's own by default,
+ * and whose handler does not look at the consistency level. */
+static bool wants_latest_local_view(const struct call *call)
+{
+    const struct rest_call *rest = call->rest;
+    return (rest->consistency == CONSISTENCY_LINEARIZABLE ||
+            rest->consistency == CONSISTENCY_HOME) &&
+           (rest->route == ROUTE_SNAPSHOT || rest->route == ROUTE_TIMELINE ||
+            rest->route == ROUTE_SEARCH || rest->route == ROUTE_SUBSCRIBE ||
+            rest->route == ROUTE_JOIN_TOKENS);
+}
+
 static void plan_rest_caught_up(struct call *call)
 {
     call_prepare_rest(call);
@@ -463,7 +482,7 @@ static void plan_rest_caught_up(struct call *call)
 
 static void rest_parsed(struct call *call)
 {
-    if (validates_on_old_state(call))
+    if (validates_on_old_state(call) || wants_latest_local_view(call))
         call_await_read_index(call, CALL_STRICT, plan_rest_caught_up);
     else
         plan_rest(call);

@@ -260,7 +260,9 @@ void call_write_text(struct call *call, struct span text); /* sends the text unm
 void call_end_text_stream(struct call *call); /* ends a text stream from the server side */
 /* Routes a complete HTTP request that is not gRPC. */
 void call_route_http_request(struct call *call, const struct http_request *r);
-void call_reject_oversized(struct call *call);
+void call_reject_oversized(struct call *call, const struct http_request *r);
+/* Audits an HTTP request that is refused for its size before it is authenticated. */
+void call_audit_oversized(struct call *call, const struct http_request *r);
 /* Starts a method call over any transport: counts it, reads its metadata and sets up its kind of
  * stream. The caller must report a returned error to the client. */
 enum err call_begin_grpc_method(struct call *call, const struct http_request *head) MUST_CHECK;

@@ -135,16 +135,14 @@ static void on_request(struct net_conn *net, const struct http_request *r,
     call_route_http_request(c->call, r);
 }
 
-/* The request never becomes a call, so a temporary one carries the fields of its audit record. */
-static void on_oversized(struct net_conn *net, struct span request_id)
+/* The request has been answered, so its call exists only for the audit record. */
+static void on_oversized(struct net_conn *net, const struct http_request *head,
+                         struct span request_id)
 {
-    struct conn *c = conn_of(net);
-    struct call call = { .node = c->node,
-                         .conn = c,
-                         .from = &c->from,
-                         .handler.ops = &call_http_ops,
-                         .request_id = request_id };
-    call_audit_refusal(&call, ERR_BODY_TOO_LARGE);
+    struct call *call = call_new(conn_of(net));
+    call->request_id = request_id;
+    call_audit_oversized(call, head);
+    call_on_disconnect(call);
 }
 
 /* The client has half-closed. It may still want its response, but a call that only ends on

@@ -73,7 +73,7 @@ static enum err identify(struct call_request *request, struct request *who)
 }
 
 /* True if this member can handle an unseal request. Unsealing needs no permission, so it does not
- * wait for logins and auth changes that a crash left unapplied. Waiting could deadlock: applying
+ * wait for auth changes that a crash left unapplied. Waiting could deadlock: applying
  * them needs a leader, which a sealed member with an expired certificate cannot reach. */
 static bool can_unseal(const struct node *n)
 {
@@ -492,17 +492,13 @@ static bool has_write_method(const struct call *call)
 
 void call_audit_refusal(struct call *call, enum err e)
 {
-    static const char *const names[] = { "path" };
     if (call->audited || !call->node->params.audit_log[0])
         return;
     if (call->writes || is_rest_write(call)) {
         audit_log_rejected_write(call, NULL, 0, e);
     } else if (e == ERR_BODY_TOO_LARGE || e == ERR_MESSAGE_TOO_LARGE ||
                e == ERR_REQUEST_TOO_LARGE) {
-        /* The request may be a write that was never decoded. An HTTP path is left out, because some
-         * of Vault's paths end with a token. */
-        struct span path = call->method ? span_text(call->method->path) : SPAN_NONE;
-        audit_log_sensitive_read(call, "oversized", names, &path, path.len > 0, e);
+        audit_log_oversized(call, e);
     } else if (has_write_method(call)) {
         audit_log_rejected_write(call, NULL, 0, e);
     }
@@ -602,7 +598,7 @@ void call_accept_http(struct call *call, const struct http_request *http,
 {
     call->handler.ops = protocol;
     if (http->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES) {
-        call_reject_oversized(call);
+        call_reject_oversized(call, http);
         return;
     }
     /* A shallow copy is enough, because the request's buffers live as long as the call. */

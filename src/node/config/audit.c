@@ -457,19 +457,19 @@ static void write_resources(struct jsonw *w, const struct call_resource *resourc
     jsonw_array_end(w);
 }
 
-void audit_log_rejected_write(struct call *call, const struct call_resource *resources,
-                              size_t count, enum err e)
+static void log_refusal(struct call *call, const char *request,
+                        const struct call_resource *resources, size_t count, enum err e)
 {
     if (call->audited || !call->conn || !call->node->state.config->audit)
         return;
     struct audit_note *note = note_begin_for_caller(call);
     struct jsonw w = { &note->text, true };
     call->audited = true;
-    jsonw_put_string(&w, "request", "write");
+    jsonw_put_string(&w, "request", request);
     /* Some of Vault's paths end with a token. */
-    bool vault = strcmp(protocol_of(call), "vault") == 0 ||
-                 span_starts(call->http.path, SPAN("/v1/auth/")) ||
-                 span_starts(call->http.path, SPAN("/v1/vault/"));
+    struct span path = call->http.path;
+    bool vault = strcmp(protocol_of(call), "vault") == 0 || span_starts(path, SPAN("/v1/auth/")) ||
+                 span_starts(path, SPAN("/v1/vault/"));
     if (call->http.path.len && !vault) {
         write_named(&w, "method", call->http.method);
         write_named(&w, "path", call->http.path);
@@ -481,6 +481,17 @@ void audit_log_rejected_write(struct call *call, const struct call_resource *res
     else if (call->rest && call->rest->request.type == REQUEST_TXN)
         write_requested_keys(&w, &call->rest->request.txn);
     audit_end(call->node, note, e, NULL, NULL);
+}
+
+void audit_log_rejected_write(struct call *call, const struct call_resource *resources,
+                              size_t count, enum err e)
+{
+    log_refusal(call, "write", resources, count, e);
+}
+
+void audit_log_oversized(struct call *call, enum err e)
+{
+    log_refusal(call, "oversized", NULL, 0, e);
 }
 
 /* ---- the file ---- */

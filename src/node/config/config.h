@@ -108,3 +108,5 @@ void audit_log_request_outcome(struct call *call, const struct request *r, enum 
 struct call_resource;
 void audit_log_rejected_write(struct call *call, const struct call_resource *resources,
                               size_t count, enum err e);
+/* Logs a request that is refused for its size. It may be a write that was never decoded. */
+void audit_log_oversized(struct call *call, enum err e);

@@ -159,6 +159,9 @@ bool login_credential_is_revoked(struct call *call, struct span user);
 /* True if the user is refused with any credential: its service account is disabled, or this region
  * no longer trusts its copy of the users. */
 bool login_user_is_blocked(struct node *n, struct span user);
+/* Finds the user of an HTTP request that is refused before authentication, for the audit log. It
+ * never waits, so it does not check a password or an OIDC token. */
+void login_identify_refused_caller(struct call *call);
 /* A gRPC call is authenticated by its headers, but the client can delay the message. This makes the
  * message fail if the credential is no longer valid. */
 void login_recheck_before_first_message(struct call *call);

@@ -463,6 +463,22 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
         wait_at_most(call, REQUEST_TIMEOUT_MS);
 }
 
+void login_identify_refused_caller(struct call *call)
+{
+    struct caller *c = &call->caller;
+    const struct http_request *head = &call->http;
+    struct span said;
+    if (!cluster_can_serve_reads(call->node) || !auth_enabled(call->node->machine.auth))
+        return;
+    bool found = http_header_find(head, "x-vault-token", &said) ||
+                 http_header_find(head, "x-consul-token", &said) ||
+                 find_credential(call, head, &said, &c->basic);
+    /* An OIDC token would be cached as valid before its user's roles have been updated. */
+    if (found && !c->basic && !oidc_token_looks_like_jwt(call->node, said))
+        c->err = authenticate(call, said, false);
+    CHECK(!c->waits);
+}
+
 bool login_is_pending(const struct call *call)
 {
     return call->caller.waits;
@@ -809,7 +825,7 @@ bool login_credential_is_revoked(struct call *call, struct span user)
     if (c->lost || !(c->said.len || c->ticket) || !auth_enabled(n->machine.auth))
         return c->lost;
     if (c->ticket)
-        c->lost = url_ticket_is_revoked(call);
+        c->lost = url_ticket_is_revoked(call) || password_login_is_revoked(call, SPAN_NONE);
     else if (!c->basic && token_is_revoked(n, c->said))
         c->lost = true;
     else if (!c->basic && span_starts(c->said, SPAN(BEARER_PREFIX)))

@@ -365,9 +365,8 @@ static void propose_token(struct login *l)
     r.auth.user = user_of(l);
     r.auth.token_hash = span_of(hash, sizeof(hash));
     /* With an auth revision, a change to any user or role makes the login start again. */
-    enum { FINGERPRINT_LEVEL = 22 };
     const struct machine *m = &l->node->machine;
-    r.auth.checked_revision = m->level >= FINGERPRINT_LEVEL
+    r.auth.checked_revision = m->level >= MACHINE_LEVEL_LOGINS
                                   ? auth_password_fingerprint(m->auth, user_of(l))
                                   : l->revision;
     l->call->caller.ops->propose(l->call, &r); /* if the proposal fails, l has been freed */

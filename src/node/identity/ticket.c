@@ -81,8 +81,9 @@ static bool decode(struct arena *arena, struct span text, struct span *out)
 
 /* True if the credential recorded in the ticket is still valid. A session's idle timeout is checked
  * only when a stream is being opened, because a session with an open stream is not idle. */
-static bool origin_is_valid(struct node *n, struct span user, struct span text, bool opening)
+static bool origin_is_valid(struct call *call, struct span user, struct span text, bool opening)
 {
+    struct node *n = call->node;
     struct bearer_token t = { .user = user };
     struct span bytes;
     if (!decode(&n->turn, text, &bytes) || !bearer_origin_read(&bytes, &t.origin))
@@ -92,6 +93,10 @@ static bool origin_is_valid(struct node *n, struct span user, struct span text, 
     int64_t end_ms = credential_expiry_ms(n, &t);
     if ((end_ms && end_ms <= loop_wall_ms(n->loop)) || !credential_is_trusted(n, &t.origin))
         return false;
+    /* With a revision, the stream ends like that of the login if authentication is disabled. */
+    if (opening &&
+        (t.origin.kind == BEARER_ORIGIN_SESSION || t.origin.kind == BEARER_ORIGIN_PASSWORD))
+        call->caller.revision = auth_revision(n->machine.auth);
     return !opening || t.origin.kind != BEARER_ORIGIN_SESSION ||
            token_cache_find(&n->state.identity->logins.simple, t.origin.id.data,
                             loop_now_ms(n->loop));
@@ -111,7 +116,7 @@ static struct span verify_ticket(struct call *call, struct span ticket, struct s
                 CRYPTO_memcmp(mac, shown.data, MAC) == 0 &&
                 number_read(span_cut(&rest, '.'), &end_s) && end_s > loop_wall_ms(n->loop) / 1000 &&
                 decode(&call->arena, span_cut(&rest, '.'), &user) && user.len <= PRINCIPAL_MAX &&
-                (!rest.len || origin_is_valid(n, user, rest, true));
+                (!rest.len || origin_is_valid(call, user, rest, true));
     return good ? user : SPAN_NONE;
 }
 
@@ -125,7 +130,7 @@ bool url_ticket_is_revoked(struct call *call)
     span_cut(&ticket, '.');
     span_cut(&ticket, '.');
     struct span origin = span_cut(&ticket, '.');
-    return ticket.len && !origin_is_valid(n, principal_name(call->caller.who), origin, false);
+    return ticket.len && !origin_is_valid(call, principal_name(call->caller.who), origin, false);
 }
 
 bool url_ticket_authenticate(struct call *call, const struct http_request *head)

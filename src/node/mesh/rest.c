@@ -1,5 +1,6 @@
 /* Submits the requests below /v1/mesh for authorization, dispatches them to their handlers, and
  * encodes the responses. */
+#include "api/rest/admin/region.h"
 #include "base/check.h"
 #include "node/mesh/mesh_int.h"
 
@@ -111,7 +112,8 @@ static const struct call_ops ops = {
 
 /* Two requests need no login: fetching the root certificates, and requesting a certificate, which
  * is authorized by a token or the old certificate. Neither is rate limited, because sidecars need
- * both to stay in the mesh. For the same reason a renewal needs no quorum. */
+ * both to stay in the mesh. For the same reason a renewal needs no quorum. While there is one, it
+ * waits for a read index, or a lagging member would replace a revoked certificate. */
 void mesh_handle_rest(struct call *call)
 {
     struct mesh_call *c = ARENA_NEW(&call->arena, struct mesh_call);
@@ -119,6 +121,8 @@ void mesh_handle_rest(struct call *call)
     bool is_public = ask->verb == MESH_TRUST || ask->verb == MESH_CERTIFICATE;
     bool administers = ask->verb >= MESH_INIT;
     bool commits = administers || mesh_is_join_token(ask->token);
+    bool strict = commits || call->rest->consistency == CONSISTENCY_HOME;
+    enum call_consistency otherwise = ask->verb == MESH_CERTIFICATE ? CALL_AVAILABLE : CALL_LOCAL;
     *c = (struct mesh_call){ .call = call, .node = call->node, .ask = ask };
     alloc_heap(&c->wiping);
     c->wiping.wipes = true;
@@ -131,7 +135,7 @@ void mesh_handle_rest(struct call *call)
                                         .context = c,
                                         .resources = &c->resource,
                                         .n_resources = !is_public,
-                                        .consistency = commits ? CALL_STRICT : CALL_LOCAL,
+                                        .consistency = strict ? CALL_STRICT : otherwise,
                                         .writes = administers,
                                         .unmetered = is_public,
                                         .credential_optional = is_public };

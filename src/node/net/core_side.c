@@ -177,7 +177,7 @@ static void dispatch_event(struct net_thread *t, struct batch *b, const struct r
         events->refused(c, (const char *)r->data.data);
         return;
     case EVENT_OVERSIZED:
-        events->oversized(c, r->data);
+        events->oversized(c, r->request, r->data);
         return;
     case EVENT_REQUEST:
         c->keep_alive = r->flag;

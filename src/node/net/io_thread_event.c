@@ -51,9 +51,15 @@ static void on_refused(struct net_conn *c, const char *why)
     add_event(c, EVENT_REFUSED)->data = span_text(batch_copy_string(batch_of(c), why));
 }
 
-static void on_oversized(struct net_conn *c, struct span request_id)
+static void on_oversized(struct net_conn *c, const struct http_request *head,
+                         struct span request_id)
 {
-    add_event(c, EVENT_OVERSIZED)->data = batch_copy_span(batch_of(c), request_id);
+    struct record *r = add_event(c, EVENT_OVERSIZED);
+    struct batch *b = batch_of(c);
+    struct http_request *copy = ARENA_NEW(&b->arena, struct http_request);
+    *copy = http_request_copy(head, &b->arena, &b->copied);
+    r->request = copy;
+    r->data = batch_copy_span(b, request_id);
 }
 
 /* The request's spans are not copied. The parser keeps them until the core has answered or released

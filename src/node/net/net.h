@@ -87,7 +87,7 @@ struct net_events {
     void (*secured)(struct net_conn *c, bool mesh, struct span peer);
     void (*refused)(struct net_conn *c, const char *why); /* the TLS handshake failed */
     /* An HTTP/1.1 request was refused for the size of its body, and has been answered already. */
-    void (*oversized)(struct net_conn *c, struct span request_id);
+    void (*oversized)(struct net_conn *c, const struct http_request *head, struct span request_id);
     /* Delivers an HTTP/1.1 request. Its spans stay valid, and no other request is delivered, until
      * it is answered. The last argument is the pre-parsed form of the request, or NULL. */
     void (*request)(struct net_conn *c, const struct http_request *r,

@@ -32,7 +32,7 @@ void protocol_refuse_http1(struct transport *t, enum err e)
     struct span request_id = request_id_format(loop_random(), loop_random(), id);
     http_answer_add_header(&a, REQUEST_ID_HEADER, request_id);
     if (e == ERR_BODY_TOO_LARGE)
-        l->events->oversized(t->conn, request_id);
+        l->events->oversized(t->conn, http1_refused_head(t->http1), request_id);
     http1_respond(t->http1, a.status, a.headers, a.header_count, a.body, false,
                   transport_get_output_buffer(t));
     arena_close(&arena);

@@ -384,10 +384,14 @@ bool cluster_awaits_region(const struct node *n)
                      keys_prefix_end(KEYS_CLUSTER_MEMBER));
 }
 
+/* A member of a larger cluster does not wait for logins, which it may be unable to apply without a
+ * quorum. They revoke nothing, and a call with such a token waits for it. */
 bool cluster_auth_is_loaded(const struct node *n)
 {
+    const struct replica *r = n->state.replica;
+    uint64_t applied = n->machine.applied_index;
     return !transfer_is_loading_snapshot(n) && !cluster_lacks_required_auth(n) &&
-           n->machine.applied_index >= n->state.replica->auth_index;
+           (applied >= r->auth_index || (!r->cluster.alone && applied >= r->auth_change_index));
 }
 
 /* A member of a larger cluster that has applied nothing may have lost its disk and be about to be

@@ -87,7 +87,10 @@ static void scan_auth_entries(struct recovered *r)
         if (e->type != RAFT_COMMAND || !machine_command_of_auth(e->data))
             continue;
         n->state.replica->auth_index = e->index;
-        if (machine_command_read(e->data, &r->arena, &q) == ERR_OK)
+        bool readable = machine_command_read(e->data, &r->arena, &q) == ERR_OK;
+        if (!readable || q.type != REQUEST_AUTHENTICATE)
+            n->state.replica->auth_change_index = e->index;
+        if (readable)
             n->state.replica->auth_asked =
                 q.type == REQUEST_AUTH_ENABLE ||
                 (n->state.replica->auth_asked && q.type != REQUEST_AUTH_DISABLE);

@@ -175,7 +175,8 @@ struct replica {
      * segment. */
     uint32_t spare_bytes;
     uint32_t next_segment_bytes; /* from storage_next_segment_bytes */
-    uint64_t auth_index;         /* index of the last auth change in the log at startup */
+    uint64_t auth_index;         /* index of the last auth change or login in the log at startup */
+    uint64_t auth_change_index;  /* the same without logins */
     bool auth_asked;         /* the checkpoint and log at startup leave authentication enabled */
     uint64_t ready_index;    /* see replica_last_index_at_startup */
     uint64_t log_bytes_read; /* size of the entries after the checkpoint at startup */

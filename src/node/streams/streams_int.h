@@ -59,6 +59,9 @@ void watch_stream_init(struct node *n); /* call after the watch hub has been cre
  * credential was revoked or its user is blocked. A simple token's idle timeout does not count.
  * *cached_user keeps the name, in the call's arena. */
 struct span stream_get_user(struct call *call, struct span *cached_user);
+/* With authentication disabled, ends a stream at an address that requires it. Nothing could revoke
+ * or restrict that stream any more. */
+void stream_end_if_auth_is_required(struct call *call);
 /* Ends the watches that are no longer permitted after an auth change. */
 void watch_stream_reauthorize(struct node *n);
 void watch_stream_deliver_changes(struct node *n, const struct machine_done *d);

@@ -785,10 +785,7 @@ void subscription_reauthorize(struct node *n)
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *after; s; s = after) {
         after = s->next;
         if (!auth_enabled(n->machine.auth)) {
-            /* At an address that requires authentication, it could now subscribe to anything. */
-            if (login_set_request_author(s->call, &(struct request){ .type = REQUEST_RANGE }) !=
-                ERR_OK)
-                call_end(s->call, ERR_OPEN_ADDRESS);
+            stream_end_if_auth_is_required(s->call);
             continue;
         }
         push_reauthorize_delivery_stats(s);

@@ -558,6 +558,13 @@ struct span stream_get_user(struct call *call, struct span *user)
     return lost ? SPAN_NONE : *user;
 }
 
+void stream_end_if_auth_is_required(struct call *call)
+{
+    enum err e = login_set_request_author(call, &(struct request){ .type = REQUEST_RANGE });
+    if (e != ERR_OK)
+        call_end(call, e);
+}
+
 static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
 {
     struct node *n = s->node;
@@ -597,15 +604,18 @@ static void reauthorize_stream(struct watch_stream *s)
 }
 
 /* Checks all streams immediately, so that no further event reaches a user who has lost
- * permission. */
+ * permission. A stream that is still being authenticated has no watchers, and its credential may be
+ * newer than this member's state. */
 void watch_stream_reauthorize(struct node *n)
 {
-    if (!auth_enabled(n->machine.auth))
-        return;
     for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
         next = s->next;
-        if (!s->call->ended)
+        if (s->call->ended || login_is_pending(s->call))
+            continue;
+        if (auth_enabled(n->machine.auth))
             reauthorize_stream(s);
+        else
+            stream_end_if_auth_is_required(s->call);
     }
 }
 

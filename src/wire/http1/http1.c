@@ -462,6 +462,12 @@ bool http1_request(const struct http1 *h, struct http_request *out)
     return true;
 }
 
+const struct http_request *http1_refused_head(const struct http1 *h)
+{
+    CHECK(h->state == BROKEN);
+    return &h->request;
+}
+
 bool http1_wants_continue(struct http1 *h)
 {
     bool wants = h->wants_continue && h->state != COMPLETE && h->state != HEAD;

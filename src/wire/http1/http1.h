@@ -46,6 +46,8 @@ enum err http1_feed(struct http1 *h, struct span in, size_t *used) MUST_CHECK;
  * been "/path", "http://host/path" (then authority is that host, whatever Host says) or, for
  * OPTIONS, "*". An Upgrade that came in HTTP/1.0 is not among the headers. */
 bool http1_request(const struct http1 *h, struct http_request *out);
+/* After ERR_BODY_TOO_LARGE, returns the request without its body. */
+const struct http_request *http1_refused_head(const struct http1 *h);
 /* The head is whole, the peer waits for "100 Continue": true once. */
 bool http1_wants_continue(struct http1 *h);
 void http1_next(struct http1 *h);       /* forgets the request; ready for another */
