@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "io/loop/loop.h"
 #include "io/tcp/hangup.h"
+#include "io/tcp/source.h"
 #include "io/tcp/tcp.h"
 #include "net_int.h"
 
@@ -600,6 +601,14 @@ int64_t tcp_round_trip_us(int fd)
 void tcp_peer(int fd, char out[TCP_PEER_MAX])
 {
     snprintf(out, TCP_PEER_MAX, "%.50s:%d", sock_of(fd)->far->address, ++client_port);
+}
+
+/* The simulated network has no routing table. */
+bool tcp_source_address(const char *to, char out[TCP_PEER_MAX])
+{
+    (void)to;
+    out[0] = 0;
+    return false;
 }
 
 void tcp_unlisten(int fd)
