@@ -160,6 +160,38 @@ class Standby(unittest.TestCase):
         us.cli("region", "add", "eu", "--peer", copy.peers[0])
         eventually(lambda: [c["key"] for c in copy.get("conflicts")["items"]] == ["r/open"])
 
+    def test_a_resolved_conflict_returns_if_the_backup_has_the_only_copy(self) -> None:
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        eu.cli("region", "share", "only/", "replicated", "eu")
+        for prefix in "narrowed/", "unshared/", "all/":
+            eu.cli("region", "share", prefix, "replicated")
+        f.settle()
+        returning = ["only/k", "narrowed/k", "unshared/k"]
+        for a, b in (eu, us), (us, eu):
+            f.proxy.tell("cut", a.door.number, b.door.number)
+        for key in *returning, "all/k":
+            eu.do("PUT", "keys/" + key, "v")
+        us.cli("region", "remove", "eu", "--force")
+        f.proxy.tell("heal")
+        alarm(eu, "removed")
+        eu.cli("region", "rejoin")
+        f.settle()
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        self.assertIn("restored: 4", eu.cli("region", "restore-all", "eu"))
+        eu.cli("region", "share", "narrowed/", "replicated", "eu", "--force")
+        eu.cli("region", "unshare", "unshared/")
+        eu.door.kill()
+        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        copy.cli("region", "rejoin", "--force")
+        us.cli("region", "add", "eu", "--peer", copy.peers[0])
+        eventually(lambda: copy.count("confman/conflict/") < 4)
+        self.assertCountEqual([c["key"] for c in copy.get("conflicts")["items"]], returning)
+        eventually(lambda: copy.ask("PUT", "keys/narrowed/ready", "v").status < 300)
+        copy.cli("region", "restore-all", "eu")
+        for key in returning:
+            copy.do("GET", "keys/" + key)
+
     def test_a_backup_of_a_new_standby_keeps_its_writes(self):
         f = self.enterContext(Federation(eu=1, us=1))
         eu, us = f.join()

@@ -34,6 +34,7 @@ class Table(unittest.TestCase):
         self.assertIn("no other region has the prefix only/",
                       self.ap.cli("region", "what-if-lost", "ap"))
         self.eu.cli("region", "drain", "ap", "--force")
+        eventually(lambda: "To undo the drain" in str(self.eu.get("regions")["alarms"]))
         self.assertIn("only complete copy", self.eu.cli("region", "remove", "ap", status=1))
         self.ap.cli("region", "rejoin")
 

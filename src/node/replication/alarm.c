@@ -113,8 +113,9 @@ static void check_health(struct region *r, struct span name, const struct verdic
      * tells the operator that the problem will pass, which would be untrue. */
     bool removed = regions_removal_reason(regions) && span_equal(name, regions_local_name(regions));
     if (v->served && v->standing.health != REGION_IS_UP && !removed)
-        alarms_raise(r, TROUBLE_HEALTH, name, "%.*s is %s: %s", SPAN_ARG(name),
-                     region_health_name(v->standing.health), v->standing.reason);
+        alarms_raise(r, v->standing.health == REGION_IS_DRAINING ? TROUBLE_DRAINED : TROUBLE_HEALTH,
+                     name, "%.*s is %s: %s", SPAN_ARG(name), region_health_name(v->standing.health),
+                     v->standing.reason);
 }
 
 /* Raises the alarm for two regions with different seal keys. The alarm names the region that cannot
